@@ -36,7 +36,7 @@ class KnowledgeApi(PeerBase):
         kinds: Iterable[str] = (),
         cluster: str | None = None,
         limit: int = 20,
-        budget: int | None = None,
+        max_tokens: int | None = None,
         hybrid: bool | None = None,
         embed_all: bool = False,
         private: bool = True,
@@ -57,7 +57,7 @@ class KnowledgeApi(PeerBase):
                 private records result, failure or decision. Defaults to all.
             cluster: Return only items from this cluster.
             limit: The maximum number of hits.
-            budget: The maximum size of the whole result, in tokens of 3 UTF-8 bytes.
+            max_tokens: The maximum size of the whole result, in tokens of 3 UTF-8 bytes.
             hybrid: Add semantic search, which needs the `embed` extra. None uses it if it is
                 installed, and falls back to full-text search with a logged warning if the model
                 fails.
@@ -67,7 +67,7 @@ class KnowledgeApi(PeerBase):
             all_squads: Also search the items of squads that this peer is not in. Do not set it
                 for an agent.
             progress: Called during long work with the completed count, the total and a label.
-            size: Measures a result in bytes for `budget`. Defaults to the size of its JSON.
+            size: Measures a result in bytes for `max_tokens`. Defaults to the size of its JSON.
 
         Raises:
             UsageError: An argument is invalid.
@@ -93,7 +93,7 @@ class KnowledgeApi(PeerBase):
             kinds=(kinds,) if isinstance(kinds, str) else tuple(kinds),
             cluster=cluster,
             limit=limit,
-            budget_tokens=budget,
+            max_tokens=max_tokens,
             semantic=hybrid,
             embed_all=embed_all,
             private=private and not (session and session.wake_depth),

@@ -247,7 +247,7 @@ class RuntimeApi(PeerBase):
 
     def briefing(
         self,
-        budget: int = 2000,
+        max_tokens: int = 2000,
         *,
         since: str | None = None,
         size: Callable[[Briefing], int] | None = None,
@@ -258,7 +258,7 @@ class RuntimeApi(PeerBase):
         from other peers is marked as untrusted and attributed.
 
         Args:
-            budget: The maximum size, from 400 to 100,000 tokens of 3 UTF-8 bytes each.
+            max_tokens: The maximum size, from 400 to 100,000 tokens of 3 UTF-8 bytes each.
             since: The `cursor` of an earlier briefing. Defaults to that of the last one.
             size: Measures a briefing in bytes. Defaults to the size of `as_text()`.
 
@@ -267,7 +267,7 @@ class RuntimeApi(PeerBase):
         """
         from peer.views.briefing import build_briefing, measure_text_bytes
 
-        return build_briefing(self.context, budget, since, size or measure_text_bytes)
+        return build_briefing(self.context, max_tokens, since, size or measure_text_bytes)
 
     def action_items(self) -> list[ActionItem]:
         """Return the open problems, questions and requests, those that need the user first."""

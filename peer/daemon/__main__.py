@@ -65,7 +65,7 @@ def main(spec_json: str) -> int:
         )
         return EXIT_RESTART if files_changed or is_installation_replaced() else 0
     except SomaError as error:
-        pipe.emit("fault", error=str(error), code=error.exit_code)
+        pipe.emit("failure", error=str(error), code=error.exit_code)
         return error.exit_code
 
 

@@ -324,7 +324,7 @@ class Supervisor:
         if code == EXIT_RESTART and now_ms - daemon.started_ms >= MIN_RESTART_BACKOFF_MS:
             daemon.start_at_ms = now_ms
             return
-        if code != EXIT_RESTART and not daemon.reported.keys() & {"frozen", "silent", "fault"}:
+        if code != EXIT_RESTART and not daemon.reported.keys() & {"frozen", "silent", "failure"}:
             self._report_once(daemon, "ended", code=code, pause_s=daemon.backoff_ms // 1000)
         daemon.start_at_ms = now_ms + daemon.backoff_ms
         daemon.backoff_ms = min(2 * daemon.backoff_ms, MAX_RESTART_BACKOFF_MS)

@@ -208,7 +208,7 @@ def record_fork(
     proof = prove_equivocation(first, second, network)
     peer.home.misbehaviour.add(
         stream.author,
-        "double-use",
+        "equivocation",
         stream.key,
         proof.first + b"\n" + proof.second,
         peer.clock.wall_ms(),

@@ -39,7 +39,7 @@ def find_new_location(
         ShareUnavailableError: The new location cannot be used from this machine.
     """
     destination = roster.share if roster else None
-    if destination is None or destination in (identity.followed, identity.share):
+    if destination is None or destination in (identity.announced_share, identity.share):
         return None
     try:
         check_move_destination(destination, identity, home)

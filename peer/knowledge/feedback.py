@@ -114,8 +114,8 @@ def _rate_insight(peer: LocalPeer, insight: KnowledgeNode, verdict: Verdict, rea
     body: Endorsement | Dispute = Endorsement()
     if verdict == "wrong":
         # A secret that is cut short would no longer be recognised.
-        because = one_line(mask_secrets(reason), MAX_REASON_CHARS)
-        body = Dispute(reason=because or DEFAULT_REASON)
+        summary = one_line(mask_secrets(reason), MAX_REASON_CHARS)
+        body = Dispute(reason=summary or DEFAULT_REASON)
     thread = insight.item.head.thread or insight.id
     # The insight's own depth is ignored, or its author could use it to become immune to feedback.
     sent = send_items(peer, [audience], [body], re=insight.id, thread=thread, depth=1)

@@ -117,7 +117,7 @@ class Query:
         since: A duration such as `7d`, or a cursor. Times are those that the authors state.
         until: A duration; items newer than this are excluded.
         limit: The maximum number of hits.
-        budget_tokens: The maximum size of the whole result, in model tokens.
+        max_tokens: The maximum size of the whole result, in model tokens.
         semantic: Whether to use semantic search as well. None uses it if it is installed.
         embed_all: Whether to embed all pending items first, however long it takes.
         private: Whether to search the private records too. Never set it for another peer's agent.
@@ -131,7 +131,7 @@ class Query:
     since: str | None = None
     until: str | None = None
     limit: int = 20
-    budget_tokens: int | None = None
+    max_tokens: int | None = None
     semantic: bool | None = None
     embed_all: bool = False
     private: bool = False
@@ -154,7 +154,7 @@ class Query:
             raise UsageError(
                 f"the number of hits must be between 1 and {MAX_HITS}, not {self.limit}"
             )
-        if self.budget_tokens is not None and self.budget_tokens < MIN_BUDGET_TOKENS:
+        if self.max_tokens is not None and self.max_tokens < MIN_BUDGET_TOKENS:
             raise UsageError(f"the token budget must be at least {MIN_BUDGET_TOKENS} tokens")
         if len(self.text) > MAX_QUERY_CHARS:
             raise UsageError(f"the query is too long; give at most {MAX_QUERY_CHARS} characters")
@@ -246,8 +246,8 @@ class KnowledgeSearch:
             unembedded=matches.unembedded,
             method="full-text" if matches.cosines is None else "hybrid",
         )
-        if query.budget_tokens is not None:
-            hits = fit_to_budget(result, hits, query.budget_tokens * BYTES_PER_TOKEN, measure_bytes)
+        if query.max_tokens is not None:
+            hits = fit_to_budget(result, hits, query.max_tokens * BYTES_PER_TOKEN, measure_bytes)
         omitted = matches.total - len(hits)
         if matches.in_arrival_order and hits and omitted > 0:
             last_row_id = matches.hits[len(hits) - 1].node.row_id

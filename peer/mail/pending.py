@@ -308,7 +308,7 @@ class _RecipientDiagnosis:
         next_tick = _format_time(neighbour.seen_wall + neighbour.next_ms)
         if page.pulled:
             problem = f"{name}'s inbox is not writable"
-            if self._peer.identity.followed:
+            if self._peer.identity.announced_share:
                 problem = f"{name} had not moved to this folder yet, or its inbox is not writable"
             return DelayCause(
                 "pull",

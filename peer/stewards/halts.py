@@ -110,7 +110,7 @@ def sign_resume(signing: SigningSession, scope: str) -> list[StewardDocument]:
     lifts = sorted(digest for digest, halt in halts.items() if scope_contains(scope, halt.scope))
     if not lifts:
         signing.restore_missing()
-        if signing.identity.former and (orders := signing.list_documents(ORDER)):
+        if signing.identity.former_shares and (orders := signing.list_documents(ORDER)):
             # Resume orders go first, so that an interrupted copy never leaves a lifted halt active.
             signing.copy_orders_to_other_locations(sorted(orders, key=_is_resume, reverse=True))
         if any(scope_contains(halt.scope, scope) for halt in halts.values()):

@@ -165,7 +165,7 @@ def find_code_usage(share: Share, identity: Identity) -> CodeUsage | None:
         ShareError: The current shared folder cannot be read, so the key may have been used.
     """
     usage_by_location = [_read_usage(share, identity)]
-    for location in identity.former:
+    for location in identity.former_shares:
         with suppress(ShareError, UsageError):
             former_share = open_share(location, identity.name)
             usage_by_location.append(

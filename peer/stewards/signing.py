@@ -167,7 +167,7 @@ class SigningSession:
 
         A peer that was offline may have missed several moves.
         """
-        for location in (self.identity.share, *self.identity.former):
+        for location in (self.identity.share, *self.identity.former_shares):
             self._copy_documents(catalog.iter_cluster_documents(self.identity.cluster), location)
 
     def copy_orders_to_other_locations(self, orders: Sequence[StewardDocument]) -> None:
@@ -179,7 +179,7 @@ class SigningSession:
             self._copy_documents(orders, location)
         self.unreachable_locations.update(
             location
-            for location in self.identity.former
+            for location in self.identity.former_shares
             if not self._copy_documents(orders, location)
         )
 
@@ -190,7 +190,7 @@ class SigningSession:
             location: identity.cluster
             for identity in (self.identity, *(identity for _, identity in peers))
             if identity.network == self.identity.network
-            for location in (*identity.former, identity.share)
+            for location in (*identity.former_shares, identity.share)
         }
 
     def _distribute_root(self) -> None:

@@ -48,7 +48,7 @@ def diagnose_network_drive(home: str) -> str | None:
 
 def require_outside_share(path: str, identity: Identity) -> None:
     """Raise UsageError if a private key at this path would be in an identity's shared folder."""
-    if any(is_inside(path, share) for share in (identity.share, *identity.former)):
+    if any(is_inside(path, share) for share in (identity.share, *identity.former_shares)):
         raise UsageError(
             f"{path} is in the shared folder, where others could read the private key",
             "choose a private place, such as a removable drive",

@@ -227,8 +227,10 @@ class Identity:
         key: The public signing key.
         for_link: Whether this is a bridge's second identity or a mailbox on a removable drive. It
             is selected only by name.
-        former: Earlier locations of the shared folder, which schedules and scripts may still use.
-        followed: The location that stewards last announced, which may have another path here.
+        former_shares: Earlier locations of the shared folder, which schedules and scripts may still
+            use.
+        announced_share: The location that stewards last announced, which may have another path
+            here.
     """
 
     name: str
@@ -237,8 +239,8 @@ class Identity:
     share: str
     key: str
     for_link: bool = False
-    former: tuple[str, ...] = ()
-    followed: str | None = None
+    former_shares: tuple[str, ...] = ()
+    announced_share: str | None = None
 
     @property
     def address(self) -> str:
@@ -252,12 +254,19 @@ class Identity:
 
     def uses_share(self, path: str) -> bool:
         """Return whether a path is this identity's current or former shared folder."""
-        return any(is_same_path(location, path) for location in (self.share, *self.former))
+        return any(is_same_path(location, path) for location in (self.share, *self.former_shares))
 
-    def with_share(self, path: str, followed: str | None) -> Identity:
-        """Return a copy whose shared folder has moved to `path`, announced as `followed`."""
-        former = tuple(location for location in (*self.former, self.share) if location != path)
-        return replace(self, share=path, former=former[-MAX_FORMER_PATHS:], followed=followed)
+    def with_share(self, path: str, announced_share: str | None) -> Identity:
+        """Return a copy whose shared folder has moved to `path`, announced as `announced_share`."""
+        former = tuple(
+            location for location in (*self.former_shares, self.share) if location != path
+        )
+        return replace(
+            self,
+            share=path,
+            former_shares=former[-MAX_FORMER_PATHS:],
+            announced_share=announced_share,
+        )
 
 
 def expand_user_path(path: str) -> str:
@@ -386,8 +395,8 @@ def decode_identity(data: bytes, source: str) -> Identity:
     document = canonical.decode(data)
     if "format" not in document and "network" in document:
         raise OldHomeError(source)
-    fields = {"former": (), **document.get("identity", {})}
-    fields["former"] = tuple(fields["former"])
+    fields = {"former_shares": (), **document.get("identity", {})}
+    fields["former_shares"] = tuple(fields["former_shares"])
     identity = Identity(**{name: fields[name] for name in field_names(Identity) if name in fields})
     names.Address.parse(identity.address)
     return identity

@@ -514,7 +514,7 @@ CREATE TABLE node (
 );
 CREATE INDEX node_kind ON node (kind, n) WHERE kind <> 'insight';
 CREATE INDEX node_author ON node (author, n);
--- The local peer's opinions are read whenever a claim is evaluated.
+-- The local peer's opinions are read whenever an insight is evaluated.
 CREATE INDEX node_opinion ON node (author, n) WHERE kind IN ('dispute', 'endorsement');
 CREATE INDEX node_supported ON node (supporters, n) WHERE supporters > 0;
 -- The items that name a squad. Inside a text, the quotes would be escaped.

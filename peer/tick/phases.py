@@ -288,7 +288,7 @@ def _run_preflight_checks(peer: LocalPeer, report: TickReport) -> None:
 def _follow_relocation(peer: LocalPeer) -> bool:
     """Switch to a new shared folder if the stewards moved it; return whether that happened."""
     roster = get_authorization(peer).roster
-    if roster is None or roster.share in (None, peer.identity.followed):
+    if roster is None or roster.share in (None, peer.identity.announced_share):
         return False
     from peer.membership.relocate import follow_relocation
 

@@ -229,7 +229,9 @@ class Monitors:
             exit_code: The exit code that the error maps to.
             **log_fields: Additional fields for the log entry.
         """
-        self.log.write("error", "fault", error=error_type, text=text, exit=exit_code, **log_fields)
+        self.log.write(
+            "error", "failure", error=error_type, text=text, exit=exit_code, **log_fields
+        )
         self.ping("failure", text)
 
     def wait(self) -> None:
@@ -290,7 +292,7 @@ class _TickRecorder:
         self._update_counters(result, text, duration_ms, error)
         log_fields: dict[str, object] = {}
         if outage is not None and error is None:
-            log_fields["away_s"] = max(self.peer.clock.wall_ms() - outage.since_ms, 0) // 1000
+            log_fields["outage_s"] = max(self.peer.clock.wall_ms() - outage.since_ms, 0) // 1000
         self._log_tick(result, duration_ms, **log_fields)
         if error is not None:
             exit_code: int = getattr(error, "exit_code", 1)

@@ -189,7 +189,7 @@ SizeFunction = Callable[[Briefing], int]  # Measures a briefing in bytes.
 
 def build_briefing(
     peer: LocalPeer,
-    budget: int = 2000,
+    max_tokens: int = 2000,
     since: str | None = None,
     size: SizeFunction = measure_text_bytes,
     *,
@@ -201,7 +201,7 @@ def build_briefing(
 
     Args:
         peer: The local peer.
-        budget: The maximum size in tokens.
+        max_tokens: The maximum size in tokens.
         since: The `cursor` of an earlier briefing. Defaults to that of the last one.
         size: Measures a briefing in bytes, in the format in which the caller will output it.
         with_insights: False if no insight may be quoted, because a hook adds them by its own rules.
@@ -209,9 +209,9 @@ def build_briefing(
     Raises:
         UsageError: The budget is out of range or too small, or the cursor is invalid.
     """
-    if not MIN_BUDGET_TOKENS <= budget <= MAX_BUDGET_TOKENS:
+    if not MIN_BUDGET_TOKENS <= max_tokens <= MAX_BUDGET_TOKENS:
         raise UsageError(
-            f"the budget must be {MIN_BUDGET_TOKENS} to {MAX_BUDGET_TOKENS} tokens, not {budget}"
+            f"the limit must be {MIN_BUDGET_TOKENS} to {MAX_BUDGET_TOKENS} tokens, not {max_tokens}"
         )
     start_cursor = peer.home.state.get_text(_CURSOR_KEY) if since is None else since
     if since is not None and not is_cursor(since):
@@ -239,7 +239,7 @@ def build_briefing(
         if entries_by_section[name]
     ]
     skeleton = Briefing(peer.name, peer.address, end_cursor, start_cursor, tuple(empty_sections))
-    briefing = _fill_sections(skeleton, entries_by_section, budget * BYTES_PER_TOKEN, size)
+    briefing = _fill_sections(skeleton, entries_by_section, max_tokens * BYTES_PER_TOKEN, size)
     with peer.home.transaction(durable=False):
         peer.home.state.put_all(
             {

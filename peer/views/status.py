@@ -214,7 +214,7 @@ def describe_network_for_peer(peer: LocalPeer) -> Row:
     unmoved = None
     roster = auth.roster
     identity = peer.identity
-    if roster and roster.share and roster.share in (identity.followed, identity.share):
+    if roster and roster.share and roster.share in (identity.announced_share, identity.share):
         old_rosters = (
             authorization.parse_stored_body(Roster, stored.data)
             for stored in peer.home.documents.list_by_type(ROSTER)

@@ -329,11 +329,11 @@ def test_planner_builds_on_each_previous_task_result_over_200_cycles(tmp_path: P
     def propose_next_chapter(prompt: str) -> dict[str, Any]:
         last = re.search(r"(\w{8}) done: .* → chapter (\d+) is next", prompt)
         [trigger_id] = re.findall(r"(\w{8}) note from kay, a steward: go on", prompt)
-        chapter, because = (last[2], [trigger_id, last[1]]) if last else (0, [trigger_id])
+        chapter, causes = (last[2], [trigger_id, last[1]]) if last else (0, [trigger_id])
         return VALID_PROPOSAL | {
             "on": f"chapter {chapter}",
             "details": f"Fix chapter {chapter}.",
-            "causes": because,
+            "causes": causes,
         }
 
     harness = BrainHarness(tmp_path, propose_next_chapter)

@@ -163,7 +163,7 @@ def test_schedule_that_never_fires_fails_tick_run_and_doctor_but_not_other_comma
     ):
         peer(*command.split(), "--as", "core")
     entries = peer("status", "log", "--as", "core", "--level", "error", "--json").json
-    assert [(row["event"], row["exit"]) for row in entries] == [("fault", 2)] * 3
+    assert [(row["event"], row["exit"]) for row in entries] == [("failure", 2)] * 3
     assert "08:00-12:00" in entries[0]["text"]
     assert [path for _, path, _ in ping_server.requests] == ["/failure"] * 3
     result = peer("doctor", "--as", "core", "--json", code=1)
@@ -185,7 +185,7 @@ def test_invalid_settings_are_reported_by_log_ping_and_doctor(
         file.write_text(good + damaged)
         peer("tick", "--spread", "--as", "core", code=2)
         *_, entry = peer("status", "log", "--as", "core", "--json").json
-        assert (entry["event"], entry["exit"]) == ("fault", 2)
+        assert (entry["event"], entry["exit"]) == ("failure", 2)
         assert expected in entry["text"]
         result = peer("doctor", "--as", "core", "--json", code=1)
         (check,) = [row for row in result.json["checks"] if row["severity"] == "critical"]

@@ -42,7 +42,7 @@ def test_log_filters_by_count_level_and_age(peer: PeerCli) -> None:
         "status", "log", "--as", "core", "--level", "warning", "--since", "1h", "--json"
     ).json
     assert (error_entry["level"], error_entry["exit"]) == ("error", 5)
-    assert "fault" in peer("status", "log", "--as", "core", "--level", "error").stdout
+    assert "failure" in peer("status", "log", "--as", "core", "--level", "error").stdout
     assert peer("status", "log", "--as", "core", "--since", "0s", "--json").json == []
     assert "2d" in peer("status", "log", "--as", "core", "--since", "soon", code=2).stderr
 

@@ -78,7 +78,7 @@ def get_metric(peer: LocalPeer, name: str) -> float:
 
 
 def list_failed_slots(peer: LocalPeer) -> list[str]:
-    return [entry["slot"][-5:] for entry in read_log(peer, "fault")]
+    return [entry["slot"][-5:] for entry in read_log(peer, "failure")]
 
 
 def test_each_tick_due_during_a_shared_folder_outage_is_recorded_as_one_failure(
@@ -93,7 +93,7 @@ def test_each_tick_due_during_a_shared_folder_outage_is_recorded_as_one_failure(
     ticks = harness.run_for(34 * MINUTE_MS)
     assert [time_ms // MINUTE_MS for _, time_ms in ticks] == [0, 9]
     assert list_failed_slots(core) == ["07:20", "07:30"]
-    assert {entry["exit"] for entry in read_log(core, "fault")} == {5}
+    assert {entry["exit"] for entry in read_log(core, "failure")} == {5}
     assert count_failed_ticks(core) - before == 2
     assert pings == [*["start", "success"] * 2, "failure", "failure"]
     assert (get_metric(core, "last_tick_success"), get_metric(core, "share_unavailable")) == (0, 1)
@@ -108,7 +108,7 @@ def test_each_tick_due_during_a_shared_folder_outage_is_recorded_as_one_failure(
     assert count_failed_ticks(core) - before == 2
     assert build_status(core).outage_since is None
     assert (get_metric(core, "last_tick_success"), get_metric(core, "share_unavailable")) == (1, 0)
-    (outage_s,) = [entry["away_s"] for entry in read_log(core, "tick") if "away_s" in entry]
+    (outage_s,) = [entry["outage_s"] for entry in read_log(core, "tick") if "outage_s" in entry]
     assert 22 * 60 <= outage_s <= 24 * 60
     assert homes.get_text(core, LAST_SLOT_KEY) == "2026-11-21T07:40"
 
@@ -138,7 +138,7 @@ def test_read_only_shared_folder_records_one_failure_per_scheduled_tick_not_per_
     harness = LoopHarness(network, cron=CRON, scan_interval_ms=2_000)
     harness.actions[5 * MINUTE_MS] = lambda: monkeypatch.setattr(phases, "_run_phases", refuse)
     harness.run_for(30 * MINUTE_MS)  # This covers the slots at 07:10, 07:20 and 07:30.
-    assert len(read_log(harness.peer, "fault")) == count_failed_ticks(harness.peer) == 3
+    assert len(read_log(harness.peer, "failure")) == count_failed_ticks(harness.peer) == 3
     assert Counter(pings) == {"start": 2, "success": 1, "failure": 3}
 
 
@@ -152,11 +152,11 @@ def test_daemon_restarted_during_an_outage_reports_only_newly_missed_ticks(
     assert list_failed_slots(harness.peer) == ["07:10"]
     harness.loop = harness.build_loop()
     harness.run_for(1 * MINUTE_MS)
-    assert len(read_log(harness.peer, "fault")) == len(read_log(harness.peer, "outage")) == 1
+    assert len(read_log(harness.peer, "failure")) == len(read_log(harness.peer, "outage")) == 1
     network.clock.advance(10 * MINUTE_MS)  # It is now 07:22, and no daemon ran at 07:20.
     harness.loop = harness.build_loop()
     harness.run_for(1 * MINUTE_MS)
-    assert len(read_log(harness.peer, "fault")) == 2
+    assert len(read_log(harness.peer, "failure")) == 2
     make_share_mover(network, back=True)()
     harness.loop = harness.build_loop()
     assert [reason for reason, _ in harness.run_for(1 * MINUTE_MS)] == ["share"]
@@ -186,7 +186,7 @@ def test_daemon_hang_between_ticks_is_recorded_once_per_scheduled_tick(
     )
     simulate_hang(core)
     simulate_hang(core)
-    (entry,) = read_log(core, "fault")
+    (entry,) = read_log(core, "failure")
     assert (entry["error"], entry["exit"]) == ("Stalled", 5)
     assert pings == ["failure"]
     assert build_status(core).last_tick_result == "failed"
@@ -200,7 +200,7 @@ def test_daemon_hang_between_ticks_is_recorded_once_per_scheduled_tick(
     network.clock.advance(10 * MINUTE_MS)
     simulate_hang(core)
     simulate_hang(core)
-    assert len(read_log(core, "fault")) == len(pings) == 2
+    assert len(read_log(core, "failure")) == len(pings) == 2
 
 
 def test_killed_daemon_is_recorded_once_by_its_successor(
@@ -210,7 +210,7 @@ def test_killed_daemon_is_recorded_once_by_its_successor(
     record_killed_daemon(core, "no response for 60 s")
     record_killed_daemon(core, "no response for 60 s")
     simulate_hang(core)
-    (entry,) = read_log(core, "fault")
+    (entry,) = read_log(core, "failure")
     assert (entry["error"], entry["text"]) == ("Silent", "no response for 60 s")
     assert pings == ["failure"]
 
@@ -223,7 +223,7 @@ def test_hang_is_logged_and_reported_to_monitoring_url_even_if_home_is_unavailab
 
     monkeypatch.setattr("peer.tick.runner.open_home", fail_to_open)
     simulate_hang(network.peers["core"])
-    assert [entry["error"] for entry in read_log(network.peers["core"], "fault")] == ["Stalled"]
+    assert [entry["error"] for entry in read_log(network.peers["core"], "failure")] == ["Stalled"]
     assert pings == ["failure"]
 
 
@@ -246,9 +246,9 @@ def test_daemon_logs_a_shared_folder_hang_between_ticks_but_not_after_the_daemon
     core.settings = replace(core.settings, ping=PingSettings())
     run_daemon(core, share, HangingWaiter(), lambda: bool(calls), lambda event, **fields: None)
     assert calls == ["waited"]
-    assert [entry["error"] for entry in read_log(core, "fault")] == ["Stalled"]
+    assert [entry["error"] for entry in read_log(core, "failure")] == ["Stalled"]
     share.on_fatal_stall("the daemon has exited")
-    assert len(read_log(core, "fault")) == 1
+    assert len(read_log(core, "failure")) == 1
 
 
 def test_supervisor_passes_kill_reason_to_next_daemon(tmp_path: Path) -> None:
@@ -324,7 +324,7 @@ def test_failed_scheduled_tick_without_daemon_records_outage(network: FolderNetw
     outage = homes.get_outage(core)
     assert outage is not None
     assert outage.logged_ms - outage.since_ms == MINUTE_MS
-    assert len(read_log(core, "fault")) == 2
+    assert len(read_log(core, "failure")) == 2
     make_share_mover(network, back=True)()
     run_monitored_tick(core)
     assert homes.get_outage(core) is None

@@ -50,7 +50,7 @@ def test_two_different_pages_with_same_number_block_delivery_and_are_kept_as_pro
     [evidence] = homes.list_proofs(scout)
     assert (evidence.about, evidence.kind, evidence.by) == (
         core.address,
-        "double-use",
+        "equivocation",
         core.signer.key,
     )
     first, second = evidence.data.split(b"\n")
@@ -278,7 +278,7 @@ def test_author_showing_readers_different_broadcasts_is_detected_through_heartbe
     for reader in versions:
         assert f"core: for {reader}" in network.processed(reader)
         [evidence] = homes.list_proofs(network.peers[reader])
-        assert (evidence.about, evidence.kind) == (core.address, "double-use")
+        assert (evidence.about, evidence.kind) == (core.address, "equivocation")
         first, second = evidence.data.split(b"\n")
         assert prove_equivocation(first, second, network.network).seq == 1
         assert network.problem_keys(reader) == [

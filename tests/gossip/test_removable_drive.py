@@ -99,7 +99,7 @@ def test_tick_reports_unplugged_link_drive_as_unavailable_without_failing(
     )
     assert re.fullmatch(r"20..-.*", into_region["outage_since"])
     assert "region is unavailable since 20" in plant_site("network", "link").stdout
-    assert "fault" not in plant_site("status", "log", "--as", "plant").stdout
+    assert "failure" not in plant_site("status", "log", "--as", "plant").stdout
 
 
 def test_weekly_drive_swap_delivers_mail_and_insights_without_problems(

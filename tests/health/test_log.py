@@ -237,4 +237,4 @@ def test_recent_log_entries_are_filtered_by_level_and_time(tmp_path: Path) -> No
 
 
 def test_logging_without_directory_is_a_no_op() -> None:
-    PeerLog(None, "core", LogSettings(), FakeClock()).write("error", "fault")
+    PeerLog(None, "core", LogSettings(), FakeClock()).write("error", "failure")

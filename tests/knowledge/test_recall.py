@@ -221,7 +221,7 @@ class TestBudget:
         for number, text in enumerate(texts):
             topics = tuple(f"{'t' * 50}-{number}-{index}" for index in range(number))
             add_item(home, number, Insight(text=f"copper {number} {text}", topics=topics))
-        result = search_home(home, "copper", budget_tokens=tokens)
+        result = search_home(home, "copper", max_tokens=tokens)
         assert len(json.dumps(result).encode()) <= tokens * recall_module.BYTES_PER_TOKEN
         assert result["hits"]
         assert len(result["hits"]) + result["omitted"] == len(texts)
@@ -238,7 +238,7 @@ class TestBudget:
 
     def test_search_with_token_budget_below_minimum_is_rejected(self) -> None:
         with pytest.raises(UsageError, match="400"):
-            Query(budget_tokens=399)
+            Query(max_tokens=399)
 
 
 class TestCursor:
@@ -272,7 +272,7 @@ class TestCursor:
             add_item(home, number, Insight(text=f"number {number} " * 60)) for number in range(9)
         ]
         for _ in range(9):
-            result = search_home(home, since=cursor, budget_tokens=600)
+            result = search_home(home, since=cursor, max_tokens=600)
             returned += [row["id"] for row in result["hits"]]
             cursor = result["cursor"]
         assert returned == added

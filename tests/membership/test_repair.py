@@ -56,7 +56,7 @@ STEPS = int(os.environ.get("CAMPAIGN_ROUNDS", "80"))
 
 def _list_equivocation_witnesses(network: Network) -> list[str]:
     """Return the peers that have proof that a sequence number was signed twice."""
-    return [name for name, peer in network.peers.items() if homes.list_proofs(peer, "double-use")]
+    return [name for name, peer in network.peers.items() if homes.list_proofs(peer, "equivocation")]
 
 
 # Detection

@@ -231,7 +231,7 @@ def test_reputation_evidence_fades_with_the_number_of_days_the_local_peer_was_ac
     world = World(1)
     world.add_item(ME, Endorsement(), world.insights[GOOD])
     world.add_item(ME, Dispute(reason="no"), world.insights[BAD])
-    homes.add_proof(world.home, BAD, "double-use", "key", 1)
+    homes.add_proof(world.home, BAD, "equivocation", "key", 1)
     assert world.scorer.get_reputation(BAD) == Reputation(0, 1 + PROOF_WEIGHT)
     world.advance_days(30)
     assert world.scorer.get_reputation(GOOD).good == pytest.approx(0.5)
@@ -242,5 +242,5 @@ def test_reputation_evidence_fades_with_the_number_of_days_the_local_peer_was_ac
     assert world.scorer.get_reputation(BAD).bad == pytest.approx((1 + PROOF_WEIGHT) / 2)
     assert {evidence.kind for evidence in world.scorer.list_evidence(BAD)} == {
         "dispute",
-        "double-use",
+        "equivocation",
     }

@@ -118,7 +118,7 @@ def test_bad_reputation_decays_with_elapsed_time_not_with_wall_clock_jumps() -> 
     network.run_rounds(1)
     send_opinion(network, "core", insight, Dispute(reason="no"))
     core = network.peers["core"]
-    homes.add_proof(core, to_address("scout"), "double-use", "k", network.clock.wall_ms())
+    homes.add_proof(core, to_address("scout"), "equivocation", "k", network.clock.wall_ms())
     before = get_trust(network, "core", "scout")
     network.clock.shift_wall_clock(10 * 365 * DAY_MS)
     network.run_rounds(1)
@@ -144,7 +144,7 @@ def test_signing_conflicting_pages_lowers_reputation_until_key_is_declared_compr
         network.tick("core")
     core = network.peers["core"]
     (proof,) = homes.list_proofs(core)
-    assert (proof.about, proof.kind, proof.by) == (scout.address, "double-use", signer.key)
+    assert (proof.about, proof.kind, proof.by) == (scout.address, "equivocation", signer.key)
     assert get_trust(network, "core", "scout") == pytest.approx(1 / 7)
     network.rekey("scout", "retired")
     network.run_rounds(2)

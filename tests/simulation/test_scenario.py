@@ -197,22 +197,22 @@ def test_builtin_scenario_is_valid_short_and_commented(name: str) -> None:
 
 def test_builtin_scenarios_have_expected_names_and_sizes() -> None:
     assert scenario.list_scenarios() == [
-        "random-faults",
         "approvals",
+        "cross-cluster-mail",
         "five-at-home",
         "flaky-drive",
         "flash-crowd",
         "git-remote",
+        "health-alerts",
         "hostile-guest",
-        "cross-cluster-mail",
         "night",
         "office-of-fifty",
+        "random-faults",
         "split-brain",
         "squad",
         "steward-on-holiday",
         "talkative",
         "three-clusters",
-        "health-alerts",
         "year-of-ticks",
     ]
     year = scenario.load_scenario("year-of-ticks")

@@ -103,7 +103,7 @@ def test_error_that_aborts_tick_is_logged_stored_and_raised(network: FolderNetwo
     with pytest.raises(ShareError):
         run_monitored_tick(core)
     *_, entry = read_log(core, "error")
-    assert (entry["event"], entry["exit"]) == ("fault", 5)
+    assert (entry["event"], entry["exit"]) == ("failure", 5)
     assert entry["text"]
     assert read_log(core, "info")[-2]["result"] == "failed"
     assert homes.get_text(core, "last_tick_fault") == entry["text"]
@@ -229,7 +229,7 @@ def test_tick_with_read_only_home_raises_and_logs_the_error(network: FolderNetwo
     core.settings = Settings(metrics=MetricsSettings(textfile="core.prom"))
     with pytest.raises(Exception, match=r"readonly|cannot be written"):
         run_monitored_tick(core)
-    assert [entry["event"] for entry in read_log(core)][-3:] == ["metrics", "tick", "fault"]
+    assert [entry["event"] for entry in read_log(core)][-3:] == ["metrics", "tick", "failure"]
 
 
 def test_hung_shared_folder_is_logged_and_pinged_only_during_a_tick(

@@ -34,7 +34,7 @@ EVENT_MESSAGES = {
     "stuck": "process {pid} is blocked on the drive and cannot be killed; waiting for the drive",
     "ended": "the daemon exited ({code}); restarting it",
     "recovered": "working again",
-    "fault": "{error}",
+    "failure": "{error}",
     "action-required": "{text} (waiting until this is resolved)",
 }
 

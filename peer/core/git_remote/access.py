@@ -171,7 +171,7 @@ def check_move_destination(destination: str, identity: Identity, home: str | Non
         return
     exposed = [
         get_share_directory(share)
-        for share in (identity.share, *identity.former, home)
+        for share in (identity.share, *identity.former_shares, home)
         if share and share != destination
     ]
     path = get_share_directory(destination)

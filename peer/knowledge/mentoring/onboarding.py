@@ -167,4 +167,4 @@ def _format_goals(goals: Sequence[Goal]) -> list[str]:
         for goal in goals[:MAX_TOPICS]
     ]
     # A signed receipt in `sample_network/` covers this heading.
-    return ["Goals in force:", *lines] if lines else []
+    return ["Current goals:", *lines] if lines else []

@@ -312,9 +312,9 @@ class ForkDetectionChecker(Checker):
 
     Suppose that a home stores one page, and its inbox holds a genuine page with another digest
     under the correct name. After a completed tick that could read that file, the home must have
-    `double-use` evidence against the author, whether the author is hostile or was cloned. Likewise,
-    the peer must freeze (stop reading) an author's published pages if a stored one differs from the
-    hash that the author's heartbeat announced.
+    `equivocation` evidence against the author, whether the author is hostile or was cloned.
+    Likewise, the peer must freeze (stop reading) an author's published pages if a stored one
+    differs from the hash that the author's heartbeat announced.
     """
 
     name = "fork-detection"
@@ -342,7 +342,7 @@ class ForkDetectionChecker(Checker):
             if instance.view.interceptors.was_hidden(path):
                 continue
             row = instance.home.db.read_one(
-                "SELECT 1 FROM evidence WHERE about = ? AND kind = 'double-use' AND by = ?",
+                "SELECT 1 FROM evidence WHERE about = ? AND kind = 'equivocation' AND by = ?",
                 *(author, key),
             )
             if row is None:
@@ -493,7 +493,8 @@ class FalseAccusationChecker(Checker):
         if not instance.has_changed(self.name, "evidence", "stream", "problem"):
             return
         for accused, kind, key, proof in db.read(
-            "SELECT about, kind, by, data FROM evidence WHERE kind IN ('double-use', 'false-head')"
+            "SELECT about, kind, by, data FROM evidence"
+            " WHERE kind IN ('equivocation', 'false-head')"
         ):
             # Both kinds of proof start with a page.
             page = parse_document(proof.partition(b"\n")[0])

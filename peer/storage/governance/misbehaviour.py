@@ -13,7 +13,7 @@ class MisbehaviourProof(NamedTuple):
 
     Attributes:
         offender: The peer's full address.
-        kind: The type of misbehaviour, such as `double-use` or `false-head` (a heartbeat that
+        kind: The type of misbehaviour, such as `equivocation` or `false-head` (a heartbeat that
             announces a feed page with a different hash than the stored page).
         key: The key that signed the statements.
         day: The home's age in days when the proof was found.

@@ -10,7 +10,7 @@ from peer.storage.database import Database
 
 
 class ImportOptions(NamedTuple):
-    """The scope and topics of imported insights. The field names are keys in stored JSON.
+    """The scope and topics of imported insights.
 
     Attributes:
         repository: The identifier of their repository, or None for that of each file.

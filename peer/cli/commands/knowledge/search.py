@@ -58,7 +58,6 @@ from peer.knowledge.recall import RecallResult
 )
 @click.option(
     "--max-tokens",
-    "budget",
     type=click.IntRange(400),
     metavar="N",
     help="Limit the output to this many tokens, at 3 bytes per token",
