@@ -22,7 +22,7 @@ from peer.agents.base.event_fields import clean_event, clean_text
 from peer.agents.base.transcript import TranscriptEntry, append_transcript
 from peer.agents.selection import rate_limits
 from peer.agents.selection.billing import describe_api_keys, list_withheld_keys
-from peer.agents.selection.catalog import CommandEngine
+from peer.agents.selection.engines import CommandEngine
 from peer.agents.selection.ranking import is_model_name
 from peer.agents.selection.status import ALL_PAUSED_REASON, format_cooldown_name
 from peer.agents.selection.usage_windows import get_reserve_pause

@@ -6,7 +6,7 @@ import os
 
 from peer.agents.base.accounts import load_account, override_environment
 from peer.agents.selection.billing import list_withheld_keys
-from peer.agents.selection.catalog import Engine
+from peer.agents.selection.engines import Engine
 from peer.agents.selection.status import ALL_PAUSED_REASON
 from peer.core.local_peer import LocalPeer
 from peer.sandbox.environment import PROXY_VARIABLES, select_variables

@@ -22,7 +22,7 @@ from peer.agents.base.interface import Interface
 from peer.agents.base.transcript import TranscriptEntry, append_transcript
 from peer.agents.claude.terminal import ClaudeInterface
 from peer.agents.codex.terminal import CodexInterface
-from peer.agents.selection.catalog import ACP_PROFILES
+from peer.agents.selection.engines import ACP_PROFILES
 from peer.core.clock import sleep_ms
 from peer.core.text import one_line
 from peer.sandbox.launch import Launch

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from peer.agents.connect.catalog import AGENTS
+from peer.agents.connect.connector import AGENTS
 from peer.cli.commands.hook import command as hook_command
 from tests.support.agents.config_files import (
     read_files,

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from peer.agents.acp.profile import CustomProfile
 from peer.agents.gemini.login import load_gemini_login
 from peer.agents.opencode.login import load_opencode_login
-from peer.agents.selection.catalog import ACP_PROFILES
+from peer.agents.selection.engines import ACP_PROFILES
 from peer.agents.selection.login_exposure import find_login_refusal
 from peer.core.config.settings import build_settings
 from peer.core.local_peer import LocalPeer

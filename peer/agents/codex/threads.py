@@ -28,7 +28,7 @@ from peer.agents.codex.daemon import (
     DaemonError,
     connect_daemon,
 )
-from peer.agents.connect.catalog import get_agent
+from peer.agents.connect.connector import get_agent
 from peer.agents.connect.plugin_status import PluginError, query_codex_hooks
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.platform.processes import find_host_pid, list_open_files, read_command_line

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
-from peer.agents.connect.catalog import AgentProgram
+from peer.agents.connect.connector import AgentProgram
 from peer.agents.connect.config_documents import ConfigFileError, Json
 from peer.agents.connect.plugin_systems import PluginStatus, PluginSystem
 from peer.core.version import VERSION

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from peer.agents.connect.catalog import AGENTS, AgentProgram, get_agent
+from peer.agents.connect.connector import AGENTS, AgentProgram, get_agent
 from peer.cli.arguments import parse_peer
 from peer.cli.autonomy_offer import AutonomyOffer
 from peer.cli.invocation import Invocation

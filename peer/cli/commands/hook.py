@@ -25,7 +25,7 @@ from peer.sessions.waking import fail_wake
 from soma_protocol.errors import UsageError
 
 # An agent program runs the tool if its hook times out, so the hook has to fail before that. This
-# must stay below the timeout in `peer.agents.connect.catalog`.
+# must stay below the timeout in `peer.agents.connect.connector`.
 HALT_CHECK_TIMEOUT_SECONDS = 15
 MONITOR_EVENT = "Monitor"
 

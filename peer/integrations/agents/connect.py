@@ -10,7 +10,7 @@ import os
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 
-from peer.agents.connect.catalog import AgentProgram
+from peer.agents.connect.connector import AgentProgram
 from peer.agents.selection.ranking import record_connection
 from peer.core.local_peer import open_peer
 from peer.integrations.agents import install

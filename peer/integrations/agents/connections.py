@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any
 
-from peer.agents.connect.catalog import AGENTS, AgentProgram, get_agent
+from peer.agents.connect.connector import AGENTS, AgentProgram, get_agent
 from peer.agents.connect.config_documents import ConfigFileError, Json, parse_config
 from peer.agents.connect.config_files import VariablesEntry, is_our_server, read_config_file
 from peer.platform.programs import find_program

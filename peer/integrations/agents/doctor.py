@@ -10,7 +10,7 @@ import os
 from collections.abc import Sequence
 
 from peer.agents.codex.daemon import describe_protocol_problem
-from peer.agents.connect.catalog import AGENTS, AgentProgram
+from peer.agents.connect.connector import AGENTS, AgentProgram
 from peer.agents.connect.config_documents import ConfigFileError
 from peer.agents.connect.config_files import ConfigEntry, Placeholders, read_config_file
 from peer.agents.connect.plugin_status import query_plugin

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 
-from peer.agents.connect.catalog import AGENTS, AgentProgram
+from peer.agents.connect.connector import AGENTS, AgentProgram
 from peer.api.peer import Peer
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.governance.authorization import get_authorization

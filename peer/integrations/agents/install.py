@@ -13,7 +13,7 @@ import shutil
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
-from peer.agents.connect.catalog import IDENTITY_VARIABLES, AgentProgram
+from peer.agents.connect.connector import IDENTITY_VARIABLES, AgentProgram
 from peer.agents.connect.config_documents import Json
 from peer.agents.connect.config_files import (
     ConfigEntry,

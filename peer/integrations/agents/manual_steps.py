@@ -6,7 +6,7 @@ import os
 import sys
 from contextlib import suppress
 
-from peer.agents.connect.catalog import AgentProgram
+from peer.agents.connect.connector import AgentProgram
 from peer.agents.connect.hook_settings import is_our_hook
 from peer.agents.connect.plugin_status import PluginError, query_codex_hooks
 from peer.health.doctor.findings import Findings, finding_critical, finding_warn

@@ -11,7 +11,7 @@ import hashlib
 import json
 import os
 
-from peer.agents.connect.catalog import AgentProgram
+from peer.agents.connect.connector import AgentProgram
 from peer.agents.connect.config_files import Placeholders, fill_placeholders
 from peer.agents.connect.plugin_systems import PLUGIN_NAME, PluginSystem
 from peer.core.version import VERSION

@@ -25,7 +25,7 @@ from peer.core.secret_formats import find_secret, mask_secrets
 from peer.core.text import JsonModel, one_line
 from peer.core.validation import convert_to_topic
 from peer.knowledge.markdown import files
-from peer.knowledge.markdown.claude_memory import find_project_directory
+from peer.agents.claude.memory import find_project_directory
 from peer.knowledge.markdown.exporting import GENERATOR, abbreviate_network, read_exported_text
 from peer.knowledge.markdown.sections import Document, Section, parse_document, split_section
 from peer.mail.publication import queue_publication, withdraw_insight

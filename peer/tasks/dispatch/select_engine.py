@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from peer.agents.acp.engine import AcpEngine
 from peer.agents.acp.profile import CustomProfile
 from peer.agents.api.engine import ApiEngine
-from peer.agents.selection.catalog import ACP_PROFILES, ENGINES, CommandEngine, Engine
+from peer.agents.selection.engines import ACP_PROFILES, ENGINES, CommandEngine, Engine
 from peer.agents.selection.login_exposure import find_login_refusal
 from peer.agents.selection.ranking import (
     Candidate,
