@@ -1,1 +1,5 @@
-"""Agent programs: one subpackage for each, the interfaces in `base`, the catalog in `selection`."""
+"""Agent programs. Each one in `peer.catalog` has a subpackage with all of its code.
+
+They build on `base`, `connect` and `acp`. `api` is the built-in agent for model APIs, and
+`selection` chooses among the engines.
+"""

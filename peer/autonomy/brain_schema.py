@@ -6,6 +6,7 @@ import json
 import os
 from typing import Any, Final
 
+from peer.catalog import get_program
 from soma_protocol import canonical
 
 Proposal = dict[str, Any]
@@ -54,8 +55,8 @@ SCHEMA: Final[dict[str, Any]] = {
 
 def write_proposal_schema(folder: str, engine: str) -> str:
     """Write the JSON Schema that an engine must follow in a planning cycle, and return its path."""
-    # Codex accepts only a schema in which every field is required.
-    schema = SCHEMA | {"required": [*_FIELDS]} if engine == "codex" else SCHEMA
+    requires_all = get_program(engine).requires_all_schema_fields
+    schema = SCHEMA | {"required": [*_FIELDS]} if requires_all else SCHEMA
     path = os.path.join(folder, "schema.json")
     with open(path, "wb") as file:
         file.write(canonical.encode(schema))

@@ -11,6 +11,7 @@ import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
+from peer.catalog import find_marked_program
 from peer.core.caller import Caller
 from peer.locator import Locator
 from peer.platform.terminal import is_terminal
@@ -82,7 +83,7 @@ class Invocation(Locator):
         with suppress(OSError):  # The working directory may have been deleted.
             directory = os.getcwd()
         session_id = None
-        if os.environ.get("PEER_AGENT") or os.environ.get("GEMINI_CLI"):
+        if os.environ.get("PEER_AGENT") or find_marked_program(os.environ):
             from peer.integrations.agents.current_session import find_shell_session_id
 
             session_id = find_shell_session_id(peer.home, os.environ)

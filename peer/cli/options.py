@@ -163,11 +163,14 @@ def _store_option(ctx: click.Context, option: click.Parameter, value: object) ->
 
 
 def _detect_agent_shell() -> None:
-    """Set PEER_AGENT in the shell of Gemini CLI, which cannot be configured to set it."""
-    if "GEMINI_CLI" in os.environ and not {"PEER_AGENT", "PEER_TASK"} & os.environ.keys():
+    """Set PEER_AGENT in the shell of a program that cannot be configured to set it."""
+    from peer.catalog import find_marked_program
+
+    program = find_marked_program(os.environ)
+    if program and not {"PEER_AGENT", "PEER_TASK"} & os.environ.keys():
         from peer.integrations.agents.connections import export_identity
 
-        export_identity("gemini")
+        export_identity(program)
 
 
 def _check_agent_access(agent: str | None, task: str) -> None:

@@ -16,6 +16,7 @@ from pathlib import Path
 from queue import Empty, Queue
 from typing import Any
 
+from peer.catalog import PROGRAM_NAMES
 from peer.core.version import PEER_COMMAND, VERSION
 from peer.platform.process_trees import signal_process_tree, start_process_tree
 from peer.platform.processes import KILL
@@ -25,7 +26,7 @@ from soma_protocol.errors import SomaError
 TIMEOUT_S = 300  # Catches hangs only.
 _EXIT_TIMEOUT_S = 10
 # Such variables would tie the demo to the user's own peer, repository or agent session.
-_IGNORED_PREFIXES = ("PEER_", "GIT_", "CLAUDE", "CODEX", "GEMINI", "OPENCODE")
+_IGNORED_PREFIXES = ("PEER_", "GIT_", *map(str.upper, PROGRAM_NAMES))
 
 
 class Machine:

@@ -9,27 +9,25 @@ import json
 import os
 from collections.abc import Mapping
 
+from peer.catalog import list_programs
 from peer.core.local_peer import LocalPeer
 
-# The path that each variable relocates, relative to the variable's value.
-ACCOUNT_PATH_VARIABLES = {
-    "CLAUDE_CONFIG_DIR": "",
-    "CODEX_HOME": "",
-    "GEMINI_CLI_HOME": ".gemini",
-    "OPENCODE_CONFIG": "",
-    "OPENCODE_CONFIG_DIR": "",
-    "XDG_CONFIG_HOME": "opencode",
-    "XDG_DATA_HOME": "opencode",
-    "AWS_CONFIG_FILE": "",
-    "AWS_SHARED_CREDENTIALS_FILE": "",
-    "AWS_WEB_IDENTITY_TOKEN_FILE": "",
-    "AZURE_CONFIG_DIR": "",
-    "CLAUDE_CODE_CLIENT_KEY": "",
-    "CLOUDSDK_CONFIG": "",
-    "GOOGLE_APPLICATION_CREDENTIALS": "",
-}
+_CLOUD_PATH_VARIABLES = (
+    "AWS_CONFIG_FILE",
+    "AWS_SHARED_CREDENTIALS_FILE",
+    "AWS_WEB_IDENTITY_TOKEN_FILE",
+    "AZURE_CONFIG_DIR",
+    "CLOUDSDK_CONFIG",
+    "GOOGLE_APPLICATION_CREDENTIALS",
+)
 _RECORDED_KEY = "account-paths"
 _MAX_RECORDED_PATHS = 200
+
+
+def list_path_variables() -> list[tuple[str, str]]:
+    """Return each variable that relocates a login, with the login's path relative to its value."""
+    pairs = [pair for program in list_programs() for pair in program.login_path_variables.items()]
+    return pairs + [(name, "") for name in _CLOUD_PATH_VARIABLES]
 
 
 def list_account_paths(peer: LocalPeer, environment: Mapping[str, str]) -> list[str]:
@@ -37,7 +35,7 @@ def list_account_paths(peer: LocalPeer, environment: Mapping[str, str]) -> list[
     recorded = json.loads(peer.home.state.get_text(_RECORDED_KEY) or "[]")
     selected = [
         os.path.abspath(os.path.join(environment[name], part))
-        for name, part in ACCOUNT_PATH_VARIABLES.items()
+        for name, part in list_path_variables()
         if environment.get(name)
     ]
     return list(dict.fromkeys([*recorded, *selected]))

@@ -19,6 +19,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 from typing import Literal
 
+from peer.catalog import list_programs
 from peer.core.config.providers import list_key_sources
 from peer.core.local_peer import LocalPeer
 from peer.platform.shell import split_command
@@ -63,13 +64,7 @@ _CREDENTIAL_PATHS = (
     ".postgresql",
     ".cache/huggingface/token",
     ".cache/huggingface/stored_tokens",
-    ".claude",
-    ".claude.json",
-    ".codex",
-    ".gemini",
     ".config/gcloud",
-    ".config/opencode",
-    ".local/share/opencode",
 )
 # These are readable only if the worker runs as root or belongs to a privileged group.
 _SYSTEM_SECRETS = ("/etc/shadow*", "/etc/gshadow*", "/etc/ssh/*_key", "/etc/ssl/private")
@@ -260,7 +255,8 @@ def _peer_paths(peer: LocalPeer) -> list[str]:
 
 
 def _credential_paths(peer: LocalPeer) -> list[str]:
-    paths = [os.path.expanduser(f"~/{name}") for name in _CREDENTIAL_PATHS]
+    logins = [path for program in list_programs() for path in program.login_paths]
+    paths = [os.path.expanduser(f"~/{name}") for name in (*_CREDENTIAL_PATHS, *logins)]
     paths += list_account_paths(peer, os.environ)
     # Each of these settings holds either the name of a variable or the path of a file.
     paths += map(

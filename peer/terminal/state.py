@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from peer.catalog import get_program
 from peer.core.local_peer import LocalPeer
 from peer.core.lock import is_held
 from peer.core.task_paths import get_task_dir
@@ -19,7 +20,6 @@ PANE_SOCKET = "pane.sock"  # The viewer in the task's tmux session listens here.
 FINISH_MARKER = "finish-on-exit"  # Exists if the attached user has passed --finish.
 OPEN_ERROR = "interface-error"  # The reason why the worker could not open the interface.
 PENDING_PROMPT = "pending-prompt.md"  # The prompt that the agent has not fetched yet.
-TERMINAL_ENGINES = ("claude", "codex", "gemini", "opencode")
 
 
 def is_attached(peer: LocalPeer, task: Task) -> bool:
@@ -30,7 +30,7 @@ def is_attached(peer: LocalPeer, task: Task) -> bool:
 def has_interface(peer: LocalPeer, engine: str) -> bool:
     """Return whether an engine has an interactive interface. A configured command has none."""
     is_configured = engine in peer.settings.engines or engine in peer.settings.acp
-    return engine in TERMINAL_ENGINES and not is_configured
+    return bool(get_program(engine).terminal) and not is_configured
 
 
 def take_pending_prompt(task_folder: str) -> str:

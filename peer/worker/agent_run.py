@@ -16,13 +16,13 @@ from uuid import UUID
 from peer.agents.acp.engine import AcpEngine
 from peer.agents.acp.permissions import collect_answers
 from peer.agents.api.engine import ApiEngine
+from peer.agents.base.command import CommandEngine
 from peer.agents.base.engine import EngineEvent, InterruptibleEngine, Turn
 from peer.agents.base.error_kinds import classify_message, is_lost_session, is_model_limit
 from peer.agents.base.event_fields import clean_event, clean_text
 from peer.agents.base.transcript import TranscriptEntry, append_transcript
 from peer.agents.selection import rate_limits
 from peer.agents.selection.billing import describe_api_keys, list_withheld_keys
-from peer.agents.selection.engines import CommandEngine
 from peer.agents.selection.ranking import is_model_name
 from peer.agents.selection.status import ALL_PAUSED_REASON, format_cooldown_name
 from peer.agents.selection.usage_windows import get_reserve_pause

@@ -5,9 +5,10 @@ from __future__ import annotations
 import os
 
 from peer.agents.base.accounts import load_account, override_environment
+from peer.agents.base.engine import Engine
 from peer.agents.selection.billing import list_withheld_keys
-from peer.agents.selection.engines import Engine
 from peer.agents.selection.status import ALL_PAUSED_REASON
+from peer.catalog import get_program
 from peer.core.local_peer import LocalPeer
 from peer.sandbox.environment import PROXY_VARIABLES, select_variables
 from peer.storage.tasks.rows import Task
@@ -64,8 +65,7 @@ def _list_missing_secrets(
         login = engine.login_environment()
         if name in (*peer.settings.engines, *peer.settings.acp):
             login |= select_variables(os.environ, peer.settings.work.secrets.split())
-        if name == "opencode":  # These replace its configuration and its stored logins.
-            login |= select_variables(os.environ, ["OPENCODE_*_CONTENT"])
+        login |= select_variables(os.environ, get_program(name).login_overrides)
         login |= select_variables(os.environ, PROXY_VARIABLES)
         withheld = list_withheld_keys(peer, engine)
     return sorted(key for key in absent if login.get(key) == _PLACEHOLDER and key not in withheld)

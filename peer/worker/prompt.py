@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from peer.autonomy import brain, brain_prompt, votes
+from peer.catalog import list_instruction_files
 from peer.core.task_paths import FILES
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights, list_shown_ids
@@ -42,7 +43,6 @@ from soma_protocol.tasks import THINK
 
 PROMPT_FILE = "brief.md"
 REVIEWED_DIFF = "reviewed-change.diff"  # In the inputs directory of a review.
-_INSTRUCTION_FILES = ("CLAUDE.md", ".claude/CLAUDE.md", "AGENTS.md")
 _MAX_INSTRUCTION_BYTES = 32 * 1024
 INTERRUPTED = "You were interrupted. Check what your last step did before you repeat it."
 _REPOSITORY = (
@@ -351,7 +351,7 @@ def _describe_context_files(attempt: Attempt) -> Iterator[str]:
 
 def _quote_repository_instructions(directory: str) -> Iterator[str]:
     """Quote CLAUDE.md and AGENTS.md, which restricted agent programs do not load themselves."""
-    for name in _INSTRUCTION_FILES:
+    for name in list_instruction_files():
         text = None
         with suppress(UsageError), open_untrusted_file(directory, name) as file:
             text = file.read(_MAX_INSTRUCTION_BYTES).decode(errors="replace")

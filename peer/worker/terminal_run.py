@@ -15,14 +15,11 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from peer.agents.acp.terminal import AcpInterface
 from peer.agents.base.engine import EngineEvent, Turn
 from peer.agents.base.event_fields import clean_event, clean_text
 from peer.agents.base.interface import Interface
 from peer.agents.base.transcript import TranscriptEntry, append_transcript
-from peer.agents.claude.terminal import ClaudeInterface
-from peer.agents.codex.terminal import CodexInterface
-from peer.agents.selection.engines import ACP_PROFILES
+from peer.catalog import get_program
 from peer.core.clock import sleep_ms
 from peer.core.text import one_line
 from peer.sandbox.launch import Launch
@@ -166,9 +163,9 @@ class Terminal:
 def _create_interface(attempt: Attempt, engine: str) -> Interface | None:
     if not terminal_state.has_interface(attempt.peer, engine):
         return None
-    if engine in ACP_PROFILES:
-        return AcpInterface(ACP_PROFILES[engine], accepts_session_id=engine == "gemini")
-    return (ClaudeInterface if engine == "claude" else CodexInterface)(attempt.folder)
+    program = get_program(engine)
+    interface: Interface = program.load(program.terminal)(attempt.folder)
+    return interface
 
 
 class _InterfaceRun:

@@ -15,7 +15,8 @@ from typing import Any
 
 import pytest
 
-from peer.agents.claude import monitor, waker
+from peer.agents.claude import monitor
+from peer.agents.claude.waker import ClaudeWaker
 from peer.integrations.agents.receiver import is_receiving
 from peer.sessions.registry import list_live_sessions
 from peer.storage import open_home_in
@@ -140,8 +141,8 @@ def test_scripted_run_is_not_a_session(monkeypatch: pytest.MonkeyPatch, entry_po
     """SESS-35."""
     monkeypatch.setenv("CLAUDE_CODE_ENTRYPOINT", entry_point)
     arguments = ["claude"] if entry_point.startswith("sdk") else ["claude", "-p", "hello"]
-    monkeypatch.setattr(waker, "read_command_line", lambda pid: arguments)
-    assert waker.ClaudeAdapter("").identify() is None
+    monkeypatch.setattr("peer.agents.claude.waker.read_command_line", lambda pid: arguments)
+    assert ClaudeWaker("").identify() is None
 
 
 @pytest.mark.parametrize(
@@ -169,9 +170,9 @@ def test_mode_before_the_first_prompt_comes_from_the_command_line_and_settings(
     monkeypatch.setenv("CLAUDE_CONFIG_DIR", str(tmp_path))
     monkeypatch.setenv("CLAUDE_PROJECT_DIR", str(tmp_path))
     monkeypatch.setenv("CLAUDE_CODE_ENTRYPOINT", "cli")
-    monkeypatch.setattr(waker, "read_command_line", lambda pid: arguments)
-    adapter = waker.ClaudeAdapter("")
-    state = adapter.identify()
+    monkeypatch.setattr("peer.agents.claude.waker.read_command_line", lambda pid: arguments)
+    waker = ClaudeWaker("")
+    state = waker.identify()
     assert state is not None
     assert state.is_unattended is expected
-    assert adapter.read_hook_mode({"permission_mode": "plan"}) is (expected is not False)
+    assert waker.read_hook_mode({"permission_mode": "plan"}) is (expected is not False)

@@ -1,4 +1,4 @@
-"""The adapter for Codex, against a fake daemon and hand-written transcripts."""
+"""The waker for Codex, against a fake daemon and hand-written transcripts."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from peer import Peer
 from peer.agents.base.waker import ProgramState, WakeError
 from peer.agents.codex import threads
 from peer.agents.codex.daemon import describe_protocol_problem
-from peer.agents.codex.waker import CodexAdapter
-from peer.agents.selection.wakers import select_hook_adapter
+from peer.agents.codex.waker import CodexWaker
+from peer.agents.selection.wakers import select_hook_waker
 from peer.cli.invocation import Invocation
 from peer.integrations.mcp.main import build_server
-from peer.integrations.mcp.middleware import AdapterMiddleware
+from peer.integrations.mcp.middleware import WakerMiddleware
 from peer.sessions.registry import register_session
 from tests.support.agents.codex_daemon import FakeDaemon, FakeThread, serve_daemon
 from tests.support.agents.mcp_client import run_async
@@ -42,8 +42,8 @@ FULL_ACCESS = {
 
 
 @pytest.fixture
-def adapter(tmp_path: Path) -> CodexAdapter:
-    return CodexAdapter(str(tmp_path))
+def waker(tmp_path: Path) -> CodexWaker:
+    return CodexWaker(str(tmp_path))
 
 
 @pytest.fixture
@@ -64,9 +64,9 @@ def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeDaem
 
 
 @pytest.fixture
-def thread(daemon: FakeDaemon, adapter: CodexAdapter, terminal: socket.socket) -> FakeThread:
-    """Return the adapter's own thread, which was opened ten minutes ago and has had no prompt."""
-    thread = FakeThread(adapter.get_server_capabilities(), terminal.getsockname()[1])
+def thread(daemon: FakeDaemon, waker: CodexWaker, terminal: socket.socket) -> FakeThread:
+    """Return the waker's own thread, which was opened ten minutes ago and has had no prompt."""
+    thread = FakeThread(waker.get_server_capabilities(), terminal.getsockname()[1])
     daemon.load_thread("own", thread)
     set_age(daemon.codex_home / "thread-writer-locks/own.lock", 600)
     set_age(daemon.codex_home / "thread-writer-locks", 600)
@@ -87,11 +87,11 @@ def write_transcript(directory: Path, thread_id: str, *records: Json, **header: 
 
 
 def test_server_wakes_only_its_own_thread_before_the_first_prompt(
-    adapter: CodexAdapter, daemon: FakeDaemon, thread: FakeThread
+    waker: CodexWaker, daemon: FakeDaemon, thread: FakeThread
 ) -> None:
     """SESS-40."""
-    assert adapter.identify() == ProgramState(session_id="own", is_unattended=False, is_busy=False)
-    adapter.list_wakers()[0].wake("notice")
+    assert waker.identify() == ProgramState(session_id="own", is_unattended=False, is_busy=False)
+    waker.list_mechanisms()[0].wake("notice")
     assert (thread.queue, daemon.threads["other"].queue) == (["notice"], [])
 
 
@@ -99,48 +99,48 @@ def test_server_wakes_only_its_own_thread_before_the_first_prompt(
     "fields", [{"parentThreadId": "other"}, {"threadSource": "thread_title"}, {"originator": "sdk"}]
 )
 def test_thread_that_no_user_opened_is_no_session(
-    adapter: CodexAdapter, thread: FakeThread, fields: Json
+    waker: CodexWaker, thread: FakeThread, fields: Json
 ) -> None:
     """SESS-40."""
     thread.fields = fields
-    assert adapter.identify() is None
+    assert waker.identify() is None
 
 
 def test_idle_thread_sends_no_requests(
-    adapter: CodexAdapter, daemon: FakeDaemon, thread: FakeThread
+    waker: CodexWaker, daemon: FakeDaemon, thread: FakeThread
 ) -> None:
-    state = adapter.identify()
+    state = waker.identify()
     daemon.methods.clear()
-    assert adapter.inspect() == state
+    assert waker.inspect() == state
     assert daemon.methods == []
-    assert not adapter.has_changed()
+    assert not waker.has_changed()
 
 
 def test_thread_is_closed_once_its_terminal_has_gone(
-    adapter: CodexAdapter, daemon: FakeDaemon, thread: FakeThread, terminal: socket.socket
+    waker: CodexWaker, daemon: FakeDaemon, thread: FakeThread, terminal: socket.socket
 ) -> None:
     """SESS-41."""
-    adapter.identify()
-    [waker] = adapter.list_wakers()
+    waker.identify()
+    [mechanism] = waker.list_mechanisms()
     terminal.close()
     daemon.methods.clear()
-    assert adapter.inspect() is None
+    assert waker.inspect() is None
     with pytest.raises(WakeError):
-        waker.wake("notice")
+        mechanism.wake("notice")
     assert thread.queue == []
     assert "thread/resume" not in daemon.methods, "that would keep the thread loaded"
 
 
 @pytest.mark.parametrize(("age_s", "is_open"), [(0, False), (120, True)])
 def test_replaced_thread_is_closed_unless_it_outlasts_the_unload_delay(
-    adapter: CodexAdapter, daemon: FakeDaemon, thread: FakeThread, age_s: int, is_open: bool
+    waker: CodexWaker, daemon: FakeDaemon, thread: FakeThread, age_s: int, is_open: bool
 ) -> None:
     """SESS-41."""
-    adapter.identify()
+    waker.identify()
     daemon.load_thread("new", FakeThread({}, thread.terminal_port))
     set_age(daemon.codex_home / "thread-writer-locks/new.lock", age_s)
-    assert adapter.has_changed()
-    assert (adapter.inspect() is not None) == is_open
+    assert waker.has_changed()
+    assert (waker.inspect() is not None) == is_open
 
 
 @pytest.mark.parametrize(
@@ -154,63 +154,63 @@ def test_replaced_thread_is_closed_unless_it_outlasts_the_unload_delay(
     ],
 )
 def test_change_to_a_mode_without_prompts_stops_a_wake_that_was_already_allowed(
-    adapter: CodexAdapter, thread: FakeThread, settings: Json
+    waker: CodexWaker, thread: FakeThread, settings: Json
 ) -> None:
     """SESS-42."""
-    adapter.identify()
+    waker.identify()
     thread.settings = settings
     with pytest.raises(WakeError):
-        adapter.list_wakers()[0].wake("notice")
+        waker.list_mechanisms()[0].wake("notice")
     assert thread.queue == []
-    assert adapter.inspect() == ProgramState(session_id="own", is_unattended=True, is_busy=False)
+    assert waker.inspect() == ProgramState(session_id="own", is_unattended=True, is_busy=False)
 
 
 @pytest.mark.parametrize(
     "change", [{"trustStatus": "modified"}, {"enabled": False}, {"command": "another hook"}]
 )
 def test_thread_has_no_waker_until_the_halt_hook_runs(
-    adapter: CodexAdapter, daemon: FakeDaemon, thread: FakeThread, change: Json
+    waker: CodexWaker, daemon: FakeDaemon, thread: FakeThread, change: Json
 ) -> None:
     """SESS-42."""
     trusted_hook = daemon.hooks["PreToolUse"]
     daemon.hooks["PreToolUse"] = trusted_hook | change
-    assert adapter.identify() is not None
+    assert waker.identify() is not None
     with pytest.raises(WakeError):
-        adapter.list_wakers()
+        waker.list_mechanisms()
 
     daemon.hooks["PreToolUse"] = trusted_hook
     (daemon.codex_home / "config.toml").touch()
-    adapter.inspect()
-    assert adapter.list_wakers()
+    waker.inspect()
+    assert waker.list_mechanisms()
 
 
 @pytest.mark.parametrize("method", ["hooks/list", "thread/resume"])
 @pytest.mark.parametrize("result", [None, {}, {"data": [7]}])
 def test_changed_protocol_leaves_a_session_without_a_waker(
-    adapter: CodexAdapter, daemon: FakeDaemon, thread: FakeThread, method: str, result: object
+    waker: CodexWaker, daemon: FakeDaemon, thread: FakeThread, method: str, result: object
 ) -> None:
     daemon.overrides[method] = result
-    state = adapter.identify()
+    state = waker.identify()
     assert state is not None
     assert state.is_unattended is None
     with pytest.raises(WakeError):
-        adapter.list_wakers()
+        waker.list_mechanisms()
 
 
 def test_thread_is_identified_by_its_first_tool_call_if_the_daemon_has_changed(
-    adapter: CodexAdapter, daemon: FakeDaemon, thread: FakeThread
+    waker: CodexWaker, daemon: FakeDaemon, thread: FakeThread
 ) -> None:
     """SESS-31."""
     assert describe_protocol_problem(str(daemon.codex_home)) == ""
     daemon.overrides["thread/loaded/list"] = {}
     assert describe_protocol_problem(str(daemon.codex_home)) != ""
-    assert adapter.identify() is None
-    assert adapter.read_calling_session({"threadId": "own", "sessionId": "own"}) == "own"
-    assert adapter.identify() == ProgramState(session_id="own")
+    assert waker.identify() is None
+    assert waker.read_calling_session({"threadId": "own", "sessionId": "own"}) == "own"
+    assert waker.identify() == ProgramState(session_id="own")
 
 
 def test_thread_without_the_daemon_is_woken_by_command_after_its_first_prompt(
-    adapter: CodexAdapter, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    waker: CodexWaker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     program = tmp_path / "codex"
     program.write_text(f'#!/bin/sh\necho "$@" > {tmp_path}/arguments\n')
@@ -219,22 +219,22 @@ def test_thread_without_the_daemon_is_woken_by_command_after_its_first_prompt(
     monkeypatch.setattr(threads, "find_host_pid", os.getpid)
     monkeypatch.setattr(threads, "read_command_line", lambda pid: ["codex", "--no-daemon"])
     with serve_daemon(tmp_path) as daemon:
-        monkeypatch.setattr(threads, "query_codex_hooks", lambda _: daemon.hooks.values())
+        monkeypatch.setattr(threads, "query_hooks", lambda _: daemon.hooks.values())
     with (tmp_path / "thread-writer-locks/own.lock").open("w"):
-        assert adapter.identify() == ProgramState(session_id="own")
+        assert waker.identify() == ProgramState(session_id="own")
         with pytest.raises(WakeError):
-            adapter.list_wakers()
+            waker.list_mechanisms()
 
         write_transcript(tmp_path, "own", TURN)
-        assert adapter.inspect() == ProgramState(session_id="own"), "only a hook reports safety"
-        adapter.list_wakers()[0].wake("notice")
+        assert waker.inspect() == ProgramState(session_id="own"), "only a hook reports safety"
+        waker.list_mechanisms()[0].wake("notice")
         assert (tmp_path / "arguments").read_text() == "queue --thread own --message notice\n"
 
         write_transcript(tmp_path, "own", TURN, FULL_ACCESS)
-        assert adapter.inspect() == ProgramState(session_id="own", is_unattended=True)
+        assert waker.inspect() == ProgramState(session_id="own", is_unattended=True)
 
         monkeypatch.setattr(threads, "read_command_line", lambda pid: ["codex", "exec", "x"])
-        assert CodexAdapter(str(tmp_path)).identify() is None
+        assert CodexWaker(str(tmp_path)).identify() is None
 
 
 @pytest.mark.parametrize(
@@ -245,10 +245,10 @@ def test_hook_tells_a_script_from_a_terminal_by_its_transcript(
     tmp_path: Path, header: Json, is_scripted: bool
 ) -> None:
     payload = {"transcript_path": str(write_transcript(tmp_path, "own", **header))}
-    adapter = select_hook_adapter("SessionStart", payload, str(tmp_path))
-    assert adapter.name == "codex"
-    assert adapter.is_scripted_hook(payload) == is_scripted
-    assert adapter.is_scripted_hook({"transcript_path": None})
+    waker = select_hook_waker("SessionStart", payload, str(tmp_path))
+    assert waker.name == "codex"
+    assert waker.is_scripted_hook(payload) == is_scripted
+    assert waker.is_scripted_hook({"transcript_path": None})
 
 
 @pytest.mark.parametrize(
@@ -264,16 +264,16 @@ def test_hook_tells_a_script_from_a_terminal_by_its_transcript(
     ],
 )
 def test_hook_mode_includes_the_latest_sandbox_setting(
-    adapter: CodexAdapter, tmp_path: Path, mode: str, records: list[Json], is_unattended: object
+    waker: CodexWaker, tmp_path: Path, mode: str, records: list[Json], is_unattended: object
 ) -> None:
     """SESS-42."""
     path = write_transcript(tmp_path, "own", *records)
     payload = {"permission_mode": mode, "transcript_path": str(path)}
-    assert adapter.read_hook_mode(payload) is is_unattended
+    assert waker.read_hook_mode(payload) is is_unattended
 
 
 def test_server_of_a_subagent_announces_itself_and_acts_for_the_users_thread(
-    adapter: CodexAdapter, tmp_path: Path
+    waker: CodexWaker, tmp_path: Path
 ) -> None:
     """SESS-40."""
     peer = make_network(tmp_path)
@@ -281,11 +281,11 @@ def test_server_of_a_subagent_announces_itself_and_acts_for_the_users_thread(
         server = build_server(
             Invocation(home=str(peer.home), network=None, name="core", json=False)
         )
-    server.middleware.append(AdapterMiddleware(adapter))
+    server.middleware.append(WakerMiddleware(waker))
 
     async def scenario() -> None:
         async with pytest.importorskip("mcp").Client(server) as client:
-            assert client.server_capabilities.experimental == adapter.get_server_capabilities()
+            assert client.server_capabilities.experimental == waker.get_server_capabilities()
             metadata = {"threadId": "subagent", "sessionId": "own"}
             await client.call_tool("send_message", {"to": "scout", "text": "Hi."}, meta=metadata)
 

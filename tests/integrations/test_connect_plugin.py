@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from peer.agents.connect.connector import AGENTS
+from peer.agents.connect.connector import list_connectors
 from peer.cli.commands.hook import command as hook_command
 from tests.support.agents.config_files import (
     read_files,
@@ -59,7 +59,7 @@ def assert_removal_restores_settings(cli: PeerCli, account: Path) -> None:
 
 def test_every_declared_hook_event_is_handled() -> None:
     [events] = [param.type for param in hook_command.params if param.name == "event"]
-    for agent in AGENTS:
+    for agent in list_connectors():
         for hook in agent.hooks:
             assert events.convert(hook.event, None, None) == hook.event
 

@@ -1,13 +1,12 @@
-"""Gemini CLI's adapter tells sessions from scripts, and recognises YOLO mode."""
+"""Gemini CLI's waker tells sessions from scripts, and recognises YOLO mode."""
 
 from __future__ import annotations
 
 import pytest
 
 from peer.agents.base.waker import ProgramState
-from peer.agents.gemini import waker
-from peer.agents.gemini.waker import GeminiAdapter
-from peer.agents.selection.wakers import select_hook_adapter
+from peer.agents.gemini.waker import GeminiWaker
+from peer.agents.selection.wakers import select_hook_waker
 
 
 @pytest.fixture(autouse=True)
@@ -15,27 +14,27 @@ def run_in_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("CI", raising=False)
     monkeypatch.delenv("GITHUB_ACTIONS", raising=False)
     monkeypatch.setenv("GEMINI_SESSION_ID", "current")
-    monkeypatch.setattr(waker, "uses_terminal", lambda pid: True)
+    monkeypatch.setattr("peer.agents.gemini.waker.uses_terminal", lambda pid: True)
 
 
-def start_adapter(monkeypatch: pytest.MonkeyPatch, arguments: str) -> GeminiAdapter:
+def start_waker(monkeypatch: pytest.MonkeyPatch, arguments: str) -> GeminiWaker:
     command_line = ["node", "--max-old-space-size=4096", "/usr/bin/gemini", *arguments.split()]
-    monkeypatch.setattr(waker, "read_command_line", lambda pid: command_line)
-    return GeminiAdapter("")
+    monkeypatch.setattr("peer.agents.gemini.waker.read_command_line", lambda pid: command_line)
+    return GeminiWaker("")
 
 
 @pytest.mark.parametrize("arguments", ["-p Work", "--prompt=Work", "-yp Work", "--acp"])
 def test_run_without_a_user_is_no_session(monkeypatch: pytest.MonkeyPatch, arguments: str) -> None:
     """SESS-44."""
-    adapter = start_adapter(monkeypatch, arguments)
-    assert adapter.identify() is None
-    assert adapter.is_scripted_hook({})
+    waker = start_waker(monkeypatch, arguments)
+    assert waker.identify() is None
+    assert waker.is_scripted_hook({})
 
 
 def test_run_with_redirected_input_or_output_is_no_session(monkeypatch: pytest.MonkeyPatch) -> None:
     """SESS-44."""
-    monkeypatch.setattr(waker, "uses_terminal", lambda pid: False)
-    assert start_adapter(monkeypatch, "Work").identify() is None
+    monkeypatch.setattr("peer.agents.gemini.waker.uses_terminal", lambda pid: False)
+    assert start_waker(monkeypatch, "Work").identify() is None
 
 
 @pytest.mark.parametrize(
@@ -56,11 +55,11 @@ def test_approval_mode_is_read_from_the_command_line(
     monkeypatch: pytest.MonkeyPatch, arguments: str, bypasses: bool
 ) -> None:
     """SESS-44."""
-    adapter = start_adapter(monkeypatch, arguments)
-    assert adapter.identify() == ProgramState(is_unattended=bypasses)
-    assert adapter.read_hook_mode({}) is bypasses
+    waker = start_waker(monkeypatch, arguments)
+    assert waker.identify() == ProgramState(is_unattended=bypasses)
+    assert waker.read_hook_mode({}) is bypasses
 
 
 def test_shared_event_belongs_to_gemini_only_if_it_has_geminis_session_id() -> None:
-    assert select_hook_adapter("SessionStart", {"session_id": "current"}, "").name == "gemini"
-    assert select_hook_adapter("SessionStart", {"session_id": "nested"}, "").name == "claude"
+    assert select_hook_waker("SessionStart", {"session_id": "current"}, "").name == "gemini"
+    assert select_hook_waker("SessionStart", {"session_id": "nested"}, "").name == "claude"

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from peer.agents.base.waker import Adapter, ProgramState, WakeError, Waker
+from peer.agents.base.waker import ProgramState, WakeError, WakeMechanism, Waker
 from peer.integrations.agents import watcher
 from peer.integrations.agents.watcher import (
-    BROKEN_WAKER_RETRY_MS,
+    BROKEN_MECHANISM_RETRY_MS,
     MAX_SILENT_TURN_MS,
     SessionController,
     SessionWatcher,
@@ -27,7 +27,7 @@ from tests.support.polling import wait_until
 TIMEOUT_MS = 20_000
 
 
-class FakeProgram(Adapter):
+class FakeProgram(Waker):
     """A program with the mechanisms `first` and `second`, which records their use."""
 
     name = "fake"
@@ -47,10 +47,12 @@ class FakeProgram(Adapter):
     def inspect(self) -> ProgramState | None:
         return ProgramState(is_busy=self.is_busy) if self.is_open else None
 
-    def list_wakers(self) -> Sequence[Waker]:
+    def list_mechanisms(self) -> Sequence[WakeMechanism]:
         if not self.mechanisms:
             raise WakeError("it has none")
-        return [Waker(name, partial(self._wake, name), TIMEOUT_MS) for name in self.mechanisms]
+        return [
+            WakeMechanism(name, partial(self._wake, name), TIMEOUT_MS) for name in self.mechanisms
+        ]
 
     def _wake(self, name: str, notice: str) -> None:
         if name in self.refusing:
@@ -123,7 +125,7 @@ def test_mechanism_that_begins_no_turn_is_replaced_and_later_tried_again(
     assert "first" in session.row.waker_problem
     assert session.step(TIMEOUT_MS) == []
     assert session.row.waker == ""
-    assert session.step(BROKEN_WAKER_RETRY_MS) == ["first"]
+    assert session.step(BROKEN_MECHANISM_RETRY_MS) == ["first"]
     assert session.row.waker == "", "it counts as broken until a turn begins"
     session.confirm()
     session.step()
@@ -210,7 +212,7 @@ def test_extension_of_a_running_turn_is_not_repeated(session: WatchedSession) ->
     assert session.step(2 * MAX_SILENT_TURN_MS) == []
 
 
-def test_watcher_keeps_running_after_an_unexpected_error_in_an_adapter(
+def test_watcher_keeps_running_after_an_unexpected_error_in_a_waker(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     calls: list[None] = []

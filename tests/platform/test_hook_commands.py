@@ -9,8 +9,10 @@ import sys
 import pytest
 
 from peer.agents.connect import hook_settings
+from peer.agents.connect.connector import load_connector
 from peer.agents.connect.hook_settings import HookEntry
 from peer.platform.programs import find_program
+from peer.sessions import BEFORE_TOOL_EVENTS
 
 HOOK = HookEntry("settings.json", "PreToolUse", 20)
 PLACEHOLDERS = {"home": "C:\\Kay's $home", "name": "kay@lab", "file": HOOK.file, "agent": "gemini"}
@@ -19,11 +21,15 @@ PLACEHOLDERS = {"home": "C:\\Kay's $home", "name": "kay@lab", "file": HOOK.file,
 @pytest.fixture(autouse=True)
 def _use_windows_without_git(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(hook_settings, "HAS_WINDOWS_SHELLS", True)
-    monkeypatch.setattr(hook_settings, "find_git_shell", lambda name: None)
+    monkeypatch.setattr("peer.agents.claude.connect.find_git_shell", lambda name: None)
+
+
+def find_entry(agent: str) -> HookEntry:
+    return next(hook for hook in load_connector(agent).hooks if hook.event in BEFORE_TOOL_EVENTS)
 
 
 def read_hook(text: str) -> dict[str, str]:
-    (group,) = json.loads(text)["hooks"][HOOK.event]
+    [[group]] = json.loads(text)["hooks"].values()
     return dict(*group["hooks"])
 
 
@@ -32,21 +38,23 @@ def read_hook(text: str) -> dict[str, str]:
 )
 def test_powershell_hook_is_added_once_and_removed(agent: str, field: str) -> None:
     placeholders = PLACEHOLDERS | {"agent": agent}
-    text = HOOK.add_to("", placeholders, [])
+    entry = find_entry(agent)
+    text = entry.add_to("", placeholders, [])
     assert read_hook(text)[field].startswith("& ")
     assert " --home 'C:\\Kay''s $home' " in read_hook(text)[field]
-    assert HOOK.add_to(text, placeholders, []) == text
-    assert HOOK.event not in HOOK.remove_from(text, placeholders)
+    assert entry.add_to(text, placeholders, []) == text
+    assert entry.event not in entry.remove_from(text, placeholders)
 
 
 def test_claudes_hook_moves_to_git_bash_once_that_is_installed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     placeholders = PLACEHOLDERS | {"agent": "claude"}
-    text = HOOK.add_to("", placeholders, [])
+    entry = find_entry("claude")
+    text = entry.add_to("", placeholders, [])
     assert read_hook(text)["shell"] == "powershell"
-    monkeypatch.setattr(hook_settings, "find_git_shell", lambda name: name)
-    hook = read_hook(HOOK.add_to(text, placeholders, []))
+    monkeypatch.setattr("peer.agents.claude.connect.find_git_shell", lambda name: name)
+    hook = read_hook(entry.add_to(text, placeholders, []))
     assert "shell" not in hook
     assert " || " in hook["command"]
 

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from peer.agents.acp.profile import CustomProfile
 from peer.agents.gemini.login import load_gemini_login
 from peer.agents.opencode.login import load_opencode_login
-from peer.agents.selection.engines import ACP_PROFILES
+from peer.agents.selection.engines import load_engines
 from peer.agents.selection.login_exposure import find_login_refusal
 from peer.core.config.settings import build_settings
 from peer.core.local_peer import LocalPeer
@@ -145,7 +145,7 @@ def test_profile_reports_only_the_variable_that_its_login_uses(
         monkeypatch.setenv(name, name.lower())
     options = {"apiKey": "{env:GATEWAY_KEY}"}
     write_files(home, {CONFIG: {"provider": {"work": {"options": options}}}})
-    assert list(ACP_PROFILES[engine].login_environment()) == [expected]
+    assert list(load_engines()[engine].login_environment()) == [expected]
 
 
 def test_damaged_opencode_settings_are_an_error(home: Path) -> None:

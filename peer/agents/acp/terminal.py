@@ -22,7 +22,7 @@ class AcpInterface:
     safe_dialog = ""
 
     def __init__(self, profile: AcpProfile, *, accepts_session_id: bool) -> None:
-        """Bind the adapter to a program, which may take the ID of a new session from its caller."""
+        """Bind the interface to a program, which may take a new session's ID from its caller."""
         self._profile = profile
         self._accepts_session_id = accepts_session_id
         self._unreported_session = ""

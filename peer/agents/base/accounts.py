@@ -23,10 +23,11 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import NamedTuple
 
+from peer.catalog import list_programs
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.platform.terminal import is_terminal
-from peer.sandbox.account_paths import ACCOUNT_PATH_VARIABLES, record_account_paths
+from peer.sandbox.account_paths import list_path_variables, record_account_paths
 from peer.sandbox.environment import (
     CERTIFICATE_VARIABLES,
     PROXY_VARIABLES,
@@ -44,33 +45,35 @@ _GENERAL_NAMES = frozenset(
         *CERTIFICATE_VARIABLES,
         *PROXY_VARIABLES,
         *TOOLCHAIN_VARIABLES,
+        *(name for program in list_programs() for name in program.general_variables),
         *"""
         PATH USER LOGNAME SHELL LANG LANGUAGE LC_ALL LC_COLLATE LC_CTYPE LC_MESSAGES
         XDG_CACHE_HOME XDG_STATE_HOME XDG_CONFIG_DIRS XDG_DATA_DIRS XDG_RUNTIME_DIR
-        DBUS_SESSION_BUS_ADDRESS AWS_CA_BUNDLE CODEX_CA_CERTIFICATE
+        DBUS_SESSION_BUS_ADDRESS AWS_CA_BUNDLE
         ASDF_DIR ASDF_DATA_DIR ASDF_CONFIG_FILE MISE_DATA_DIR MISE_CONFIG_DIR MISE_ENV
         FNM_DIR NODENV_ROOT NODENV_VERSION NVM_BIN PNPM_HOME VOLTA_HOME BUN_INSTALL
         PYENV_VERSION RBENV_ROOT RBENV_VERSION RUSTUP_TOOLCHAIN CARGO_HOME GOPATH SDKMAN_DIR
-        DISABLE_AUTOUPDATER DISABLE_ERROR_REPORTING DISABLE_TELEMETRY
-        CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC OPENCODE_DISABLE_MODELS_FETCH OPENCODE_MODELS_PATH
         """.split(),  # noqa: SIM905 - a literal would take one line for each name
     )
 )
+_PATH_NAMES = [name for name, _ in list_path_variables()]
+_ACCOUNT_PATTERNS = [pattern for program in list_programs() for pattern in program.account_patterns]
+_SECRET_PATTERNS = [pattern for program in list_programs() for pattern in program.secret_patterns]
+# The variables of model providers are listed here, because several programs read them.
 _ACCOUNT_NAME = re.compile(
-    rf"""{"|".join(ACCOUNT_PATH_VARIABLES)}
+    rf"""{"|".join(_PATH_NAMES + _ACCOUNT_PATTERNS)}
     |ANTHROPIC_(\w+_)?(BASE_URL|MODEL|PROJECT_ID|RESOURCE|AWS_REGION)
-    |CLAUDE_CODE_(USE_[A-Z]+|SKIP_[A-Z]+_AUTH|CLIENT_CERT)
     |OPENAI_(BASE_URL|ORGANIZATION|ORG_ID|PROJECT|PROJECT_ID)
     |AWS_(PROFILE|DEFAULT_PROFILE|REGION|DEFAULT_REGION|ROLE_ARN|ENDPOINT_URL\w*)
     |GOOGLE_(CLOUD_(PROJECT|PROJECT_ID|QUOTA_PROJECT|LOCATION)|\w+_BASE_URL)
-    |GOOGLE_GENAI_(USE_[A-Z]+|API_VERSION)|GEMINI_MODEL|GEMINI_API_KEY_AUTH_MECHANISM
-    |GCLOUD_PROJECT|CLOUD_ML_REGION|VERTEX_REGION_\w+|CODE_ASSIST_ENDPOINT
+    |GOOGLE_GENAI_(USE_[A-Z]+|API_VERSION)
+    |GCLOUD_PROJECT|CLOUD_ML_REGION|VERTEX_REGION_\w+
     |AZURE_(RESOURCE_NAME|TENANT_ID|CLIENT_ID)""",
     re.VERBOSE,
 )
 _SECRET_NAME = re.compile(
-    r"""\w+_API_KEY|\w+_CUSTOM_HEADERS|ANTHROPIC_AUTH_TOKEN|CLAUDE_CODE_OAUTH_TOKEN
-    |CLAUDE_CODE_CLIENT_KEY_PASSPHRASE|OPENCODE_(CONFIG|AUTH)_CONTENT|GOOGLE_CLOUD_ACCESS_TOKEN
+    rf"""{"|".join(_SECRET_PATTERNS)}
+    |\w+_API_KEY|\w+_CUSTOM_HEADERS|ANTHROPIC_AUTH_TOKEN|GOOGLE_CLOUD_ACCESS_TOKEN
     |AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY|SESSION_TOKEN|BEARER_TOKEN_BEDROCK)
     |AZURE_CLIENT_SECRET""",
     re.VERBOSE,
@@ -79,8 +82,6 @@ _RECORD_KEY = "user-environment"
 _MAX_SEEN_VALUES = 500
 # A fingerprint tells a user's few keys apart, but is too short to confirm a guessed one.
 _FINGERPRINT_DIGITS = 6
-# Claude Code and Codex set these in the shells of their agents, also without `peer connect`.
-_AGENT_SHELL_VARIABLES = ("CLAUDECODE", "CODEX_THREAD_ID")
 
 
 class Account(NamedTuple):
@@ -247,7 +248,7 @@ def _split_environment(peer: LocalPeer) -> tuple[dict[str, str], Account]:
         elif name in _GENERAL_NAMES:
             general[name] = value
         elif is_account:
-            is_path = name in ACCOUNT_PATH_VARIABLES
+            is_path = name in _PATH_NAMES
             account.variables[name] = os.path.abspath(value) if is_path else value
         elif name in declared or _SECRET_NAME.fullmatch(name):
             account.secrets[name] = _hash_value(name, value)
@@ -288,6 +289,6 @@ def _is_user_shell(record: _Record) -> bool:
 
 
 def _is_at_terminal() -> bool:
-    if any(map(os.environ.get, _AGENT_SHELL_VARIABLES)):
+    if any(os.environ.get(program.shell_variable) for program in list_programs()):
         return False
     return os.environ.get("TERM", "dumb") not in ("", "dumb", "unknown") or is_terminal(sys.stdin)

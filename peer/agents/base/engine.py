@@ -165,7 +165,7 @@ class EngineEvent:
 
 
 class Engine(Protocol):
-    """An adapter that starts an agent program and interprets its output.
+    """The way to start an agent program for a task, and to interpret its output.
 
     Attributes:
         program: The executable.

@@ -13,7 +13,7 @@ from peer.sandbox.launch import Launch
 
 
 class Interface(Protocol):
-    """An adapter that starts the interface of an agent program and follows its session.
+    """The way to start the interface of an agent program, and to follow its session.
 
     Attributes:
         reports_events: Whether `read_events` reports the steps and the end of each turn.

@@ -1,8 +1,8 @@
 """The interface between the session runtime and an agent program.
 
-An adapter is used in two kinds of process. The session's MCP server keeps one instance, whose
-watcher thread calls `identify`, `inspect` and `list_wakers`; these may block for a second or two.
-Each hook call creates another instance, and calls only the methods that mention hooks.
+A waker is used in two kinds of process. The session's MCP server keeps one instance, whose
+watcher thread calls `identify`, `inspect` and `list_mechanisms`; these may block for a second or
+two. Each hook call creates another instance, and calls only the methods that mention hooks.
 
 The defaults describe a program that cannot be woken and whose hooks follow Claude Code's format.
 """
@@ -23,7 +23,7 @@ class WakeError(Exception):
 
 
 @record
-class Waker:
+class WakeMechanism:
     """A mechanism that starts a turn in an idle session.
 
     Attributes:
@@ -52,15 +52,15 @@ class ProgramState:
     is_busy: bool | None = None
 
 
-class Adapter:
-    """The behaviour that differs between agent programs.
+class Waker:
+    """Recognises and wakes the sessions of one agent program, and interprets their hook calls.
 
     Attributes:
         name: The program's name, as in `peer connect NAME` and in PEER_PROGRAM.
         has_own_process: Whether each session is one process that starts the MCP server and the
             hooks. If not, only the program's session id identifies a session.
         prefers_waking: Whether the program displays an extended turn as an error, or cannot extend
-            one. A turn is then extended only if no waker works.
+            one. A turn is then extended only if no mechanism works.
     """
 
     name = ""
@@ -68,7 +68,7 @@ class Adapter:
     prefers_waking = False
 
     def __init__(self, folder: str) -> None:
-        """Create an adapter for the peer in the directory `folder`."""
+        """Create a waker for the peer in the directory `folder`."""
         self.folder = folder
 
     def get_server_capabilities(self) -> dict[str, Any]:
@@ -78,7 +78,7 @@ class Adapter:
     @property
     def can_be_woken(self) -> bool:
         """Whether the program has any wake-up mechanism, even if none is available now."""
-        return type(self).list_wakers is not Adapter.list_wakers
+        return type(self).list_mechanisms is not Waker.list_mechanisms
 
     def read_calling_session(self, metadata: Mapping[str, Any]) -> str | None:
         """Return the program's own session id from the `_meta` of an MCP request, or None."""
@@ -104,7 +104,7 @@ class Adapter:
         """
         return ProgramState()
 
-    def list_wakers(self) -> Sequence[Waker]:
+    def list_mechanisms(self) -> Sequence[WakeMechanism]:
         """Return the mechanisms that are available now, best first.
 
         This is called after each `inspect`.
@@ -113,6 +113,9 @@ class Adapter:
             WakeError: There is none.
         """
         raise WakeError("the program has no way to start a turn")
+
+    def run_monitor(self, print_line: Callable[[str], None]) -> None:
+        """Serve `peer hook Monitor`, if a line of its output wakes the program's session."""
 
     def owns_hook(self, event: str, payload: HookPayload) -> bool:
         """Return whether a hook call comes from this program."""

@@ -13,7 +13,7 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
-from peer.agents.base.engine import EngineEvent, ErrorKind, Turn, UsageWindow
+from peer.agents.base.engine import Engine, EngineEvent, ErrorKind, Turn, UsageWindow
 from peer.agents.base.error_kinds import classify_status
 from peer.agents.base.event_fields import Json, parse_object, read_number, read_object, read_text
 from peer.agents.base.reset_times import parse_reset_value
@@ -397,3 +397,6 @@ def _parse_result_event(event: Json) -> EngineEvent:
     return EngineEvent(
         ended=True, answer="" if error else text, error=error, tokens=tokens, micro_usd=micro_usd
     )
+
+
+ENGINE: Engine = ClaudeEngine()

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from peer.agents.base.engine import EngineEvent, Turn
 from peer.agents.base.event_fields import Json, read_number, read_object
-from peer.agents.base.interface import SessionFile
+from peer.agents.base.interface import Interface, SessionFile
 from peer.agents.base.transcript import TranscriptEntry
 from peer.agents.claude.engine import ClaudeEngine, locate_claude_home
 from peer.platform.shell import quote_posix
@@ -35,7 +35,7 @@ _VARIABLES = {
 }
 
 
-class ClaudeInterface:
+class ClaudeInterface(Interface):
     """The `Interface` of Claude Code."""
 
     reports_events = True

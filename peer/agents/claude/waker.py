@@ -4,24 +4,24 @@ The preferred mechanism is the plugin's monitor, a command whose output lines Cl
 the model. The second is the session's messaging socket, which is undocumented. Claude Code queues a
 notice from either while a turn or a dialog is in progress.
 
-No hook runs when the user interrupts a turn, so the adapter also reads the status file that Claude
-Code keeps for each process. That file is undocumented too, and the adapter works without it.
+No hook runs when the user interrupts a turn, so the waker also reads the status file that Claude
+Code keeps for each process. That file is undocumented too, and the waker works without it.
 """
 
 from __future__ import annotations
 
 import json
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cached_property, partial
 from typing import Any
 
 from peer.agents.base.command_line import parse_options
 from peer.agents.base.waker import (
-    Adapter,
     HookPayload,
     ProgramState,
     WakeError,
+    WakeMechanism,
     Waker,
 )
 from peer.agents.claude import monitor
@@ -38,8 +38,8 @@ _MANAGED_SETTINGS_FILES = (
 )
 
 
-class ClaudeAdapter(Adapter):
-    """The adapter for Claude Code."""
+class ClaudeWaker(Waker):
+    """The waker for Claude Code."""
 
     name = "claude"
 
@@ -71,19 +71,23 @@ class ClaudeAdapter(Adapter):
         path = os.path.join(_get_config_directory(), "sessions", f"{self._host_pid}.json")
         return ProgramState(is_busy=_IS_BUSY_BY_STATUS.get(str(_read_json(path).get("status"))))
 
-    def list_wakers(self) -> Sequence[Waker]:
+    def list_mechanisms(self) -> Sequence[WakeMechanism]:
         """Return the monitor if it is running, and the socket if the session has one."""
         from peer.platform.unix_sockets import HAS_UNIX_SOCKETS
 
-        wakers = []
+        mechanisms = []
         if monitor.is_running(self.folder, self._host_pid):
             wake = partial(monitor.post_notice, self.folder, self._host_pid)
-            wakers.append(Waker("plugin monitor", wake))
+            mechanisms.append(WakeMechanism("plugin monitor", wake))
         if HAS_UNIX_SOCKETS and os.environ.get("CLAUDE_CODE_MESSAGING_SOCKET"):
-            wakers.append(Waker("session socket", _send_to_socket))
-        if not wakers:
+            mechanisms.append(WakeMechanism("session socket", _send_to_socket))
+        if not mechanisms:
             raise WakeError("the plugin's monitor is not running, and the session has no socket")
-        return wakers
+        return mechanisms
+
+    def run_monitor(self, print_line: Callable[[str], None]) -> None:
+        """Print the session's notices until Claude Code ends."""
+        monitor.run_monitor(self.folder, print_line)
 
     def owns_hook(self, event: str, payload: HookPayload) -> bool:
         """Claim every call, because Claude Code's hook format is the default one."""

@@ -1,1 +1,23 @@
 """Support for Codex."""
+
+from peer.catalog.descriptor import AgentProgram
+
+
+class Program(AgentProgram):
+    """The descriptor of Codex."""
+
+    connector = "connect:CONNECTOR"
+    waker = "waker:CodexWaker"
+    engine = "engine:ENGINE"
+    terminal = "terminal:CodexInterface"
+
+    shell_variable = "CODEX_THREAD_ID"
+    session_id_variable = "CODEX_SESSION_ID"
+
+    general_variables = ("CODEX_CA_CERTIFICATE",)
+    login_paths = (".codex",)
+    login_path_variables = {"CODEX_HOME": ""}
+    protects_login = True
+
+    model_pattern = "gpt-|codex|o[0-9]"
+    requires_all_schema_fields = True

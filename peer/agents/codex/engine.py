@@ -17,7 +17,7 @@ from pathlib import Path
 import tomlkit
 from tomlkit.exceptions import TOMLKitError
 
-from peer.agents.base.engine import EngineEvent, Turn
+from peer.agents.base.engine import Engine, EngineEvent, Turn
 from peer.agents.base.error_kinds import classify_message
 from peer.agents.base.event_fields import Json, parse_object, read_object, read_text
 from peer.agents.base.transcript import (
@@ -365,3 +365,6 @@ def _format_toml(value: object) -> str:
             + "}"
         )
     return json.dumps(value, ensure_ascii=False)
+
+
+ENGINE: Engine = CodexEngine()

@@ -18,7 +18,7 @@ import tomlkit
 
 from peer.agents.base.engine import EngineEvent, Turn
 from peer.agents.base.event_fields import Json, read_object
-from peer.agents.base.interface import SessionFile
+from peer.agents.base.interface import Interface, SessionFile
 from peer.agents.base.transcript import (
     TranscriptEntry,
     format_tool_input,
@@ -37,7 +37,7 @@ _SHARED_NAMES = ("sessions", "auth.json")  # Links into the user's home.
 _DAY_DIRECTORIES = "sessions/*/*/*"
 
 
-class CodexInterface:
+class CodexInterface(Interface):
     """The `Interface` of Codex."""
 
     reports_events = True

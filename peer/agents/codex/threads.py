@@ -20,16 +20,16 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import urlsplit
 
-from peer.agents.base.waker import ProgramState, WakeError, Waker
-from peer.agents.codex import transcript as codex_transcript
+from peer.agents.base.waker import ProgramState, WakeError, WakeMechanism
+from peer.agents.codex import transcript
+from peer.agents.codex.connect import CONNECTOR, query_hooks
 from peer.agents.codex.daemon import (
     SERVER_NAME,
     DaemonClient,
     DaemonError,
     connect_daemon,
 )
-from peer.agents.connect.connector import get_agent
-from peer.agents.connect.plugin_status import PluginError, query_codex_hooks
+from peer.agents.connect.plugin_status import PluginError
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.platform.processes import find_host_pid, list_open_files, read_command_line
 from peer.platform.programs import resolve_command
@@ -71,7 +71,7 @@ def find_thread(capabilities: Mapping[str, Any], calling_thread_id: str) -> Code
 def _find_daemon_thread(codex_home: str, capabilities: Mapping[str, Any]) -> DaemonThread | None:
     with suppress(DaemonError), connect_daemon(codex_home) as daemon:
         for thread in daemon.list_threads():
-            if thread["originator"] not in codex_transcript.INTERACTIVE_ORIGINATORS:
+            if thread["originator"] not in transcript.INTERACTIVE_ORIGINATORS:
                 continue
             status = daemon.read_server_status(thread["id"], SERVER_NAME)
             if (status.get("serverCapabilities") or {}).get("experimental") == capabilities:
@@ -130,7 +130,7 @@ class DaemonThread:
             is_busy=None if self._is_active else False,
         )
 
-    def get_waker(self) -> Waker:
+    def get_mechanism(self) -> WakeMechanism:
         """Return the daemon's queue.
 
         Raises:
@@ -138,7 +138,7 @@ class DaemonThread:
         """
         if self._problem:
             raise WakeError(self._problem)
-        return Waker("daemon queue", self._wake)
+        return WakeMechanism("daemon queue", self._wake)
 
     def _query(self, daemon: DaemonClient) -> None:
         threads = {thread["id"]: thread for thread in daemon.list_threads()}
@@ -216,16 +216,16 @@ class FileThread:
             self._locks_changed_ms = locks_changed_ms
             self._replaced_until_ms = self._find_replacement_ms() + _UNLOAD_DELAY_MS
         self._transcript_path = self._transcript_path or self._find_transcript(self._id)
-        if self._is_replaced() or codex_transcript.is_interactive(self._transcript_path) is False:
+        if self._is_replaced() or transcript.is_interactive(self._transcript_path) is False:
             return None
         # Only a hook may report that prompts are in force, which also proves that hooks run.
         return ProgramState(
             session_id=self._id,
-            is_unattended=codex_transcript.is_unattended(self._transcript_path) or None,
-            is_busy=False if codex_transcript.has_turn_ended(self._transcript_path) else None,
+            is_unattended=transcript.is_unattended(self._transcript_path) or None,
+            is_busy=False if transcript.has_turn_ended(self._transcript_path) else None,
         )
 
-    def get_waker(self) -> Waker:
+    def get_mechanism(self) -> WakeMechanism:
         """Return the command `codex queue`.
 
         Raises:
@@ -237,12 +237,12 @@ class FileThread:
         if settings_ms != self._settings_ms:
             self._settings_ms = settings_ms
             try:
-                self._hook_problem = _describe_hook_problem(query_codex_hooks(get_agent("codex")))
+                self._hook_problem = _describe_hook_problem(query_hooks(CONNECTOR))
             except PluginError as error:
                 self._hook_problem = str(error)
         if self._hook_problem:
             raise WakeError(self._hook_problem)
-        return Waker("codex queue", self._wake, _COMMAND_WAKE_TIMEOUT_MS)
+        return WakeMechanism("codex queue", self._wake, _COMMAND_WAKE_TIMEOUT_MS)
 
     def _is_replaced(self) -> bool:
         return SystemClock().wall_ms() < self._replaced_until_ms
@@ -262,7 +262,7 @@ class FileThread:
                 load_ms
                 for path in filter(_is_thread_lock, list_open_files(self._terminal_pid))
                 if (load_ms := _read_modification_ms(path)) > own_ms
-                and codex_transcript.is_interactive(self._find_transcript(_get_thread_id(path)))
+                and transcript.is_interactive(self._find_transcript(_get_thread_id(path)))
                 is not False
             ),
             default=0,

@@ -2,7 +2,7 @@
 
 Codex starts one MCP server per thread, as it calls a conversation. Hooks, tool calls and the shell
 report the thread's id, and nothing else identifies a session, because one process can run the
-threads of many terminals. `codex_threads` finds the thread of this server and wakes it.
+threads of many terminals. `threads` finds the thread of this server and wakes it.
 """
 
 from __future__ import annotations
@@ -11,15 +11,15 @@ import os
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from peer.agents.base.waker import Adapter, HookPayload, ProgramState, Waker
-from peer.agents.codex import transcript as codex_transcript
+from peer.agents.base.waker import HookPayload, ProgramState, WakeMechanism, Waker
+from peer.agents.codex import transcript
 
 if TYPE_CHECKING:
     from peer.agents.codex.threads import CodexThread
 
 
-class CodexAdapter(Adapter):
-    """The adapter for Codex."""
+class CodexWaker(Waker):
+    """The waker for Codex."""
 
     name = "codex"
     has_own_process = False
@@ -57,9 +57,9 @@ class CodexAdapter(Adapter):
         """Return the thread's state, or None if no terminal shows it any more."""
         return None if self._thread is None else self._thread.inspect()
 
-    def list_wakers(self) -> Sequence[Waker]:
+    def list_mechanisms(self) -> Sequence[WakeMechanism]:
         """Return the thread's message queue, provided that Codex runs the hooks."""
-        return super().list_wakers() if self._thread is None else [self._thread.get_waker()]
+        return super().list_mechanisms() if self._thread is None else [self._thread.get_mechanism()]
 
     def owns_hook(self, event: str, payload: HookPayload) -> bool:
         """Recognise Codex by its turn id or, outside a turn, by the name of its transcript."""
@@ -68,11 +68,11 @@ class CodexAdapter(Adapter):
 
     def is_scripted_hook(self, payload: HookPayload) -> bool:
         """Consult the transcript, because `codex exec` sends the same payloads as a terminal."""
-        return not codex_transcript.is_interactive(_get_transcript_path(payload))
+        return not transcript.is_interactive(_get_transcript_path(payload))
 
     def read_hook_mode(self, payload: HookPayload) -> bool | None:
         """Also consult the transcript, because `permission_mode` ignores the sandbox."""
-        return super().read_hook_mode(payload) or codex_transcript.is_unattended(
+        return super().read_hook_mode(payload) or transcript.is_unattended(
             _get_transcript_path(payload)
         )
 

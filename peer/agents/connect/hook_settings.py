@@ -1,17 +1,18 @@
 """Write the hook commands into the settings of an agent program.
 
-Claude Code, Codex and Gemini CLI read a hook's exit code in the same way: 2 blocks the action, and
+All supported programs read a hook's exit code in the same way: 2 blocks the action, and
 any other failure is reported and ignored. The shell command therefore translates every failure,
 including a missing interpreter. Before a tool call it exits with 2, because the peer may be halted.
 For other events it exits with 1, because 2 would force the agent to continue its turn.
 
 The command must be in the syntax of the shell that the program uses, because a syntax error does
-not block anything. On Windows that is PowerShell, except that Claude Code prefers Git Bash.
+not block anything. On Windows that is PowerShell, unless the entry chooses another.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from typing import Any
 
 from peer.agents.connect.config_documents import Json, invalid_file_error
@@ -19,7 +20,6 @@ from peer.agents.connect.config_files import Placeholders, edit_object
 from peer.core.version import PEER_COMMAND
 from peer.platform.shell import (
     HAS_WINDOWS_SHELLS,
-    find_git_shell,
     join_posix,
     join_powershell,
     quote_posix,
@@ -28,6 +28,10 @@ from peer.platform.shell import (
 from peer.sessions import BEFORE_TOOL_EVENTS
 from soma_protocol.records import record
 
+WindowsHookBuilder = Callable[[str, str], Json]
+HOOK_TIMEOUT_SECONDS = 20
+COMMON_EVENTS = ("SessionStart", "UserPromptSubmit", "PreToolUse", "Stop", "SessionEnd")
+WITHOUT_HOOKS = "so messages do not reach it and halts do not stop it"
 _OUR_COMMAND = r"""(?:^|[ /\\])peer(?:\.exe)?['"]? hook \w+ --home .+ --as \S+ """
 _ANY_SUFFIX = r"(?:\|\| \{ printf |if \(\$LASTEXITCODE )"
 
@@ -41,17 +45,19 @@ class HookEntry:
         event: The program's name for the event.
         timeout: The time limit, in the unit that the program uses.
         matcher: The pattern of the tools that trigger the hook, if the event concerns a tool.
+        on_windows: Returns the entry's members on Windows, given the POSIX and PowerShell commands.
     """
 
     file: str
     event: str
     timeout: int
     matcher: str = ""
+    on_windows: WindowsHookBuilder | None = None
     is_self_identifying = True
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Return the settings text with the hook added, or with its command updated in place."""
-        fields = _build_fields(self.event, placeholders)
+        fields = _build_fields(self.event, placeholders, self.on_windows)
 
         def add_hook(events: Json) -> None:
             groups = events.setdefault(self.event, [])
@@ -84,6 +90,19 @@ class HookEntry:
         return edit_object(text, self.file, ("hooks",), remove_hook)
 
 
+def build_hooks(
+    file: str,
+    *events: str,
+    timeout: int = HOOK_TIMEOUT_SECONDS,
+    on_windows: WindowsHookBuilder | None = None,
+) -> tuple[HookEntry, ...]:
+    """Return a `HookEntry` for each event. The one that enforces halts matches every tool."""
+    return tuple(
+        HookEntry(file, event, timeout, "*" if event in BEFORE_TOOL_EVENTS else "", on_windows)
+        for event in events
+    )
+
+
 def is_our_hook(hook: object) -> bool:
     """Return whether any version of `peer connect` wrote a hook's entry."""
     return isinstance(hook, dict) and bool(
@@ -91,19 +110,10 @@ def is_our_hook(hook: object) -> bool:
     )
 
 
-def build_hook_command(event: str, placeholders: Placeholders) -> str:
-    """Return the shell command that passes an event to `peer hook`, without failure handling."""
-    join = join_powershell if _uses_powershell(placeholders) else join_posix
-    return join(_list_arguments(event, placeholders))
-
-
-def _list_arguments(event: str, placeholders: Placeholders) -> list[str]:
+def list_hook_arguments(event: str, placeholders: Placeholders) -> list[str]:
+    """Return the command that passes an event to `peer hook`."""
     options = ["--home", str(placeholders["home"]), "--as", str(placeholders["name"])]
     return [*PEER_COMMAND, "hook", event, *options]
-
-
-def _uses_powershell(placeholders: Placeholders) -> bool:
-    return HAS_WINDOWS_SHELLS and not (placeholders["agent"] == "claude" and find_git_shell("bash"))
 
 
 def _find_our_hooks(group: Any) -> list[Json]:
@@ -113,7 +123,9 @@ def _find_our_hooks(group: Any) -> list[Json]:
     return [hook for hook in hooks if is_our_hook(hook)]
 
 
-def _build_fields(event: str, placeholders: Placeholders) -> Json:
+def _build_fields(
+    event: str, placeholders: Placeholders, on_windows: WindowsHookBuilder | None
+) -> Json:
     """Return the members of a hook's entry that give its command and its shell."""
     if event in BEFORE_TOOL_EVENTS:
         problem = "cannot check whether this agent is halted, so the tool call is blocked"
@@ -131,21 +143,16 @@ def _build_fields(event: str, placeholders: Placeholders) -> Json:
         " to repair the hooks, or add --remove to disconnect. If soma-network was uninstalled,"
         f" {removal}"
     )
-    arguments = _list_arguments(event, placeholders)
+    arguments = list_hook_arguments(event, placeholders)
     posix = (
         f"{join_posix(arguments)} ||"
         f" {{ printf '%s\\n' {quote_posix(message)} >&2; exit {exit_code}; }}"
     )
-    if not _uses_powershell(placeholders):
+    if not HAS_WINDOWS_SHELLS:
         return {"command": posix}
     # If the program cannot be started, the variable is unset, which also differs from 0.
     powershell = (
         f"{join_powershell(arguments)}; if ($LASTEXITCODE -ne 0)"
         f" {{ [Console]::Error.WriteLine({quote_powershell(message)}); exit {exit_code} }}"
     )
-    match placeholders["agent"]:
-        case "claude":
-            return {"command": powershell, "shell": "powershell"}
-        case "codex":
-            return {"command": posix, "commandWindows": powershell}
-    return {"command": powershell}
+    return on_windows(posix, powershell) if on_windows else {"command": powershell}

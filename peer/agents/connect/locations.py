@@ -17,11 +17,13 @@ class ConfigDirectory:
         default: The directory's path as the program's documentation gives it, such as `~/.codex`.
         variable: The environment variable that relocates it, if there is one.
         subdirectory: The directory's path relative to the value of that variable.
+        accepts_jsonc: Whether the program reads `NAME.jsonc` as well as `NAME.json`.
     """
 
     default: str
     variable: str = ""
     subdirectory: str = ""
+    accepts_jsonc: bool = False
 
     def read_variables(self) -> dict[str, str]:
         """Return the relocating variable with an absolute path as its value, if it is set."""
@@ -41,8 +43,8 @@ class ConfigDirectory:
             path = os.path.abspath(os.path.join(base, self.subdirectory, relative_path))
         else:
             path = expand_user_path(file)
-        # opencode accepts both extensions, and the user should not end up with two files.
-        if path.endswith("opencode.json") and not os.path.exists(path):
+        # The user should not end up with two files.
+        if self.accepts_jsonc and path.endswith(".json") and not os.path.exists(path):
             return f"{path}c" if os.path.exists(f"{path}c") else path
         return path
 

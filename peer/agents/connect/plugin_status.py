@@ -11,10 +11,9 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
-from peer.agents.connect.connector import AgentProgram
-from peer.agents.connect.config_documents import ConfigFileError, Json
+from peer.agents.connect.config_documents import ConfigFileError
+from peer.agents.connect.connector import Connector
 from peer.agents.connect.plugin_systems import PluginStatus, PluginSystem
-from peer.core.version import VERSION
 from peer.platform.process_trees import (
     signal_process_tree,
     start_process_tree,
@@ -37,7 +36,7 @@ class PluginError(ConfigFileError):
 
 
 def query_plugin(
-    agent: AgentProgram, system: PluginSystem, variables: Mapping[str, str] | None = None
+    agent: Connector, system: PluginSystem, variables: Mapping[str, str] | None = None
 ) -> PluginStatus | None:
     """Return the status of the plugin in a program, or None if it is not installed.
 
@@ -59,7 +58,7 @@ def query_plugin(
     raise PluginError(f"`{command}` does not list plugins")
 
 
-def require_plugin_commands(agent: AgentProgram, system: PluginSystem) -> None:
+def require_plugin_commands(agent: Connector, system: PluginSystem) -> None:
     """Check that a program has plugin commands.
 
     The programs write state files whenever they start, so this uses an empty configuration
@@ -72,39 +71,8 @@ def require_plugin_commands(agent: AgentProgram, system: PluginSystem) -> None:
         query_plugin(agent, system, {agent.directory.variable: directory})
 
 
-def query_codex_hooks(agent: AgentProgram) -> list[Json]:
-    """Return the hooks that Codex has loaded, each with `command`, `enabled` and `trustStatus`.
-
-    Raises:
-        PluginError: Codex is not on PATH, or does not list its hooks.
-    """
-    requests = (
-        {
-            "id": 1,
-            "method": "initialize",
-            "params": {"clientInfo": {"name": "peer", "version": VERSION}},
-        },
-        {"method": "initialized"},
-        {"id": 2, "method": "hooks/list", "params": {"cwds": [get_system_directory()]}},
-    )
-    with (
-        suppress(OSError, ValueError, LookupError, TypeError, AttributeError),
-        _start_program(agent, ("app-server",), {}, stderr=subprocess.DEVNULL) as process,
-    ):
-        assert process.stdin is not None
-        assert process.stdout is not None
-        process.stdin.write("".join(f"{json.dumps(request)}\n" for request in requests).encode())
-        process.stdin.flush()  # The server stops as soon as its input is closed.
-        for line in process.stdout:
-            response = json.loads(line)
-            if response.get("id") == 2:
-                process.communicate()
-                return [dict(hook) for hook in response["result"]["data"][0]["hooks"]]
-    raise PluginError("Codex does not list its hooks")
-
-
 def _read_output(
-    agent: AgentProgram, arguments: Sequence[str], variables: Mapping[str, str], directory: str
+    agent: Connector, arguments: Sequence[str], variables: Mapping[str, str], directory: str
 ) -> str:
     """Run one of a program's subcommands and return its output, or "" if it waits for a prompt.
 
@@ -117,7 +85,7 @@ def _read_output(
     with (
         open(read_end, "rb") as reader,
         open(write_end, "wb", buffering=0) as writer,
-        _start_program(
+        start_program(
             agent, arguments, variables, stdin=read_end, stderr=subprocess.PIPE, directory=directory
         ) as process,
     ):
@@ -133,8 +101,8 @@ def _read_output(
 
 
 @contextmanager
-def _start_program(
-    agent: AgentProgram,
+def start_program(
+    agent: Connector,
     arguments: Sequence[str],
     variables: Mapping[str, str],
     *,
@@ -142,7 +110,19 @@ def _start_program(
     stdin: int = subprocess.PIPE,
     directory: str = "",
 ) -> Iterator[subprocess.Popen[bytes]]:
-    """Start an agent program with pipes, and kill it on exit or after the time limit."""
+    """Start an agent program with pipes, and kill it on exit or after the time limit.
+
+    Args:
+        agent: The program.
+        arguments: Its arguments.
+        variables: Additional environment variables.
+        stderr: The destination of its error output, as for `subprocess.Popen`.
+        stdin: The source of its input, likewise.
+        directory: Its working directory. By default, it is outside every project.
+
+    Raises:
+        PluginError: The program is not on PATH, or cannot be started.
+    """
     program = find_program(agent.name)
     if program is None:
         raise PluginError(f"`{agent.name}` is not on PATH")

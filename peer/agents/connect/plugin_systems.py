@@ -1,10 +1,8 @@
-"""The plugin systems of Claude Code, Codex and Gemini CLI: manifests, commands and listings.
+"""The plugin system of an agent program: manifests, commands and listings.
 
 `peer connect` generates one plugin per program (see `plugin_folder`) and installs it with the
-program's own commands. Claude Code and Gemini CLI then load it in place, and Codex loads a copy.
+program's own commands. The program then loads it either in place or from a copy.
 Arguments may contain the placeholder `{plugin}`, the plugin's folder.
-
-Observed with Claude Code 2.1.358, Codex 0.177.3 and Gemini CLI 0.72.
 """
 
 from __future__ import annotations
@@ -15,8 +13,6 @@ from typing import Any
 
 from peer.agents.connect.config_documents import Json, KeyPath
 from peer.agents.connect.config_files import Placeholders
-from peer.agents.connect.hook_settings import build_hook_command
-from peer.agents.connect.permissions import PRE_APPROVED_TOOLS
 from soma_protocol.records import record
 
 PLUGIN_NAME = "peer"
@@ -73,7 +69,7 @@ class PluginSystem:
     environment: Mapping[str, str] = field(default_factory=dict)
 
 
-def _build_marketplace(metadata: Json, server: Json) -> Json:
+def build_marketplace(metadata: Json, server: Json) -> Json:
     """Return the manifests of a marketplace that consists of one plugin."""
     return {
         ".claude-plugin/plugin.json": metadata,
@@ -86,128 +82,12 @@ def _build_marketplace(metadata: Json, server: Json) -> Json:
     }
 
 
-def _build_claude_manifests(metadata: Json, server: Json, placeholders: Placeholders) -> Json:
-    """Return the manifests with a monitor, whose output wakes an idle session."""
-    monitor = {
-        "name": "inbox",
-        "description": "peer messages",
-        "command": build_hook_command("Monitor", placeholders),
-    }
-    metadata = metadata | {"experimental": {"monitors": "./monitors/monitors.json"}}
-    return _build_marketplace(metadata, server) | {"monitors/monitors.json": [monitor]}
-
-
-def _build_codex_manifests(metadata: Json, server: Json, placeholders: Placeholders) -> Json:
-    approvals = {tool: {"approval_mode": "approve"} for tool in PRE_APPROVED_TOOLS}
-    return _build_marketplace(metadata, server | {"tools": approvals})
-
-
-def _build_gemini_manifests(metadata: Json, server: Json, placeholders: Placeholders) -> Json:
-    return {"gemini-extension.json": metadata | {"mcpServers": {"peer": server}}}
-
-
-def _parse_claude_listing(listing: Any) -> PluginStatus | None:
-    for plugin in _require_list(listing):
-        if plugin["id"] == PLUGIN_ID and plugin["scope"] == "user":
-            return PluginStatus(plugin["version"], plugin["enabled"] and not plugin.get("errors"))
-    return None
-
-
-def _parse_codex_listing(listing: Any) -> PluginStatus | None:
-    for plugin in _require_list(listing["installed"]):
-        if plugin["pluginId"] == PLUGIN_ID:
-            return PluginStatus(plugin["version"], plugin["enabled"])
-    return None
-
-
-def _parse_gemini_listing(listing: Any) -> PluginStatus | None:
-    for extension in _require_list(listing):
-        if extension["name"] == PLUGIN_NAME:
-            return PluginStatus(extension["version"], extension["isActive"])
-    return None
-
-
-def _require_list(value: Any) -> list[Any]:
+def require_list(value: Any) -> list[Any]:
+    """Return a listing of plugins, or raise TypeError if it is not a list."""
     if not isinstance(value, list):
         raise TypeError("expected a list of plugins")
     return value
 
 
-_ADD_MARKETPLACE = ("plugin", "marketplace", "add", "{plugin}")
-_REMOVE_MARKETPLACE = ("plugin", "marketplace", "remove", MARKETPLACE_NAME)
-_GEMINI_LINK_FILE = f"~/.gemini/extensions/{PLUGIN_NAME}/.gemini-extension-install.json"
-
-CLAUDE_PLUGINS = PluginSystem(
-    build_manifests=_build_claude_manifests,
-    server_file=".mcp.json",
-    steps=(
-        (_ADD_MARKETPLACE, _REMOVE_MARKETPLACE),
-        (("plugin", "install", PLUGIN_ID), ("plugin", "uninstall", PLUGIN_ID)),
-    ),
-    refresh_steps=(
-        _ADD_MARKETPLACE,
-        ("plugin", "install", PLUGIN_ID),
-        ("plugin", "update", PLUGIN_ID),
-    ),
-    list_arguments=("plugin", "list", "--json"),
-    parse_listing=_parse_claude_listing,
-    source=(
-        "~/.claude/settings.json",
-        ("extraKnownMarketplaces", MARKETPLACE_NAME, "source", "path"),
-    ),
-    namesakes=(
-        ("~/.claude/settings.json", ("extraKnownMarketplaces", MARKETPLACE_NAME)),
-        ("~/.claude/plugins/known_marketplaces.json", (MARKETPLACE_NAME,)),
-    ),
-    keys={
-        "~/.claude/settings.json": (
-            ("enabledPlugins", PLUGIN_ID),
-            ("extraKnownMarketplaces", MARKETPLACE_NAME),
-        ),
-        "~/.claude/plugins/installed_plugins.json": (("plugins", PLUGIN_ID),),
-        "~/.claude/plugins/known_marketplaces.json": ((MARKETPLACE_NAME,),),
-    },
-    directories=(f"~/.claude/plugins/cache/{MARKETPLACE_NAME}",),
-)
-
-CODEX_PLUGINS = PluginSystem(
-    build_manifests=_build_codex_manifests,
-    server_file=".mcp.json",
-    steps=(
-        (_ADD_MARKETPLACE, _REMOVE_MARKETPLACE),
-        (("plugin", "add", PLUGIN_ID), ("plugin", "remove", PLUGIN_ID)),
-    ),
-    refresh_steps=(("plugin", "add", PLUGIN_ID),),
-    # Without the filter, a broken marketplace of the user's would make the command fail.
-    list_arguments=("plugin", "list", "--marketplace", MARKETPLACE_NAME, "--json"),
-    parse_listing=_parse_codex_listing,
-    source=("~/.codex/config.toml", ("marketplaces", MARKETPLACE_NAME, "source")),
-    namesakes=(("~/.codex/config.toml", ("marketplaces", MARKETPLACE_NAME)),),
-    keys={"~/.codex/config.toml": (("plugins", PLUGIN_ID), ("marketplaces", MARKETPLACE_NAME))},
-    directories=(f"~/.codex/plugins/cache/{MARKETPLACE_NAME}",),
-)
-
-GEMINI_EXTENSIONS = PluginSystem(
-    build_manifests=_build_gemini_manifests,
-    server_file="gemini-extension.json",
-    steps=(
-        (("extensions", "link", "{plugin}", "--consent"), ("extensions", "uninstall", PLUGIN_NAME)),
-    ),
-    refresh_steps=(("extensions", "enable", PLUGIN_NAME),),
-    list_arguments=("extensions", "list", "--output-format", "json"),
-    # `extensions disable` affects only the directories below the user's home.
-    list_directory="~/.gemini",
-    parse_listing=_parse_gemini_listing,
-    source=(_GEMINI_LINK_FILE, ("source",)),
-    namesakes=(
-        (_GEMINI_LINK_FILE, ("source",)),
-        (f"~/.gemini/extensions/{PLUGIN_NAME}/gemini-extension.json", ("name",)),
-    ),
-    keys={
-        _GEMINI_LINK_FILE: (("source",), ("type",)),
-        "~/.gemini/extensions/extension-enablement.json": ((PLUGIN_NAME,),),
-    },
-    directories=(f"~/.gemini/extensions/{PLUGIN_NAME}",),
-    # Otherwise `--consent` permanently trusts the command's working directory and all below it.
-    environment={"GEMINI_CLI_TRUST_WORKSPACE": "true"},
-)
+ADD_MARKETPLACE = ("plugin", "marketplace", "add", "{plugin}")
+REMOVE_MARKETPLACE = ("plugin", "marketplace", "remove", MARKETPLACE_NAME)

@@ -1,1 +1,22 @@
 """Support for Gemini CLI."""
+
+from peer.catalog.descriptor import AgentProgram
+
+
+class Program(AgentProgram):
+    """The descriptor of Gemini CLI."""
+
+    connector = "connect:CONNECTOR"
+    waker = "waker:GeminiWaker"
+    engine = "engine:ENGINE"
+    terminal = "engine:create_interface"
+
+    marker = "GEMINI_CLI"
+    is_identified_by_marker = True
+
+    account_patterns = ("GEMINI_MODEL", "GEMINI_API_KEY_AUTH_MECHANISM", "CODE_ASSIST_ENDPOINT")
+    login_paths = (".gemini",)
+    login_path_variables = {"GEMINI_CLI_HOME": ".gemini"}
+
+    model_pattern = "gemini"
+    edit_tools = {"replace": "file_path", "write_file": "file_path"}

@@ -14,8 +14,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from peer.agents.acp.engine import AcpEngine
 from peer.agents.acp.job import SERVER_NAME
-from peer.agents.base.engine import Turn
+from peer.agents.acp.terminal import AcpInterface
+from peer.agents.base.engine import Engine, Turn
+from peer.agents.base.interface import Interface
 from peer.agents.base.whole_agent import (
     AgentSetup,
     create_private_directory,
@@ -184,3 +187,11 @@ def _list_project_configuration(turn: Turn) -> list[str]:
         )
     paths = (os.path.join(directory, name) for name in _PROJECT_CONFIGURATION)
     return [directory] if any(map(os.path.lexists, paths)) else []
+
+
+def create_interface(task_folder: str) -> Interface:
+    """Return the interactive interface for a task."""
+    return AcpInterface(GeminiProfile(), accepts_session_id=True)
+
+
+ENGINE: Engine = AcpEngine(GeminiProfile())

@@ -13,7 +13,7 @@ import zlib
 from functools import cached_property
 
 from peer.agents.base.command_line import parse_options
-from peer.agents.base.waker import Adapter, HookPayload, ProgramState
+from peer.agents.base.waker import HookPayload, ProgramState, Waker
 from peer.platform.processes import find_host_pid, read_command_line, uses_terminal
 
 _SESSION_VARIABLE = "GEMINI_SESSION_ID"  # Only hooks have it.
@@ -22,8 +22,8 @@ _SCRIPT_OPTIONS = ("p", "prompt", "acp", "experimental-acp")
 _MODES_WITH_PROMPTS = ("default", "auto_edit", "plan")
 
 
-class GeminiAdapter(Adapter):
-    """The adapter for Gemini CLI."""
+class GeminiWaker(Waker):
+    """The waker for Gemini CLI."""
 
     name = "gemini"
 

@@ -1,1 +1,30 @@
 """Support for opencode."""
+
+from peer.catalog.descriptor import AgentProgram
+
+
+class Program(AgentProgram):
+    """The descriptor of opencode."""
+
+    connector = "connect:CONNECTOR"
+    waker = "waker:OpencodeWaker"
+    engine = "engine:ENGINE"
+    terminal = "engine:create_interface"
+    credential_check = "login:has_credential"
+
+    marker = "OPENCODE"
+    pid_variable = "OPENCODE_PID"
+    session_variable_prefixes = ("PEER_OPENCODE_",)
+
+    general_variables = ("OPENCODE_DISABLE_MODELS_FETCH", "OPENCODE_MODELS_PATH")
+    secret_patterns = ("OPENCODE_(CONFIG|AUTH)_CONTENT",)
+    login_overrides = ("OPENCODE_*_CONTENT",)
+    login_paths = (".config/opencode", ".local/share/opencode")
+    login_path_variables = {
+        "OPENCODE_CONFIG": "",
+        "OPENCODE_CONFIG_DIR": "",
+        "XDG_CONFIG_HOME": "opencode",
+        "XDG_DATA_HOME": "opencode",
+    }
+
+    edit_tools = {"edit": "filePath", "multiedit": "filePath", "write": "filePath"}

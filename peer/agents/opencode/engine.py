@@ -17,9 +17,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from peer.agents.acp.engine import AcpEngine
 from peer.agents.acp.job import SERVER_NAME
-from peer.agents.base.engine import Turn
+from peer.agents.acp.terminal import AcpInterface
+from peer.agents.base.engine import Engine, Turn
 from peer.agents.base.event_fields import Json
+from peer.agents.base.interface import Interface
 from peer.agents.base.whole_agent import (
     AgentSetup,
     create_private_directory,
@@ -238,3 +241,11 @@ def _renew_login(login: OpencodeLogin, home: str) -> None:
             timeout=_RENEWAL_TIMEOUT_S,
             check=False,
         )
+
+
+def create_interface(task_folder: str) -> Interface:
+    """Return the interactive interface for a task."""
+    return AcpInterface(OpencodeProfile(), accepts_session_id=False)
+
+
+ENGINE: Engine = AcpEngine(OpencodeProfile())

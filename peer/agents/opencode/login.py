@@ -285,3 +285,11 @@ def merge_objects(base: Json, override: Json) -> Json:
             merge_objects(_get_object(base, key), value) if isinstance(value, dict) else value
         )
     return merged
+
+
+def has_credential(model: str) -> bool:
+    """Return whether the login for a model includes a credential, or cannot be determined."""
+    try:
+        return load_opencode_login(model).has_credential
+    except UsageError:
+        return True

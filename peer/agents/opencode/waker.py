@@ -1,6 +1,6 @@
 """opencode: recognise an interactive session, and wake it through the plugin.
 
-The plugin (`opencode-plugin.js`) runs inside opencode. It starts the MCP server with the port and
+The plugin (`plugin.js`) runs inside opencode. It starts the MCP server with the port and
 token of a loopback channel, and starts turns with opencode's in-process client. Waking therefore
 needs neither `--port` nor the server's password.
 
@@ -20,10 +20,10 @@ from typing import Any
 
 from peer.agents.base.command_line import parse_options
 from peer.agents.base.waker import (
-    Adapter,
     HookPayload,
     ProgramState,
     WakeError,
+    WakeMechanism,
     Waker,
 )
 from peer.platform.processes import find_host_pid, read_command_line
@@ -35,14 +35,14 @@ _TIMEOUT_S = 15
 _MAX_RESPONSE_BYTES = 4_096
 
 
-class OpencodeAdapter(Adapter):
-    """The adapter for opencode."""
+class OpencodeWaker(Waker):
+    """The waker for opencode."""
 
     name = "opencode"
     prefers_waking = True  # opencode reports the end of a turn only once the turn is over.
 
     def __init__(self, folder: str) -> None:
-        """Create an adapter for the peer in the directory `folder`."""
+        """Create a waker for the peer in the directory `folder`."""
         super().__init__(folder)
         self._plugin_problem = ""
 
@@ -65,11 +65,11 @@ class OpencodeAdapter(Adapter):
             return ProgramState()
         return ProgramState(is_unattended=self._decide_mode(report), is_busy=report.get("busy"))
 
-    def list_wakers(self) -> Sequence[Waker]:
+    def list_mechanisms(self) -> Sequence[WakeMechanism]:
         """Return the plugin, which is the only mechanism, if it answered `inspect`."""
         if self._plugin_problem:
             raise WakeError(self._plugin_problem)
-        return [Waker("plugin", self._wake)]
+        return [WakeMechanism("plugin", self._wake)]
 
     def owns_hook(self, event: str, payload: HookPayload) -> bool:
         """Return whether the plugin made the call."""

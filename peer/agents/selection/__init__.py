@@ -1,1 +1,1 @@
-"""The catalog of agent programs, their availability, and the ranking of engines for a task."""
+"""The availability of agent programs, and the ranking of engines for a task."""

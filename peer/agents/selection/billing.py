@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 
-from peer.agents.selection.engines import Engine
+from peer.agents.base.engine import Engine
 from peer.core.local_peer import LocalPeer
 
 

@@ -1,6 +1,6 @@
 """Keep other peers' tasks away from engines whose login is visible to the agent's commands.
 
-Claude Code, Codex and the `api` engine keep their login outside the sandbox. Every other engine
+The `api` engine and some programs keep their login outside the sandbox. Every other engine
 runs inside it together with its login, which a task could read and return as its result.
 """
 
@@ -9,12 +9,11 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 
-from peer.agents.opencode.login import load_opencode_login
+from peer.catalog import get_program
 from peer.core.local_peer import LocalPeer
 from peer.platform.shell import quote_argument
 from peer.sandbox.environment import select_variables
 from peer.sandbox.ports import LOOPBACK_HOSTS
-from soma_protocol.errors import UsageError
 
 
 def find_login_refusal(
@@ -66,9 +65,7 @@ def exposes_login(peer: LocalPeer, engine: str, model: str = "") -> bool:
         return has_secrets or has_remote_hosts
     if engine in peer.settings.acp:
         return has_secrets or has_remote_hosts or bool(work.read)
-    if engine == "opencode":
-        try:
-            return load_opencode_login(model).has_credential
-        except UsageError:
-            return True
-    return engine == "gemini"
+    program = get_program(engine)
+    if program.credential_check:
+        return bool(program.load(program.credential_check)(model))
+    return bool(program.engine) and not program.protects_login

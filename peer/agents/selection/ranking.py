@@ -12,7 +12,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from peer.agents.selection.login_exposure import find_login_refusal
-from peer.agents.selection.status import BUILT_IN_ENGINES, get_cooldown, list_installed_engines
+from peer.agents.selection.status import get_cooldown, list_installed_engines
+from peer.catalog import get_program, list_built_in_engines, list_programs
 from peer.core.config.providers import list_providers
 from peer.core.config.settings import WorkSettings
 from peer.core.local_peer import LocalPeer
@@ -25,12 +26,6 @@ from soma_protocol.tasks import LEVELS, escalate_level
 
 _CONNECTED_KEY = "connected-programs"
 _DEFAULT_WORK = WorkSettings()
-# These programs run the models of one vendor, whose names start as follows.
-_VENDOR_MODELS = {
-    "claude": r"claude|haiku|sonnet|opus|([a-z]+\.)?anthropic\.",
-    "codex": r"gpt-|codex|o[0-9]",
-    "gemini": r"gemini",
-}
 
 
 class Candidate(NamedTuple):
@@ -83,7 +78,7 @@ def list_connected_engines(peer: LocalPeer) -> list[str]:
     """
     recorded = peer.home.state.get_text(_CONNECTED_KEY)
     programs = [peer.name] if recorded is None else recorded.split()
-    return [name for name in BUILT_IN_ENGINES if name in programs]
+    return [name for name in list_built_in_engines() if name in programs]
 
 
 def record_connection(peer: LocalPeer, program: str, *, is_connected: bool) -> None:
@@ -152,7 +147,7 @@ def select_model_engine(model: str, engines: Sequence[str]) -> str | None:
     vendor = _find_vendor(model)
     if vendor in engines:
         return vendor
-    neutral = [name for name in engines if name not in _VENDOR_MODELS]
+    neutral = [name for name in engines if not get_program(name).model_pattern]
     if vendor is not None:
         return next(iter(neutral), None)
     # Only a program with several providers takes names of the form PROVIDER/MODEL.
@@ -160,7 +155,10 @@ def select_model_engine(model: str, engines: Sequence[str]) -> str | None:
 
 
 def _find_vendor(model: str) -> str | None:
-    return next((name for name, start in _VENDOR_MODELS.items() if re.match(start, model)), None)
+    for program in list_programs():
+        if program.model_pattern and re.match(program.model_pattern, model):
+            return program.name
+    return None
 
 
 def _list_level_candidates(peer: LocalPeer, level: str) -> list[Candidate]:

@@ -19,6 +19,7 @@ from peer.agents.selection.status import (
     read_cooldown,
 )
 from peer.agents.selection.usage_windows import StoredWindow, store_windows
+from peer.catalog import get_program
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_minute, format_timestamp
 from peer.platform.system import LAUNCHD_JOB_VARIABLE
@@ -86,12 +87,9 @@ def start_cooldown(
         problem = f"{engine} is not logged in"
         action = f"run `{login_command}`" if login_command else f"log in to {engine}"
         remedy = f"{action}; its tasks then resume automatically"
-        if engine == "claude" and LAUNCHD_JOB_VARIABLE in os.environ:
-            remedy += (
-                ". Under launchd, Claude Code may miss a login that works in a terminal; in that "
-                "case, run `claude setup-token` and store the token as CLAUDE_CODE_OAUTH_TOKEN "
-                "under `env` in ~/.claude/settings.json"
-            )
+        advice = get_program(engine).launchd_login_advice
+        if advice and LAUNCHD_JOB_VARIABLE in os.environ:
+            remedy += f". {advice}"
         # A task shows this reason, also to a submitter on another machine.
         error = f"{problem} on {peer.name} ({action} there): {error}"
     with peer.home.transaction():

@@ -13,13 +13,13 @@ from typing import Final
 
 from peer.agents.base.accounts import get_search_path
 from peer.agents.selection.usage_windows import get_reserve_pause
+from peer.catalog import list_built_in_engines
 from peer.core.config.providers import list_enabled_providers
 from peer.core.local_peer import LocalPeer
 from peer.platform.programs import find_program
 from peer.platform.shell import split_command
 from soma_protocol import DAY_MS
 
-BUILT_IN_ENGINES: Final = ("claude", "codex", "gemini", "opencode")  # Also their executables.
 COOLDOWN_KEY_PREFIX: Final = "rest:"  # The prefix of an engine's stored key and problem key.
 ALL_PAUSED_REASON: Final = "all engines (agent programs) are temporarily unavailable"
 
@@ -75,7 +75,7 @@ def list_engine_programs(peer: LocalPeer) -> dict[str, str]:
     settings = peer.settings
     commands = {**settings.acp, **settings.engines}
     return {
-        **{name: name for name in BUILT_IN_ENGINES},
+        **{name: name for name in list_built_in_engines()},
         # The agent that calls a provider runs in Python.
         **dict.fromkeys(list_enabled_providers(settings), sys.executable),
         **{name: os.path.expanduser(split_command(line)[0]) for name, line in commands.items()},

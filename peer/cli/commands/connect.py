@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from peer.agents.connect.connector import AGENTS, AgentProgram, get_agent
+from peer.agents.connect.connector import Connector, list_connectors, load_connector
 from peer.cli.arguments import parse_peer
 from peer.cli.autonomy_offer import AutonomyOffer
 from peer.cli.invocation import Invocation
@@ -47,7 +47,9 @@ _SCHEDULER = "cron"  # This choice connects no program. It only schedules the sy
     )
 )
 @click.argument(
-    "agent", required=False, type=click.Choice([*(agent.name for agent in AGENTS), _SCHEDULER])
+    "agent",
+    required=False,
+    type=click.Choice([*(agent.name for agent in list_connectors()), _SCHEDULER]),
 )
 @EVERY_OPTION
 @click.option("--dry-run", is_flag=True, help="Show the changes without making them")
@@ -113,13 +115,13 @@ def command(
         raise errors[0]
 
 
-def _select_programs(name: str | None, *, remove: bool) -> list[AgentProgram]:
+def _select_programs(name: str | None, *, remove: bool) -> list[Connector]:
     """Return the named agent program, or all installed ones."""
     if name is not None:
-        return [program for program in AGENTS if program.name == name]
+        return [program for program in list_connectors() if program.name == name]
     programs = list_installed_agents()
     if not programs and not remove:
-        names = ", ".join(program.name for program in AGENTS)
+        names = ", ".join(program.name for program in list_connectors())
         raise NotFoundError(
             f"no supported agent is installed; specify one of: {names}, {_SCHEDULER}"
         )
@@ -128,7 +130,7 @@ def _select_programs(name: str | None, *, remove: bool) -> list[AgentProgram]:
 
 def _connect_program(
     invocation: Invocation,
-    agent: AgentProgram,
+    agent: Connector,
     every: str | None,
     get_signing: Callable[[], SigningSession],
     offer: AutonomyOffer,
@@ -149,7 +151,7 @@ def _connect_program(
     }
 
 
-def _disconnect_program(invocation: Invocation, agent: AgentProgram, *, dry_run: bool) -> Json:
+def _disconnect_program(invocation: Invocation, agent: Connector, *, dry_run: bool) -> Json:
     """Disconnect one agent, and return a JSON summary."""
     result = disconnect_agent(invocation, agent, dry_run=dry_run)
     return _summarize_result(agent, result, dry_run=dry_run) | {"removed": True}
@@ -207,7 +209,7 @@ def _without_name(invocation: Invocation) -> Invocation:
     )
 
 
-def _summarize_result(agent: AgentProgram, result: ConnectResult, *, dry_run: bool) -> Json:
+def _summarize_result(agent: Connector, result: ConnectResult, *, dry_run: bool) -> Json:
     installation = result.installation
     return {
         "agent": agent.name,
@@ -229,7 +231,7 @@ def _format_results(results: list[Json]) -> Iterator[str]:
         yield "no agent is connected here; nothing to do"
     for result in results:
         is_scheduler = result["agent"] == _SCHEDULER
-        title = "The scheduler" if is_scheduler else get_agent(result["agent"]).title
+        title = "The scheduler" if is_scheduler else load_connector(result["agent"]).title
         is_unchanged = not (is_scheduler or result["files"] or result["commands"])
         if is_unchanged and result.get("removed"):
             yield f"{title} is not connected; nothing to do"

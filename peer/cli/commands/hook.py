@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from peer.agents.claude.monitor import run_monitor
+from peer.agents.selection.wakers import select_hook_waker
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
@@ -25,7 +25,7 @@ from peer.sessions.waking import fail_wake
 from soma_protocol.errors import UsageError
 
 # An agent program runs the tool if its hook times out, so the hook has to fail before that. This
-# must stay below the timeout in `peer.agents.connect.connector`.
+# must stay below the timeout in `peer.agents.connect.hook_settings`.
 HALT_CHECK_TIMEOUT_SECONDS = 15
 MONITOR_EVENT = "Monitor"
 
@@ -53,7 +53,7 @@ def command(invocation: Invocation, event: str) -> None:
         return  # An agent that runs a task is not shown the peer's messages.
     elif event == MONITOR_EVENT:
         _ignore_inherited_settings(invocation)
-        run_monitor(invocation.identity()[0], _print_notice)
+        select_hook_waker(event, {}, invocation.identity()[0]).run_monitor(_print_notice)
     else:
         _answer_hook(invocation, event)
 

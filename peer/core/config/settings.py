@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import field
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
+from peer.catalog import format_default_engines, list_built_in_engines, list_programs
 from peer.core.config.setting_checks import (
     check_absolute_paths,
     check_active_hours,
@@ -78,7 +79,7 @@ CUSTOM_SECTIONS = {
     ),
 }
 _PROVIDERS = "providers"  # This section has a table for each name that the user chooses.
-_BUILT_IN_ENGINES = ("api", "claude", "codex", "gemini", "opencode")
+_BUILT_IN_ENGINES = ("api", *list_built_in_engines())
 _KEY_DESCRIPTION = (
     "environment variable or file that holds the API key; empty uses the usual variable for "
     "Anthropic, OpenAI and OpenRouter, and no key elsewhere"
@@ -112,7 +113,12 @@ _PRIVILEGED_PREFIXES = (
     "PEER_METRICS_",
     "PEER_CHECKS_COMMAND",
 )
-AGENT_MARKERS = ("PEER_TASK", "PEER_AGENT", "GEMINI_CLI", "OPENCODE")  # Set in agents' shells.
+# These variables are set in the shells of agents.
+AGENT_MARKERS = (
+    "PEER_TASK",
+    "PEER_AGENT",
+    *(program.marker for program in list_programs() if program.marker),
+)
 _SCHEDULE_CHECK_TIME_MS = 946_684_800_000  # The year 2000. Windows has no local time at 0.
 Origin = Literal["default", "file", "environment"]
 
@@ -287,19 +293,15 @@ class WorkSettings:
 
     slots: int = define_setting(2, "maximum number of tasks that run at a time", in_range(1, 64))
     light: str = define_setting(
-        "claude:haiku codex gemini opencode",
-        "agents for light tasks, cheapest first",
-        check_engine_list,
+        format_default_engines("light"), "agents for light tasks, cheapest first", check_engine_list
     )
     normal: str = define_setting(
-        "claude:sonnet codex gemini opencode",
+        format_default_engines("normal"),
         "agents for normal tasks, cheapest first",
         check_engine_list,
     )
     hard: str = define_setting(
-        "claude:opus codex gemini opencode",
-        "agents for hard tasks, cheapest first",
-        check_engine_list,
+        format_default_engines("hard"), "agents for hard tasks, cheapest first", check_engine_list
     )
     reserve: int = define_setting(
         10, "percentage of a subscription's usage window that tasks leave to you", in_range(0, 99)

@@ -10,7 +10,7 @@ import os
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 
-from peer.agents.connect.connector import AgentProgram
+from peer.agents.connect.connector import Connector
 from peer.agents.selection.ranking import record_connection
 from peer.core.local_peer import open_peer
 from peer.integrations.agents import install
@@ -61,7 +61,7 @@ class ConnectResult:
 
 def connect_agent(
     locator: Locator,
-    agent: AgentProgram,
+    agent: Connector,
     name: str,
     get_signing: Callable[[], SigningSession],
     *,
@@ -110,7 +110,7 @@ def connect_agent(
     )
 
 
-def disconnect_agent(locator: Locator, agent: AgentProgram, *, dry_run: bool) -> ConnectResult:
+def disconnect_agent(locator: Locator, agent: Connector, *, dry_run: bool) -> ConnectResult:
     """Restore a program's configuration, and stop the syncs of a peer that served only it.
 
     Args:
@@ -161,7 +161,7 @@ def disconnect_agent(locator: Locator, agent: AgentProgram, *, dry_run: bool) ->
 
 
 def _record_connection(
-    locator: Locator, name: str, agent: AgentProgram, *, is_connected: bool
+    locator: Locator, name: str, agent: Connector, *, is_connected: bool
 ) -> None:
     """Make a program the default engine of the named local peer, or end that."""
     for folder, identity in find_peers(locator, name):
@@ -172,7 +172,7 @@ def _record_connection(
                 record_connection(peer, agent.name, is_connected=is_connected)
 
 
-def _list_session_names(folder: str, agent: AgentProgram) -> list[str]:
+def _list_session_names(folder: str, agent: Connector) -> list[str]:
     """Return the names of a program's open sessions, which keep the plugin that they loaded."""
     try:
         with closing(open_home_in(folder)) as home:
@@ -187,7 +187,7 @@ def _is_same_peer(connection: Connection, home: str, identity: Identity) -> bool
     return is_same_name and paths.is_same_path(connection.home or home, home)
 
 
-def _has_other_uses(locator: Locator, agent: AgentProgram, identity: Identity) -> bool:
+def _has_other_uses(locator: Locator, agent: Connector, identity: Identity) -> bool:
     """Return whether a peer also serves another program, a steward or the machine as a whole."""
     stewards = {steward.name for _, steward in paths.list_identities(locator.home, "stewards")}
     return (

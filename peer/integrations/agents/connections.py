@@ -9,13 +9,17 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any
 
-from peer.agents.connect.connector import AGENTS, AgentProgram, get_agent
-from peer.agents.connect.config_documents import ConfigFileError, Json, parse_config
-from peer.agents.connect.config_files import VariablesEntry, is_our_server, read_config_file
+from peer.agents.connect.config_documents import ConfigFileError, Json
+from peer.agents.connect.config_files import (
+    VariablesEntry,
+    is_our_server,
+    read_config_file,
+    read_setting,
+)
+from peer.agents.connect.connector import Connector, list_connectors, load_connector
 from peer.platform.programs import find_program
 from soma_protocol.records import record
 
@@ -36,16 +40,16 @@ class Connection:
     home: str
 
 
-def list_installed_agents() -> list[AgentProgram]:
+def list_installed_agents() -> list[Connector]:
     """Return the supported agent programs whose configuration directory or executable exists."""
     return [
         agent
-        for agent in AGENTS
+        for agent in list_connectors()
         if os.path.isdir(agent.directory.resolve()) or find_program(agent.name)
     ]
 
 
-def find_connection(agent: AgentProgram) -> Connection | None:
+def find_connection(agent: Connector) -> Connection | None:
     """Return an agent program's connection, or None if it has none.
 
     Raises:
@@ -57,10 +61,10 @@ def find_connection(agent: AgentProgram) -> Connection | None:
     return None
 
 
-def list_connected_addresses(*, excluded: AgentProgram) -> set[str]:
+def list_connected_addresses(*, excluded: Connector) -> set[str]:
     """Return the addresses of all other agent programs whose settings can be read."""
     addresses = set()
-    for agent in AGENTS:
+    for agent in list_connectors():
         with suppress(ConfigFileError):
             if agent.name != excluded.name and (connection := find_connection(agent)):
                 addresses.add(connection.address)
@@ -73,13 +77,13 @@ def export_identity(agent_name: str) -> None:
     Raises:
         ConfigFileError: One of the program's files cannot be read or parsed.
     """
-    if connection := find_connection(get_agent(agent_name)):
+    if connection := find_connection(load_connector(agent_name)):
         os.environ.update(
             PEER_AGENT=connection.address, PEER_HOME=connection.home, PEER_PROGRAM=agent_name
         )
 
 
-def find_plugin_folder(agent: AgentProgram) -> str | None:
+def find_plugin_folder(agent: Connector) -> str | None:
     """Return the folder from which `peer connect` installed a program's plugin, or None."""
     if agent.plugins is None:
         return None
@@ -88,7 +92,7 @@ def find_plugin_folder(agent: AgentProgram) -> str | None:
     return source if isinstance(source, str) and _PLUGIN_FOLDER.search(source) else None
 
 
-def is_name_taken(agent: AgentProgram) -> bool:
+def is_name_taken(agent: Connector) -> bool:
     """Return whether the user has a plugin, marketplace or MCP server with the name of ours."""
     server = read_setting(agent.directory.resolve(agent.server.file), agent.server.path)
     namesakes = agent.plugins.namesakes if agent.plugins else ()
@@ -98,25 +102,13 @@ def is_name_taken(agent: AgentProgram) -> bool:
     )
 
 
-def find_standalone_server(agent: AgentProgram) -> Json | None:
+def find_standalone_server(agent: Connector) -> Json | None:
     """Return the MCP server that `peer connect` wrote into a program's own files, or None."""
     server: Json = read_setting(agent.directory.resolve(agent.server.file), agent.server.path)
     return server if is_our_server(server) else None
 
 
-def read_setting(path: str, key_path: Sequence[str]) -> Any:
-    """Return a value from a JSON or TOML file, or None if it is not set.
-
-    Raises:
-        ConfigFileError: The file cannot be read or parsed.
-    """
-    value: Any = parse_config(read_config_file(path), path)
-    for key in key_path:
-        value = value.get(key) if isinstance(value, dict) else None
-    return value
-
-
-def _iterate_variables(agent: AgentProgram) -> Iterator[object]:
+def _iterate_variables(agent: Connector) -> Iterator[object]:
     """Yield each set of environment variables in which a connection can be recorded."""
     for entry in agent.settings:
         if isinstance(entry, VariablesEntry):

@@ -4,13 +4,14 @@ Most programs run one process per session. That process identifies the session, 
 when the conversation is cleared, resumed or compacted, and a nested run is never taken for its
 parent. Codex serves all its sessions from one process, and is identified by its own session id.
 
-This module is loaded by every `peer send` in an agent's shell, so it imports no adapter.
+This module is loaded by every `peer send` in an agent's shell, so it imports no waker.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
+from peer.catalog import find_marked_program, get_program, list_programs
 from peer.core.caller import UNREGISTERED
 from peer.platform.processes import find_ancestor
 from peer.sessions.registry import list_live_sessions
@@ -19,11 +20,6 @@ from peer.storage.sessions.agent_sessions import AgentSession
 
 PROGRAM_VARIABLE = "PEER_PROGRAM"  # `peer connect` sets it for the MCP server and the shell.
 NAME_VARIABLE = "PEER_SESSION"
-
-# The variables with which programs name a session in their shell. A sandbox may hide the processes.
-_PID_VARIABLES = {"claude": "CLAUDE_PID", "opencode": "OPENCODE_PID"}
-_SESSION_ID_VARIABLES = {"codex": "CODEX_SESSION_ID"}
-_PROGRAMS = ("claude", "codex", "gemini", "opencode")
 
 
 def find_session_by_process(home: Home, program: str, pid: int | str) -> AgentSession | None:
@@ -51,16 +47,17 @@ def find_shell_session_id(home: Home, environment: Mapping[str, str]) -> int:
 
 
 def _find_shell_session(home: Home, environment: Mapping[str, str]) -> AgentSession | None:
-    # Gemini CLI sets no variables of ours, so its shell may have those of an outer program.
-    program = "" if "GEMINI_CLI" in environment else environment.get(PROGRAM_VARIABLE, "")
+    executables = [program.name for program in list_programs() if program.waker]
+    # A program that sets no variables of ours may have inherited those of an outer program.
+    program = "" if find_marked_program(environment) else environment.get(PROGRAM_VARIABLE, "")
     pid = None
-    if not program and (ancestor := find_ancestor(_PROGRAMS)):
+    if not program and (ancestor := find_ancestor(executables)):
         program, pid = ancestor
-    if program in _SESSION_ID_VARIABLES:
-        handle = environment.get(_SESSION_ID_VARIABLES[program])
+    if variable := get_program(program).session_id_variable:
+        handle = environment.get(variable)
         return find_session_by_handle(home, program, handle)
-    if named_pid := environment.get(_PID_VARIABLES.get(program, "")):
+    if named_pid := environment.get(get_program(program).pid_variable):
         return find_session_by_process(home, program, named_pid)
-    if pid is None and program and (ancestor := find_ancestor(_PROGRAMS)):
+    if pid is None and program and (ancestor := find_ancestor(executables)):
         pid = ancestor[1]
     return None if pid is None else find_session_by_process(home, program, pid)

@@ -6,13 +6,11 @@ changed hooks until the user trusts them again.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 
-from peer.agents.codex.daemon import describe_protocol_problem
-from peer.agents.connect.connector import AGENTS, AgentProgram
 from peer.agents.connect.config_documents import ConfigFileError
 from peer.agents.connect.config_files import ConfigEntry, Placeholders, read_config_file
+from peer.agents.connect.connector import Connector, list_connectors
 from peer.agents.connect.plugin_status import query_plugin
 from peer.agents.connect.plugin_systems import PluginSystem
 from peer.health.doctor.findings import (
@@ -47,7 +45,7 @@ def check_connections(home: str, identities: Sequence[Identity]) -> Findings:
             "connect", "`peer connect` was interrupted", "run `peer connect` again"
         )
     findings: list[Finding] = []
-    for agent in AGENTS:
+    for agent in list_connectors():
         try:
             findings += _check_agent(agent, home, identities)
         except ConfigFileError as error:
@@ -58,7 +56,7 @@ def check_connections(home: str, identities: Sequence[Identity]) -> Findings:
         yield from check_search_path()
 
 
-def _check_agent(agent: AgentProgram, home: str, identities: Sequence[Identity]) -> Findings:
+def _check_agent(agent: Connector, home: str, identities: Sequence[Identity]) -> Findings:
     connection = find_connection(agent)
     plugin_folder = find_plugin_folder(agent)
     if connection is None:
@@ -76,22 +74,11 @@ def _check_agent(agent: AgentProgram, home: str, identities: Sequence[Identity])
     else:
         yield _check_standalone(agent, placeholders)
     yield from list_manual_steps(agent)
-    if agent.name == "codex":
-        yield from _check_codex_daemon(agent)
+    if agent.check_health:
+        yield from agent.check_health(agent)
 
 
-def _check_codex_daemon(agent: AgentProgram) -> Findings:
-    """Report a changed daemon here, because its sessions may be unable to register (SESS-31)."""
-    codex_home = os.path.dirname(agent.directory.resolve("~/.codex/config.toml"))
-    if problem := describe_protocol_problem(codex_home):
-        yield finding_warn(
-            "connect codex",
-            f"until a session has used a tool, it gets messages only when a turn ends: {problem}",
-            "upgrade soma-network and Codex, then run `codex app-server daemon restart`",
-        )
-
-
-def _check_plugin(agent: AgentProgram, system: PluginSystem, placeholders: Placeholders) -> Finding:
+def _check_plugin(agent: Connector, system: PluginSystem, placeholders: Placeholders) -> Finding:
     plugin = build_plugin(agent, system, placeholders)
     texts = {path: read_config_file(path) for path in plugin.files}
     status = query_plugin(agent, system) if any(texts.values()) else None
@@ -104,7 +91,7 @@ def _check_plugin(agent: AgentProgram, system: PluginSystem, placeholders: Place
     return _check_entries(agent, placeholders, with_plugin=True)
 
 
-def _check_standalone(agent: AgentProgram, placeholders: Placeholders) -> Finding:
+def _check_standalone(agent: Connector, placeholders: Placeholders) -> Finding:
     halt_hooks = [hook for hook in agent.hooks if hook.event in BEFORE_TOOL_EVENTS]
     required_entries: list[ConfigEntry] = [agent.server, *halt_hooks]
     for entry in required_entries:
@@ -114,9 +101,7 @@ def _check_standalone(agent: AgentProgram, placeholders: Placeholders) -> Findin
     return _check_entries(agent, placeholders, with_plugin=False)
 
 
-def _check_entries(
-    agent: AgentProgram, placeholders: Placeholders, *, with_plugin: bool
-) -> Finding:
+def _check_entries(agent: Connector, placeholders: Placeholders, *, with_plugin: bool) -> Finding:
     """Check that a program's files contain the current version of each entry."""
     groups = install.group_by_path(agent, agent.list_entries(with_plugin=with_plugin))
     for path, entries in groups.items():
@@ -127,11 +112,11 @@ def _check_entries(
     return finding_ok(f"connect {agent.name}", f"connected as {placeholders['name']}")
 
 
-def _report_broken(agent: AgentProgram, text: str) -> Finding:
+def _report_broken(agent: Connector, text: str) -> Finding:
     return finding_critical(f"connect {agent.name}", text, f"run `peer connect {agent.name}` again")
 
 
-def _report_outdated(agent: AgentProgram) -> Finding:
+def _report_outdated(agent: Connector) -> Finding:
     return finding_warn(
         f"connect {agent.name}",
         f"the connection of {agent.title} is out of date",

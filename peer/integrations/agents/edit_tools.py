@@ -1,7 +1,7 @@
 """Find the files that a tool call of an agent program edits.
 
-Changes that a shell command makes are not recognised, except by Codex's `apply_patch`. The fast
-hook uses this module, so it imports only `os`.
+Changes that a shell command makes are not recognised, except by `apply_patch`. The fast
+hook uses this module, so it loads the catalog only for a call that has a path.
 """
 
 from __future__ import annotations
@@ -16,18 +16,6 @@ if TYPE_CHECKING:
 EDIT_EVENTS = ("PreToolUse", "AfterTool")
 MAX_EDITED_FILES = 200  # Per tool call.
 
-# The argument that holds the file's path, by tool.
-_PATH_ARGUMENTS = {
-    "Edit": "file_path",  # Claude Code
-    "MultiEdit": "file_path",
-    "Write": "file_path",
-    "NotebookEdit": "notebook_path",
-    "replace": "file_path",  # Gemini CLI
-    "write_file": "file_path",
-    "edit": "filePath",  # opencode
-    "multiedit": "filePath",
-    "write": "filePath",
-}
 _PATCH_HEADINGS = ("*** Add File: ", "*** Update File: ", "*** Delete File: ", "*** Move to: ")
 
 
@@ -53,9 +41,14 @@ def list_edited_files(
 
 
 def _list_paths(tool: str, arguments: Mapping[str, object]) -> list[str]:
-    if tool in _PATH_ARGUMENTS:
-        path = arguments.get(_PATH_ARGUMENTS[tool])
-        return [path] if isinstance(path, str) else []
+    if any(str(name).lower().endswith("path") for name in arguments):
+        from peer.catalog import list_programs
+
+        names = {
+            program.edit_tools[tool] for program in list_programs() if tool in program.edit_tools
+        }
+        if names:
+            return [path for path in map(arguments.get, names) if isinstance(path, str)]
     # Codex passes a patch as `command`, and opencode as `patchText`.
     patch = arguments.get("command") or arguments.get("patchText")
     if not isinstance(patch, str):

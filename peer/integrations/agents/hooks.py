@@ -19,8 +19,8 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from peer.agents.base.waker import Adapter, HookPayload
-from peer.agents.selection.wakers import select_hook_adapter
+from peer.agents.base.waker import HookPayload, Waker
+from peer.agents.selection.wakers import select_hook_waker
 from peer.core.caller import UNREGISTERED, Caller
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
@@ -74,7 +74,7 @@ class HookCall:
     peer: InboxApi
     event: str
     payload: HookPayload
-    adapter: Adapter
+    waker: Waker
     session: AgentSession | None
 
     @property
@@ -85,7 +85,7 @@ class HookCall:
     @property
     def is_scripted(self) -> bool:
         """Whether the call comes from a run without a user, such as `claude -p`."""
-        return self.session is None and self.adapter.is_scripted_hook(self.payload)
+        return self.session is None and self.waker.is_scripted_hook(self.payload)
 
     @property
     def is_subagent(self) -> bool:
@@ -101,21 +101,21 @@ def handle_hook(peer: InboxApi, event: str, payload: HookPayload) -> HookRespons
         event: The hook event, which must be a key of `EVENTS`.
         payload: The JSON that the agent program sent.
     """
-    adapter = select_hook_adapter(event, payload, peer.folder)
-    call = HookCall(peer, event, payload, adapter, _find_session(peer, adapter, payload))
+    waker = select_hook_waker(event, payload, peer.folder)
+    call = HookCall(peer, event, payload, waker, _find_session(peer, waker, payload))
     peer.caller = Caller(session_id=call.session_id)
     return EVENTS[event](call)
 
 
-def _find_session(peer: InboxApi, adapter: Adapter, payload: HookPayload) -> AgentSession | None:
+def _find_session(peer: InboxApi, waker: Waker, payload: HookPayload) -> AgentSession | None:
     if "PEER_TASK" in os.environ or not peer.home.agent_sessions.list_open():
         return None
-    if adapter.has_own_process:
-        session = find_session_by_process(peer.home, adapter.name, find_host_pid())
+    if waker.has_own_process:
+        session = find_session_by_process(peer.home, waker.name, find_host_pid())
         # A script can resume the conversation of an open session, and then has its id.
-        if session is not None or adapter.is_scripted_hook(payload):
+        if session is not None or waker.is_scripted_hook(payload):
             return session
-    return find_session_by_handle(peer.home, adapter.name, payload.get("session_id"))
+    return find_session_by_handle(peer.home, waker.name, payload.get("session_id"))
 
 
 @contextmanager
@@ -143,7 +143,7 @@ def _record_state(call: HookCall, state: SessionState | None) -> None:
             changes["state"] = state
         if isinstance(handle := call.payload.get("session_id"), str):
             changes["handle"] = handle
-        if (is_unattended := call.adapter.read_hook_mode(call.payload)) is not None:
+        if (is_unattended := call.waker.read_hook_mode(call.payload)) is not None:
             changes["unattended"] = is_unattended
     peer = call.peer
     # The time is rounded so that an unchanged state is written at most once a minute.
@@ -170,7 +170,7 @@ def _handle_session_start(call: HookCall) -> HookResponse:
         text = f"{text}\nWarning from the last sync:\n{quote_untrusted(peer.warning)}"
     if call.payload.get("source") != "resume":
         with _best_effort(peer, "reset the shown insights"), peer.home.transaction(durable=False):
-            peer.home.shown_insights.forget(call.adapter.identify_hook_conversation(call.payload))
+            peer.home.shown_insights.forget(call.waker.identify_hook_conversation(call.payload))
     return HookResponse(_build_context_output(call, text, _take_insights(call, None)))
 
 
@@ -186,7 +186,7 @@ def _process_new_knowledge(peer: InboxApi) -> None:
 
 def _handle_prompt(call: HookCall) -> HookResponse:
     """Begin a turn: confirm the wake-up that caused it, or add insights and a reminder."""
-    prompt = call.adapter.read_hook_prompt(call.payload)
+    prompt = call.waker.read_hook_prompt(call.payload)
     if call.is_scripted or call.is_subagent:
         return HookResponse(_build_context_output(call, _take_insights(call, prompt)) or None)
     peer = call.peer.context
@@ -194,7 +194,7 @@ def _handle_prompt(call: HookCall) -> HookResponse:
         return _handle_wake_notice(call)
     _record_state(call, "busy")
     insights = ""
-    if not call.adapter.is_automatic_prompt(prompt):
+    if not call.waker.is_automatic_prompt(prompt):
         waking.record_user_prompt(peer, call.session_id)
         insights = _take_insights(call, prompt)
     notice = waking.build_inbox_notice(peer, call.session_id) or ""
@@ -216,8 +216,8 @@ def _take_insights(call: HookCall, prompt: str | None) -> str:
 
     text = ""
     with _best_effort(call.peer, "look up or record insights"):
-        conversation = call.adapter.identify_hook_conversation(call.payload)
-        if prompt is None and call.adapter.discards_hook_context(call.payload):
+        conversation = call.waker.identify_hook_conversation(call.payload)
+        if prompt is None and call.waker.discards_hook_context(call.payload):
             session_insights.postpone_opening(peer, conversation)
             return ""
         scope = session_insights.find_hook_scope(peer, call.payload, call.session)
@@ -240,7 +240,7 @@ def _handle_wake_notice(call: HookCall) -> HookResponse:
     if (
         not is_allowed
         and wakes.has_any(call.session_id)
-        and call.adapter.read_hook_mode(call.payload)
+        and call.waker.read_hook_mode(call.payload)
     ):
         # The mode is stored first, so that the freed causes are withheld and not claimed again.
         registry.update_session(peer, call.session_id, unattended=True)
@@ -301,7 +301,7 @@ def _handle_turn_end(call: HookCall) -> HookResponse:
         _record_state(call, "idle" if wake is None else "busy")
     if wake is None:
         return HookResponse(_add_user_notice(call, {}))
-    output = call.adapter.build_hook_continuation(call.event, wake.notice)
+    output = call.waker.build_hook_continuation(call.event, wake.notice)
     return HookResponse(_add_user_notice(call, output), wake.id)
 
 
@@ -309,14 +309,14 @@ def _claim_extension(call: HookCall) -> waking.Wake | None:
     """Return the wake-up with which to extend the ending turn, or None."""
     session = call.session
     # Programs limit how often a turn is extended, so a working mechanism starts a new turn instead.
-    has_waker = session is not None and session.waker
-    if has_waker and (call.adapter.prefers_waking or call.payload.get("stop_hook_active")):
+    has_mechanism = session is not None and session.waker
+    if has_mechanism and (call.waker.prefers_waking or call.payload.get("stop_hook_active")):
         return None
     if describe_halt(call.peer.context) is not None:
         return None
-    if not has_waker:  # This is the last chance to receive mail before the user's next prompt.
+    if not has_mechanism:  # This is the last chance to receive mail before the user's next prompt.
         call.peer.inbox()
-    is_unattended = call.adapter.read_hook_mode(call.payload)
+    is_unattended = call.waker.read_hook_mode(call.payload)
     if session is None and is_unattended is None:
         is_unattended = False  # The program has no such mode, and its user began this turn.
     return waking.claim_wake(

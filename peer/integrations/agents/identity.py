@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 
-from peer.agents.connect.connector import AGENTS, AgentProgram
+from peer.agents.connect.connector import Connector, list_connectors
 from peer.api.peer import Peer
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.governance.authorization import get_authorization
@@ -80,7 +80,7 @@ def select_identity(locator: Locator, agent_name: str, name: str) -> tuple[Ident
     return identity, False
 
 
-def choose_peer_name(locator: Locator, agent: AgentProgram) -> str:
+def choose_peer_name(locator: Locator, agent: Connector) -> str:
     """Choose the name of the peer that an agent CLI should be connected as.
 
     An explicit `--as` wins, then an existing connection, then the program's own name if that peer
@@ -100,7 +100,7 @@ def choose_peer_name(locator: Locator, agent: AgentProgram) -> str:
     return _choose_machine_peer(locator, agent)
 
 
-def _choose_machine_peer(locator: Locator, agent: AgentProgram) -> str:
+def _choose_machine_peer(locator: Locator, agent: Connector) -> str:
     """Return the address of the peer that the agent programs of a joined machine share."""
     peers = [identity for _, identity in paths.list_identities(locator.home, "peers", errors=[])]
     if not peers:
@@ -110,7 +110,7 @@ def _choose_machine_peer(locator: Locator, agent: AgentProgram) -> str:
         )
     if locator.network is not None:
         peers = [peer for peer in peers if peer.uses_share(locator.network)] or peers
-    program_names = {program.name for program in AGENTS}
+    program_names = {program.name for program in list_connectors()}
     connected = list_connected_addresses(excluded=agent)
     # Each preference applies only if some peer meets it.
     peers = [peer for peer in peers if not peer.for_link] or peers

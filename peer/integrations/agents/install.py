@@ -13,7 +13,6 @@ import shutil
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
-from peer.agents.connect.connector import IDENTITY_VARIABLES, AgentProgram
 from peer.agents.connect.config_documents import Json
 from peer.agents.connect.config_files import (
     ConfigEntry,
@@ -23,6 +22,7 @@ from peer.agents.connect.config_files import (
     has_own_entries,
     read_config_file,
 )
+from peer.agents.connect.connector import IDENTITY_VARIABLES, Connector
 from peer.agents.connect.plugin_status import (
     PluginError,
     query_plugin,
@@ -104,9 +104,7 @@ def build_placeholders(agent_name: str, home: str, identity: Identity) -> Placeh
     }
 
 
-def group_by_path(
-    agent: AgentProgram, entries: Iterable[ConfigEntry]
-) -> dict[str, list[ConfigEntry]]:
+def group_by_path(agent: Connector, entries: Iterable[ConfigEntry]) -> dict[str, list[ConfigEntry]]:
     """Return a program's entries by the absolute path of their file, keeping their order."""
     groups: dict[str, list[ConfigEntry]] = {}
     for entry in entries:
@@ -114,7 +112,7 @@ def group_by_path(
     return groups
 
 
-def find_plugin_obstacle(agent: AgentProgram) -> str | None:
+def find_plugin_obstacle(agent: Connector) -> str | None:
     """Return the reason why a program cannot be connected through the plugin, or None.
 
     Raises:
@@ -137,7 +135,7 @@ def find_plugin_obstacle(agent: AgentProgram) -> str | None:
 
 
 def install_connection(
-    agent: AgentProgram, placeholders: Placeholders, obstacle: str | None, *, dry_run: bool
+    agent: Connector, placeholders: Placeholders, obstacle: str | None, *, dry_run: bool
 ) -> Installation:
     """Connect a program to a peer, or bring its connection up to date.
 
@@ -171,7 +169,7 @@ def install_connection(
 
 
 def remove_connection(
-    agent: AgentProgram, placeholders: Placeholders, *, dry_run: bool
+    agent: Connector, placeholders: Placeholders, *, dry_run: bool
 ) -> Installation:
     """Uninstall a program's plugin and restore its configuration files.
 
@@ -195,7 +193,7 @@ def remove_connection(
     return Installation(plugin_path, transaction.changes, installer.commands, installer.notes)
 
 
-def _has_customized_server(agent: AgentProgram) -> bool:
+def _has_customized_server(agent: Connector) -> bool:
     """Return whether the user has added settings to the MCP server in the configuration files."""
     server = find_standalone_server(agent)
     if server is None:
@@ -221,7 +219,7 @@ class _Installer:
 
     def __init__(
         self,
-        agent: AgentProgram,
+        agent: Connector,
         placeholders: Placeholders,
         transaction: Transaction,
         *,

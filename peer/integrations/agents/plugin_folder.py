@@ -11,8 +11,8 @@ import hashlib
 import json
 import os
 
-from peer.agents.connect.connector import AgentProgram
 from peer.agents.connect.config_files import Placeholders, fill_placeholders
+from peer.agents.connect.connector import Connector
 from peer.agents.connect.plugin_systems import PLUGIN_NAME, PluginSystem
 from peer.core.version import VERSION
 from soma_protocol.records import record
@@ -35,7 +35,7 @@ class Plugin:
     files: dict[str, str]
 
 
-def build_plugin(agent: AgentProgram, system: PluginSystem, placeholders: Placeholders) -> Plugin:
+def build_plugin(agent: Connector, system: PluginSystem, placeholders: Placeholders) -> Plugin:
     """Return the plugin that connects a program to a peer, without writing it.
 
     Args:
@@ -56,7 +56,7 @@ def build_plugin(agent: AgentProgram, system: PluginSystem, placeholders: Placeh
 
 
 def _build_files(
-    agent: AgentProgram, system: PluginSystem, placeholders: Placeholders, version: str
+    agent: Connector, system: PluginSystem, placeholders: Placeholders, version: str
 ) -> dict[str, str]:
     """Return the text of each file of a plugin, by relative path."""
     metadata = {"name": PLUGIN_NAME, "version": version, "description": _DESCRIPTION}

@@ -12,6 +12,7 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 
+from peer.catalog import list_programs
 from peer.core import lock
 from peer.core.clock import SystemClock
 from peer.daemon.supervisor import DaemonSpec, Supervisor
@@ -19,7 +20,10 @@ from soma_protocol.errors import SomaError
 
 RECEIVER_LOCK = "receiver.lock"
 # The daemon starts workers, whose tasks must not inherit the means to send prompts to a session.
-_SESSION_VARIABLE_PREFIXES = ("CLAUDE_CODE_MESSAGING_", "PEER_OPENCODE_", "PEER_PROGRAM")
+_SESSION_VARIABLE_PREFIXES = (
+    "PEER_PROGRAM",
+    *(prefix for program in list_programs() for prefix in program.session_variable_prefixes),
+)
 _RETRY_INTERVAL_MS = 30_000  # After a daemon that could not start, such as with invalid settings.
 
 

@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterable
 from contextlib import closing
 
-from peer.agents.selection.wakers import create_adapter
+from peer.agents.selection.wakers import create_waker
 from peer.core.config.settings import Settings, load_settings
 from peer.health.doctor.findings import Finding, Findings, finding_ok, finding_warn
 from peer.integrations.agents.receiver import is_receiving
@@ -50,14 +50,14 @@ def _check_session(check: str, session: AgentSession, folder: str, settings: Set
             f"it is not woken, because it {mode} permission prompts",
             "to wake it anyway, run `peer config set sessions.wake_unattended yes`",
         )
-    adapter = create_adapter(session.program, folder)
+    waker = create_waker(session.program, folder)
     remedy = f"restart the session; if that does not help, run `peer connect {session.program}`"
     problem = session.waker_problem or "it is still starting"
     if not session.waker_problem:
         remedy = f"check again in a minute; if it is unchanged, {remedy}"
     if not session.waker:
         text = f"messages are delivered only at the end of a turn, because {problem}"
-        if adapter is not None and not adapter.can_be_woken:
+        if waker is not None and not waker.can_be_woken:
             return finding_ok(check, text)
         return finding_warn(check, text, remedy)
     text = f"it is woken through the {session.waker}"

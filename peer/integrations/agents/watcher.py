@@ -4,7 +4,7 @@ The watcher is a thread of the session's MCP server, which every agent program s
 session's lock, and makes sure that a daemon receives the peer's mail (`receiver`). After each
 change to the home, and every few seconds, it takes one step:
 
-1. It registers or ends the session, according to the program's adapter.
+1. It registers or ends the session, according to the program's waker.
 2. It checks the outcome of the previous wake-up. A mechanism that began no turn counts as broken,
    and the next one is used. With none left, the hooks deliver mail at the end of a turn.
 3. If the session is idle, it asks `peer.sessions.waking` for a wake-up and delivers the notice.
@@ -18,7 +18,7 @@ import sys
 import threading
 from contextlib import suppress
 
-from peer.agents.base.waker import Adapter, ProgramState, WakeError, Waker
+from peer.agents.base.waker import ProgramState, WakeError, WakeMechanism, Waker
 from peer.core.caller import UNREGISTERED
 from peer.core.clock import Clock, SystemClock
 from peer.core.local_peer import LocalPeer, open_peer, stat_identity_files
@@ -42,7 +42,7 @@ STEP_INTERVAL_MS = 5_000
 # The time that a program is given to connect to a server that is ready, and to start its wake-up
 # mechanisms. An earlier wake-up would be wasted on a turn without the tools.
 STARTUP_GRACE_MS = 2_000
-BROKEN_WAKER_RETRY_MS = 15 * 60_000
+BROKEN_MECHANISM_RETRY_MS = 15 * 60_000
 # No hook reports an interrupted turn. If the program does not report it either, a session that has
 # been silent for this long is woken anyway; a program that is still busy queues the notice.
 MAX_SILENT_TURN_MS = 3 * 60_000
@@ -58,7 +58,7 @@ class _Attempt:
     """A wake-up that has been delivered, and the monotonic time by which its turn must begin."""
 
     wake_id: int
-    waker: Waker
+    mechanism: WakeMechanism
     deadline_ms: int
 
 
@@ -73,8 +73,8 @@ class _Failure:
 class SessionController:
     """The registration and the wake-ups of one session. It has no thread and never sleeps."""
 
-    def __init__(self, adapter: Adapter, clock: Clock) -> None:
-        self._adapter = adapter
+    def __init__(self, waker: Waker, clock: Clock) -> None:
+        self._waker = waker
         self._clock = clock
         self._lock: registry.SessionLock | None = None
         self._attempt: _Attempt | None = None
@@ -96,7 +96,7 @@ class SessionController:
         if self._lock is None and not self._register(peer):
             return
         route_messages(peer)
-        state = self._adapter.inspect()
+        state = self._waker.inspect()
         # The row is read second, so that it shows a turn that began during the inspection.
         session = peer.home.agent_sessions.get(self.session_id)
         if state is None or session is None or session.ended_at is not None:
@@ -108,10 +108,10 @@ class SessionController:
         self._fail_lost_wakes(peer)
         if not may_wake:
             return
-        waker = self._select_waker(peer)
+        mechanism = self._select_mechanism(peer)
         if self._is_idle(peer, state):
-            while waker is not None and not self._try_wake(peer, waker):
-                waker = self._select_waker(peer)
+            while mechanism is not None and not self._try_wake(peer, mechanism):
+                mechanism = self._select_mechanism(peer)
 
     def end(self, peer: LocalPeer | None) -> None:
         """End the session. Without a peer, another process notices that the lock is free."""
@@ -125,21 +125,21 @@ class SessionController:
 
     def _register(self, peer: LocalPeer) -> bool:
         """Register the session if the program has an open one, and return whether it did."""
-        adapter = self._adapter
-        state = adapter.identify()
+        waker = self._waker
+        state = waker.identify()
         if state is None:
             return False
         instance = state.session_id or ""
         name = None
-        if adapter.has_own_process:
+        if waker.has_own_process:
             instance = describe_process(find_host_pid())
             name = os.environ.get(NAME_VARIABLE)
         changes = _to_changes(state)
-        earlier = peer.home.agent_sessions.find_by_instance(adapter.name, instance)
-        if earlier is not None and adapter.has_own_process:
+        earlier = peer.home.agent_sessions.find_by_instance(waker.name, instance)
+        if earlier is not None and waker.has_own_process:
             changes = {}  # The MCP server was restarted, and hooks know more than it does.
         self._lock = registry.register_session(
-            peer, adapter.name, os.getcwd(), instance, name=name, **changes
+            peer, waker.name, os.getcwd(), instance, name=name, **changes
         )
         return self._lock is not None
 
@@ -163,16 +163,16 @@ class SessionController:
         attempt = self._attempt
         if attempt is None:
             return
-        waker = attempt.waker
+        mechanism = attempt.mechanism
         now_ms = self._clock.monotonic_ms()
         wake = peer.home.wakes.get(attempt.wake_id)
         if wake is None or wake.state != "pending":
             self._attempt = None
-            self._failures.pop(waker.name, None)
+            self._failures.pop(mechanism.name, None)
         elif is_busy:  # The notice is queued behind a turn or a dialog.
-            self._attempt = _Attempt(attempt.wake_id, waker, now_ms + waker.timeout_ms)
+            self._attempt = _Attempt(attempt.wake_id, mechanism, now_ms + mechanism.timeout_ms)
         elif now_ms >= attempt.deadline_ms:
-            self._record_failure(peer, attempt.wake_id, waker, "its notice began no turn")
+            self._record_failure(peer, attempt.wake_id, mechanism, "its notice began no turn")
 
     def _fail_lost_wakes(self, peer: LocalPeer) -> None:
         """Free the causes of wake-ups that no process is delivering, so that they wake again.
@@ -190,18 +190,18 @@ class SessionController:
             if is_lost:
                 waking.fail_wake(peer, wake.id)
 
-    def _select_waker(self, peer: LocalPeer) -> Waker | None:
+    def _select_mechanism(self, peer: LocalPeer) -> WakeMechanism | None:
         """Return the best mechanism that is not broken, and store it for hooks and the doctor."""
         problems = [
             f"the {name} failed: {failure.reason}" for name, failure in self._failures.items()
         ]
         try:
-            wakers = self._adapter.list_wakers()
+            mechanisms = self._waker.list_mechanisms()
         except WakeError as error:
-            wakers = []
+            mechanisms = []
             problems = [str(error)]
         now_ms = self._clock.monotonic_ms()
-        working = [waker for waker in wakers if waker.name not in self._failures]
+        working = [mechanism for mechanism in mechanisms if mechanism.name not in self._failures]
         registry.update_session(
             peer,
             self.session_id,
@@ -209,29 +209,34 @@ class SessionController:
             waker_problem="; ".join(problems),
         )
         due = [
-            waker
-            for waker in wakers
-            if waker.name in self._failures and now_ms >= self._failures[waker.name].retry_at_ms
+            mechanism
+            for mechanism in mechanisms
+            if mechanism.name in self._failures
+            and now_ms >= self._failures[mechanism.name].retry_at_ms
         ]
         return next(iter(working + due), None)
 
-    def _try_wake(self, peer: LocalPeer, waker: Waker) -> bool:
+    def _try_wake(self, peer: LocalPeer, mechanism: WakeMechanism) -> bool:
         """Deliver a wake-up if one is due, and return False if the mechanism failed."""
-        wake = waking.claim_wake(peer, self.session_id, waker.name)
+        wake = waking.claim_wake(peer, self.session_id, mechanism.name)
         if wake is None:
             return True
-        self._attempt = _Attempt(wake.id, waker, self._clock.monotonic_ms() + waker.timeout_ms)
+        self._attempt = _Attempt(
+            wake.id, mechanism, self._clock.monotonic_ms() + mechanism.timeout_ms
+        )
         try:
-            waker.wake(wake.notice)
+            mechanism.wake(wake.notice)
         except (WakeError, OSError) as error:
-            self._record_failure(peer, wake.id, waker, str(error))
+            self._record_failure(peer, wake.id, mechanism, str(error))
             return False
         return True
 
-    def _record_failure(self, peer: LocalPeer, wake_id: int, waker: Waker, reason: str) -> None:
+    def _record_failure(
+        self, peer: LocalPeer, wake_id: int, mechanism: WakeMechanism, reason: str
+    ) -> None:
         if waking.fail_wake(peer, wake_id):
-            retry_at_ms = self._clock.monotonic_ms() + BROKEN_WAKER_RETRY_MS
-            self._failures[waker.name] = _Failure(reason, retry_at_ms)
+            retry_at_ms = self._clock.monotonic_ms() + BROKEN_MECHANISM_RETRY_MS
+            self._failures[mechanism.name] = _Failure(reason, retry_at_ms)
         self._attempt = None
 
 
@@ -252,11 +257,11 @@ def _get_silence_ms(peer: LocalPeer, session: AgentSession) -> int:
 class SessionWatcher:
     """The thread that runs a `SessionController` and a `Receiver` for as long as the MCP server."""
 
-    def __init__(self, locator: Locator, adapter: Adapter) -> None:
+    def __init__(self, locator: Locator, waker: Waker) -> None:
         self._locator = locator
         self._clock = SystemClock()
-        self._adapter = adapter
-        self._controller = SessionController(adapter, self._clock)
+        self._waker = waker
+        self._controller = SessionController(waker, self._clock)
         self._presence = PresenceSync()
         self._waiter = EventWaiter()
         self._has_started = threading.Event()
@@ -292,7 +297,7 @@ class SessionWatcher:
     def _run(self) -> None:
         try:
             while self._should_run():
-                # Adapters parse the output of programs that change often, so any error is retried.
+                # Wakers parse the output of programs that change often, so any error is retried.
                 try:
                     error = call_safely(self._watch_home)
                 except HomeError as home_error:
@@ -317,7 +322,7 @@ class SessionWatcher:
             while not self._is_stopping:
                 previous_version = version
                 version = peer.home.db.get_data_version()
-                has_changed = version != previous_version or self._adapter.has_changed()
+                has_changed = version != previous_version or self._waker.has_changed()
                 if has_changed or self._clock.monotonic_ms() >= step_at_ms:
                     if not self._should_run() or stat_identity_files(folder) != files:
                         return

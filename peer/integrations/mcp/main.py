@@ -14,8 +14,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from peer.agents.base.waker import Adapter
-from peer.agents.selection.wakers import create_adapter
+from peer.agents.base.waker import Waker
+from peer.agents.selection.wakers import create_waker
 from peer.core.caller import UNREGISTERED
 from peer.core.task_environment import TASK_VARIABLE
 from peer.core.version import VERSION
@@ -23,7 +23,7 @@ from peer.formatting import output
 from peer.integrations.agents.current_session import PROGRAM_VARIABLE
 from peer.integrations.agents.watcher import SessionWatcher
 from peer.integrations.mcp import task_tools
-from peer.integrations.mcp.middleware import AdapterMiddleware
+from peer.integrations.mcp.middleware import WakerMiddleware
 from peer.integrations.mcp.server import build_session_server
 from peer.locator import Locator
 from peer.platform.system import list_stop_signals
@@ -39,18 +39,18 @@ SHUTDOWN_TIMEOUT_S = 2
 def serve_stdio(locator: Locator) -> None:
     """Serve MCP requests on stdin and stdout until the client disconnects."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # Otherwise the SDK runs until stdin is closed.
-    adapter = None
+    waker = None
     if not os.environ.get(TASK_VARIABLE):
-        adapter = create_adapter(os.environ.get(PROGRAM_VARIABLE, ""), locator.identity()[0])
-    with _watch_session(locator, adapter) as watcher:
+        waker = create_waker(os.environ.get(PROGRAM_VARIABLE, ""), locator.identity()[0])
+    with _watch_session(locator, waker) as watcher:
         server = build_server(locator, watcher.get_session_id) if watcher else build_server(locator)
-        if adapter is not None:
-            server.middleware.append(AdapterMiddleware(adapter))
+        if waker is not None:
+            server.middleware.append(WakerMiddleware(waker))
         if is_terminal(sys.stdin):
             output.print_note("waiting for an MCP client on stdin; press Ctrl-C to stop")
         if watcher is not None:
             watcher.allow_waking()
-        if adapter is None or adapter.has_own_process:
+        if waker is None or waker.has_own_process:
             server.run("stdio")
         else:
             _serve_with_handshake(server)
@@ -79,12 +79,12 @@ def _serve_with_handshake(server: MCPServer) -> None:
 
 
 @contextmanager
-def _watch_session(locator: Locator, adapter: Adapter | None) -> Iterator[SessionWatcher | None]:
+def _watch_session(locator: Locator, waker: Waker | None) -> Iterator[SessionWatcher | None]:
     """Run and yield the session's watcher, or yield None if no agent program started the server."""
-    if adapter is None:
+    if waker is None:
         yield None
         return
-    watcher = SessionWatcher(locator, adapter)
+    watcher = SessionWatcher(locator, waker)
 
     def end_session(signal_number: int, frame: object) -> None:
         watcher.stop()

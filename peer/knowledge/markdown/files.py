@@ -13,9 +13,11 @@ import hashlib
 import os
 import re
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import PurePath
+from typing import Protocol
 
+from peer.catalog import list_instruction_files, list_programs
 from peer.platform.encoding import decode_text
 from peer.sandbox.files import open_untrusted_file
 from peer.sessions.repository import find_repository
@@ -25,10 +27,7 @@ from soma_protocol.records import record
 SUFFIXES = (".md", ".markdown", ".mdc", ".mdx")
 MAX_FILE_BYTES = 8 << 20
 MAX_DIRECTORY_ENTRIES = 100_000  # Of all kinds, below one imported path.
-_INSTRUCTION_FILES = ("AGENTS.md", "CLAUDE.md")
 _DEPENDENCY_DIRECTORIES = ("node_modules", "site-packages", "vendor", "venv", "__pycache__")
-# Claude Code names a project after its absolute path, with `-` for every other character.
-_CLAUDE_PROJECT = re.compile(r"(?:-|[A-Za-z]--)[A-Za-z0-9._-]*")
 
 
 @record
@@ -46,6 +45,33 @@ class FileListing:
     fingerprint: str
 
 
+class AgentMemory(Protocol):
+    """The layout of the files in which an agent program keeps what it learns about projects.
+
+    Attributes:
+        directory: The name of the program's hidden directory, in the user's home or a repository.
+    """
+
+    directory: str
+
+    def list_imported_names(self, directory: str) -> tuple[str, ...]:
+        """Return the only entries to import from a directory, or none if there is no such limit."""
+
+    def find_project(self, path: str) -> str | None:
+        """Return the program's directory for one project that is or contains a path, or None."""
+
+    def find_working_directory(self, project: str) -> str | None:
+        """Return the existing working directory of such a project, or None if it is unknown."""
+
+    def is_user_profile(self, file: str, fields: Mapping[str, str]) -> bool:
+        """Return whether a file with this front matter is about the user rather than the work."""
+
+
+def list_memories() -> list[AgentMemory]:
+    """Return the layouts of all agent programs that keep a memory."""
+    return [program.load(program.memory) for program in list_programs() if program.memory]
+
+
 def resolve_import_path(path: str) -> str:
     """Return the absolute path, without links, of a file or directory that the user has named.
 
@@ -59,8 +85,12 @@ def resolve_import_path(path: str) -> str:
         raise UsageError("the path has unprintable characters; rename it")
     for link in filter(os.path.islink, map(str, (absolute, *PurePath(absolute).parents))):
         directory = os.path.realpath(os.path.dirname(link))
-        is_alias = resolved in (os.path.join(directory, name) for name in _INSTRUCTION_FILES)
-        is_writable_by_agents = find_repository(directory) or find_claude_project(directory)
+        is_alias = os.path.split(resolved) in [
+            (directory, name) for name in list_instruction_files()
+        ]
+        is_writable_by_agents = find_repository(directory) or any(
+            memory.find_project(directory) for memory in list_memories()
+        )
         if not is_alias and (link == absolute or is_writable_by_agents):
             raise UsageError(
                 f"{link} is a symbolic link, which is not followed; if you want to publish "
@@ -69,14 +99,6 @@ def resolve_import_path(path: str) -> str:
     if os.path.isfile(resolved) and not resolved.lower().endswith(SUFFIXES):
         raise UsageError(f"{path} is not a Markdown file; name a .md file or a directory")
     return resolved
-
-
-def find_claude_project(path: str) -> str | None:
-    """Return the directory `projects/NAME` of Claude Code that is or contains a path, or None."""
-    for directory in (PurePath(path), *PurePath(path).parents):
-        if directory.parent.name == "projects" and _CLAUDE_PROJECT.fullmatch(directory.name):
-            return str(directory)
-    return None
 
 
 def is_within(path: str, root: str) -> bool:
@@ -88,7 +110,7 @@ def list_markdown_files(root: str) -> FileListing:
     """List a Markdown file, or those below a directory. A deleted path has no files.
 
     Hidden directories, installed dependencies and personal files (`*.local.md`) are left out. Of
-    Claude Code's own directory, only the instructions and the memory are included.
+    an agent program's own directory, only the instructions and the memory are included.
 
     Args:
         root: The result of `resolve_import_path`.
@@ -110,6 +132,7 @@ def _stat_files(root: str, unreadable: dict[str, str]) -> Iterator[tuple[str, os
     if not os.path.isdir(os.path.dirname(root)):  # Its drive may be disconnected.
         unreadable[root] = "its directory is missing"
         return
+    memories = list_memories()
     pending = [root]
     entry_count = 0
     while pending:
@@ -123,7 +146,7 @@ def _stat_files(root: str, unreadable: dict[str, str]) -> Iterator[tuple[str, os
             with os.scandir(path) as iterator:
                 entries = list(iterator)
             entry_count += len(entries)
-            pending += _select_entries(path, entries)
+            pending += _select_entries(path, entries, memories)
         except FileNotFoundError:
             continue
         except OSError as error:
@@ -133,16 +156,14 @@ def _stat_files(root: str, unreadable: dict[str, str]) -> Iterator[tuple[str, os
             return
 
 
-def _select_entries(directory: str, entries: list[os.DirEntry[str]]) -> Iterator[str]:
+def _select_entries(
+    directory: str, entries: list[os.DirEntry[str]], memories: list[AgentMemory]
+) -> Iterator[str]:
     """Yield the paths of the subdirectories and Markdown files that belong to an import."""
-    allowed_names: tuple[str, ...] = ()
-    if os.path.basename(directory) == ".claude":
-        allowed_names = ("CLAUDE.md", "projects", "rules")
-    elif find_claude_project(directory) == directory:
-        allowed_names = ("memory",)
+    allowed_names = [name for memory in memories for name in memory.list_imported_names(directory)]
     for entry in entries:
         name = entry.name
-        is_hidden = name.startswith(".") and name != ".claude"
+        is_hidden = name.startswith(".") and all(name != memory.directory for memory in memories)
         if is_hidden or not _is_valid_name(name) or (allowed_names and name not in allowed_names):
             continue
         if entry.is_dir(follow_symlinks=False):

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import hashlib
 import os
-import re
 from collections import defaultdict, deque
 from collections.abc import Iterator
 from functools import cache
@@ -25,7 +24,6 @@ from peer.core.secret_formats import find_secret, mask_secrets
 from peer.core.text import JsonModel, one_line
 from peer.core.validation import convert_to_topic
 from peer.knowledge.markdown import files
-from peer.agents.claude.memory import find_project_directory
 from peer.knowledge.markdown.exporting import GENERATOR, abbreviate_network, read_exported_text
 from peer.knowledge.markdown.sections import Document, Section, parse_document, split_section
 from peer.mail.publication import queue_publication, withdraw_insight
@@ -102,7 +100,10 @@ class PathImport:
         self._skipped_keys = set[tuple[str, str]]()
         self._exported_count = 0
         self._identify_directory = cache(_identify_directory)
-        self._find_project_directory = cache(find_project_directory)
+        self._memories = files.list_memories()
+        self._directory_finders = {
+            memory: cache(memory.find_working_directory) for memory in self._memories
+        }
 
     def read_files(self, listing: files.FileListing, options: dict[str, ImportOptions]) -> None:
         """Read and split the files.
@@ -117,7 +118,9 @@ class PathImport:
                 text = files.read_markdown_file(file)
                 is_memory_index = os.path.basename(file) == "MEMORY.md"
                 document = parse_document(text, is_memory_index=is_memory_index)
-                if file != self._path and _is_user_profile(file, document):
+                if file != self._path and any(
+                    memory.is_user_profile(file, document.fields) for memory in self._memories
+                ):
                     continue
                 self._add_document(file, document, select_options(file, options))
                 self._files.append(file)
@@ -171,14 +174,15 @@ class PathImport:
         """Return the repository to which a file belongs, or raise UsageError if that is unknown."""
         if document.fields.get("generator") == GENERATOR:
             return one_line(document.fields.get("repository", ""), limits.line_chars_max) or None
-        if project := files.find_claude_project(file):
-            directory = self._find_project_directory(project)
-            if directory is None:
-                raise UsageError("its project was not found; use --repo or --everywhere")
-            return self._identify_directory(directory)
-        # The user's general instructions apply everywhere, even if the home is a repository.
-        if files.is_within(file, os.path.realpath(os.path.expanduser("~/.claude"))):
-            return None
+        for memory in self._memories:
+            if project := memory.find_project(file):
+                directory = self._directory_finders[memory](project)
+                if directory is None:
+                    raise UsageError("its project was not found; use --repo or --everywhere")
+                return self._identify_directory(directory)
+            # The user's general instructions apply everywhere, even if the home is a repository.
+            if files.is_within(file, os.path.realpath(os.path.expanduser(f"~/{memory.directory}"))):
+                return None
         return self._identify_directory(os.path.dirname(file))
 
     def publish_changes(self, *, is_dry_run: bool = False) -> ImportResult:
@@ -276,13 +280,6 @@ def select_options(path: str, options: dict[str, ImportOptions]) -> ImportOption
     """Return the options of the nearest imported path that contains a path, or the defaults."""
     roots = [root for root in options if files.is_within(path, root)]
     return options[max(roots, key=len)] if roots else ImportOptions()
-
-
-def _is_user_profile(file: str, document: Document) -> bool:
-    """Return whether a file is a Claude Code memory about the user rather than about the work."""
-    nested_type = re.search(r"\btype: (\S+)", document.fields.get("metadata", ""))
-    memory_type = nested_type[1] if nested_type else document.fields.get("type")
-    return memory_type == "user" and bool(files.find_claude_project(file))
 
 
 def _identify_directory(directory: str) -> str | None:

@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
+from peer.catalog import PROGRAM_NAMES
 from soma_protocol.records import record
 
 MAX_PART_CHARS = 1_000  # Without the heading. A prompt has room for about this much.
@@ -28,7 +29,7 @@ _POINTER = re.compile(
     r"@\S+|[-*] \[[^\]]*\]\((?:#[^)]*|[^):]*\.md)\)|This file provides guidance to Claude Code .*"
 )
 _MEMORY_INDEX_ENTRY = re.compile(r"[-*] \[[^\]]*\]\([^):]*\.md\).*")
-_FILE_TITLES = ("agents.md", "claude.md", "gemini.md", "memory.md", "memory")
+_FILE_TITLES = ("agents.md", "memory.md", "memory", *(f"{name}.md" for name in PROGRAM_NAMES))
 # From the strongest to the weakest: paragraphs, list items, lines, sentences and words.
 _BOUNDARIES = (r"\n\n+", r"\n(?=[-*+] |\d+\. )", r"\n", r"[.!?;] +|[。！？]", r" +")
 

@@ -11,7 +11,9 @@ from collections.abc import Mapping, Sequence
 from peer.agents.acp.engine import AcpEngine
 from peer.agents.acp.profile import CustomProfile
 from peer.agents.api.engine import ApiEngine
-from peer.agents.selection.engines import ACP_PROFILES, ENGINES, CommandEngine, Engine
+from peer.agents.base.command import CommandEngine
+from peer.agents.base.engine import Engine
+from peer.agents.selection.engines import load_engines
 from peer.agents.selection.login_exposure import find_login_refusal
 from peer.agents.selection.ranking import (
     Candidate,
@@ -76,12 +78,13 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
 
     def find_obstacle(name: str, model: str) -> str:
         is_custom = name in (*peer.settings.engines, *peer.settings.acp)
+        is_built_in_acp = isinstance(load_engines().get(name), AcpEngine)
         # Without a sandbox, nothing keeps an ACP agent's file tools in the task's directory.
-        if mode == "no-shell" and (is_custom or (name in ACP_PROFILES and not is_answer)):
+        if mode == "no-shell" and (is_custom or (is_built_in_acp and not is_answer)):
             return describe_missing_sandbox(peer, f"the engine {name}")
         if is_answer and name in peer.settings.acp:
             return f"{name} cannot run without a shell; use another engine to answer or plan"
-        if is_answer and name in ACP_PROFILES:
+        if is_answer and is_built_in_acp:
             return ""  # The agent has only the task's tools, and none of them reaches its login.
         return find_login_refusal(
             peer, name, model, is_own_task=is_own or name in own_engines, is_confined=mode != "off"
@@ -241,14 +244,14 @@ def list_engine_names(peer: LocalPeer) -> list[str]:
 
 
 def get_engine(peer: LocalPeer, name: str) -> Engine:
-    """Return the adapter that runs the agent program with a name from `list_engine_names`."""
+    """Return the engine that runs the agent program with a name from `list_engine_names`."""
     command = peer.settings.engines.get(name)
     if command is not None:
-        return CommandEngine(command, ENGINES)
+        return CommandEngine(command, load_engines())
     if name in peer.settings.acp:
         return AcpEngine(CustomProfile(peer.settings.acp[name]))
     provider = list_providers(peer.settings).get(name)
-    return ENGINES[name] if provider is None else ApiEngine(provider)
+    return load_engines()[name] if provider is None else ApiEngine(provider)
 
 
 def is_engine_installed(peer: LocalPeer, name: str) -> bool:

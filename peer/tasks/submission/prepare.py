@@ -17,6 +17,7 @@ from typing import get_args
 from peer.agents.base.accounts import record_user_environment
 from peer.agents.selection import billing
 from peer.agents.selection.ranking import list_candidates
+from peer.catalog import list_programs
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.core.validation import check_utf8
@@ -43,7 +44,6 @@ from peer.tasks.submission.eligibility import describe_blocker, describe_reviewe
 from peer.tasks.submission.plan_file import Plan
 from peer.tasks.submission.request import SHELL_CHANNELS, Channel, NewTask
 from peer.tasks.transfer.allowances import lacks_allowance
-from peer.terminal.state import TERMINAL_ENGINES
 from peer.terminal.tmux import require_tmux
 from soma_protocol import canonical, wire
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
@@ -174,9 +174,10 @@ def _validate_terminal(peer: LocalPeer, method: str, options: TaskOptions) -> No
     if method == THINK or not uses_agent(peer, method):
         raise UsageError(f"method {method} has no agent to watch; remove --terminal")
     if not list_candidates(peer, options):
+        engines = ", ".join(program.name for program in list_programs() if program.terminal)
         raise UsageError(
             "none of this task's engines has an interactive interface; remove --terminal, or "
-            f"choose one of {', '.join(TERMINAL_ENGINES)} with --engine"
+            f"choose one of {engines} with --engine"
         )
     require_tmux()
 

@@ -1,0 +1,100 @@
+"""Connect Gemini CLI: its extension, hooks and policy, as of version 0.72."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from peer.agents.connect.config_documents import Json
+from peer.agents.connect.config_files import (
+    GeneratedFile,
+    Placeholders,
+    ServerEntry,
+    SkillFile,
+)
+from peer.agents.connect.connector import SERVER, Connector
+from peer.agents.connect.hook_settings import (
+    HOOK_TIMEOUT_SECONDS,
+    HookEntry,
+    build_hooks,
+)
+from peer.agents.connect.locations import ConfigDirectory
+from peer.agents.connect.permissions import PRE_APPROVED_TOOLS
+from peer.agents.connect.plugin_systems import (
+    PLUGIN_NAME,
+    PluginStatus,
+    PluginSystem,
+    require_list,
+)
+
+_SETTINGS = "~/.gemini/settings.json"
+_TIMEOUT_MS = HOOK_TIMEOUT_SECONDS * 1000
+_LINK_FILE = f"~/.gemini/extensions/{PLUGIN_NAME}/.gemini-extension-install.json"
+
+
+def _build_policy(placeholders: Placeholders) -> str:
+    """Return the Gemini CLI policy that pre-approves the tools that exchange text.
+
+    An extension may not approve tools. The priority is the lowest, so the user's own rules win.
+    """
+    return "".join(
+        f'\n[[rule]]\nmcpName = "peer"\ntoolName = "{tool}"\ndecision = "allow"\npriority = 0\n'
+        for tool in PRE_APPROVED_TOOLS
+    )
+
+
+def _build_manifests(metadata: Json, server: Json, placeholders: Placeholders) -> Json:
+    return {"gemini-extension.json": metadata | {"mcpServers": {"peer": server}}}
+
+
+def _parse_listing(listing: Any) -> PluginStatus | None:
+    for extension in require_list(listing):
+        if extension["name"] == PLUGIN_NAME:
+            return PluginStatus(extension["version"], extension["isActive"])
+    return None
+
+
+_EXTENSIONS = PluginSystem(
+    build_manifests=_build_manifests,
+    server_file="gemini-extension.json",
+    steps=(
+        (("extensions", "link", "{plugin}", "--consent"), ("extensions", "uninstall", PLUGIN_NAME)),
+    ),
+    refresh_steps=(("extensions", "enable", PLUGIN_NAME),),
+    list_arguments=("extensions", "list", "--output-format", "json"),
+    # `extensions disable` affects only the directories below the user's home.
+    list_directory="~/.gemini",
+    parse_listing=_parse_listing,
+    source=(_LINK_FILE, ("source",)),
+    namesakes=(
+        (_LINK_FILE, ("source",)),
+        (f"~/.gemini/extensions/{PLUGIN_NAME}/gemini-extension.json", ("name",)),
+    ),
+    keys={
+        _LINK_FILE: (("source",), ("type",)),
+        "~/.gemini/extensions/extension-enablement.json": ((PLUGIN_NAME,),),
+    },
+    directories=(f"~/.gemini/extensions/{PLUGIN_NAME}",),
+    # Otherwise `--consent` permanently trusts the command's working directory and all below it.
+    environment={"GEMINI_CLI_TRUST_WORKSPACE": "true"},
+)
+
+CONNECTOR = Connector(
+    name="gemini",
+    title="Gemini CLI",
+    directory=ConfigDirectory("~/.gemini", "GEMINI_CLI_HOME", ".gemini"),
+    dialect="comments",
+    server=ServerEntry(_SETTINGS, ("mcpServers", "peer"), SERVER),
+    hooks=(
+        *build_hooks(_SETTINGS, "SessionStart", "BeforeAgent", "BeforeTool", timeout=_TIMEOUT_MS),
+        HookEntry(_SETTINGS, "AfterTool", _TIMEOUT_MS, "write_file|replace"),
+        *build_hooks(_SETTINGS, "AfterAgent", "SessionEnd", timeout=_TIMEOUT_MS),
+    ),
+    skill=SkillFile("~/.gemini/skills/peer/SKILL.md"),
+    plugins=_EXTENSIONS,
+    settings=(GeneratedFile("~/.gemini/policies/peer.toml", "#", _build_policy),),
+    notes=(
+        "an idle Gemini CLI cannot be woken; messages arrive at the end of a turn",
+        "Gemini CLI offers the tools only in folders that you have trusted",
+    ),
+    hook_switch=(_SETTINGS, ("hooksConfig", "enabled"), False),
+)

@@ -1,0 +1,66 @@
+"""The descriptor of an agent program.
+
+Nearly every command loads all descriptors. They are therefore plain classes of constants, which
+refer to their program's code by name.
+"""
+
+from __future__ import annotations
+
+TYPE_CHECKING = False  # Avoids the cost of importing `typing`.
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+    from typing import Any
+
+
+class AgentProgram:
+    """The facts about one agent program. Its subclass overrides those that apply.
+
+    Attributes:
+        name: The name of its package, its executable and its engine.
+    """
+
+    # The program's code, each part as `MODULE:NAME` within its package, or empty if it has none.
+    connector = ""  # The `Connector`, for `peer connect`.
+    waker = ""  # The subclass of `Waker`, for open sessions and their hooks.
+    engine = ""  # The `Engine`, for tasks.
+    terminal = ""  # Returns the `Interface` of a task, given the task's folder.
+    memory = ""  # The `AgentMemory`, for importing its files as insights.
+    credential_check = ""  # Returns whether the login for a given model includes a credential.
+
+    # The variables that it sets for its child processes.
+    marker = ""  # Makes a command count as an agent's, even without `peer connect`.
+    is_identified_by_marker = False  # Whether it cannot be configured to set PEER_AGENT.
+    shell_variable = ""  # Shows only that no person is at the shell's terminal.
+    pid_variable = ""  # Holds the session's process id, which a sandbox may hide otherwise.
+    session_id_variable = ""  # Holds the session's id, if one process runs several sessions.
+    session_variable_prefixes: Sequence[str] = ()  # A shared daemon must not inherit these.
+
+    # Its login. `peer.agents.base.accounts` explains the three kinds of variables.
+    general_variables: Sequence[str] = ()
+    account_patterns: Sequence[str] = ()  # Regular expressions for the names of variables.
+    secret_patterns: Sequence[str] = ()  # Likewise.
+    login_overrides: Sequence[str] = ()  # Globs for variables that replace its stored logins.
+    login_paths: Sequence[str] = ()  # Relative to the user's home. Every sandbox hides them.
+    login_path_variables: Mapping[str, str] = {}  # The relocated path, relative to each value.
+    protects_login = False  # Whether it keeps its login outside the sandbox of its commands.
+    launchd_login_advice = ""  # A sentence for a login that fails only under launchd.
+
+    # Its models and tools.
+    default_models: Mapping[str, str] = {}  # By task level.
+    model_pattern = ""  # Matches the start of its models' names, if it serves only one vendor.
+    requires_all_schema_fields = False  # Whether an answer's schema may have no optional field.
+    edit_tools: Mapping[str, str] = {}  # Each tool's file argument, whose name must end in "path".
+    instruction_files: Sequence[str] = ()  # A task's prompt quotes these files of its repository.
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+
+    def load(self, part: str) -> Any:
+        """Import and return a part of the program's code, such as `self.engine`."""
+        return import_member(f"peer.agents.{self.name}.{part}")
+
+
+def import_member(reference: str) -> Any:
+    """Return the object named `MODULE:NAME`, without the cost of loading `importlib`."""
+    module, _, name = reference.partition(":")
+    return getattr(__import__(module, fromlist=[name]), name)

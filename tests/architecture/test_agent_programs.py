@@ -1,0 +1,168 @@
+"""Checks that an agent program is one directory and one name in the catalog."""
+
+from __future__ import annotations
+
+import ast
+import json
+import re
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import pytest
+
+from peer import agents, catalog
+from peer.agents.connect.connector import list_connectors
+from peer.agents.selection.login_exposure import exposes_login
+from peer.agents.selection.ranking import select_model_engine
+from peer.agents.selection.wakers import select_hook_waker
+from peer.catalog.descriptor import AgentProgram
+from peer.integrations.agents import install
+from peer.integrations.agents.edit_tools import list_edited_files
+from peer.sandbox.account_paths import list_account_paths
+from peer.tasks.dispatch.select_engine import get_engine, list_engine_names
+from tests.support.network import make_network
+
+if TYPE_CHECKING:
+    from tests.conftest import Source
+
+SHARED_PACKAGES = {"acp", "api", "base", "connect", "selection"}
+PARTS = ("connector", "waker", "engine", "terminal", "memory", "credential_check")
+ALLOWED_MENTIONS = {
+    "peer/catalog/__init__.py": set(catalog.PROGRAM_NAMES),
+    # An ACP agent reveals its dialect in its messages, also if `acp.NAME` has started it.
+    "peer/agents/acp/client.py": {"gemini-cli"},
+    "peer/agents/acp/tool_calls.py": {"gemini-cli"},
+    # Antigravity CLI keeps its files in the directory of Gemini CLI.
+    "peer/agents/agy/connect.py": {
+        "~/.gemini/antigravity-cli",
+        "~/.gemini/antigravity-cli/skills/peer/SKILL.md",
+        "~/.gemini/config/mcp_config.json",
+    },
+    # These are settings of opencode.
+    "peer/agents/opencode/engine.py": {"OPENCODE_DISABLE_CLAUDE_CODE"},
+    "peer/agents/opencode/login.py": {"GEMINI_API_KEY"},
+    # The sandbox program `srt` uses these names for every agent.
+    "peer/git/snapshot.py": {".claude"},
+    "peer/sandbox/launch.py": {"/tmp/claude", "CLAUDE_CODE_TMPDIR"},
+    "peer/core/config/settings.py": {"claude-sonnet-5"},  # A model, not a program.
+    "peer/worker/prompt.py": {"${CLAUDE_SKILL_DIR}"},  # A placeholder in skills for any agent.
+}
+NEW_PROGRAM = {
+    "__init__.py": """
+from peer.catalog.descriptor import AgentProgram
+
+class Program(AgentProgram):
+    connector = "parts:CONNECTOR"
+    waker = "parts:NovaWaker"
+    engine = "parts:ENGINE"
+    login_path_variables = {"XDG_DATA_HOME": "nova"}
+    default_models = {"hard": "nova-large"}
+    model_pattern = "nova-"
+    edit_tools = {"save": "path"}
+""",
+    "parts.py": """
+from peer.agents.base.command import CommandEngine
+from peer.agents.base.waker import Waker
+from peer.agents.connect.config_files import ServerEntry, SkillFile
+from peer.agents.connect.connector import SERVER, Connector
+from peer.agents.connect.locations import ConfigDirectory
+
+ENGINE = CommandEngine("nova --print")
+CONNECTOR = Connector(
+    name="nova",
+    title="Nova",
+    directory=ConfigDirectory("~/.nova", "NOVA_HOME"),
+    server=ServerEntry("~/.nova/mcp.json", ("servers", "peer"), SERVER),
+    skill=SkillFile("~/.nova/SKILL.md"),
+)
+
+class NovaWaker(Waker):
+    name = "nova"
+
+    def owns_hook(self, event, payload):
+        return "nova_id" in payload
+""",
+}
+
+
+def list_code_words(tree: ast.Module) -> Iterator[str]:
+    """Yield identifiers, imported modules, one-word strings, and variables in longer strings."""
+    docstrings = set()
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
+            docstrings.add(node.value)
+        for value in () if node in docstrings else vars(node).values():
+            if isinstance(value, str):
+                yield from re.findall(r"[A-Z]+_\w+", value) if " " in value else [value]
+
+
+def test_code_outside_the_directory_of_a_program_does_not_name_it(sources: list[Source]) -> None:
+    """The demo is exempt, because it acts out a session of one program."""
+    mentions = {}
+    for source in sources:
+        others = [name for name in catalog.PROGRAM_NAMES if f"/agents/{name}/" not in source.path]
+        # Several programs read the plugin format that has this directory.
+        pattern = re.compile(f"(?:{'|'.join(others)})(?!-plugin/)")
+        if source.path.startswith("peer/demo/") or not pattern.search(source.text.lower()):
+            continue
+        if words := {word for word in list_code_words(source.tree) if pattern.search(word.lower())}:
+            mentions[source.path] = words
+    assert mentions == ALLOWED_MENTIONS
+
+
+def test_catalog_lists_every_program_directory(root: Path) -> None:
+    packages = {file.parent.name for file in root.glob("peer/agents/*/__init__.py")}
+    assert packages - SHARED_PACKAGES == set(catalog.PROGRAM_NAMES)
+
+
+@pytest.mark.parametrize("name", catalog.PROGRAM_NAMES)
+def test_descriptor_is_valid_and_imports_only_its_base_class(root: Path, name: str) -> None:
+    program = catalog.get_program(name)
+    assert set(dir(type(program))) <= set(dir(AgentProgram)), "a misspelt attribute"
+    assert all(argument.lower().endswith("path") for argument in program.edit_tools.values())
+    for reference in filter(None, (getattr(program, part) for part in PARTS)):
+        assert getattr(program.load(reference), "name", name) == name
+    tree = ast.parse((root / "peer/agents" / name / "__init__.py").read_bytes())
+    imports = [node for node in ast.walk(tree) if isinstance(node, ast.Import | ast.ImportFrom)]
+    assert list(map(ast.unparse, imports)) == ["from peer.catalog.descriptor import AgentProgram"]
+
+
+@pytest.fixture
+def new_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Add the directory of the program `nova`, and its name in the catalog."""
+    (tmp_path / "nova").mkdir()
+    for name, text in NEW_PROGRAM.items():
+        (tmp_path / "nova" / name).write_text(text, encoding="utf-8")
+    monkeypatch.setattr(agents, "__path__", [*agents.__path__, str(tmp_path)])
+    monkeypatch.setattr(catalog, "PROGRAM_NAMES", (*catalog.PROGRAM_NAMES, "nova"))
+    yield
+    for module in ("peer.agents.nova", "peer.agents.nova.parts"):
+        sys.modules.pop(module, None)
+
+
+@pytest.mark.usefixtures("new_program")
+def test_new_program_can_be_connected_and_its_hooks_are_understood(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("NOVA_HOME", str(tmp_path))
+    identity = make_network().peers["core"].identity
+    placeholders = install.build_placeholders("nova", str(tmp_path / "home"), identity)
+    install.install_connection(list_connectors()[-1], placeholders, "no plugins", dry_run=False)
+    server = json.loads((tmp_path / "mcp.json").read_bytes())["servers"]["peer"]
+    assert server["env"]["PEER_PROGRAM"] == "nova"
+    assert select_hook_waker("Stop", {"nova_id": 1}, "").name == "nova"
+    (tmp_path / ".git").mkdir()
+    assert list_edited_files("save", {"path": "a.py"}, str(tmp_path)) == [(str(tmp_path), "a.py")]
+
+
+@pytest.mark.usefixtures("new_program")
+def test_new_program_is_an_engine_whose_login_is_guarded(tmp_path: Path) -> None:
+    peer = make_network().peers["core"]
+    assert catalog.format_default_engines("hard").endswith(" nova:nova-large")
+    assert select_model_engine("nova-small", list_engine_names(peer)) == "nova"
+    assert get_engine(peer, "nova").program == "nova"
+    assert exposes_login(peer, "nova"), "it does not claim to protect its login"
+    hidden = list_account_paths(peer, {"XDG_DATA_HOME": str(tmp_path)})
+    assert {str(tmp_path / "nova"), str(tmp_path / "opencode")} <= set(hidden)
