@@ -69,7 +69,7 @@ def format_message(message: Message, max_lines: int | None = None, indent: str =
         lines.append(
             dim(
                 f"    {sanitize_line(message.sender)} suggests: "
-                f"{sanitize_line(message.details['mend'])}"
+                f"{sanitize_line(message.details['remedy'])}"
             )
         )
     lines += [

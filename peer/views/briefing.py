@@ -419,6 +419,8 @@ class _EntryCollector:
     def _list_action_items(self) -> Iterator[BriefingEntry]:
         """Yield the action items. A task's item may quote any worker, so it is only named."""
         for item in list_action_items(self._peer, offline=True):
+            if item.kind in ("awaiting_approval", "question", "vote"):
+                continue  # These have sections of their own.
             urgency = "needs a human" if item.severity == "critical" else item.severity
             label = " ".join(filter(None, (item.kind, item.task_id)))
             quote = "" if item.task_id else _to_single_line(item.text)

@@ -36,7 +36,7 @@ class SomaError(Exception):
 
     Attributes:
         problem: A description of the failure.
-        remedy: Advice for the user, or "" if none was given separately. `peer doctor` and notices
+        remedy: Advice for the user, or "" if none was given separately. `peer doctor` and problems
             show it apart from the problem.
         exit_code: The command's exit status.
     """

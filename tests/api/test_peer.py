@@ -277,7 +277,7 @@ def test_published_items_reach_feed_and_question_is_answered_automatically(
     feed = {item.kind: item for item in scout.feed("core")}
     assert feed["insight"].to_json()["confidence"] == 0.9
     assert feed["insight"].to_json()["topics"] == ["metal"]
-    assert [notice.severity for notice in scout.action_items()] == ["critical"]
+    assert [item.severity for item in scout.action_items()] == ["critical"]
     assert scout.status().action_items == tuple(scout.action_items())
     scout.endorse(insight.ids[0])
     scout.dispute(insight.ids[0], "it is aluminium")
@@ -374,7 +374,7 @@ def test_custom_handlers_run_in_tick_alongside_builtin_handler(peers: PeersByNam
     answers = {message.text for message in core.inbox()}
     assert "custom answer" in answers
     assert any("tin melts" in text for text in answers), "the built-in handler also ran"
-    assert [notice.text for notice in scout.action_items()] == ["question received"]
+    assert [item.text for item in scout.action_items()] == ["question received"]
     assert all(message.auto for message in core.inbox())
 
 

@@ -249,7 +249,7 @@ def test_steward_status_shows_pending_rekey_until_admitted(peer: PeerCli, laptop
 
 
 @pytest.mark.slow
-def test_status_of_the_default_peer_points_to_notices_of_the_steward_in_the_same_home(
+def test_status_of_the_default_peer_points_to_items_of_the_steward_in_the_same_home(
     laptop: PeerCli,
 ) -> None:
     laptop("network", "create", "net", "--cluster", "lab", "--steward", "kay", "--no-passphrase")

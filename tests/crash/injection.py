@@ -39,7 +39,7 @@ from tests.crash.processes import (
 from tests.crash.world import PEERS, QUARTER_DAY_MS, Operation
 
 RANDOM_RUN_STEPS = 40
-MAX_RUN_DAYS = 110  # Notices about expired messages are kept for only 90 days.
+MAX_RUN_DAYS = 110  # Problems about expired messages are kept for only 90 days.
 LATE_JOINERS = ("late", "later")
 
 

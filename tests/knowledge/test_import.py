@@ -155,7 +155,7 @@ def test_ticks_follow_changes_until_the_user_stops_them(
     write_file(notes / "new.md", f"Fresh.\n# Key\n{TOKEN}")
     core.tick()
     assert "Fresh." in list_current(core)
-    assert any(str(notes) in notice.text for notice in core.status().action_items)
+    assert any(str(notes) in item.text for item in core.status().action_items)
     cli("knowledge", "unfollow", "notes", "--as", "core")
     write_file(notes / "new.md", "Fresher.")
     core.tick()

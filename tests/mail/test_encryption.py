@@ -235,7 +235,7 @@ class TestNothingLeaks:
         assert network.messages("smith") == []
 
     def test_problem_for_encrypted_alert_omits_the_alert_text(self) -> None:
-        """Notices are stored in plain text (SEAL-8)."""
+        """Problems are stored in plain text (SEAL-8)."""
         network = make_network()
         network.send("core", "scout", Alert(text=SECRET, severity="critical"), encrypt=True)
         network.tick("scout")

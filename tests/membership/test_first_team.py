@@ -381,8 +381,7 @@ def test_steward_is_reminded_of_invitation_code_that_expired_unused(
 
     def get_levels() -> dict[str, str]:
         return {
-            notice["text"]: notice["severity"]
-            for notice in kay("status", "attention", "--json").json
+            item["text"]: item["severity"] for item in kay("status", "attention", "--json").json
         }
 
     invite_peer(kay, "late")

@@ -397,12 +397,12 @@ def test_wait_start_reports_a_red_baseline_and_the_task_can_start_without_it(
     task = refused.json
     assert (task["state"], task["question"], task["worker"]) == ("needs_input", None, None)
     assert "wrong price" in refused.stderr
-    (notice,) = [
+    (item,) = [
         need
         for need in call(shop, "report")["action_items"]
         if need["kind"] in get_args(TaskActionKind)
     ]
-    assert "--no-baseline" in notice["remedy"]
+    assert "--no-baseline" in item["remedy"]
 
     call(shop, "task", "retry", task["id"], "--no-baseline")
     shop.cli("task", "log", "--follow", task["id"], "--as", "core")

@@ -400,7 +400,7 @@ def test_submitter_is_told_that_its_coordinator_cannot_run_the_baseline(
     monkeypatch.setattr("peer.tasks.workspace.checks.run_checks", refuse_check)
     task = squad.submit("true", check="true")
     squad.step(squad.coordinator, squad.submitter)
-    [notice] = list_task_items(squad.submitter)
-    assert "no sandbox" in notice.text
+    [item] = list_task_items(squad.submitter)
+    assert "no sandbox" in item.text
     with Peer.open(home=str(squad.shop.cli.home), name="core") as peer:
         assert peer.wait_for_start([peer.task(task.id)], 0)[0].state == "waiting"

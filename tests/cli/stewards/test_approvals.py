@@ -181,7 +181,7 @@ def test_approving_with_encrypted_key_requires_correct_passphrase(tmp_path: Path
     )
 
 
-def test_escalation_appears_in_steward_notices_and_inbox(network: TwoHomeNetwork) -> None:
+def test_escalation_appears_in_steward_items_and_inbox(network: TwoHomeNetwork) -> None:
     """BOX-4."""
     kay = network.kay
     core = network.core

@@ -103,14 +103,14 @@ def test_status_and_attention_show_documents_awaiting_signatures(peer: PeerCli) 
     peer("charter", "sign")
     assert "signature" not in peer("status", "attention").stdout
     peer("charter", "goal", "add", "x", "We want x.", code=6)
-    (notice,) = (
+    (item,) = (
         row for row in peer("status", "attention", "--json").json if row["kind"] == "signature"
     )
-    assert notice["severity"] == "warn"
-    assert "ann, bob" in notice["text"]
+    assert item["severity"] == "warn"
+    assert "ann, bob" in item["text"]
 
 
-def test_notice_of_a_document_awaiting_signature_appears_once_in_api_and_each_command(
+def test_item_of_a_document_awaiting_signature_appears_once_in_api_and_each_command(
     peer: PeerCli,
 ) -> None:
     require_two_of_three(peer)
@@ -122,9 +122,7 @@ def test_notice_of_a_document_awaiting_signature_appears_once_in_api_and_each_co
     run_as(peer, BOB, "resume", code=6)
     text = "1 document is waiting for the signature of kay"
     with Peer.open(name="kay", home=str(peer.home)) as kay:
-        assert text in [
-            notice.text for notice in kay.action_items() if notice.severity == "critical"
-        ]
+        assert text in [item.text for item in kay.action_items() if item.severity == "critical"]
     for command in ("status", "attention", "report"):
         assert peer(command, "--as", "kay").stdout.count(text) == 1
 

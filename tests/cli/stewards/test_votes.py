@@ -163,9 +163,9 @@ def test_vote_list_shows_double_vote_evidence_and_steward_veto(peer: PeerCli) ->
         "1 voted both yes and no, which does not count: scout"
         in peer("charter", "vote", "list", "--as", "librarian").stdout
     )
-    notices = peer("status", "attention", "--as", "librarian", "--json").json
-    (notice,) = (row for row in notices if row["kind"] == "double_vote")
-    assert "scout" in notice["text"]
+    items = peer("status", "attention", "--as", "librarian", "--json").json
+    (item,) = (row for row in items if row["kind"] == "double_vote")
+    assert "scout" in item["text"]
     with Peer.open(home=str(peer.home), name="core") as core:
         summary = find_proposal(core.context, slow[:8])
         with pytest.raises(UsageError, match="`propose`"):

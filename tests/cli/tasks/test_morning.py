@@ -49,7 +49,7 @@ def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
         wait_until(is_reached)
         return call("task", "show", task_id, name=name)
 
-    def count_task_notices(name: str) -> int:
+    def count_task_items(name: str) -> int:
         return sum(
             need["kind"] in get_args(TaskActionKind)
             for need in call("report", name=name)["action_items"]
@@ -62,10 +62,10 @@ def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
     assert [task[name] for name in absent] == [None] * len(absent)
 
     assert tick_until(lambda task: task["state"] == "needs_input")["question"] == "Which colour?"
-    assert (count_task_notices("core"), count_task_notices("scout")) == (1, 0)
+    assert (count_task_items("core"), count_task_items("scout")) == (1, 0)
     answered = call("task", "answer", task_id, "blue")
     assert (answered["state"], answered["pending_action"]) == ("needs_input", "answer")
-    assert count_task_notices("core") == 0
+    assert count_task_items("core") == 0
 
     first_commit = tick_until(lambda task: task["state"] == "done")["commit"]
     assert run_git(repo, "rev-parse", "peer/scout/main") == first_commit

@@ -120,7 +120,7 @@ def test_budget_holds_another_members_task_until_the_steward_raises_it(
     for command in ("status", "report"):
         shown = kay(command, "--json").json
         assert [(row["spent"], row["exhausted"]) for row in shown["budgets"]] == [(1.5, True)]
-        assert sum(notice["kind"] == "cluster_budget" for notice in shown["action_items"]) == 1
+        assert sum(item["kind"] == "cluster_budget" for item in shown["action_items"]) == 1
         assert "$1.50" in kay(command).stdout
     sign_budget(kay, 10)
     core("tick")

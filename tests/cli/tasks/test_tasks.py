@@ -209,7 +209,7 @@ def test_failed_task_is_reported_until_retry_succeeds(peer: PeerCli) -> None:
     assert peer("status", "attention", "--json").json == []
 
 
-def test_stopping_a_failed_task_removes_it_from_the_task_list_and_notices(peer: PeerCli) -> None:
+def test_stopping_a_failed_task_removes_it_from_the_task_list_and_items(peer: PeerCli) -> None:
     peer("config", "set", "methods.count", "/nowhere/count")
     peer("do", "--wait", "the copper", "--method", "count", code=1)
     (failed,) = peer("task", "list", "--json").json

@@ -67,7 +67,7 @@ def corrupt_btree(file: Path, tree: str = "item_reply", byte: bytes = b"\xa5") -
 
 
 def expire_all(file: Path) -> None:
-    """Mark all outgoing items as expired, without opening a notice."""
+    """Mark all outgoing items as expired, without opening a problem."""
     with open_database(file) as database:
         database.execute("UPDATE item SET state = 'expired' WHERE mine = 1")
         database.execute("UPDATE own_page SET covered_at = 1")
