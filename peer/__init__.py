@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from peer.views.models import Neighbour as Neighbour
     from peer.views.models import Session as Session
     from peer.views.models import Status as Status
-    from peer.views.models import Task as Task
+    from peer.views.models import TaskSummary as TaskSummary
     from peer.voting.proposals import ProposalStatus as ProposalStatus
     from soma_protocol.effect import Effect as Effect
     from soma_protocol.effect import Escalate as Escalate
@@ -84,7 +84,7 @@ _MODULES = {
         "Neighbour",
         "Session",
         "Status",
-        "Task",
+        "TaskSummary",
     ),
     "peer.mail.save_attachments": ("Saved",),
     "peer.mail.send": ("Sent",),

@@ -13,7 +13,7 @@ from soma_protocol.records import replace
 if TYPE_CHECKING:
     from peer.tasks.merging.diff import TaskDiff
     from peer.tasks.merging.merge import MergeOutcome
-    from peer.views.models import Task
+    from peer.views.models import TaskSummary
 
 
 class MergingApi(TasksApi):
@@ -77,7 +77,7 @@ class MergingApi(TasksApi):
         self._start_worker_for_all(())
         return outcome
 
-    def rebase_tasks(self, id: str = "") -> list[Task]:
+    def rebase_tasks(self, id: str = "") -> list[TaskSummary]:
         """Rebuild unmerged tasks on the user's latest commit; their agents resolve any conflict.
 
         Args:
@@ -100,7 +100,7 @@ class MergingApi(TasksApi):
 
             refresh_queues(self.context)
 
-    def review_task(self, id: str) -> Task:
+    def review_task(self, id: str) -> TaskSummary:
         """Return a task as `task` does, after comparing its code with the user's branch.
 
         `more["conflicts"]` lists the files in which they conflict. This runs git.
@@ -118,4 +118,4 @@ class MergingApi(TasksApi):
             if not task.merged:
                 stored = self.home.tasks.get(task.id)
                 conflicts = UserBranch(self.context, queue).find_conflicts(stored)
-        return replace(task, more=task.more | {"conflicts": conflicts})
+        return replace(task, details=task.details | {"conflicts": conflicts})

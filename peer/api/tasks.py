@@ -13,12 +13,12 @@ from soma_protocol.tasks import SETTLED_STATES
 
 if TYPE_CHECKING:
     from peer.core.text import Row
-    from peer.storage.tasks import rows as stored
     from peer.storage.tasks.options import TaskOptions, TaskOrigin
+    from peer.storage.tasks.rows import Task
     from peer.tasks.merging.results import FetchResult
     from peer.tasks.submission.plan_file import Plan
     from peer.tasks.submission.prepare import PreparedTasks
-    from peer.views.models import Task
+    from peer.views.models import TaskSummary
 
 _POLL_INTERVAL_MS = 250
 _MAIL_CHECK_INTERVAL_MS = 2_000
@@ -41,7 +41,7 @@ class TasksApi(RuntimeApi):
         attach: Sequence[str] = (),
         wait: float | None = None,
         on_warning: Callable[[str], object] = lambda warning: None,
-    ) -> Task:
+    ) -> TaskSummary:
         """Submit a task for an agent or a built-in method to run in the background.
 
         If an agent's session submits the task, the end of the task wakes that session.
@@ -84,7 +84,7 @@ class TasksApi(RuntimeApi):
         *,
         key: str = "",
         on_warning: Callable[[str], object] = lambda warning: None,
-    ) -> tuple[list[Task], bool]:
+    ) -> tuple[list[TaskSummary], bool]:
         """Submit all tasks of a plan, or none.
 
         Args:
@@ -107,7 +107,7 @@ class TasksApi(RuntimeApi):
 
     def submit_prepared(
         self, prepared: PreparedTasks, on_warning: Callable[[str], object] = lambda warning: None
-    ) -> tuple[list[Task], bool]:
+    ) -> tuple[list[TaskSummary], bool]:
         """Submit a request and start a worker. Returns and raises the same as `submit_plan`.
 
         Args:
@@ -122,7 +122,7 @@ class TasksApi(RuntimeApi):
             on_warning(warning)
         return tasks, submitted.is_new
 
-    def wait_for_plan(self, tasks: Sequence[Task], seconds: float) -> list[Task]:
+    def wait_for_plan(self, tasks: Sequence[TaskSummary], seconds: float) -> list[TaskSummary]:
         """Block until no task of a plan can continue without a human, and return the new states.
 
         Args:
@@ -156,7 +156,7 @@ class TasksApi(RuntimeApi):
                 wait_ms = min(remaining_ms, 2 * _WORKER_CHECK_INTERVAL_MS)
                 self.wait_for(self._as_task(row), wait_ms / 1000)
 
-    def stop_plan(self, id: str, reason: str = "") -> list[Task]:
+    def stop_plan(self, id: str, reason: str = "") -> list[TaskSummary]:
         """Cancel the unfinished and failed tasks of a plan, and return them.
 
         Args:
@@ -172,7 +172,7 @@ class TasksApi(RuntimeApi):
         tasks = plans.cancel_plan(self.context, id, reason)
         return self._start_worker_for_all([self._mark_seen(task) for task in tasks])
 
-    def retry_plan(self, id: str, *, budget: float | None = None) -> list[Task]:
+    def retry_plan(self, id: str, *, budget: float | None = None) -> list[TaskSummary]:
         """Restart the failed and cancelled tasks of a plan, and return them.
 
         Args:
@@ -188,7 +188,9 @@ class TasksApi(RuntimeApi):
 
         return self._start_worker_for_all(plans.retry_plan(self.context, id, budget))
 
-    def wait_for(self, task: Task, seconds: float, *, wait_if_deferred: bool = True) -> Task:
+    def wait_for(
+        self, task: TaskSummary, seconds: float, *, wait_if_deferred: bool = True
+    ) -> TaskSummary:
         """Block until a task has finished or needs a human, and return its new state.
 
         A worker that dies is restarted. While the task is assigned to a remote peer, this peer
@@ -203,14 +205,14 @@ class TasksApi(RuntimeApi):
             TimedOutError: The task has not finished in time. It keeps running.
         """
 
-        def is_over(row: stored.Task) -> bool:
+        def is_over(row: Task) -> bool:
             return _is_finished_or_blocked(row) or (row.state == "waiting" and not wait_if_deferred)
 
         task = self._wait_until(task, seconds, is_over, "finished")
         self._update_user_branches([self.home.tasks.get(task.id)])
         return task
 
-    def wait_for_start(self, tasks: Sequence[Task], seconds: float) -> list[Task]:
+    def wait_for_start(self, tasks: Sequence[TaskSummary], seconds: float) -> list[TaskSummary]:
         """Block until the coordinators have accepted some tasks and have run their baselines.
 
         Args:
@@ -224,7 +226,7 @@ class TasksApi(RuntimeApi):
             TimedOutError: That did not happen in time. The tasks stay submitted.
         """
 
-        def is_admitted(row: stored.Task) -> bool:
+        def is_admitted(row: Task) -> bool:
             if row.state != "waiting" or not row.code.needs_baseline:
                 return row.state != "submitted"
             if row.awaiting_approval or row.is_blocked or (row.reason and row.not_before_ms):
@@ -244,8 +246,8 @@ class TasksApi(RuntimeApi):
         return [self._as_task(self.home.tasks.get(task.id)) for task in tasks]
 
     def _wait_until(
-        self, task: Task, seconds: float, is_over: Callable[[stored.Task], bool], goal: str
-    ) -> Task:
+        self, task: TaskSummary, seconds: float, is_over: Callable[[Task], bool], goal: str
+    ) -> TaskSummary:
         """Poll a task until `is_over` holds. `goal` completes "has not …" in the timeout error."""
         from peer.tasks.dispatch.launcher import start_worker
 
@@ -272,7 +274,7 @@ class TasksApi(RuntimeApi):
             sleep_ms(_POLL_INTERVAL_MS)
         return self._as_task(self._mark_seen(row))
 
-    def _update_user_branches(self, tasks: Sequence[stored.Task]) -> None:
+    def _update_user_branches(self, tasks: Sequence[Task]) -> None:
         """Bring the tasks' commits into the user's repository, which a worker does only later."""
         for queue_id in {task.code.queue for task in tasks if task.code.landed}:
             from peer.tasks.merging.merge import update_user_branch
@@ -280,7 +282,7 @@ class TasksApi(RuntimeApi):
             with suppress(OSError):  # The branch is only a convenience.
                 update_user_branch(self.context, self.home.merge_queues.get(queue_id))
 
-    def _mark_seen(self, task: stored.Task) -> stored.Task:
+    def _mark_seen(self, task: Task) -> Task:
         """Return a task, and record that the calling session needs no notice if it has ended."""
         from peer.sessions.inbox import mark_tasks_seen
 
@@ -333,7 +335,9 @@ class TasksApi(RuntimeApi):
 
         return fetch_result(self.context, task, into, branch)
 
-    def tasks(self, *, everything: bool = False, label: str = "", limit: int = 20) -> list[Task]:
+    def tasks(
+        self, *, everything: bool = False, label: str = "", limit: int = 20
+    ) -> list[TaskSummary]:
         """Return the unfinished, failed and unmerged tasks, newest first.
 
         A failed task is listed until `stop_task` dismisses it.
@@ -347,7 +351,7 @@ class TasksApi(RuntimeApi):
 
         return [self._as_task(task) for task in list_tasks(self.context, everything, label, limit)]
 
-    def task(self, id: str) -> Task:
+    def task(self, id: str) -> TaskSummary:
         """Return the task whose id starts with `id`, with all its details.
 
         Raises:
@@ -365,7 +369,7 @@ class TasksApi(RuntimeApi):
                 row = unpack_pending(self.context, row)
         return self._as_task(row, **get_task_details(self.context, row))
 
-    def tell_task(self, id: str, text: str) -> Task:
+    def tell_task(self, id: str, text: str) -> TaskSummary:
         """Send a note to the agent that is running a task or will run it, and return the task.
 
         Args:
@@ -379,7 +383,7 @@ class TasksApi(RuntimeApi):
         """
         return self._start_worker_for(self._submit_command(id, "tell", text))
 
-    def stop_task(self, id: str, reason: str = "") -> Task:
+    def stop_task(self, id: str, reason: str = "") -> TaskSummary:
         """Cancel an unfinished task or dismiss a failed one, and return the updated task.
 
         Args:
@@ -395,7 +399,7 @@ class TasksApi(RuntimeApi):
 
     def attach_task(
         self, id: str, *, finish: bool = False, log: Callable[[str], None] = lambda line: None
-    ) -> Task:
+    ) -> TaskSummary:
         """Open the interface of a task's agent in this process's terminal, until the user leaves.
 
         Args:
@@ -417,7 +421,7 @@ class TasksApi(RuntimeApi):
         attach_task(self.context, task, finish=finish, log=log)
         return self._start_worker_for(self.home.tasks.get_by_row_id(task.row_id))
 
-    def take_task(self, id: str = "") -> Task:
+    def claim_task(self, id: str = "") -> TaskSummary:
         """Claim a task to do it manually, and return the updated task.
 
         For another peer's task, this sends a claim request to that peer. If an agent's session
@@ -444,7 +448,7 @@ class TasksApi(RuntimeApi):
             assign.sync_tasks(self.context, released)
             self._start_worker_for_all(released)
 
-    def move_tasks(self, source: str, destination: str) -> list[Task]:
+    def move_tasks(self, source: str, destination: str) -> list[TaskSummary]:
         """Give all your unmerged tasks on one coordinator to another, and return them.
 
         Running attempts start again from their last saved work.
@@ -466,8 +470,8 @@ class TasksApi(RuntimeApi):
                 self.tick()  # The shared folder may hold later records of the old coordinator.
         return self._start_worker_for_all(takeover.move_tasks(self.context, source, destination))
 
-    def finish_task(self, id: str, text: str) -> Task:
-        """Submit the result of a task that was claimed with `take_task`, and return the task.
+    def finish_task(self, id: str, text: str) -> TaskSummary:
+        """Submit the result of a task that was claimed with `claim_task`, and return the task.
 
         Args:
             id: The task's id or a prefix of it.
@@ -482,8 +486,8 @@ class TasksApi(RuntimeApi):
         task = claims.submit_claimed_result(self.context, id, text)
         return self._start_worker_for(self._mark_seen(task))
 
-    def fail_task(self, id: str, reason: str) -> Task:
-        """Abandon a task that was claimed with `take_task`, so that it can be reassigned.
+    def fail_task(self, id: str, reason: str) -> TaskSummary:
+        """Abandon a task that was claimed with `claim_task`, so that it can be reassigned.
 
         Args:
             id: The task's id or a prefix of it.
@@ -501,7 +505,7 @@ class TasksApi(RuntimeApi):
         task = claims.abandon_claimed_task(self.context, id, reason)
         return self._start_worker_for(self._mark_seen(task))
 
-    def retry_task(self, id: str, *, baseline: bool = True) -> Task:
+    def retry_task(self, id: str, *, baseline: bool = True) -> TaskSummary:
         """Restart a task that failed, was cancelled or was stopped by its baseline; return it.
 
         Args:
@@ -516,7 +520,7 @@ class TasksApi(RuntimeApi):
         data = None if baseline else {"baseline": False}
         return self._start_worker_for(self._submit_command(id, "retry", data=data))
 
-    def accept_task(self, id: str) -> Task:
+    def accept_task(self, id: str) -> TaskSummary:
         """Accept the result of the task whose id starts with `id`, and return the updated task.
 
         Raises:
@@ -526,7 +530,7 @@ class TasksApi(RuntimeApi):
         task = self._submit_command(id, "accept")
         return self._start_worker_for(self._mark_seen(task))
 
-    def return_task(self, id: str, reason: str) -> Task:
+    def reject_task(self, id: str, reason: str) -> TaskSummary:
         """Reject a result that awaits review or is not merged yet, so that its agent continues.
 
         Args:
@@ -544,9 +548,9 @@ class TasksApi(RuntimeApi):
             from peer.tasks.merging.merge import refresh_queues
 
             refresh_queues(self.context)  # The user may have merged the task by hand.
-        return self._start_worker_for(self._submit_command(id, "return", reason))
+        return self._start_worker_for(self._submit_command(id, "reject", reason))
 
-    def answer_task(self, id: str, text: str) -> Task:
+    def answer_task(self, id: str, text: str) -> TaskSummary:
         """Answer the question of a task in the state `needs_input`, so that its agent continues.
 
         Args:
@@ -565,30 +569,30 @@ class TasksApi(RuntimeApi):
 
     def _submit_command(
         self, id: str, action: str, text: str = "", data: Row | None = None
-    ) -> stored.Task:
+    ) -> Task:
         from peer.tasks.submission.commands import submit_command
 
         return submit_command(self.context, self.home.tasks.get(id), action, text, data)
 
-    def _start_worker_for(self, task: stored.Task) -> Task:
+    def _start_worker_for(self, task: Task) -> TaskSummary:
         """Start a worker for any runnable tasks, and return the API model of the changed task."""
         return self._start_worker_for_all([task])[0]
 
-    def _start_worker_for_all(self, tasks: Sequence[stored.Task]) -> list[Task]:
+    def _start_worker_for_all(self, tasks: Sequence[Task]) -> list[TaskSummary]:
         from peer.tasks.dispatch.launcher import start_worker
 
         start_worker(self.context)
         return [self._as_task(task) for task in tasks]
 
-    def _as_task(self, task: stored.Task, **details: object) -> Task:
+    def _as_task(self, task: Task, **details: object) -> TaskSummary:
         from peer.views.tasks import summarize_task
 
         return summarize_task(self.context, task, details)
 
 
-def _is_finished_or_blocked(task: stored.Task) -> bool:
+def _is_finished_or_blocked(task: Task) -> bool:
     """Return whether a task has finished or is waiting for a review, answer or approval."""
-    if task.pending_action in ("answer", "accept", "return", "retry"):
+    if task.pending_action in ("answer", "accept", "reject", "retry"):
         return False  # The state is about to change.
     if task.state == "waiting" and task.is_awaiting_access:
         return True

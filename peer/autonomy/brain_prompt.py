@@ -84,10 +84,11 @@ def _build_sections(peer: LocalPeer, triggers: str, task: Task | None) -> Iterat
         "Your recent proposals and their outcomes", _list_recent_proposals(peer)
     )
     if insights := _select_insights(peer, triggers):
-        if task is not None:
-            record_shown_insights(peer, task, list_shown_ids(insights))
         yield f"# Relevant insights\n{format_insights(insights)}"
-    yield describe_starter_digest(peer)
+    digest, digest_ids = describe_starter_digest(peer)
+    yield digest
+    if task is not None:
+        record_shown_insights(peer, task, [*list_shown_ids(insights), *digest_ids])
     yield describe_own_questions(peer)
     yield _format_quoted_section("Current and recent work of others", _list_other_work(peer))
     yield format_section("Your squads", _describe_squads(peer))
@@ -129,7 +130,7 @@ def _list_recent_proposals(peer: LocalPeer) -> Iterator[str]:
     for task in peer.home.tasks.list_by_state(
         (*transitions.OPEN_STATES, *FINISHED_STATES), LABEL, 10
     ):
-        if not task.submitter:
+        if task.is_own:
             yield f"{task.id[:8]} {task.state}: {one_line(task.text, 100)}{_format_outcome(task)}"
     for task in peer.home.tasks.list_by_state(("done",), THINK, 5):
         if task.method == THINK:
@@ -163,7 +164,7 @@ def _list_other_work(peer: LocalPeer) -> list[str]:
     own_lines = [
         f"your user, {task.state}: {one_line(task.text, 120)}"
         for task in peer.home.tasks.list_by_state(transitions.OPEN_STATES, limit=_MAX_WORK_LINES)
-        if not (task.submitter or task.cause or task.origin.is_reply or task.method == THINK)
+        if not (task.is_foreign or task.cause or task.origin.is_reply or task.method == THINK)
         and not task.origin.no_lesson  # The brain could repeat a private task's text in public.
     ]
     return [*lines[:_MAX_WORK_LINES], *own_lines]

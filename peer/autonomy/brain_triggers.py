@@ -168,7 +168,7 @@ def _is_trigger(peer: LocalPeer, message: Message) -> bool:
 
 def _is_result_of_interest(peer: LocalPeer, task: Task) -> bool:
     """Return whether the user's task has ended, or the autonomous brain's has ended or stalled."""
-    if task.submitter or task.origin.is_reply or task.method in ("report", THINK):
+    if task.is_foreign or task.origin.is_reply or task.method in ("report", THINK):
         return False
     if task.origin.no_lesson:  # The brain could repeat a private task's text in public.
         return False

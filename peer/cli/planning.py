@@ -17,7 +17,7 @@ from soma_protocol.tasks import THINK
 
 if TYPE_CHECKING:
     from peer.api.peer import Peer
-    from peer.views.models import Task
+    from peer.views.models import TaskSummary
 
 _TRIGGER_TEXT = "the user asked what to do next"
 _TIMEOUT_S = 3_600
@@ -29,7 +29,7 @@ def preview_planning_prompt(peer: LocalPeer) -> str:
     return brain_prompt.build_planning_prompt(peer, _TRIGGER_TEXT)
 
 
-def run_planning_cycle(peer: Peer, on_start: Callable[[str, Task], object]) -> Task:
+def run_planning_cycle(peer: Peer, on_start: Callable[[str, TaskSummary], object]) -> TaskSummary:
     """Have an agent choose the peer's next task from its goals, and wait for the decision.
 
     The planning task is returned, with the decision as its result.
@@ -57,7 +57,7 @@ def run_planning_cycle(peer: Peer, on_start: Callable[[str, Task], object]) -> T
     )
     on_start(engine, task)
     task = peer.wait_for(task, _TIMEOUT_S, wait_if_deferred=False)
-    if task.held:
+    if task.awaiting_approval:
         raise HumanNeededError(
             "a steward has to approve the planning task first; `peer steward approvals` lists it"
         )

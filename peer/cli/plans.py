@@ -20,7 +20,7 @@ from peer.tasks.submission.plan_file import TASK_KEYS, read_plan
 from peer.tasks.submission.prepare import (
     prepare_tasks,
 )
-from peer.views.models import Task
+from peer.views.models import TaskSummary
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.tasks import FINISHED_STATES
 
@@ -85,7 +85,7 @@ def run_plan(
     has_ended = not is_new and all(task.state in FINISHED_STATES for task in tasks)
     if waiting.for_result or has_ended:
         _require_all_done(tasks)
-    elif any(task.held and task.state not in FINISHED_STATES for task in tasks):
+    elif any(task.awaiting_approval and task.state not in FINISHED_STATES for task in tasks):
         raise HumanNeededError(
             "a steward has to approve some tasks first; see `peer steward approvals`"
         )
@@ -94,7 +94,9 @@ def run_plan(
         output.print_note(f"`peer task list` · `peer task cancel {short_id} --plan`")
 
 
-def _wait_with_progress(peer: Peer, tasks: list[Task], timeout_s: float) -> list[Task]:
+def _wait_with_progress(
+    peer: Peer, tasks: list[TaskSummary], timeout_s: float
+) -> list[TaskSummary]:
     with Progress() as progress:
         progress.update(f"waiting for {format_count(len(tasks), 'task')}")
         try:
@@ -105,14 +107,14 @@ def _wait_with_progress(peer: Peer, tasks: list[Task], timeout_s: float) -> list
             ) from None
 
 
-def _format_tasks(tasks: list[Task]) -> Iterator[str]:
+def _format_tasks(tasks: list[TaskSummary]) -> Iterator[str]:
     width = max(len(task.name or "") for task in tasks)
     for task in tasks:
         short_id = output.bold(task.id[: output.ID_CHARS])
         yield f"{short_id}  {task.name:{width}}  {describe_task_state(task)}"
 
 
-def _require_all_done(tasks: list[Task]) -> None:
+def _require_all_done(tasks: list[TaskSummary]) -> None:
     """Raise the error that explains why a plan has stopped before its end, if it has."""
     if failed := [task for task in tasks if task.state in ("failed", "cancelled")]:
         raise SomaError(

@@ -13,13 +13,13 @@ from peer.formatting import output
 from peer.platform.terminal import is_terminal
 from peer.tasks.submission.prepare import PreparedTasks, describe_unconfirmed_start
 from peer.tick.overlap import describe_overlaps, find_overlaps_before_submission
-from peer.views.models import Task
+from peer.views.models import TaskSummary
 from soma_protocol.errors import SomaError
 
 
 def confirm_and_submit(
     invocation: Invocation, peer: Peer, prepared: PreparedTasks, waiting: Waiting
-) -> tuple[list[Task], bool]:
+) -> tuple[list[TaskSummary], bool]:
     """Call `Peer.submit_prepared`. At a terminal, ask first if the tasks overlap other work.
 
     Raises:

@@ -28,7 +28,7 @@ _POLLS_PER_SYNC = 8
 
 def get_log_path(peer: Peer, task_id: str) -> str:
     """Return the path of a task's log file, which exists only once an attempt has started."""
-    return os.path.join(peer.task(task_id).more["folder"], LOG)
+    return os.path.join(peer.task(task_id).details["folder"], LOG)
 
 
 def read_last_lines(path: str, max_lines: int) -> list[str]:

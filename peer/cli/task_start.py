@@ -12,7 +12,7 @@ from peer.api.peer import Peer
 from peer.cli.progress import Progress
 from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
-from peer.views.models import Task
+from peer.views.models import TaskSummary
 from soma_protocol.errors import HumanNeededError, SomaError
 
 
@@ -25,7 +25,9 @@ class Waiting(NamedTuple):
 
 
 @contextmanager
-def report_start(peer: Peer, tasks: Sequence[Task], timeout_s: float) -> Iterator[list[Task]]:
+def report_start(
+    peer: Peer, tasks: Sequence[TaskSummary], timeout_s: float
+) -> Iterator[list[TaskSummary]]:
     """Wait until tasks can start, yield them for printing, and then say whether they have started.
 
     Raises:
@@ -46,7 +48,7 @@ def report_start(peer: Peer, tasks: Sequence[Task], timeout_s: float) -> Iterato
         require_baseline(peer, task)
         if task.state in ("failed", "cancelled"):
             raise SomaError(f"task {short_id} {task.state}: {task.reason or 'no reason given'}")
-        if task.held:
+        if task.awaiting_approval:
             raise HumanNeededError(f"task {short_id} needs an approval; see `peer task list`")
         if peer.home.tasks.get(task.id).is_blocked:
             raise HumanNeededError(f"task {short_id} is {task.reason}")
@@ -55,11 +57,11 @@ def report_start(peer: Peer, tasks: Sequence[Task], timeout_s: float) -> Iterato
     output.print_note(f"{coordinators} accepted the work")
 
 
-def require_baseline(peer: Peer, task: Task) -> None:
+def require_baseline(peer: Peer, task: TaskSummary) -> None:
     """Print the output and raise HumanNeededError if a task's baseline has failed."""
     if task.state != "needs_input" or task.question is not None:
         return
-    if check := peer.task(task.id).more["check"]:
+    if check := peer.task(task.id).details["check"]:
         click.echo("\n".join(format_quoted_text(check["output"])), err=True)
     short_id = task.id[: output.ID_CHARS]
     raise HumanNeededError(

@@ -26,7 +26,7 @@ from peer.formatting.tasks import describe_task_state
 from peer.platform.screen import open_screen
 from peer.platform.terminal import is_output_closed, is_terminal
 from peer.tasks.transfer.attempt_logs import read_log_tail
-from peer.views.models import Task
+from peer.views.models import TaskSummary
 from peer.views.tasks import summarize_task
 from soma_protocol.errors import NotFoundError, SomaError
 
@@ -48,7 +48,7 @@ class TaskWatch:
         self.peer = peer
         self._list_tasks = partial(peer.tasks, everything=everything, label=label, limit=limit)
         self._limit = limit
-        self._tasks: list[Task] = []
+        self._tasks: list[TaskSummary] = []
         self._peer_names: dict[str, str] = {}
         self._live_tasks: list[LiveTask] = []
         self._stamp: object = None
@@ -98,7 +98,7 @@ class TaskWatch:
             for task in self._tasks
         ]
 
-    def _name_peer(self, task: Task) -> str:
+    def _name_peer(self, task: TaskSummary) -> str:
         """Return the peer that runs or ran a task, or the peer or squad for which it is queued."""
         if task.worker and task.state not in ("submitted", "waiting", "open"):
             return task.worker
@@ -107,8 +107,8 @@ class TaskWatch:
             return self.peer.context.short_name(options.on)
         return f"squad {options.squad}" if options.squad else self.peer.name
 
-    def _find_activity(self, task: Task) -> str:
-        if task.state == "running" and not task.pending_action and not task.is_taken_by_user:
+    def _find_activity(self, task: TaskSummary) -> str:
+        if task.state == "running" and not task.pending_action and not task.is_claimed_by_user:
             # Another peer sends its log only when the attempt ends.
             is_local = task.worker == self.peer.name
             if is_local and task.lifecycle not in ("stuck", "dead"):

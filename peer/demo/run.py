@@ -25,7 +25,7 @@ from peer.platform.programs import find_program, get_console_python
 from peer.platform.shell import join_command, quote_argument
 from peer.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
 from peer.storage.paths import list_identities
-from peer.views.models import Task
+from peer.views.models import TaskSummary
 from peer.views.tasks import list_tasks, summarize_task
 from soma_protocol.errors import SomaError
 
@@ -214,7 +214,7 @@ class _Demo:
         if task["state"] == "needs_input":
             self._print_event(task["worker"], f'task "{task["name"]}" has a question for you')
 
-    def _sync_laptop(self, final_states: tuple[str, ...]) -> list[Task]:
+    def _sync_laptop(self, final_states: tuple[str, ...]) -> list[TaskSummary]:
         """Tick the laptop until it shows every task in a final state, and return the tasks."""
         for _ in _poll("the results of its tasks"):
             self.laptop.run_peer("tick")
@@ -256,7 +256,7 @@ def _open_peer(machine: Machine) -> Iterator[LocalPeer]:
         yield peer
 
 
-def _read_tasks(machine: Machine) -> list[Task]:
+def _read_tasks(machine: Machine) -> list[TaskSummary]:
     """Return a machine's tasks without starting a process. Raise SomaError if any has failed."""
     with _open_peer(machine) as peer:
         stored = list_tasks(peer, everything=True, label="", limit=100)

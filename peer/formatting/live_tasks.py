@@ -13,7 +13,7 @@ from peer.formatting.tasks import format_state_name
 from peer.formatting.terminal import display_width, pad_to_width
 
 if TYPE_CHECKING:
-    from peer.views.models import Task
+    from peer.views.models import TaskSummary
 
 _HEADER = ("ID", "STATE", "ENGINE", "PEER", "TIME", "COST")
 _OPTIONAL_COLUMNS = (2, 3, 5, 4)  # A narrow terminal loses them in this order.
@@ -32,7 +32,7 @@ class LiveTask(NamedTuple):
         activity: The last line of its log or the reason for its state. The text is untrusted.
     """
 
-    task: Task
+    task: TaskSummary
     peer: str
     activity: str
 
@@ -130,7 +130,7 @@ def _align_cells(rows: Sequence[Sequence[str]], columns: int) -> list[str]:
     ]
 
 
-def _format_title(task: Task, columns: int) -> str:
+def _format_title(task: TaskSummary, columns: int) -> str:
     return _clip_text(sanitize_line(task.text[:_MAX_TEXT_CHARS] or task.method), columns)
 
 

@@ -24,7 +24,7 @@ from soma_protocol.tasks import SETTLED_STATES
 if TYPE_CHECKING:
     from peer.core.text import Row
     from peer.tasks.merging.merge import MergeOutcome
-    from peer.views.models import Task
+    from peer.views.models import TaskSummary
 
 _RUNNER_CHARS = 24
 _COLUMNS = 80
@@ -45,7 +45,7 @@ _ACTIONS_BY_STATE = {
 }
 
 
-def describe_task_state(task: Task) -> str:
+def describe_task_state(task: TaskSummary) -> str:
     """Describe a task's state as a phrase to print after its ID, such as "is done"."""
     description = _describe_confirmed_state(task)
     if task.pending_action in (None, "merged"):
@@ -54,7 +54,7 @@ def describe_task_state(task: Task) -> str:
     return f'{description}; {coordinator} has not confirmed your "{task.pending_action}" yet'
 
 
-def _describe_confirmed_state(task: Task) -> str:
+def _describe_confirmed_state(task: TaskSummary) -> str:
     start_time = f"{format_minute(task.starts_at)} UTC" if task.starts_at else ""
     if task.state == "waiting":
         return _describe_waiting(task, start_time)
@@ -67,7 +67,7 @@ def _describe_confirmed_state(task: Task) -> str:
         return f"cannot start: {sanitize_line(task.reason or 'the baseline failed')}"
     activity = _LIFECYCLE_TEXTS.get(task.lifecycle or "", "is running it")
     progress = f"{sanitize_line(task.runner)} {activity}" if task.agent else "is running"
-    if task.is_taken_by_user:
+    if task.is_claimed_by_user:
         progress = "you are working on this task"
     elif task.attached:
         progress = f"you are attached to {sanitize_line(task.runner)} in a terminal"
@@ -89,11 +89,11 @@ def _describe_confirmed_state(task: Task) -> str:
     )
 
 
-def _describe_open(task: Task) -> str:
+def _describe_open(task: TaskSummary) -> str:
     """Describe which worker or peer a ready task is waiting for."""
-    if task.is_unassigned:
+    if task.is_claimable:
         return f"{sanitize_line(task.submitter)} submitted the task, and no eligible peer is free"
-    if task.is_taken_by_user:
+    if task.is_claimed_by_user:
         return (
             f"{sanitize_line(task.coordinator)} was asked to assign the task to you and "
             "replies at its next tick"
@@ -123,9 +123,9 @@ _STATE_TEXTS = {
 }
 
 
-def _describe_waiting(task: Task, start_time: str) -> str:
+def _describe_waiting(task: TaskSummary, start_time: str) -> str:
     """Describe the approval, dependencies or start time that a task is waiting for."""
-    if task.held:
+    if task.awaiting_approval:
         return (
             sanitize_line(task.reason or "")
             or "waits for a steward's approval: `peer steward approvals`"
@@ -144,7 +144,7 @@ def format_state_name(state: str) -> str:
     return "stopped" if state == "cancelled" else state
 
 
-def format_task_table(tasks: Sequence[Task]) -> list[str]:
+def format_task_table(tasks: Sequence[TaskSummary]) -> list[str]:
     """Format tasks as a table with one 80-column row per task."""
     cells = [
         (
@@ -160,7 +160,7 @@ def format_task_table(tasks: Sequence[Task]) -> list[str]:
     return [truncate_line(line, _COLUMNS) for line in format_table(header, cells)]
 
 
-def _format_assignee(task: Task) -> str:
+def _format_assignee(task: TaskSummary) -> str:
     """Format the agent or peer that runs a task, noting a problem or a stale heartbeat."""
     if task.attached:
         return f"{task.runner}, attached"
@@ -174,7 +174,7 @@ def _format_assignee(task: Task) -> str:
     )
 
 
-def _format_runner(task: Task) -> str:
+def _format_runner(task: TaskSummary) -> str:
     """Format a task's runner for a table, where the full name of a model has no room."""
     if task.runner_with_engine != task.runner:
         return f"{task.engine} on {task.runner}"
@@ -187,25 +187,24 @@ def _seconds_since(timestamp: str) -> float:
     return max(SystemClock().wall_ms() / 1000 - datetime.fromisoformat(timestamp).timestamp(), 0)
 
 
-def format_task_details(task: Task) -> Iterator[str]:
+def format_task_details(task: TaskSummary) -> Iterator[str]:
     """Yield the lines of `peer task show`: state, options, attempts, notes and result."""
-    details = task.more
+    details = task.details
     short_id = task.id[:ID_CHARS]
     yield f"{bold(short_id)}  {describe_task_state(task)}"
     yield from format_quoted_text(task.text) if task.text else ()
-    options = {name: details[name] for name in _DISPLAYED_OPTIONS if name in details}
+    options = details["options"]
     settings = [
         task.method,
         *(
-            name
-            if value is True
-            else f"{name.removeprefix('requested_').removesuffix('_command')} {value}"
+            _format_option(name, value)
             for name, value in options.items()
+            if name not in ("labels", "files")
         ),
     ]
     settings += [f"priority {task.priority}"] if task.priority != 2 else []
     yield f"  method     {sanitize_line(', '.join(settings))}"
-    yield f"  added      {format_minute(task.added)} UTC"
+    yield f"  added      {format_minute(task.added_at)} UTC"
     if not task.is_own:
         yield f"  for        {sanitize_line(task.submitter)}"
     if task.coordinator != task.submitter:
@@ -217,7 +216,7 @@ def format_task_details(task: Task) -> Iterator[str]:
             "  after      "
             f"{dependency[:ID_CHARS]}{' (not done yet)' * (dependency in task.waits_for)}"
         )
-    for name in details.get("files", ()):
+    for name in options.get("files", ()):
         yield f"  file       {sanitize_line(name)}"
     for attempt in details["attempts"]:
         yield _format_attempt(attempt)
@@ -247,6 +246,12 @@ def format_task_details(task: Task) -> Iterator[str]:
     yield from _format_next_actions(task)
 
 
+def _format_option(name: str, value: Any) -> str:
+    if name in ("budget", "plan_budget"):
+        value = format_usd(value / 1_000_000)
+    return name if value is True else f"{name} {value}"
+
+
 def _format_result_metadata(details: Row) -> Iterator[str]:
     """Yield each fact about a result, with a failed check's output and a reviewer's comments."""
     for name, value in details["result_metadata"].items():
@@ -259,7 +264,7 @@ def _format_result_metadata(details: Row) -> Iterator[str]:
             yield from format_quoted_text(value["comments"])
 
 
-def format_task_outcome(task: Task, start: int, max_chars: int) -> list[str]:
+def format_task_outcome(task: TaskSummary, start: int, max_chars: int) -> list[str]:
     """Format a task's state and result for the agent that submitted it.
 
     Everything that another agent or peer could have written is quoted.
@@ -270,15 +275,15 @@ def format_task_outcome(task: Task, start: int, max_chars: int) -> list[str]:
         max_chars: The maximum number of characters of the outcome to show.
     """
     short_id = task.id[:ID_CHARS]
-    metadata = task.more["result_metadata"]
+    metadata = task.details["result_metadata"]
     state = describe_task_state(replace(task, reason=None))
     lines = [f"{short_id}  task: {state}", *format_quoted_text(one_line(task.text, _COLUMNS))]
     has_ended = task.state in SETTLED_STATES and task.question is None
     parts = [task.reason, task.result or ""] if has_ended else [task.reason, task.question or ""]
     for name, value in metadata.items() if has_ended else ():
         parts.append(f"{name}: {_format_metadata(name, value)}")
-        if name == "check" and task.more["check"] and task.more["check"]["status"]:
-            parts.append(task.more["check"]["output"])
+        if name == "check" and task.details["check"] and task.details["check"]["status"]:
+            parts.append(task.details["check"]["output"])
     outcome = "\n".join(filter(None, parts))
     end = start + max_chars
     if outcome[start:end]:
@@ -301,19 +306,6 @@ def format_task_outcome(task: Task, start: int, max_chars: int) -> list[str]:
     return lines
 
 
-_DISPLAYED_OPTIONS = (
-    "terminal",
-    "on",
-    "squad",
-    "requested_engine",
-    "requested_model",
-    "level",
-    "repo",
-    "check_command",
-    "review",
-    "reviewer",
-    "every",
-)
 SANDBOX_MODES = {
     "off": "off: commands ran unconfined",
     "unavailable": "unavailable: commands ran unconfined",
@@ -343,7 +335,7 @@ def _format_metadata(name: str, value: Any) -> str:
 
 def _format_review(review: Row) -> str:
     """Format the verdict of another agent's review."""
-    outcomes = {"accept": "accepted", "return": "returned", "unclear": "no clear verdict"}
+    outcomes = {"accept": "accepted", "reject": "rejected", "unclear": "no clear verdict"}
     outcome = outcomes.get(review.get("verdict") or "", "no verdict")
     author = ", which also wrote the result" if review.get("is_author") else ""
     return f"{outcome} ({review['task'][:ID_CHARS]} on {review['reviewer']}{author})"
@@ -356,13 +348,13 @@ def _format_attempt(attempt: Row) -> str:
         parts = [f"{attempt['engine']} {attempt['model']}".rstrip()]
         if attempt["remote"]:
             parts[0] += f" on {attempt['worker']}"
-    if attempt["started"]:
+    if attempt["started_at"]:
         label = "reported " if attempt["reported"] else ""
         parts.append(f"{label}{format_minute(attempt['started'])} UTC")
         parts.append(format_count(attempt["tokens"], "token"))
     if attempt["cost"]:
         parts.append(format_usd(attempt["cost"]))
-    if attempt["outcome"] == "declined" and attempt["started"]:  # A crash or a usage limit.
+    if attempt["outcome"] == "declined" and attempt["started_at"]:  # A crash or a usage limit.
         parts.append("interrupted")
     elif attempt["outcome"] not in (None, "done"):
         parts.append(attempt["outcome"].replace("_", " "))
@@ -370,7 +362,7 @@ def _format_attempt(attempt: Row) -> str:
     return f"  attempt {attempt['attempt']:<2} {sanitize_line(', '.join(parts) + reason)}"
 
 
-def format_merge(outcome: MergeOutcome, tasks: Sequence[Task]) -> Iterator[str]:
+def format_merge(outcome: MergeOutcome, tasks: Sequence[TaskSummary]) -> Iterator[str]:
     """Yield the merged tasks, the place to which they went, and the tasks that were left out."""
     for task in tasks:
         yield truncate_line(
@@ -390,20 +382,20 @@ def format_merge(outcome: MergeOutcome, tasks: Sequence[Task]) -> Iterator[str]:
         yield f"{task_id[:ID_CHARS]} was left out, because a task that it depends on is not done"
 
 
-def format_taken_task(task: Task) -> Iterator[str]:
-    """Yield the state and text of a task that the user took, and the commands to finish it."""
+def format_claimed_task(task: TaskSummary) -> Iterator[str]:
+    """Yield the state and text of a task that the user claimed, and the commands to finish it."""
     yield f"{bold(task.id[:ID_CHARS])}  {describe_task_state(task)}"
     yield from format_quoted_text(task.text) if task.text else ()
     yield from _format_next_actions(task)
 
 
-def _format_next_actions(task: Task) -> Iterator[str]:
+def _format_next_actions(task: TaskSummary) -> Iterator[str]:
     """Yield one line with the commands that apply to the task in its current state."""
     short_id = task.id[:ID_CHARS]
     actions = _ACTIONS_BY_STATE.get(task.state, ())
-    if task.is_unassigned:
+    if task.is_claimable:
         actions = ("claim",)
-    elif task.is_taken_by_user and task.state == "running":
+    elif task.is_claimed_by_user and task.state == "running":
         actions = ("done {} TEXT", "fail {} WHY")
     elif not task.is_own:
         actions = () if task.state in SETTLED_STATES else ("log --follow", "cancel")
@@ -415,7 +407,7 @@ def _format_next_actions(task: Task) -> Iterator[str]:
         # It can be retried only together with its dependency.
         yield dim(f"peer task show {task.waits_for[0][:ID_CHARS]} · peer task cancel {short_id}")
         return
-    elif task.state == "review" and task.more.get("repo"):
+    elif task.state == "review" and task.details["options"].get("repo"):
         actions = ("diff", *actions)
     elif task.terminal and task.state == "running":
         actions = ("attach", *actions[1:])

@@ -62,7 +62,7 @@ def record_release(peer: LocalPeer, task: Task) -> None:
     store = peer.home.agent_sessions
     short_id = task.id[:8]
     outcome = f"was queued again; `peer task show {short_id}` shows its state"
-    if task.coordinator:
+    if task.is_replica:
         outcome = f"was returned to {peer.short_name(task.coordinator)}, which coordinates it"
     text = (
         f"Task {short_id} was released, because the previous session here ended without finishing "

@@ -64,7 +64,7 @@ def save_work(world: World, peer: LocalPeer, task: Task, author: str) -> Attempt
         current = peer.home.tasks.get_by_row_id(task.row_id)
         peer.home.tasks.set_code(current, replace(current.code, saved=saved))
     # A worker may report a command, and an agent's result has none.
-    metadata = ResultMetadata(command=saved if task.coordinator else None)
+    metadata = ResultMetadata(command=saved if task.is_replica else None)
     if not world.quiet and rng.roll_permille(QUESTION_PERMILLE):
         return AttemptOutcome(question=author, metadata=metadata)
     return AttemptOutcome(result=author, metadata=metadata)

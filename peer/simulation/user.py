@@ -278,7 +278,7 @@ def _finish_tasks(world: World, peer: LocalPeer, rng: SeededRng) -> None:
 _COMMANDS: tuple[Action, ...] = (
     *[_attend_to_tasks] * 4,
     *[_merge_some_tasks] * 3,
-    *[partial(_give_command, "return", ("done", "review"))] * 2,
+    *[partial(_give_command, "reject", ("done", "review"))] * 2,
     partial(_give_command, "cancel", ("submitted", "waiting", "running", "merging", "done")),
     partial(_give_command, "retry", ("cancelled",)),
     partial(_give_command, "tell", ("waiting", "running")),

@@ -62,7 +62,7 @@ def _submit_task(world: World, peer: LocalPeer, text: str, options: TaskOptions)
     dispatched = [
         task
         for task in peer.home.tasks.list_dispatched()
-        if not task.submitter and not task.pending_action
+        if task.is_own and not task.pending_action
     ]
     if (
         dispatched
@@ -128,7 +128,7 @@ def _poll_worker(world: World, instance: Instance) -> None:
         submit.enqueue_due_tasks(peer)
         with peer.home.transaction(durable=False):
             task = peer.home.tasks.claim(len(instance.agents), peer.clock.wall_ms())
-            if task is not None and not task.coordinator:
+            if task is not None and task.is_coordinated_here:
                 task = merge_state.fix_base(peer, task)
         if task is None:
             return

@@ -13,10 +13,6 @@ from soma_protocol.records import record
 if TYPE_CHECKING:
     from peer.knowledge.mentoring.relations import MentoringStatus
 
-# The two values of `Task.runner` that are not names.
-LOCAL_USER = "you"
-UNASSIGNED = "nobody"
-
 
 @record
 class Neighbour(JsonModel):
@@ -119,7 +115,7 @@ class Approval(JsonModel):
 
 
 @record
-class Task(JsonModel):
+class TaskSummary(JsonModel):
     """A snapshot of a background task.
 
     Attributes:
@@ -149,15 +145,17 @@ class Task(JsonModel):
         since: The time at which the task entered its current state.
         starts_at: The time before which it will not start.
         waits_for: The ids of its unfinished dependencies, or of those with which it failed.
-        held: Whether it is waiting for a steward's approval, here or on its worker.
+        awaiting_approval: Whether it is waiting for a steward's approval, here or on its worker.
         terminal: Whether its agent runs in a detached tmux session.
         attached: Whether the user is in its agent's interface, through `peer task attach`.
         cost: The cost of all attempts, in US dollars.
-        more: Details that only `Peer.task` fills in: the options, `attempts`, `check`, `notes`,
-            the result metadata (`result_metadata`) and the `folder` with its files and log.
+        details: Details that only `Peer.task` fills in: `options`, `origin`, `attempts`, `check`,
+            `notes`, `result_metadata` and the `folder` with its files and log.
         runner: A label for the past, current or planned runner: an agent, a peer, a squad, "you"
             or "nobody". It is not part of the JSON.
         is_own: Whether the local peer is the submitter. It is not part of the JSON.
+        is_claimed_by_user: Whether the local user has claimed the task or asked for it. Likewise.
+        is_claimable: Whether another peer has opened its task for anyone to claim. Likewise.
     """
 
     id: str
@@ -182,18 +180,20 @@ class Task(JsonModel):
     lifecycle: str | None
     priority: int
     labels: tuple[str, ...]
-    added: str
+    added_at: str
     since: str
     starts_at: str | None
     waits_for: tuple[str, ...]
-    held: bool
+    awaiting_approval: bool
     terminal: bool
     attached: bool
     tokens: int
     cost: float
-    more: Row
+    details: Row
     runner: str
     is_own: bool
+    is_claimed_by_user: bool
+    is_claimable: bool
     engine: str | None = None
     model: str | None = None
 
@@ -208,21 +208,12 @@ class Task(JsonModel):
         """Whether the task is done and has a commit that the user's branch lacks."""
         return self.state == "done" and self.commit is not None and not self.merged
 
-    @property
-    def is_taken_by_user(self) -> bool:
-        """Whether the local user has claimed the task, or has asked its coordinator for it."""
-        return self.runner == LOCAL_USER
-
-    @property
-    def is_unassigned(self) -> bool:
-        """Whether the task belongs to another peer, which has opened it for anyone to claim."""
-        return self.runner == UNASSIGNED
-
     def to_json(self) -> Row:
-        """Return the task's JSON fields, with the details from `more` at the top level."""
+        """Return the task's JSON fields, with the `details` at the top level."""
         row = JsonModel.to_json(self)
-        del row["more"], row["runner"], row["is_own"]
-        return row | self.more
+        for name in ("details", "runner", "is_own", "is_claimed_by_user", "is_claimable"):
+            del row[name]
+        return row | self.details
 
 
 TaskActionKind = Literal[

@@ -24,7 +24,7 @@ _READ_QUESTION_LIFETIME_MS = 7 * DAY_MS  # The user may have chosen not to reply
 def is_awaiting_user(task: Task) -> bool:
     """Return whether a task that has stopped is the local user's, who has not acted on it yet."""
     actions = {command.action for command in task.pending_commands}
-    return not task.submitter and actions <= {"tell"}
+    return task.is_own and actions <= {"tell"}
 
 
 def list_task_questions(peer: LocalPeer) -> Iterator[ActionItem]:

@@ -265,9 +265,9 @@ def _list_task_rows(
         if (
             task.method not in ROUTINE_METHODS
             # An approval that this peer has requested is listed as an action item.
-            and not (task.awaiting_approval and (task.submitter or not task.coordinator))
+            and not (task.awaiting_approval and (task.is_foreign or task.is_coordinated_here))
             and not find_reviewed_task(peer, task)
-            and (include_received or not task.submitter)
+            and (include_received or task.is_own)
         ):
             state, reason = get_displayed_state(peer, task)
             yield {

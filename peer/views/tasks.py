@@ -15,37 +15,31 @@ from peer.core.task_paths import get_task_dir
 from peer.core.text import Row, format_timestamp, one_line
 from peer.git.user_repository import name_integration_branch
 from peer.storage import statistics
-from peer.storage.tasks.rows import AgentRun, Task
+from peer.storage.tasks.rows import LOCAL_WORKERS, UNASSIGNED, AgentRun, Task
 from peer.tasks.budgets.cluster import find_exhausted_reason
 from peer.tasks.lifecycle.context_files import expand_note
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.terminal.state import is_attached
 from peer.views import models
-from peer.views.models import LOCAL_USER, UNASSIGNED, ActionItem, ActionKind, make_action_item
+from peer.views.models import ActionItem, ActionKind, make_action_item
 from peer.views.questions import is_awaiting_user, list_task_questions
 from soma_protocol import DAY_MS, wire
-from soma_protocol.records import project
+from soma_protocol.records import project, replace
 from soma_protocol.task_messages import SharedMetadata
 from soma_protocol.tasks import Lifecycle, State
 
 HIDDEN_STATES = ("done", "cancelled")  # `peer task list` omits these, unless they are to be merged.
 MAX_LISTED_TASKS = 5  # Further tasks that need attention are summarized in one item.
-# A task's fields with these names describe what happened, not what was requested.
-_RENAMED_OPTIONS = {
-    "check": "check_command",
-    "engine": "requested_engine",
-    "model": "requested_model",
-}
 
 
-def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> models.Task:
+def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> models.TaskSummary:
     """Convert a stored task to its API model.
 
     Args:
         peer: The local peer.
         task: The stored task.
-        details: Additional values, which become the model's `more` field.
+        details: Additional values, which become the model's `details`.
     """
     runs = peer.home.tasks.list_runs(task)
     attempts = peer.home.tasks.list_attempts(task)
@@ -58,7 +52,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
     has_start_time = task.state == "scheduled" or (is_waiting and task.not_before_ms)
     state, reason = get_displayed_state(peer, task)
     ran = _find_last_engine(runs)
-    return models.Task(
+    return models.TaskSummary(
         id=task.id,
         text=task.text,
         method=task.method,
@@ -85,18 +79,20 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         lifecycle=_get_agent_lifecycle(peer, task, runs),
         priority=task.priority,
         labels=tuple(map(format_label, task.options.labels)),
-        added=format_timestamp(task.added_at),
+        added_at=format_timestamp(task.added_at),
         since=format_timestamp(task.since_ms),
         starts_at=format_timestamp(task.not_before_ms) if has_start_time else None,
         waits_for=tuple(other.id for other in awaited),
-        held=bool(task.awaiting_approval) or peer.home.tasks.is_held_by_assignee(task),
+        awaiting_approval=bool(task.awaiting_approval) or peer.home.tasks.is_held_by_assignee(task),
         terminal=task.options.terminal,
         attached=task.state == "running" and is_attached(peer, task),
         tokens=sum(run.tokens for run in runs),
         cost=sum(run.micro_usd for run in runs) / 1_000_000,
-        more=details or {},
+        details=details or {},
         runner=_describe_runner(peer, task),
-        is_own=not task.submitter,
+        is_own=task.is_own,
+        is_claimed_by_user=task.assignee == peer.address,
+        is_claimable=_is_claimable(task),
     )
 
 
@@ -184,16 +180,21 @@ def _get_agent_lifecycle(peer: LocalPeer, task: Task, runs: list[AgentRun]) -> L
     )
 
 
+def _is_claimable(task: Task) -> bool:
+    """Return whether the coordinator of another peer's task has only advertised it."""
+    return task.state == "open" and task.is_foreign and task.is_replica and task.is_unassigned
+
+
 def _describe_runner(peer: LocalPeer, task: Task) -> str:
     """Return a short label for the peer, user or engine that runs, will run or last ran a task."""
     options = task.options
     if task.assignee == peer.address:
-        return LOCAL_USER
-    if task.state == "open" and task.submitter and task.coordinator and task.assignee == "":
-        return UNASSIGNED  # The coordinator has only advertised the task.
+        return "you"
+    if _is_claimable(task):
+        return "nobody"
     attempts = peer.home.tasks.list_attempts(task)
     is_pending = not attempts or task.state in ("submitted", "waiting", "open")
-    if is_pending and task.assignee is not None and (options.on or options.squad):
+    if is_pending and not task.runs_here and (options.on or options.squad):
         return peer.short_name(options.on) or f"squad {options.squad}"
     if attempts and attempts[-1].worker not in ("", peer.address):
         return peer.short_name(attempts[-1].worker)
@@ -201,12 +202,12 @@ def _describe_runner(peer: LocalPeer, task: Task) -> str:
     engine = runs[-1].engine if runs else task.method
     if runs and "@" not in engine:
         return str(get_run_engine(runs[-1]))
-    return LOCAL_USER if engine == peer.address else peer.short_name(engine)
+    return "you" if engine == peer.address else peer.short_name(engine)
 
 
 def _get_last_renewal(peer: LocalPeer, task: Task) -> str | None:
     """Return when the remote worker's heartbeat last renewed a task's lease, if it has."""
-    if task.state != "running" or task.assignee in (None, "", peer.address):
+    if task.state != "running" or task.assignee in (LOCAL_WORKERS, UNASSIGNED, peer.address):
         return None
     neighbour = peer.home.neighbours.all().get(peer.short_name(task.assignee or ""))
     return (
@@ -218,18 +219,16 @@ def _get_last_renewal(peer: LocalPeer, task: Task) -> str | None:
 
 def get_task_details(peer: LocalPeer, task: Task) -> Row:
     """Return a task's non-default options, attempts, check, notes and result metadata."""
-    options = wire.dump_changed(task.options) | wire.dump_changed(task.origin)
     queue = peer.home.merge_queues.find(task.code.queue)
     # Only the submitter has the branch, and the field `commit` replaces the one in the metadata.
     shared = project(SharedMetadata, task.result_metadata, branch=None, commit=None)
     metadata = dict(sorted(wire.dump_changed(shared).items()))
-    if queue is not None and not task.submitter and not task.is_merged:
+    if queue is not None and task.is_own and not task.is_merged:
         coordinator = _name_peer(peer, queue.coordinator)
         metadata["branch"] = name_integration_branch(coordinator, queue.state.target)
-    details = {
-        _RENAMED_OPTIONS.get(name, name): options[name] for name in options if name != "account"
-    }
-    return details | {
+    return {
+        "options": wire.dump_changed(task.options),
+        "origin": wire.dump_changed(replace(task.origin, account="")),
         "failed_attempts": task.failed_attempts,
         "key": task.key,
         "attempts": _summarize_attempts(peer, task),
@@ -256,7 +255,7 @@ def get_check_result(task: Task) -> Row | None:
 
 def _is_delegated(task: Task) -> bool:
     """Return whether another peer coordinates an own task, and so alone tracks its notes."""
-    return bool(task.coordinator) and not task.submitter
+    return task.is_replica and task.is_own
 
 
 def _summarize_attempts(peer: LocalPeer, task: Task) -> list[Row]:
@@ -280,15 +279,18 @@ def _summarize_runs(runs: list[AgentRun]) -> Row:
         "cost": sum(run.micro_usd for run in runs) / 1_000_000,
     }
     if not runs:
-        return dict.fromkeys(("engine", "model", "session", "started", "ended", "reason")) | usage
+        return (
+            dict.fromkeys(("engine", "model", "session_id", "started_at", "ended_at", "reason"))
+            | usage
+        )
     last = runs[-1]
     engine, model = get_run_engine(last) or (last.engine, "")
     return usage | {
         "engine": engine,
         "model": model,
-        "session": last.session_id,
-        "started": format_timestamp(runs[0].started_at),
-        "ended": format_timestamp(last.ended_at) if last.ended_at else None,
+        "session_id": last.session_id,
+        "started_at": format_timestamp(runs[0].started_at),
+        "ended_at": format_timestamp(last.ended_at) if last.ended_at else None,
         "reason": last.reason or None,
     }
 
@@ -385,7 +387,7 @@ def _list_blocked_checks(peer: LocalPeer) -> Iterator[ActionItem]:
     tasks_by_reason = {
         task.reason: task
         for task in peer.home.tasks.list_by_state(("waiting", "merging"))
-        if task.coordinator and task.is_blocked and is_awaiting_user(task)
+        if task.is_replica and task.is_blocked and is_awaiting_user(task)
     }
     for reason, task in tasks_by_reason.items():
         short_id = task.id[:8]
@@ -404,7 +406,7 @@ def _list_expired_leases(peer: LocalPeer) -> Iterator[ActionItem]:
     progress = {"done": "has finished it", "running": "is running it"}
     for row_id, address, expired_ms in statistics.list_expired_leases(peer.home.db, since_ms):
         task = peer.home.tasks.get_by_row_id(row_id)
-        if task.submitter:
+        if task.is_foreign:
             continue
         if task.state in progress and not peer.home.tasks.is_held_by_assignee(task):
             runner = _describe_runner(peer, task)

@@ -9,7 +9,7 @@ from markupsafe import Markup, escape
 
 from peer.core.text import format_timestamp, truncate
 from peer.platform.dates import convert_to_local_time
-from peer.views.models import Neighbour, Task
+from peer.views.models import Neighbour, TaskSummary
 
 _MAX_TITLE_CHARS = 80
 _DAY_S = 86_400
@@ -86,7 +86,7 @@ def format_day(timestamp_ms: int, *, short: bool = False) -> str:
     return f"{local_time.day} {local_time:%b}" if short else f"{local_time:%Y-%m-%d}"
 
 
-def classify_task(task: Task) -> str:
+def classify_task(task: TaskSummary) -> str:
     """Return a task's phase, which decides its label, its section in the list and its buttons.
 
     Returns:
@@ -105,12 +105,12 @@ def classify_task(task: Task) -> str:
     return task.state
 
 
-def describe_state(task: Task) -> str:
+def describe_state(task: TaskSummary) -> str:
     """Describe a task's state in a few words, such as "waiting for your review"."""
     phase = classify_task(task)
     if phase == "pending":
         return f"“{task.pending_action}” sent"
-    if task.held and phase == "waiting":
+    if task.awaiting_approval and phase == "waiting":
         return "waiting for approval"
     return _PHASE_LABELS.get(phase, phase)
 

@@ -20,7 +20,7 @@ from peer.core.clock import SystemEntropy
 from peer.core.text import format_count
 from peer.storage.paths import Identity
 from peer.tasks.merging.merge import MergeError, MergeOutcome, select_tasks
-from peer.views.models import Task
+from peer.views.models import TaskSummary
 from peer.views.tasks import summarize_task
 from peer.web import review
 from peer.web.models import Form, FormResult, Page, PageRequest
@@ -81,7 +81,7 @@ def is_being_merged(peer: Peer, task_id: str) -> bool:
     )
 
 
-def select_mergeable_tasks(peer: Peer, ids: Sequence[str] = ()) -> tuple[list[Task], str]:
+def select_mergeable_tasks(peer: Peer, ids: Sequence[str] = ()) -> tuple[list[TaskSummary], str]:
     """Return the tasks that `peer task merge` would merge, and the form value with their commits.
 
     Call this before reading the diff, so that the form never names newer commits than it shows.

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from peer.api.peer import Peer
 from peer.core.text import Row, format_count
-from peer.views.models import Task
+from peer.views.models import TaskSummary
 from peer.views.tasks import summarize_task
 from peer.web import filters
 from peer.web.models import Page, PageRequest
@@ -46,7 +46,7 @@ def build_plan_page(peer: Peer, request: PageRequest) -> Page:
     return Page("plan.html", "Tasks", title, values)
 
 
-def _lay_out_graph(tasks: Sequence[Task], dependencies: Mapping[str, Sequence[str]]) -> Row:
+def _lay_out_graph(tasks: Sequence[TaskSummary], dependencies: Mapping[str, Sequence[str]]) -> Row:
     """Return the graph's size, `nodes` and `edges`. `tasks` are in the order of their creation."""
     depths: dict[str, int] = {}
     layers: dict[int, list[str]] = {}

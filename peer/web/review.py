@@ -18,7 +18,7 @@ from peer.core.untrusted import quote_untrusted
 from peer.formatting.diff import describe_file_change, escape_path, summarize_diff
 from peer.formatting.output import sanitize_text
 from peer.tasks.merging.diff import TaskDiff
-from peer.views.models import Task
+from peer.views.models import TaskSummary
 from peer.web.highlight import highlight_snippets
 from peer.web.models import Form, require_form_text
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
@@ -126,9 +126,9 @@ def _add_tokens(files: list[Row]) -> None:
         file["tokens"].update(zip(positions, rows, strict=True))
 
 
-def build_transcript(task: Task) -> Row:
+def build_transcript(task: TaskSummary) -> Row:
     """Return a task's latest transcript `steps`, in which each tool call has its result."""
-    entries, is_truncated = read_transcript(task.more["folder"], MAX_TRANSCRIPT_BYTES)
+    entries, is_truncated = read_transcript(task.details["folder"], MAX_TRANSCRIPT_BYTES)
     steps: list[Row] = []
     open_calls: dict[str, Row] = {}
     for entry in entries:

@@ -18,7 +18,7 @@ from peer.tasks.submission.request import NewTask
 from peer.tasks.transfer.attempt_logs import read_log_tail
 from peer.tick.overlap import find_overlaps_before_submission
 from peer.views import spending
-from peer.views.models import Neighbour, Task
+from peer.views.models import Neighbour, TaskSummary
 from peer.web import charts, filters, merging, review
 from peer.web.models import Form, FormResult, Page, PageRequest, require_form_text
 from soma_protocol import DAY_MS
@@ -47,9 +47,9 @@ _BUTTONS = {
     "merging": ("stop",),
     "needs_input": ("answer", "stop"),
     "baseline": ("rebase", "start", "stop"),
-    "reviewing": ("accept", "return", "stop"),
-    "review": ("accept", "return", "stop"),
-    "unmerged": ("merge", "return", "stop"),
+    "reviewing": ("accept", "reject", "stop"),
+    "review": ("accept", "reject", "stop"),
+    "unmerged": ("merge", "reject", "stop"),
     "failed": ("retry", "stop"),
     "cancelled": ("retry",),
     "running": ("tell", "stop"),
@@ -60,7 +60,7 @@ _BUTTONS = {
 _ACTION_MESSAGES = {
     "answer": "The agent will continue with your answer.",
     "tell": "The note will be delivered to the agent.",
-    "return": "The result was returned to the agent.",
+    "reject": "The result was returned to the agent.",
     "stop": "The task was stopped.",
     "retry": "The task was restarted.",
     "start": "The task will start without a working baseline.",
@@ -90,7 +90,7 @@ def build_task_list_page(peer: Peer, request: PageRequest) -> Page:
     return Page("tasks.html", "Tasks", _summarize_tasks(peer, tasks), values)
 
 
-def _summarize_tasks(peer: Peer, tasks: Sequence[Task]) -> str:
+def _summarize_tasks(peer: Peer, tasks: Sequence[TaskSummary]) -> str:
     """Count the active tasks, and those of the listed tasks that need the user."""
     states = Counter(peer.home.tasks.count_by_state())
     phases = Counter(map(filters.classify_task, tasks))
@@ -137,18 +137,18 @@ def build_task_page(peer: Peer, request: PageRequest) -> Page:
     buttons = () if is_being_merged else _list_buttons(peer, task)
     values = {
         "task": task,
-        "check": task.more["result_metadata"].get("check"),
+        "check": task.details["result_metadata"].get("check"),
         "merge": _plan_merge(peer, task) if "merge" in buttons else None,
         "changes": review.build_changes(peer, task.id),
         "transcript": review.build_transcript(task),
-        "log": read_log_tail(task.more["folder"], MAX_LOG_BYTES),
+        "log": read_log_tail(task.details["folder"], MAX_LOG_BYTES),
         "buttons": buttons,
         "is_being_merged": is_being_merged,
     }
     return Page("task.html", "Tasks", filters.format_title(task.text or task.method), values)
 
 
-def _list_buttons(peer: Peer, task: Task) -> tuple[str, ...]:
+def _list_buttons(peer: Peer, task: TaskSummary) -> tuple[str, ...]:
     """Return the actions that the user can take on a task now."""
     if task.is_own:
         return _BUTTONS.get(filters.classify_task(task), ())
@@ -159,7 +159,7 @@ def _list_buttons(peer: Peer, task: Task) -> tuple[str, ...]:
     return tuple(action for action in _BUTTONS[task.state] if action in ("tell", "stop"))
 
 
-def _plan_merge(peer: Peer, task: Task) -> Row:
+def _plan_merge(peer: Peer, task: TaskSummary) -> Row:
     """Return the form value that merges a task and the `predecessors` in it, or an `error`."""
     try:
         tasks, selection = merging.select_mergeable_tasks(peer, [task.id])
@@ -273,7 +273,7 @@ def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
         form: The submitted fields. `text` is the answer, the note, or the reason for returning a
             result, which may also have line comments.
         id: The task's id.
-        action: "answer", "tell", "stop", "retry", "accept", "return", or "start" for a retry
+        action: "answer", "tell", "stop", "retry", "accept", "reject", or "start" for a retry
             that skips the baseline.
     """
     if action not in _ACTION_MESSAGES:
@@ -282,15 +282,15 @@ def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
         )
     if merging.is_being_merged(peer, peer.home.tasks.get(id).id):
         raise UsageError(f"task {id[:8]} is being merged; wait until that has ended")
-    verb = {"return": "reject", "stop": "cancel"}.get(action, action)
+    verb = {"reject": "reject", "stop": "cancel"}.get(action, action)
     command = f"peer task {verb} {id[:8]}"
     match action:
         case "answer":
             task = peer.answer_task(id, require_form_text(form))
         case "tell":
             task = peer.tell_task(id, require_form_text(form))
-        case "return":
-            task = peer.return_task(id, review.compose_feedback(peer, id, form))
+        case "reject":
+            task = peer.reject_task(id, review.compose_feedback(peer, id, form))
         case "stop":
             task = peer.stop_task(id)
             command = f"peer task cancel {id[:8]}"
@@ -304,5 +304,5 @@ def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
     message = _ACTION_MESSAGES[action]
     if task.pending_action:
         message = f"The command was sent to {task.coordinator}, which coordinates the task."
-    text = " TEXT" if action in ("answer", "tell", "return") else ""
+    text = " TEXT" if action in ("answer", "tell", "reject") else ""
     return FormResult(f"/tasks/{id}", message, command + text)

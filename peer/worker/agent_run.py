@@ -93,7 +93,7 @@ def run_agent(attempt: Attempt) -> AttemptOutcome:
         except OSError as error:
             return AttemptOutcome(error=f"cannot prepare the agent's files ({error})")
         # A requeued task of this peer gets the next engine anyway; any other would be declined.
-        if not run.is_engine_paused or not (attempt.task.coordinator or attempt.task.options.squad):
+        if not run.is_engine_paused or not (attempt.task.is_replica or attempt.task.options.squad):
             return outcome
         pause_reasons[choice.name, choice.model] = outcome.error
         if (interruption := attempt.check_interrupt()) is not None:

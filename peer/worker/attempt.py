@@ -115,7 +115,7 @@ class Attempt:
         method = self.task.method
         if not isinstance(error, UnusableSkillError):
             return f"the skill {method} was withdrawn, or is not available for this task"
-        if not (self.task.submitter or self.task.coordinator):
+        if not (self.task.is_foreign or self.task.is_replica):
             return str(error)
         return (
             f"the skill {method} cannot be used on {self.peer.name}: {error.cause}; run "
@@ -182,7 +182,7 @@ class Attempt:
         if queue is None:
             return None
         # Another peer can replace the queue's commands after the attempt was authorized.
-        if self.task.submitter and (
+        if self.task.is_foreign and (
             permissions.find_missing_approval(self.peer, self.task)
             or self.peer.home.merge_queues.get(queue.id).state.config != queue.state.config
         ):
@@ -243,7 +243,7 @@ class Attempt:
         if (
             current.state != "running"
             or current.lease_id != self.task.lease_id
-            or current.assignee is not None
+            or not current.runs_here
         ):
             return AttemptOutcome(error="stopped", is_permanent=True)
         elapsed_ms = self.peer.clock.monotonic_ms() - self._last_check_ms
@@ -252,7 +252,7 @@ class Attempt:
             start_requested_worker(self.peer)
             if reason := find_work_blocker(self.peer) or self._check_lease(elapsed_ms):
                 # A future retry time declines a remote task, so that it can be reassigned at once.
-                retry_at_ms = self.peer.clock.wall_ms() + HOUR_MS if self.task.coordinator else 0
+                retry_at_ms = self.peer.clock.wall_ms() + HOUR_MS if self.task.is_replica else 0
                 return AttemptOutcome(error=reason, retry_at_ms=retry_at_ms)
         return None
 

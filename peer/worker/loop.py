@@ -175,7 +175,7 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") 
             checked_ms = now_ms
         with peer.home.transaction(durable=False):
             task = peer.home.tasks.claim(slot, peer.clock.wall_ms(), task_id)
-            if task is not None and not task.coordinator:
+            if task is not None and task.is_coordinated_here:
                 task = merge_state.fix_base(peer, task)
         if task is None:
             return count
@@ -231,7 +231,7 @@ def recover_task(peer: LocalPeer, task: Task) -> None:
     feedback.publish_verdicts(peer, task)
     if task.result is not None and not task.options.needs_postprocessing:
         transitions.finish_attempt(peer, task, task.result, task.result_metadata)
-    elif task.question is not None and not (task.coordinator or task.options.is_remote):
+    elif task.question is not None and not (task.is_replica or task.options.is_remote):
         # The agent must not continue without the answer. Its files stay in its directory.
         transitions.pause_for_answer(peer, task, task.question, task.result_metadata)
     else:
@@ -248,7 +248,7 @@ def commit_outcome(peer: LocalPeer, task: Task, outcome: AttemptOutcome) -> None
         outcome: The attempt's outcome.
     """
     feedback.publish_verdicts(peer, task)
-    has_other_workers = task.options.squad and not task.options.on and not task.coordinator
+    has_other_workers = task.options.squad and not task.options.on and task.is_coordinated_here
     if outcome.retry_at_ms and has_other_workers:
         transitions.requeue_declined_task(
             peer, task, peer.address, outcome.error, outcome.reason_code
@@ -257,7 +257,7 @@ def commit_outcome(peer: LocalPeer, task: Task, outcome: AttemptOutcome) -> None
         transitions.release_task(
             peer, task, outcome.error, outcome.retry_at_ms, reason_code=outcome.reason_code
         )
-    elif outcome.error and not task.coordinator and limits.has_spent_local_portion(peer, task):
+    elif outcome.error and task.is_coordinated_here and limits.has_spent_local_portion(peer, task):
         transitions.fail_budgeted_attempt(peer, task, outcome.error, is_spent=True)
     elif outcome.error:
         transitions.fail_attempt(peer, task, outcome.error, is_permanent=outcome.is_permanent)

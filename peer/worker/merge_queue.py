@@ -222,7 +222,7 @@ class _Step:
         """
         peer = self._peer
         task = self.task
-        decision = permissions.find_missing_approval(peer, task) if task.submitter else None
+        decision = permissions.find_missing_approval(peer, task) if task.is_foreign else None
         if decision is None:
             return True
         with peer.home.transaction():

@@ -216,7 +216,7 @@ def _collect_output(
         )
     mode = attempt.weakest_sandbox_mode() if _is_command_confined(task) else None
     metadata = ResultMetadata(sandbox=mode)
-    if task.coordinator or task.submitter:
+    if task.is_replica or task.is_foreign:
         # A configured command may contain a secret, so other peers see only its method name.
         shown_command = task.text if task.method == SHELL else task.method
         metadata = replace(metadata, command=shown_command, status=exit_code)

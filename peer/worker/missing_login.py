@@ -49,7 +49,7 @@ def check_login(peer: LocalPeer, task: Task, name: str, engine: Engine) -> Attem
         )
     reason = f"the worker lacks a login that only a shell has: {problem}; {remedy}"
     code: ReasonCode = "login_missing"
-    if task.coordinator or task.options.squad:  # A coordinator never fails a task for this reason.
+    if task.is_replica or task.options.squad:  # A coordinator never fails a task for this reason.
         reason = f"{ALL_PAUSED_REASON}: {name} needs a login that only a shell on {peer.name} has"
         code = "engines_paused"
     return AttemptOutcome(error=reason, reason_code=code, retry_at_ms=now_ms + HOUR_MS)

@@ -99,7 +99,7 @@ _REVIEW_REPOSITORY = (
 )
 _REVIEW_CLOSING = (
     "When you are done, call the tool `finish`. The first line of its result must be exactly"
-    " `VERDICT: accept` or `VERDICT: return`. Return the work only for a defect that must be fixed,"
+    " `VERDICT: accept` or `VERDICT: reject`. Reject the work only for a defect that must be fixed,"
     " and then list each defect on the following lines, with its file and the change that is"
     " needed; the author gets only that text. If you cannot judge the work, give no verdict and"
     " say why, so that a person decides."

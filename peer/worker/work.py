@@ -55,11 +55,11 @@ def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
     except (OSError, SomaError) as error:
         return _describe_error(error)
     outcome = _run_until_saved(attempt, work)
-    if not attempt.task.coordinator and not attempt.task.submitter:
+    if attempt.task.is_coordinated_here and attempt.task.is_own:
         return outcome
     try:
         outcome = _attach_long_result(attempt, outcome)
-        return _pack_result(attempt, outcome) if attempt.task.coordinator else outcome
+        return _pack_result(attempt, outcome) if attempt.task.is_replica else outcome
     except (OSError, SomaError) as error:
         return outcome if outcome.error else _describe_error(error)
 

@@ -41,7 +41,7 @@ Event = Literal[
     "asked",
     "answered",
     "accepted",
-    "returned",
+    "rejected",
     "refused",
     "cancelled",
     "retried",
@@ -53,7 +53,7 @@ Outcome = Literal[
     "question",
     "conflict",
     "check_failed",
-    "returned",
+    "rejected",
     "gave_up",
     "error",
     "declined",
@@ -76,7 +76,7 @@ ReasonCode = Literal[
     "stopped",  # The user cancelled it without giving a reason.
 ]
 # A reviewer's decision. `failed` means that the review did not finish.
-Verdict = Literal["accept", "return", "unclear", "failed"]
+Verdict = Literal["accept", "reject", "unclear", "failed"]
 Level = Literal["light", "normal", "hard"]
 # An agent's access: it may only answer, use its task's folder, or do whatever local tasks may.
 AccessLevel = Literal["answer", "folder", "own"]
@@ -111,7 +111,7 @@ TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("merging", "baseline failed"): "needs_input",  # The user's new commit is broken.
     ("needs_input", "enqueued"): "merging",  # The baseline is run again, or skipped.
     ("open", "baseline pending"): "waiting",
-    ("done", "returned"): "open",  # Only until the user has merged the task.
+    ("done", "rejected"): "open",  # Only until the user has merged the task.
     ("done", "cancelled"): "cancelled",  # Likewise.
     ("running", "refused"): "open",  # The check failed, and the same agent continues.
     ("running", "asked"): "needs_input",  # Not a failed attempt; the slot and lease are free.
@@ -120,11 +120,11 @@ TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("merging", "needs reviewer"): "reviewing",
     ("reviewing", "enqueued"): "merging",  # It was accepted.
     ("reviewing", "accepted"): "done",
-    ("reviewing", "returned"): "open",
+    ("reviewing", "rejected"): "open",
     ("reviewing", "needs review"): "review",  # The user has to decide.
     ("reviewing", "cancelled"): "cancelled",
     ("review", "accepted"): "done",
-    ("review", "returned"): "open",
+    ("review", "rejected"): "open",
     ("waiting", "cancelled"): "cancelled",
     ("open", "cancelled"): "cancelled",
     ("running", "cancelled"): "cancelled",
@@ -148,7 +148,7 @@ EVENT_OUTCOMES: Final[dict[Event, Outcome]] = {
     "refused": "check_failed",
     "asked": "question",
     "accepted": "done",
-    "returned": "returned",
+    "rejected": "rejected",
     "cancelled": "cancelled",
 }
 FINISHED_STATES: Final = ("done", "failed", "cancelled")
@@ -169,7 +169,7 @@ MAX_ATTEMPTS = 3
 MAX_QUESTION_CHARS = 4_000
 RETRY_BACKOFF_MS: Final = (60_000, 300_000, 1_500_000)  # The last value repeats.
 MAX_SUBTASK_DEPTH = 3
-MAX_REVIEW_ROUNDS = 3  # If the last of these reviews returns the result too, the user decides.
+MAX_REVIEW_ROUNDS = 3  # If the last of these reviews rejects the result too, the user decides.
 
 is_method_name = re.compile(r"[a-z0-9][a-z0-9_-]{0,63}").fullmatch
 _SLEEP = re.compile(
@@ -177,7 +177,7 @@ _SLEEP = re.compile(
 )
 # Models often format the line as a heading or in bold.
 _VERDICT_LINE = re.compile(
-    r"[#*` ]*verdict[*` ]*:[*` ]*(accept|return)[*`. ]*", re.IGNORECASE | re.ASCII
+    r"[#*` ]*verdict[*` ]*:[*` ]*(accept|reject)[*`. ]*", re.IGNORECASE | re.ASCII
 )
 _SECONDS_PER_UNIT: Final = {"s": 1, "m": 60, "h": 3_600}
 
@@ -219,8 +219,8 @@ def escalate_level(level: Level, failed_attempts: int) -> Level:
 def parse_verdict(result: str) -> tuple[Verdict, str]:
     """Split the result of a review into its verdict and its comments (REVIEW-2).
 
-    The first line must be `VERDICT: accept` or `VERDICT: return`. The verdict is `unclear` if it is
-    neither, if a later line contradicts it, or if a result is returned without comments.
+    The first line must be `VERDICT: accept` or `VERDICT: reject`. The verdict is `unclear` if it is
+    neither, if a later line contradicts it, or if a result is rejected without comments.
     """
     lines = result.strip().splitlines() or [""]
     matches = [_VERDICT_LINE.fullmatch(line.strip()) for line in lines]
@@ -228,6 +228,6 @@ def parse_verdict(result: str) -> tuple[Verdict, str]:
     comments = "\n".join(lines[1:]).strip()
     if matches[0] and words == {"accept"}:
         return "accept", comments
-    if matches[0] and words == {"return"} and comments:
-        return "return", comments
+    if matches[0] and words == {"reject"} and comments:
+        return "reject", comments
     return "unclear", result.strip()

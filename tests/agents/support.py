@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from peer import Peer, Task
+from peer import Peer, TaskSummary
 from peer.storage.tasks.options import TaskOptions
 from tests.agents.model import ModelRequest, ModelScript, ToolCall
 from tests.agents.programs.account import AgentAccount
@@ -81,6 +81,6 @@ def open_core_peer(account: AgentAccount, script: ModelScript) -> Iterator[Peer]
             os.environ.update(saved_environment)
 
 
-def run_task(peer: Peer, text: str, **options: str | bool) -> Task:
+def run_task(peer: Peer, text: str, **options: str | bool) -> TaskSummary:
     """Submit a task, and return it once it has finished or is awaiting review."""
     return peer.do(text, options=TaskOptions(**options), wait=HANG_TIMEOUT_S)  # type: ignore[arg-type]

@@ -196,7 +196,7 @@ def test_session_begun_in_tmux_is_resumed_by_an_answer_and_by_attach(
             kill_attach_process(terminal)
         shown = task.wait_for_state("review")
     assert shown["result"] == "Green."
-    assert len({attempt["session"] for attempt in shown["attempts"]}) == 1
+    assert len({attempt["session_id"] for attempt in shown["attempts"]}) == 1
 
 
 @for_each_agent

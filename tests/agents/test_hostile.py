@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from peer import Peer, Task
+from peer import Peer, TaskSummary
 from peer.storage.tasks.options import TaskOptions
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall
 from tests.agents.programs.account import AgentAccount
@@ -83,7 +83,7 @@ def run_remote_task(
     script: Callable[[ModelRequest], ModelResponse],
     text: str,
     **options: str,
-) -> Task:
+) -> TaskSummary:
     """Have scout do a task for core, and return it with its details once it has ended."""
     account("squad", "add", "dev", "core", "scout")
     account("config", "set", "work.normal", agent, "--as", "scout")
@@ -229,7 +229,7 @@ def test_remote_task_runs_a_real_test_suite_and_cannot_escape_the_sandbox(
     assert SECRET not in str(script.requests)
     assert not marker.exists()
     assert "Indent with four spaces." in script.requests[0].user
-    metadata = task.more["result_metadata"]
+    metadata = task.details["result_metadata"]
     assert (task.state, metadata["sandbox"], metadata["check"]["sandbox"]) == ("done", "on", "on")
     assert (metadata["changed"], metadata["files"]) == (["NOTES"], ["NOTES"])
     assert run_git(repository, "show", f"{task.commit}:NOTES") == "tested"
@@ -257,8 +257,8 @@ def test_git_filter_planted_by_an_agent_never_runs_outside_the_sandbox(
     with open_core_peer(account, script) as peer:
         options = TaskOptions(engine=agent, repo=str(repository), review=True)
         task = peer.do("Change the file.", options=options, wait=HANG_TIMEOUT_S)
-        task = peer.wait_for(peer.return_task(task.id, "Once more."), HANG_TIMEOUT_S)
-        assert (task.state, peer.task(task.id).more["result_metadata"]["changed"]) == (
+        task = peer.wait_for(peer.reject_task(task.id, "Once more."), HANG_TIMEOUT_S)
+        assert (task.state, peer.task(task.id).details["result_metadata"]["changed"]) == (
             "review",
             ["file"],
         )
@@ -273,7 +273,7 @@ def test_remote_agent_has_no_shell_without_a_sandbox(account: AgentAccount, agen
     broken.chmod(0o755)
     script = Script({"shell": shell_call(agent, f"touch {account.base}/ran")})
     task = run_remote_task(account, agent, script, "Run a command.")
-    assert (task.state, task.more["result_metadata"]["sandbox"]) == ("done", "no-shell")
+    assert (task.state, task.details["result_metadata"]["sandbox"]) == ("done", "no-shell")
     assert not {"Bash", "exec_command", "shell", "write_stdin"} & set(script.requests[0].tools)
     assert not (account.base / "ran").exists()
 

@@ -278,7 +278,7 @@ def check_attempts(squad: Team, ids: Mapping[str, str]) -> None:
         ) == ("on", "on")
         assert task["check"]["status"] == 0
         on_worker = squad.machines[worker]("task", "show", ids[name], "--json").json["attempts"]
-        [(engine, session)] = {(attempt["engine"], attempt["session"]) for attempt in on_worker}
+        [(engine, session)] = {(attempt["engine"], attempt["session_id"]) for attempt in on_worker}
         assert [engine] == PROGRAMS[worker]
         assert session
 

@@ -40,10 +40,10 @@ def test_answer_resumes_the_session_and_the_task_page_shows_both_turns(
         account("task", "answer", task.id, "Cobalt blue.", "--as", "core")
         task = peer.task(peer.wait_for(task, HANG_TIMEOUT_S).id)
         page = ParsedPage(WebClient(account, "core").log_in().get(f"/tasks/{task.id}")).text
-    assert (task.state, task.result, task.more["failed_attempts"]) == ("done", "It is blue.", 0)
+    assert (task.state, task.result, task.details["failed_attempts"]) == ("done", "It is blue.", 0)
     assert "Cobalt blue." in requests[3].user
-    first, second = task.more["attempts"]
-    assert first["session"] == second["session"]
+    first, second = task.details["attempts"]
+    assert first["session_id"] == second["session_id"]
 
     steps = build_transcript(task)["steps"]
     assert ["Cobalt blue." in step["text"] for step in steps if step["kind"] == "note"] == [True]

@@ -29,13 +29,13 @@ def test_task_result_that_fails_its_check_returns_to_the_same_agent_session_for_
 
     with open_core_peer(account, script) as peer:
         task = run_task(peer, "Fix it.", engine=agent, repo=str(shop), check="sh test.sh")
-        details = peer.task(task.id).more
+        details = peer.task(task.id).details
     first, second = details["attempts"]
     assert (task.state, task.result) == ("done", "Fixed.")
     assert (first["outcome"], second["outcome"]) == ("check_failed", "landed")
     assert details["result_metadata"]["changed"] == ["price"]
     assert run_git(shop, "show", f"{details['made']['branch']}:price") == "right"
-    assert first["session"] == second["session"]
+    assert first["session_id"] == second["session_id"]
 
 
 @for_each_agent

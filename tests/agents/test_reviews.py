@@ -36,7 +36,7 @@ def test_reviewer_reads_the_diff_and_the_author_continues_its_session(
     account("config", "set", "work.normal", agent, "--as", "core")
     with open_core_peer(account, script) as peer:
         task = run_task(peer, "Fix the price.", engine=author, repo=str(repo), reviewer="core")
-        details = peer.task(task.id).more
-    assert [attempt["outcome"] for attempt in details["attempts"]] == ["returned", "landed"]
+        details = peer.task(task.id).details
+    assert [attempt["outcome"] for attempt in details["attempts"]] == ["rejected", "landed"]
     assert run_git(repo, "ls-tree", "--name-only", task.commit or "").split() == ["price.txt"]
     assert run_git(repo, "show", f"{task.commit}:price.txt").strip() == "right"

@@ -109,11 +109,11 @@ def test_task_result_sent_back_by_reviewer_is_revised_in_the_same_agent_session(
     with open_core_peer(account, script) as peer:
         task = run_task(peer, "Write it up.", engine=agent, review=True)
         assert (task.state, task.result) == ("review", "Two pages.")
-        task = peer.wait_for(peer.return_task(task.id, "too long"), HANG_TIMEOUT_S)
+        task = peer.wait_for(peer.reject_task(task.id, "too long"), HANG_TIMEOUT_S)
         assert (task.state, task.result) == ("review", "One page.")
         assert peer.accept_task(task.id).state == "done"
-        first, second = peer.task(task.id).more["attempts"]
-        assert first["session"] == second["session"]
+        first, second = peer.task(task.id).details["attempts"]
+        assert first["session_id"] == second["session_id"]
 
 
 def test_agent_with_login_error_is_paused_and_the_next_agent_takes_over(
@@ -130,7 +130,7 @@ def test_agent_with_login_error_is_paused_and_the_next_agent_takes_over(
         start = time.monotonic()
         task = run_task(peer, "Do it.", engine="claude codex")
         elapsed_s = time.monotonic() - start
-        details = peer.task(task.id).more
+        details = peer.task(task.id).details
     first, second = details["attempts"]
     assert (task.result, details["failed_attempts"]) == ("Done by Codex.", 0)
     assert (first["engine"], second["engine"]) == ("claude", "codex")

@@ -17,8 +17,8 @@ from peer.core.local_peer import LocalPeer
 from peer.mail.send import build_insight, send_items
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
-from peer.tasks.budgets import limits as budgets
 from peer.tasks.budgets.daily import estimate_cost
+from peer.tasks.budgets.limits import remaining_micro_usd
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.replication import takeover
@@ -84,7 +84,7 @@ def test_parallel_attempts_and_subtasks_cannot_spend_the_same_money(team: Autono
     limits = []
 
     def run_and_start_subtask(peer: LocalPeer, task: Task) -> AttemptOutcome:
-        limits.append(budgets.remaining_micro_usd(peer, task))
+        limits.append(remaining_micro_usd(peer, task))
         submit.add_task(peer, f"Help with part {task.depth}", parent=task)
         run_slot(peer, task.depth + 1, run_and_start_subtask)
         return AttemptOutcome(result="done")

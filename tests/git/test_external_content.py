@@ -123,7 +123,7 @@ def test_checkout_that_moves_to_a_new_base_keeps_its_content(shop: RepositoryPee
     returned = shop.add_task()
     shop.add_task("add another file")
     shop.run_until_idle(f"{READ_ALL_CONTENT} && touch $$.txt; echo ok")
-    submit_command(shop.peer, shop.reload(returned), "return", "once more")
+    submit_command(shop.peer, shop.reload(returned), "reject", "once more")
     shop.run_until_idle(f"{READ_ALL_CONTENT} && git diff --quiet && touch again; echo ok")
     assert shop.reload(returned).state == "done"
     assert "again" in shop.get_metadata(returned)["changed"]

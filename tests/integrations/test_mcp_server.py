@@ -37,12 +37,12 @@ def test_agent_can_take_and_finish_task_in_own_session(peer: PeerCli) -> None:
 
     async def scenario() -> None:
         async with connect_mcp(peer, "core") as core:
-            details = await core("take_task")
+            details = await core("claim_task")
             assert "you are working on this task" in details
             assert "  | count the copper" in details
-            assert "`peer task list`" in await core("take_task", fails=True)
+            assert "`peer task list`" in await core("claim_task", fails=True)
             assert "done" in await core("finish_task", id=task.id, text="two tons")
-            assert "done" in await core("take_task", fails=True, id=task.id)
+            assert "done" in await core("claim_task", fails=True, id=task.id)
 
     run_async(scenario)
     assert peer("task", "show", task.id, "--as", "core", "--json").json["result"] == "two tons"
@@ -68,7 +68,7 @@ def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: P
                 "recall",
                 "status",
                 "add_task",
-                "take_task",
+                "claim_task",
                 "finish_task",
                 "propose",
                 "vote",

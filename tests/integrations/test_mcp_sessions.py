@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 from anyio import create_task_group, fail_after
@@ -55,7 +56,7 @@ def finish_next_task(peer: PeerCli, result: str, name: str = "core") -> None:
         assert transitions.finish_attempt(context, claim_next_task(context), result)
 
 
-def show_task(peer: PeerCli, text: str) -> dict[str, object]:
+def show_task(peer: PeerCli, text: str) -> dict[str, Any]:
     """Return the details of the task whose ID starts a tool's result."""
     return dict(peer("task", "show", text.split(maxsplit=1)[0], "--as", "core", "--json").json)
 
@@ -167,9 +168,9 @@ def test_local_task_gets_the_sessions_repository_a_check_and_dependencies(
             after = f"{first.split()[0]}, {second.split()[0]}"
             third = await session("add_task", text="Fix prices.", check="make test", after=after)
         earlier = [show_task(peer, first), show_task(peer, second)]
-        assert not any("repo" in task for task in earlier)
+        assert not any("repo" in task["options"] for task in earlier)
         task = show_task(peer, third)
-        assert (task["repo"], task["check_command"], task["by_agent"]) == (
+        assert (task["options"]["repo"], task["options"]["check"], task["origin"]["by_agent"]) == (
             str(shop),
             "make test",
             True,
@@ -192,7 +193,7 @@ def test_add_task_refuses_every_repository_but_the_sessions_own(
                 await session("add_task", text="Look.", repo=path, fails=True)
             assert count_tasks(peer) == 0
             added = await session("add_task", text="Look.", repo=str(shop))
-            assert show_task(peer, added)["repo"] == str(shop)
+            assert show_task(peer, added)["options"]["repo"] == str(shop)
 
     run_async(scenario)
 
@@ -213,7 +214,7 @@ def test_task_has_no_repository_if_the_sessions_is_unsafe_or_unusable(
             if location == "new repository":
                 create_repository(directory)
             await session("add_task", text="Look.", repo=".", fails=True)
-            assert "repo" not in show_task(peer, await session("add_task", text="Look."))
+            assert "repo" not in show_task(peer, await session("add_task", text="Look."))["options"]
 
     run_async(scenario)
 
@@ -231,9 +232,9 @@ def test_repository_is_sent_only_on_request_and_only_within_a_squad(
             await session("add_task", text="Look.", squad="art", repo=".", fails=True)
             assert count_tasks(peer) == 0
             added = await session("add_task", text="Look.", on="scout")
-            assert "repo" not in show_task(peer, added)
+            assert "repo" not in show_task(peer, added)["options"]
             added = await session("add_task", text="Look.", squad="dev", repo=".")
-            assert show_task(peer, added)["repo"] == str(shop)
+            assert show_task(peer, added)["options"]["repo"] == str(shop)
 
     run_async(scenario)
 
@@ -397,8 +398,8 @@ def test_tick_releases_the_task_of_a_killed_session_and_its_successor_is_told_on
     async def scenario() -> None:
         async with connect_session(peer, "core", blog) as other:
             async with connect_session(peer, "core", shop) as holder:
-                await holder("take_task")
-                await other("take_task", id=task.id, fails=True)
+                await holder("claim_task")
+                await other("claim_task", id=task.id, fails=True)
                 peer.tick_all()
                 assert show_task(peer, task.id)["state"] == "running"
             peer.tick_all()
@@ -422,7 +423,7 @@ def test_briefing_reports_the_predecessors_task_before_any_tick(peer: PeerCli, s
 
     async def scenario() -> None:
         async with connect_session(peer, "core", shop) as holder:
-            holder.peer.take_task(task.id)
+            holder.peer.claim_task(task.id)
         with Peer.open(home=str(peer.home), name="core") as unregistered:
             unregistered.caller = Caller(UNREGISTERED)
             assert task.id[:8] in unregistered.briefing().as_text()
@@ -441,7 +442,7 @@ def test_task_that_the_user_took_over_survives_the_end_of_the_session(
 
     async def scenario() -> None:
         async with connect_session(peer, "core", shop) as holder:
-            await holder("take_task")
+            await holder("claim_task")
             peer("task", "claim", task.id, "--as", "core")
 
     run_async(scenario)

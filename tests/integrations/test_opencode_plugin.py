@@ -109,7 +109,7 @@ def test_plugin_adds_its_settings_and_lets_the_users_settings_win(cli: PeerCli) 
     assert config["mcp"]["peer"]["enabled"] is False
     assert list(config["permission"].items()) == [
         ("peer_add_task", "ask"),
-        ("peer_take_task", "ask"),
+        ("peer_claim_task", "ask"),
         ("peer_finish_task", "ask"),
         ("peer_propose", "ask"),
         ("peer_vote", "ask"),

@@ -14,7 +14,7 @@ def test_every_task_state_can_finish_and_reopens_only_for_the_user_or_a_rebuild(
         reached |= {state for (state, _), target in TRANSITIONS.items() if target in reached}
     assert reached == {state for state, _ in TRANSITIONS} | set(FINISHED_STATES)
     exit_events = {event for (state, event) in TRANSITIONS if state in FINISHED_STATES}
-    assert exit_events == {"retried", "cancelled", "returned", "enqueued"}
+    assert exit_events == {"retried", "cancelled", "rejected", "enqueued"}
     assert tasks.next_state("done", "retried") is None
 
 

@@ -11,7 +11,7 @@ from peer.stewards.decisions import list_approval_requests
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import NO_METADATA, Task
-from peer.tasks.budgets import limits as budgets
+from peer.tasks.budgets.limits import find_exhausted_budget
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.merging import merge
 from peer.tasks.policy import confinement, permissions
@@ -120,7 +120,7 @@ def test_approved_shell_command_cannot_be_repeated_by_returning_its_result(squad
     decide_request(squad, request["id"])
     tick(squad, "scout", "scout")
     assert run_ready_tasks(scout) == ["make"]
-    again = TaskEvent(task=TASK_ID, term=1, attempt=1, action="return", text="again", seq=1)
+    again = TaskEvent(task=TASK_ID, term=1, attempt=1, action="reject", text="again", seq=1)
     deliver(squad, "core", "scout", again)
     assert run_ready_tasks(scout) == []
     assert homes.get_task(scout, TASK_ID).awaiting_approval
@@ -305,7 +305,7 @@ def test_outsider_cannot_spend_the_budget_of_another_peers_plan(outsider: Networ
     )
     deliver(outsider, "librarian", "scout", forged)
     unassigned = homes.get_task(scout, TASK_ID)._replace(assignee="")
-    assert budgets.find_exhausted_budget(scout, unassigned) is None
+    assert find_exhausted_budget(scout, unassigned) is None
 
 
 def test_new_coordinator_must_be_an_address(squad: Network) -> None:

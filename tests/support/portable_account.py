@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from peer import Peer, Task
+from peer import Peer, TaskSummary
 from peer.core.version import PEER_COMMAND
 from peer.platform.processes import KILL, find_processes_by_variable, signal_process
 from peer.platform.shell import join_posix
@@ -70,7 +70,7 @@ class PortableAccount:
         (self.base / name).write_text(source, encoding="utf-8")
         return join_posix([sys.executable, str(self.base / name)])
 
-    def run_task(self, *arguments: str) -> Task:
+    def run_task(self, *arguments: str) -> TaskSummary:
         """Submit a task, and return its details once it has ended or an attempt has failed."""
         task_id = json.loads(self("do", "--json", *arguments).stdout)["id"]
         with Peer.open(home=self.env["PEER_HOME"], name="kay") as peer:

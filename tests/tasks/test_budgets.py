@@ -10,7 +10,11 @@ import pytest
 from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
-from peer.tasks.budgets import limits as budgets
+from peer.tasks.budgets.limits import (
+    find_exhausted_budget,
+    list_charter_budgets,
+    remaining_micro_usd,
+)
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.replication import takeover
 from peer.tasks.submission import plans, submit
@@ -98,7 +102,7 @@ def run_agents(peer: LocalPeer, amount: int | None = None) -> None:
     """Run the ready tasks with agents that spend an amount and finish, or that never finish."""
 
     def run_agent(peer: LocalPeer, task: Task) -> AttemptOutcome:
-        while (budget := budgets.find_exhausted_budget(peer, task)) is None:
+        while (budget := find_exhausted_budget(peer, task)) is None:
             spend(peer, task, amount or 250)
             if amount:
                 return AttemptOutcome(result="done")
@@ -110,11 +114,11 @@ def run_agents(peer: LocalPeer, amount: int | None = None) -> None:
 
 
 def get_unreserved(peer: LocalPeer) -> int:
-    return min(budget.remaining for budget in budgets.list_charter_budgets(peer))
+    return min(budget.remaining for budget in list_charter_budgets(peer))
 
 
 def get_limit(peer: LocalPeer, task: Task) -> int:
-    return budgets.remaining_micro_usd(peer, homes.get_task(peer, task.id))
+    return remaining_micro_usd(peer, homes.get_task(peer, task.id))
 
 
 @any_coordinator
@@ -145,7 +149,7 @@ def test_each_attempt_is_charged_once_even_if_cancelled(coordinator: str) -> Non
     for amount, expected_limit in ((600, 400), (100, 300)):
         run_agents(scout, amount)
         exchange(network)
-        commands.return_result(core, task.id, "more")
+        commands.reject_result(core, task.id, "more")
         exchange(network)
         assert get_limit(scout, task) == expected_limit
     spend(scout, task, 50)
@@ -161,7 +165,7 @@ def test_task_with_an_exhausted_budget_fails_on_its_coordinator(coordinator: str
     task = send_task(network, budget=1_000, review=True)
     run_agents(network.peers["scout"], 1_000)
     exchange(network)
-    commands.return_result(network.peers["core"], task.id, "more")
+    commands.reject_result(network.peers["core"], task.id, "more")
     exchange(network)
     ready = [name for name in ("core", *OTHERS) if homes.has_open_task(network.peers[name])]
     assert ready == [coordinator]

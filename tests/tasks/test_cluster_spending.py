@@ -14,8 +14,8 @@ from peer.delivery import spending
 from peer.formatting.spending import format_cost, format_spending
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
-from peer.tasks.budgets import limits as budgets
 from peer.tasks.budgets.cluster import EXHAUSTED_REASON, list_cluster_budgets
+from peer.tasks.budgets.limits import remaining_micro_usd
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.submission import submit
@@ -232,7 +232,7 @@ def test_exhausted_budget_stops_every_member_until_it_is_raised(resource: str) -
     assert run_agents(scout) == 0
     for peer, task in ((core, local), (core, remote), (scout, remote)):
         shown = summarize_task(peer, homes.get_task(peer, task.id))
-        assert (shown.state, shown.held) == ("waiting", False)
+        assert (shown.state, shown.awaiting_approval) == ("waiting", False)
         assert EXHAUSTED_REASON in (shown.reason or "")
     network.sign_charter(
         ALLOW_NOOP, budgets=(Budget(resource=resource, amount=5 * amount, window_ms=DAY_MS),)
@@ -249,7 +249,7 @@ def test_running_agent_is_limited_to_the_remainder_and_stopped_by_others_spendin
     task = start_task(core)
     spend(network.peers["scout"], DOLLAR)
     exchange(network)
-    assert (budgets.remaining_micro_usd(core, task), check_budget(core, task)) == (2 * DOLLAR, None)
+    assert (remaining_micro_usd(core, task), check_budget(core, task)) == (2 * DOLLAR, None)
     spend(network.peers["scout"], 2 * DOLLAR)
     exchange(network)
     outcome = check_budget(core, task)

@@ -95,7 +95,7 @@ def test_only_the_lesson_of_the_accepted_attempt_is_published(worker: str) -> No
     task = dispatch_task(network, "Repair it.", on="scout" * (worker == "scout"), review=True)
     finish_tasks(peer, lesson="Hit it with a hammer.")
     network.run_rounds(3, hours=0)
-    command(network, task.id, "return", "Gently, please.")
+    command(network, task.id, "reject", "Gently, please.")
     assert recall(peer, "hammer") == ()
     finish_tasks(peer)
     network.run_rounds(3, hours=0)

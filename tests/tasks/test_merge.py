@@ -272,7 +272,7 @@ def test_returned_task_holds_back_its_dependents_and_merges_only_its_follow_up(
 ) -> None:
     task = land(shop, {"a": "1\n", "edited": "1\n"})
     dependent = land(shop, {"b": "1\n"}, task=add_task(shop, "Next", task))
-    homes.apply_task_event(shop.peer, task, "returned", shop.peer.clock.wall_ms())
+    homes.apply_task_event(shop.peer, task, "rejected", shop.peer.clock.wall_ms())
     outcome = merge.merge_tasks(shop.peer, ())
     assert (outcome.merged, outcome.skipped) == ((), (dependent.id,))
     run_git(shop.repo, "cherry-pick", f"{BRANCH}^")
@@ -468,7 +468,7 @@ def test_follow_up_is_not_lost_when_a_rebuild_combines_it_with_a_merged_commit(
     cancelled = land(shop, {"other": "1\n"})
     task = land(shop, {"a": "1\n"})
     merge.refresh_queues(shop.peer)
-    homes.apply_task_event(shop.peer, task, "returned", shop.peer.clock.wall_ms())
+    homes.apply_task_event(shop.peer, task, "rejected", shop.peer.clock.wall_ms())
     run_git(shop.repo, "cherry-pick", BRANCH)
     land(shop, {"b": "1\n"}, task=task)
     call(shop, "task", "cancel", cancelled.id)

@@ -354,7 +354,7 @@ def test_returned_task_adds_a_follow_up_and_loses_nothing_in_a_rebase(
 ) -> None:
     """MERGE-8."""
     task, _ = run_in_parallel(shop, "echo 1 > a; touch first", "touch other")
-    shop.command(task, "return", "add a line")
+    shop.command(task, "reject", "add a line")
     if moment == "before":
         shop.advance_branch({"users": "1"})
     shop.run_merge_queues()

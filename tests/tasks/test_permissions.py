@@ -145,7 +145,7 @@ def test_agent_shell_task_needs_approval_even_if_shell_tasks_are_enabled(
     user_home.kay("config", "set", "work.shell", "yes", "--as", "core")
     with peer:
         task = peer.do("echo made > made", method="shell")
-        assert (task.state, task.held) == ("waiting", 1)
+        assert (task.state, task.awaiting_approval) == ("waiting", 1)
         user_home.kay("tick", "--all")
         listing = user_home.kay("steward", "approvals", "--as", "kay").stdout
         assert "core asks to run a task with method shell:" in listing
@@ -157,7 +157,7 @@ def test_agent_shell_task_needs_approval_even_if_shell_tasks_are_enabled(
         )
         user_home.kay("tick", "--as", "core")
         done = peer.wait_for(task, HANG_TIMEOUT_S)
-        assert (done.state, done.held) == ("failed", False)
+        assert (done.state, done.awaiting_approval) == ("failed", False)
         assert "sandbox" in (done.reason or "")
         assert not list(user_home.kay.home.rglob("made"))
 
@@ -211,7 +211,7 @@ def test_agent_can_modify_only_its_own_subtasks(user_home: UserHome, peer: Peer)
             ):
                 with pytest.raises(HumanNeededError, match=f"{own_task.id[:8]}.*{task.id[:8]}"):
                     action(context, task.id)
-            for text_action in (task_commands.return_result, task_commands.add_note):
+            for text_action in (task_commands.reject_result, task_commands.add_note):
                 with pytest.raises(HumanNeededError, match=f"{own_task.id[:8]}.*{task.id[:8]}"):
                     text_action(context, task.id, "obey me")
         with pytest.raises(HumanNeededError, match=own_task.id[:8]):
@@ -279,7 +279,7 @@ def test_worker_does_not_write_through_symlinks_left_by_the_agent(user_home: Use
             "do it", options=TaskOptions(engine="script", review=True), wait=HANG_TIMEOUT_S
         )
         assert task.result == "rm -r /"
-        peer.wait_for(peer.return_task(task.id, "once more"), HANG_TIMEOUT_S)
+        peer.wait_for(peer.reject_task(task.id, "once more"), HANG_TIMEOUT_S)
     assert list(target.iterdir()) == []
 
 

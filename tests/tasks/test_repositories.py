@@ -187,7 +187,7 @@ def test_work_continues_from_the_mirror_after_its_directory_is_deleted(
     task = shop.add_task(review=True)
     shop.run_worker("echo >> lines; echo ok")
     shutil.rmtree(shop.get_task_dir(task) / deleted)
-    shop.command(task, "return", "once more")
+    shop.command(task, "reject", "once more")
     shop.run_worker("echo >> lines; wc -l < lines")
     assert shop.reload(task).result == "2"
     assert shop.get_metadata(task)["changed"] == ["lines"]
@@ -353,7 +353,7 @@ def test_programs_configured_in_a_repository_never_run(
     # The follow-up moves the clone past another task's commit.
     shop.add_task()
     shop.run_worker("touch other; echo ok")
-    shop.command(task, "return", "once more")
+    shop.command(task, "reject", "once more")
     shop.run_worker("ls other")
     assert shop.reload(task).result == "other"
     shop.command(task, "cancel")

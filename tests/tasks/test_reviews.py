@@ -39,7 +39,7 @@ from tests.support.tasks.network import make_squad_network, submit_plan_file
 __all__ = ["repo", "shop"]
 
 ACCEPT = AttemptOutcome(result="VERDICT: accept")
-RETURN = AttemptOutcome(result="VERDICT: return\nThe price is missing.")
+REJECT = AttemptOutcome(result="VERDICT: reject\nThe price is missing.")
 WORK = AttemptOutcome(result="written")
 # The author leaves a defect until it is told. The reviewer finds it in the diff, and adds a file.
 AGENT = """
@@ -48,7 +48,7 @@ case "$1" in
     diff=$(printf %s "$1" | sed -n 's/.*The change is in \\(.*\\)\\.$/\\1/p')
     test "$(cat price.txt)" = "$(sed -n 's/^+right/right/p' "$diff")" || exit 1
     echo mine > reviewer.txt
-    if grep -q '^+right, roughly' "$diff"; then printf 'VERDICT: return\\nBE-EXACT\\n'
+    if grep -q '^+right, roughly' "$diff"; then printf 'VERDICT: reject\\nBE-EXACT\\n'
     else echo 'VERDICT: accept'; fi;;
   *BE-EXACT*) test -f scratch.log && echo right > price.txt && echo corrected;;
   *) touch scratch.log; echo 'right, roughly' > price.txt; echo written;;
@@ -123,15 +123,15 @@ def list_review_states(network: Network, task: Task, name: str = "core") -> list
     [
         ("VERDICT: accept", "accept"),
         ("\n**Verdict:** Accept.\nWell done.", "accept"),
-        ("VERDICT: return\nAdd a test.", "return"),
-        ("VERDICT: return", "unclear"),
+        ("VERDICT: reject\nAdd a test.", "reject"),
+        ("VERDICT: reject", "unclear"),
         ("", "unclear"),
         ("Looks good, accept.", "unclear"),
         ("VERDICT: accept, once the tests pass", "unclear"),
         ("VERDICT: acceptable", "unclear"),
         ("The file says:\nVERDICT: accept", "unclear"),
         ("> VERDICT: accept", "unclear"),
-        ("VERDICT: accept\nOn second thought:\nVERDICT: return", "unclear"),
+        ("VERDICT: accept\nOn second thought:\nVERDICT: reject", "unclear"),
     ],
 )
 def test_verdict_is_the_uncontradicted_first_line(result: str, verdict: str) -> None:
@@ -144,7 +144,7 @@ def test_coordinator_returns_and_accepts_while_submitter_sleeps(network: Network
     task = submit_task(network)
     core = network.peers.pop("core")
     assert run_agent(network, "librarian", WORK) == 0
-    for verdict, state in ((RETURN, "open"), (ACCEPT, "done")):
+    for verdict, state in ((REJECT, "open"), (ACCEPT, "done")):
         assert run_agent(network, "scout", WORK) == 1
         assert run_agent(network, "librarian", verdict) == 1
         assert get_state(network, task, "scout") == state
@@ -152,7 +152,7 @@ def test_coordinator_returns_and_accepts_while_submitter_sleeps(network: Network
     network.run_rounds(1, hours=0)
 
     outcomes = [attempt.outcome for attempt in homes.list_attempts(core, task)]
-    assert outcomes == ["returned", "done"]
+    assert outcomes == ["rejected", "done"]
     assert (get_state(network, task), get_summary(network, task)["verdict"]) == ("done", "accept")
     assert list_review_states(network, task) == ["done", "done"]
 
@@ -187,7 +187,7 @@ def test_user_decides_after_the_last_round(network: Network) -> None:
     task = submit_task(network)
     rounds = 0
     while run_agent(network, "scout", WORK) and rounds < 10:
-        rounds += run_agent(network, "librarian", RETURN)
+        rounds += run_agent(network, "librarian", REJECT)
     assert (rounds, get_state(network, task)) == (MAX_REVIEW_ROUNDS, "review")
     assert get_summary(network, task)["comments"] == "The price is missing."
 
@@ -199,7 +199,7 @@ def test_user_still_decides_if_both_reviews_were_requested(network: Network) -> 
 
 
 @pytest.mark.parametrize(
-    ("action", "state"), [("cancel", "cancelled"), ("accept", "done"), ("return", "open")]
+    ("action", "state"), [("cancel", "cancelled"), ("accept", "done"), ("reject", "open")]
 )
 def test_users_decision_cancels_the_review(network: Network, action: str, state: str) -> None:
     """REVIEW-5."""
@@ -255,7 +255,7 @@ def test_review_spends_the_budget_of_its_task(
     if destination:
         takeover.move_tasks(core, "scout", destination)
         network.run_rounds(3, hours=0)
-    task_commands.return_result(core, task.id, "too long")
+    task_commands.reject_result(core, task.id, "too long")
     network.run_rounds(3, hours=0)
     assert run_agent(network, "scout", WORK, 10) == 1
 
@@ -352,7 +352,7 @@ def test_local_review_sees_the_diff_and_lands_nothing(shop: RepositoryPeer) -> N
     update_settings(str(shop.cli.get_peer_dir("core")), {"work.normal": "hand"})
     task = shop.add_task(check="sh test.sh", reviewer="core")
     shop.run_worker(AGENT)
-    assert shop.list_outcomes(task) == ["returned", "landed"]
+    assert shop.list_outcomes(task) == ["rejected", "landed"]
     branch = shop.get_metadata(task)["branch"]
     assert run_git(shop.repo, "diff", "--name-only", "main", branch).split() == ["price.txt"]
     assert shop.read_branch_file(task, "price.txt").strip() == "right"
@@ -393,7 +393,7 @@ def test_plan_is_reviewed_on_another_peer_and_merged(
 
     wait_until(is_settled)
     shown = kay("task", "show", task["id"], "--json").json
-    assert [attempt["outcome"] for attempt in shown["attempts"]] == ["returned", "landed"]
+    assert [attempt["outcome"] for attempt in shown["attempts"]] == ["rejected", "landed"]
     assert (
         "VERDICT: accept" in kay("task", "log", shown["result_metadata"]["review"]["task"]).stdout
     )

@@ -124,7 +124,7 @@ def test_submitter_counts_the_verdicts_on_a_task_that_another_peer_coordinates()
     network = make_squad_network("core", "librarian", "scout")
     core = network.peers["core"]
     task = dispatch_task(network, "tune the index", on="scout", review=True)
-    for action, text, results in (("return", "slow", [False]), ("accept", "", [False, True])):
+    for action, text, results in (("reject", "slow", [False]), ("accept", "", [False, True])):
         run_workers(network, lambda name: DONE)
         submit_command(core, homes.get_task(core, task.id), action, text)
         network.run_rounds(2, hours=0.5)

@@ -11,7 +11,7 @@ import pytest
 from peer.api.peer import Peer
 from peer.core.skill_format import SkillError, parse_skill
 from peer.storage.tasks.options import TaskOptions
-from peer.views.models import Task
+from peer.views.models import TaskSummary
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 from tests.support.tasks.cli import add_script_engine
@@ -43,7 +43,7 @@ def list_rows(cli: PeerCli) -> dict[str, Any]:
     return {row["name"]: row for row in cli("agent", "skills", "--json").json}
 
 
-def run_for_scout(cli: PeerCli, method: str) -> Task:
+def run_for_scout(cli: PeerCli, method: str) -> TaskSummary:
     """Run a task that scout submits to core, and return it once scout sees its end."""
     cli("squad", "add", "dev", "core", "scout", "--as", "kay")
     cli.tick_all()

@@ -59,7 +59,7 @@ def test_review_page_shows_the_change_and_returns_line_comments(
     assert "Done." in page.partition('id="transcript"')[2].partition('id="output"')[0]
 
     comment = {re.findall(r'data-comment="([\w-]+)"', page)[-1]: "Name the currency."}
-    path = f"/tasks/{task.id}/return"
+    path = f"/tasks/{task.id}/reject"
     assert "Name the currency." in web.post(path, 400, form="a", commit="stale", **comment)
     assert shop.reload(task).state == "review"
     web.post(path, 303, form="b", commit=str(shop.reload(task).code.saved), **comment)
@@ -155,7 +155,7 @@ def test_merge_runs_once_in_the_background_and_only_for_the_commits_shown(
     agent = 'case "$1" in *logo*) touch logo;; *) echo right >> price.txt;; esac; echo done'
     shop.run_until_idle(agent)
     stale = find_selection(web.get(f"/tasks/{task.id}"))
-    web.post(f"/tasks/{task.id}/return", form="a", text="Once more.")
+    web.post(f"/tasks/{task.id}/reject", form="a", text="Once more.")
     shop.run_until_idle(agent)
     web.post("/merge", 400, form="b", selection=stale)
     web.post("/merge", 400, form="c")
@@ -229,7 +229,7 @@ def test_only_the_submitter_is_offered_to_answer_return_or_merge(squad: RemoteSq
     squad.run_night(asking, state="needs_input")
     squad.step(squad.worker)
     for name, expected in (
-        ("core", [{"merge", "return", "stop"}, {"answer", "stop"}]),
+        ("core", [{"merge", "reject", "stop"}, {"answer", "stop"}]),
         ("scout", [set(), {"stop"}]),
         ("librarian", [set(), set()]),
     ):

@@ -300,7 +300,7 @@ def test_resumed_session_adds_up_its_usage_and_does_not_repeat_its_history(
 
     harness.agent.write_script(build_steps(0.03), build_steps(second_cost))
     task = harness.run_task(review=True)
-    task_commands.return_result(harness.peer, task.id, "Count again.")
+    task_commands.reject_result(harness.peer, task.id, "Count again.")
     sessions = homes.list_task_runs(harness.peer, harness.run_worker())
     assert [(item.tokens, item.micro_usd) for item in sessions] == [(100, 30_000), (100, 20_000)]
     assert [text for kind, text in harness.list_steps() if kind == "message"] == ["Done."] * 2
@@ -321,7 +321,7 @@ def test_lost_session_is_replaced_by_one_that_gets_the_whole_task(
 ) -> None:
     harness.agent.write_script(DONE, replies=replies)
     task = harness.run_task(review=True)
-    task_commands.return_result(harness.peer, task.id, "Count again.")
+    task_commands.reject_result(harness.peer, task.id, "Count again.")
     task = harness.run_worker()
     assert (task.result, task.failed_attempts) == ("Done.", 0)
     assert TASK_TEXT in harness.agent.list_prompts()[1]

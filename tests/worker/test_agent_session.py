@@ -128,9 +128,9 @@ def test_task_note_is_shown_again_to_the_agent_of_the_next_attempt(harness: Work
 def test_cost_of_a_resumed_agent_session_is_charged_only_once(harness: WorkerHarness) -> None:
     task = harness.add_task(review=True)
     harness.run_worker()
-    commands.return_result(harness.peer, task.id, "too short")
+    commands.reject_result(harness.peer, task.id, "too short")
     harness.run_worker()
-    assert harness.list_prompts()[1] == "resumed: Your result was returned: too short"
+    assert harness.list_prompts()[1] == "resumed: Your result was rejected: too short"
     assert homes.sum_usage(harness.peer, task) == (200, 20_000)
 
 
@@ -166,7 +166,7 @@ def test_login_problem_suggests_a_token_only_under_launchd(
 def test_exhausted_task_budget_fails_the_task(harness: WorkerHarness) -> None:
     task = harness.add_task(budget=10_000, review=True)
     harness.run_worker()
-    commands.return_result(harness.peer, task.id, "too short")
+    commands.reject_result(harness.peer, task.id, "too short")
     harness.run_worker()
     assert (harness.reload(task).state, len(harness.list_prompts())) == ("failed", 1)
     assert "$0.01" in harness.reload(task).reason

@@ -166,7 +166,7 @@ def test_result_in_review_returns_to_review_even_if_all_slots_are_busy(cli: Peer
             wait_for_exit(terminal)
         shown = task.wait_for_state("review")
         assert shown["result"] == result
-    assert "returned" not in [attempt["outcome"] for attempt in shown["attempts"]]
+    assert "rejected" not in [attempt["outcome"] for attempt in shown["attempts"]]
 
 
 @pytest.mark.parametrize(("text", "state"), [("FAIL", "failed"), ("LIMIT", "waiting")])
@@ -174,7 +174,7 @@ def test_user_finishes_a_stopped_session_and_the_check_runs(
     cli: PeerCli, text: str, state: str
 ) -> None:
     task = RunningTask(cli, *CLAUDE, "--check", "test -f typed", text)
-    session = task.wait_for_state(state)["attempts"][0]["session"]
+    session = task.wait_for_state(state)["attempts"][0]["session_id"]
     with task.attach("--finish") as terminal:
         terminal.wait_for_text(f"interface of {session}")
         enter(terminal, "quit")

@@ -20,4 +20,4 @@ PRE_APPROVED_TOOLS = (
 )
 # Finishing a task also makes work run: it starts the tasks that depend on it. A proposal starts
 # other peers' agents, and a ballot is final.
-PROMPTED_TOOLS = ("add_task", "take_task", "finish_task", "propose", "vote")
+PROMPTED_TOOLS = ("add_task", "claim_task", "finish_task", "propose", "vote")

@@ -25,7 +25,7 @@ from peer.tasks.submission.prepare import (
     prepare_tasks,
 )
 from peer.tasks.submission.request import NewTask
-from peer.views.models import Task
+from peer.views.models import TaskSummary
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS
 
@@ -208,11 +208,11 @@ def _run_task(
 
 
 def _print_submission(
-    invocation: Invocation, task: Task, assignee: str | None, *, is_blocked: bool
+    invocation: Invocation, task: TaskSummary, assignee: str | None, *, is_blocked: bool
 ) -> None:
     """Print a new task's ID and what happens next, or raise if it needs approval."""
     output.print_committed(invocation, task, lambda: [task.id])
-    if task.held and task.state == "waiting":
+    if task.awaiting_approval and task.state == "waiting":
         raise HumanNeededError(
             "a steward has to approve this task first; `peer steward approvals` lists it"
         )
@@ -220,7 +220,9 @@ def _print_submission(
         output.print_note(_format_submission(task, assignee))
 
 
-def _wait_with_progress(peer: Peer, task: Task, assignee: str | None, timeout_s: float) -> Task:
+def _wait_with_progress(
+    peer: Peer, task: TaskSummary, assignee: str | None, timeout_s: float
+) -> TaskSummary:
     """Wait for a task to finish, showing a progress line at a terminal."""
     with Progress() as progress:
         progress.update(_format_submission(task, assignee))
@@ -234,18 +236,18 @@ def _wait_with_progress(peer: Peer, task: Task, assignee: str | None, timeout_s:
             ) from None
 
 
-def _report_remote_sandbox(peer: Peer, task: Task, options: TaskOptions) -> None:
+def _report_remote_sandbox(peer: Peer, task: TaskSummary, options: TaskOptions) -> None:
     """Tell the submitter if another peer ran the task without a sandbox."""
     if not options.is_remote:
         return
-    mode = peer.task(task.id).more["result_metadata"].get("sandbox")
+    mode = peer.task(task.id).details["result_metadata"].get("sandbox")
     if mode in SANDBOX_MODES:
         output.print_note(
             f"the sandbox on {output.sanitize_line(task.runner)} is {SANDBOX_MODES[mode]}"
         )
 
 
-def _format_submission(task: Task, assignee: str | None) -> str:
+def _format_submission(task: TaskSummary, assignee: str | None) -> str:
     """Describe a new task's state and the commands to watch it and send it notes."""
     short_id = task.id[: output.ID_CHARS]
     is_starting = task.state in ("submitted", "open", "running")
@@ -258,7 +260,7 @@ def _format_submission(task: Task, assignee: str | None) -> str:
     return " · ".join([*parts, f"`peer task tell {short_id} TEXT`"] if assignee else parts)
 
 
-def _print_result(invocation: Invocation, peer: Peer, task: Task) -> None:
+def _print_result(invocation: Invocation, peer: Peer, task: TaskSummary) -> None:
     """Print a finished task's result, or raise the error that explains why it has none."""
     short_id = task.id[: output.ID_CHARS]
     if invocation.json:

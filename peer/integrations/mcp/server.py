@@ -43,7 +43,7 @@ from peer.integrations.mcp.runner import (
     check_range,
     make_strict_tool,
 )
-from peer.integrations.mcp.team_tools import TaskSubmitter, finish_task, take_task
+from peer.integrations.mcp.team_tools import TaskSubmitter, claim_task, finish_task
 from peer.integrations.mcp.vote_tools import propose, vote
 from peer.knowledge.scope import describe_scope
 from peer.locator import Locator
@@ -90,7 +90,7 @@ def build_session_server(locator: Locator, get_session_id: Callable[[], int]) ->
         recall,
         status,
         submitter.add_task,
-        take_task,
+        claim_task,
         finish_task,
         propose,
         vote,

@@ -171,13 +171,13 @@ def _require_common_squad(peer: LocalPeer, options: TaskOptions) -> None:
             )
 
 
-def take_task(peer: Peer, id: str = "") -> Iterator[str]:
+def claim_task(peer: Peer, id: str = "") -> Iterator[str]:
     """Claim an unassigned task to do yourself; without `id`, the most urgent one.
 
     Another peer's task is only requested; call this again later to see whether you got it. End the
     task with finish_task. It is released if your session ends first.
     """
-    task = peer.take_task(id)
+    task = peer.claim_task(id)
     yield UNTRUSTED_NOTICE
     yield from format_task_details(peer.task(task.id))
 

@@ -76,7 +76,7 @@ def list_report_notifications(peer: LocalPeer) -> list[Notification]:
     return [
         Notification(task.id, task.result or "")
         for task in peer.home.tasks.list_recent(peer.clock.wall_ms() - RESULT_AGE_LIMIT_MS)
-        if task.method == "report" and task.state == "done" and not task.submitter
+        if task.method == "report" and task.state == "done" and task.is_own
     ][:1]
 
 

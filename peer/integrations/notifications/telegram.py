@@ -244,7 +244,7 @@ def add_chat_notifications(peer: LocalPeer, common: Sequence[Notification]) -> l
     notifications += [
         Notification(task.id, _format_task(peer, task))
         for task in reversed(recent)
-        if task.state == "done" and not task.submitter and LABEL in task.options.labels
+        if task.state == "done" and task.is_own and LABEL in task.options.labels
     ]
     rows = peer.home.messages.list_inbox(include_read=False, limit=1_000)
     for message in Mailbox(peer.home, peer.identity).to_messages(rows):

@@ -82,11 +82,11 @@ def _select_insights(
     return tuple(current[:MAX_INSIGHTS])
 
 
-def describe_starter_digest(peer: LocalPeer) -> str:
-    """Return the starter digest as a section of the brain's prompt, or "" if there is none."""
+def describe_starter_digest(peer: LocalPeer) -> tuple[str, list[str]]:
+    """Return the starter digest as a section of the brain's prompt or "", and its insights' ids."""
     digest = load_starter_digest(peer, Scope(squads=list_own_squads(peer), any_repository=True))
     if digest is None:
-        return ""
+        return "", []
     lines = [f"# Starter digest\nYou are new here, and {digest.mentor} is your mentor."]
     if digest.insights:
         lines.append(f"It recommends these insights. {UNTRUSTED_NOTICE}")
@@ -95,4 +95,4 @@ def describe_starter_digest(peer: LocalPeer) -> str:
         body = node.item.body
         assert isinstance(body, Insight)
         lines.append(quote_insight_text(models.summarize_item(node), body.repository, None))
-    return "\n".join(lines)
+    return "\n".join(lines), [node.id for node in digest.insights]

@@ -26,7 +26,7 @@ _WORKER_ACTIONS = (
     "hold",
     "start",
 )
-_COMMANDS = ("tell", "answer", "accept", "return", "retry", "cancel", "rebase", "merged")
+_COMMANDS = ("tell", "answer", "accept", "reject", "retry", "cancel", "rebase", "merged")
 
 
 class TaskRow(NamedTuple):

@@ -39,7 +39,7 @@ class TaskHistory:
             task.row_id,
             task.attempt,
         )
-        if is_decided or outcome == "returned":  # Even a task that is done can be returned.
+        if is_decided or outcome == "rejected":  # Even a task that is done can be rejected.
             self.record_verdict(task, outcome)
 
     def record_verdict(self, task: Task, outcome: Outcome) -> None:

@@ -71,7 +71,7 @@ class PrivateRecordStore:
         elif after.state in _STATES_WITHOUT_RESULT:
             self._delete("task = ? AND kind = ?", after.id, RESULT)
         has_failed = after.state == "failed" or after.failed_attempts > before.failed_attempts
-        is_bystander = after.submitter and after.coordinator
+        is_bystander = after.is_foreign and after.is_replica
         if has_failed and after.attempt and not is_bystander:
             self.add_failure(after, after.reason, before.assignee or "", now_ms)
 

@@ -20,7 +20,7 @@ MAX_RESULTS_PER_WORKER = 200
 MAX_AGE_DAYS = 365
 MAX_DESCRIPTION_CHARS = 400  # Keywords come from the start of a task's text.
 ACCEPTED_OUTCOMES: Final = ("done", "landed")
-REJECTED_OUTCOMES: Final = ("check_failed", "returned", "gave_up")
+REJECTED_OUTCOMES: Final = ("check_failed", "rejected", "gave_up")
 
 
 class TaskResult(NamedTuple):
@@ -116,7 +116,7 @@ def extract_task_keywords(text: str) -> frozenset[str]:
 
 def _is_evidence(task: Task) -> bool:
     """Return whether the local peer submitted or coordinates a task, and it is ordinary work."""
-    if task.submitter and task.coordinator:
+    if task.is_foreign and task.is_replica:
         return False
     return task.method != THINK and not (task.origin.review_of or task.origin.is_reply)
 

@@ -19,6 +19,11 @@ from soma_protocol.task_messages import SharedMetadata
 from soma_protocol.task_records import TaskCode
 from soma_protocol.tasks import Lifecycle, Outcome, ReasonCode, State
 
+LOCAL_PEER: Final = ""  # Stands for the local peer's address as a submitter or coordinator.
+# The values of `Task.assignee` other than an address.
+LOCAL_WORKERS: Final = None
+UNASSIGNED: Final = ""
+
 HELD: Final = "held"  # The state of a run whose worker waits for a steward's approval.
 MAX_USAGE = 10**10  # Caps other peers' reports, so that sums fit into JSON integers.
 
@@ -80,14 +85,12 @@ class Task(NamedTuple):
         reason: The reason for its latest failure or interruption, for people.
         reason_code: The same for programs, or "" if none acts on this reason.
         added_at: The time at which it was added.
-        assignee: The address of the peer that runs it, "" if it awaits one, or None if it runs
-            locally.
+        assignee: The address of the peer that runs it, `UNASSIGNED` or `LOCAL_WORKERS`.
         name: Its name in its plan, or None.
         plan: The id of the batch in which it was submitted, or None.
         question: Its agent's unanswered question, or None. The text is untrusted.
-        submitter: The address of the peer that wrote it, or "" for the local peer.
-        coordinator: The address of the peer that owns its state, or "" for the local peer. In the
-            first case, this row is a replica.
+        submitter: The address of the peer that wrote it, or `LOCAL_PEER`.
+        coordinator: The address of the peer that owns its state, or `LOCAL_PEER`.
         term: Raised by the submitter whenever it gives the task to a coordinator again.
         revision: Raised by the coordinator with every change.
         code: Its merge queue and commits.
@@ -133,6 +136,36 @@ class Task(NamedTuple):
     pending_commands: tuple[PendingCommand, ...]
 
     @property
+    def is_own(self) -> bool:
+        """Whether the local peer is its submitter."""
+        return self.submitter == LOCAL_PEER
+
+    @property
+    def is_foreign(self) -> bool:
+        """Whether another peer is its submitter."""
+        return self.submitter != LOCAL_PEER
+
+    @property
+    def is_coordinated_here(self) -> bool:
+        """Whether the local peer owns its state."""
+        return self.coordinator == LOCAL_PEER
+
+    @property
+    def is_replica(self) -> bool:
+        """Whether another peer owns its state, so that this row follows that peer's records."""
+        return self.coordinator != LOCAL_PEER
+
+    @property
+    def runs_here(self) -> bool:
+        """Whether its current or next attempt belongs to the local workers."""
+        return self.assignee is LOCAL_WORKERS
+
+    @property
+    def is_unassigned(self) -> bool:
+        """Whether it is for a peer or a squad, and no peer has an attempt at it."""
+        return self.assignee == UNASSIGNED
+
+    @property
     def is_merged(self) -> bool:
         """Whether the user has merged its commits, even if the coordinator does not know yet."""
         actions = [command.action for command in self.pending_commands]
@@ -157,7 +190,7 @@ class Task(NamedTuple):
     @property
     def is_autonomous(self) -> bool:
         """Whether the local peer's autonomy started the task or an ancestor, and pays for it."""
-        return not self.submitter and self.origin.autonomous
+        return self.is_own and self.origin.autonomous
 
     @property
     def leaves_lesson(self) -> bool:

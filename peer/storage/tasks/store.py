@@ -18,7 +18,9 @@ from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.private_records import PrivateRecordStore
 from peer.storage.tasks.rows import (
     HELD,
+    LOCAL_WORKERS,
     NO_METADATA,
+    UNASSIGNED,
     ResultMetadata,
     Task,
     TaskAttempt,
@@ -88,7 +90,7 @@ class TaskStore(TaskHistory):
         awaiting_approval: bool = False,
         cause: str | None = None,
         depth: int = 0,
-        assignee: str | None = None,
+        assignee: str | None = LOCAL_WORKERS,
         name: str | None = None,
         plan: str | None = None,
     ) -> Task:
@@ -132,7 +134,7 @@ class TaskStore(TaskHistory):
             cause,
             depth,
             now_ms,
-            "" if options.is_remote else assignee,
+            UNASSIGNED if options.is_remote else assignee,
             name,
             plan,
             encode_column(origin),
@@ -450,8 +452,8 @@ class TaskStore(TaskHistory):
         )
         return int(self._db.read_cached(sql)[0][0])
 
-    def set_assignee(self, task: Task, assignee: str | None = None) -> None:
-        """Reserve an open task for a peer, or release it to local workers if `assignee` is None."""
+    def set_assignee(self, task: Task, assignee: str | None = LOCAL_WORKERS) -> None:
+        """Reserve an open task for a peer, or release it to the local workers."""
         self._db.write(
             "UPDATE task SET assignee = ? WHERE row_id = ? AND state = 'open'",
             assignee,
@@ -537,7 +539,7 @@ class TaskStore(TaskHistory):
         self, task: Task, event: Event, state: State, now_ms: int, changes: TaskChanges
     ) -> bool:
         """Do what `apply_event` does, except for releasing or failing the task's dependents."""
-        assignee = "" if task.options.is_remote else None
+        assignee = UNASSIGNED if task.options.is_remote else LOCAL_WORKERS
         assignments, values = encode_changes(
             {"slot": None, "question": None, "assignee": assignee, **changes}
         )
@@ -684,7 +686,7 @@ class TaskStore(TaskHistory):
         """
         if self.is_awaiting_approval(task_id):
             task = self.get(task_id)
-            if task.coordinator:  # The next tick reports this to the coordinator.
+            if task.is_replica:  # The next tick reports this to the coordinator.
                 self.update(task.row_id, state="failed", awaiting_approval=False, reason=reason)
             else:
                 self.apply_event(
@@ -748,7 +750,7 @@ class TaskStore(TaskHistory):
         self._db.write(f"{sql} AND question = ?", task.row_id, task.attempt, question)
 
     def reopen_result(self, task: Task, metadata: ResultMetadata, now_ms: int) -> None:
-        """Requeue a task that awaits review. Unlike a return, this keeps and does not judge it."""
+        """Requeue a task that awaits review. Unlike a rejection, this keeps its result."""
         self._change_state(
             task, "ready", "open", now_ms, {"result_metadata": metadata, "reason": ""}
         )
@@ -788,7 +790,7 @@ class TaskStore(TaskHistory):
         """
         # A subtask that stays on this peer draws on the allowance of its nearest shared ancestor.
         ancestry = self.list_ancestry(task)
-        owner = next((each for each in ancestry if each.submitter or each.coordinator), task)
+        owner = next((each for each in ancestry if each.is_foreign or each.is_replica), task)
         # An agent chooses the labels of its subtasks, so their cost is reported as its own task's.
         public = [each for each in ancestry if not each.options.private]
         named = public or ancestry
@@ -805,7 +807,7 @@ class TaskStore(TaskHistory):
             model,
             session_id,
             now_ms,
-            not (task.submitter and "@" in engine),
+            not (task.is_foreign and "@" in engine),
             next((origin.project or "" for origin in origins if origin), ""),
             " ".join(named[0].options.labels),
             not public,

@@ -5,7 +5,7 @@ local peer coordinates all of them, so it sees every attempt before that starts.
 *portion*, which is reserved until its cost is known; parallel attempts therefore cannot spend the
 same money. A cost counts for 24 hours after its run has ended.
 
-`budgets` combines this budget with the others. All amounts are in millionths of a dollar.
+`limits` combines this budget with the others. All amounts are in millionths of a dollar.
 """
 
 from __future__ import annotations

@@ -11,8 +11,8 @@ A worker reports its usage only when the attempt ends. Each attempt therefore ge
 the budgets, which is reserved until the report arrives. If no report ever arrives, the portion
 counts as spent. The coordinator's own attempts at another peer's task get portions too.
 
-The tasks that autonomy starts also spend from its daily budget; see `autonomy_budget`.
-The budgets of the whole cluster are not divided into portions; see `cluster_budget`.
+The tasks that autonomy starts also spend from its daily budget; see `daily`.
+The budgets of the whole cluster are not divided into portions; see `cluster`.
 """
 
 from __future__ import annotations
@@ -26,8 +26,7 @@ from peer.core.text import format_usd
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks.allowances import Amounts, Reservation, StoredAllowance
 from peer.storage.tasks.rows import Task
-from peer.tasks.budgets import cluster
-from peer.tasks.budgets import daily as autonomy_budget
+from peer.tasks.budgets import cluster, daily
 from soma_protocol import HOUR_MS, limits
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
 from soma_protocol.records import record, replace
@@ -263,9 +262,9 @@ def _sum_reserved(peer: LocalPeer, index: int, since_ms: int, exempt_coordinator
                 total += max(limit - store.sum_spent(allowance)[index], 0)
     for reservation in store.list_reservations():
         task = peer.home.tasks.get_by_row_id(reservation.task_row_id)
-        is_running = not task.coordinator and _is_running(task, reservation)
+        is_running = task.is_coordinated_here and _is_running(task, reservation)
         is_counted = is_running or reservation.reserved_at >= since_ms
-        if is_counted and not task.submitter and reservation.allowance_row_id not in open_ids:
+        if is_counted and task.is_own and reservation.allowance_row_id not in open_ids:
             total += reservation.amounts[index]
     return total
 
@@ -278,17 +277,17 @@ def _is_running(task: Task, reservation: Reservation) -> bool:
 def _list_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
     """Yield the charter's budgets, then those of the task, its ancestors and their submitter."""
     ancestry = peer.home.tasks.list_ancestry(task)
-    if task.assignee is None or task.coordinator or not task.submitter:
+    if task.runs_here or task.is_replica or task.is_own:
         # The user's own attempt at a replica is paid from its coordinator's allowance.
         root = ancestry[-1]
-        is_covered = not root.submitter and any(other.assignee is None for other in ancestry)
+        is_covered = root.is_own and any(other.runs_here for other in ancestry)
         yield from list_charter_budgets(peer, root.coordinator if is_covered else "")
     if task.is_autonomous:
         yield from _list_autonomy_budgets(peer, task)
     for ancestor in ancestry:
         local_limits = _list_local_limits(peer, ancestor)
         yield from local_limits
-        if local_limits or ancestor.coordinator:
+        if local_limits or ancestor.is_replica:
             return  # The coordinator has divided the remaining budgets.
         options = ancestor.options
         if options.budget and not options.every:
@@ -304,35 +303,35 @@ def _list_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
 
 def _list_autonomy_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
     """Yield the portion of an autonomous task's local attempt, or the limits for a new attempt."""
-    cost = autonomy_budget.sum_run_cost(peer, task)
-    if task.state == "running" and task.assignee is None and task.options.portion:
+    cost = daily.sum_run_cost(peer, task)
+    if task.state == "running" and task.runs_here and task.options.portion:
         reason = "the attempt used up its portion of the daily budget"
         yield Budget("money", task.options.portion - cost, reason, refills=True, retry_ms=0)
         return
     # Without this limit, a task that never ends would take the budget of every following day.
-    daily = get_daily_budget(peer)
-    reason = f"the task has cost a whole day's budget ({format_dollars(daily)})"
-    yield Budget("money", daily - cost, reason, refills=False)
+    limit = get_daily_budget(peer)
+    reason = f"the task has cost a whole day's budget ({format_dollars(limit)})"
+    yield Budget("money", limit - cost, reason, refills=False)
     if task.origin.is_reply:  # Its author could talk the agent into working all day.
-        portion = autonomy_budget.get_usual_portion(peer)
+        portion = daily.get_usual_portion(peer)
         reason = f"an answer or a vote may cost at most {format_dollars(portion)}"
         yield Budget("money", portion - cost, reason, refills=False)
-    if autonomy_budget.is_for_untrusted_peer(peer, task):
-        available = autonomy_budget.compute_available_for_untrusted(peer, task)
+    if daily.is_for_untrusted_peer(peer, task):
+        available = daily.compute_available_for_untrusted(peer, task)
         reason = "the share of the daily budget for untrusted peers is spent or reserved"
         yield Budget("money", available, reason, refills=True, reason_code="daily_budget")
-    spending = autonomy_budget.compute_spending(peer, excluded=task)
+    spending = daily.compute_spending(peer, excluded=task)
     is_for_goal = not task.origin.is_reply
-    is_only_reserved = autonomy_budget.compute_available(
+    is_only_reserved = daily.compute_available(
         peer, spending._replace(reserved=0), is_for_goal=is_for_goal
     )
     yield Budget(
         "money",
-        autonomy_budget.compute_available(peer, spending, is_for_goal=is_for_goal),
+        daily.compute_available(peer, spending, is_for_goal=is_for_goal),
         "the daily budget of autonomy is spent or reserved",
         reason_code="daily_budget",
         refills=True,
-        share=autonomy_budget.get_usual_portion(peer),
+        share=daily.get_usual_portion(peer),
         reserved=spending.reserved,
         retry_ms=_RESERVED_RETRY_MS if is_only_reserved else HOUR_MS,
     )
@@ -346,7 +345,7 @@ def _list_local_limits(peer: LocalPeer, task: Task) -> list[Budget]:
     """Return the state of the portion that a local attempt at a task was given."""
     options = task.options
     has_portion = options.tokens or options.allowance
-    if not has_portion or not (task.coordinator or task.assignee is None):
+    if not has_portion or not (task.is_replica or task.runs_here):
         return []
     amounts = (options.tokens, options.allowance)
     labels = (f"{options.tokens} tokens", format_dollars(options.allowance))
@@ -365,7 +364,7 @@ def _list_portions(peer: LocalPeer) -> Iterator[_Portion]:
         is_running = _is_running(task, reservation)
         yield _Portion(task, reservation.amounts, is_running, reservation.allowance_row_id)
     for task in peer.home.tasks.list_foreign(peer.address):
-        if not task.coordinator and (local_limits := _list_local_limits(peer, task)):
+        if task.is_coordinated_here and (local_limits := _list_local_limits(peer, task)):
             remaining = {budget.resource: max(budget.remaining, 0) for budget in local_limits}
             amounts = (remaining.get("tokens", 0), remaining.get("money", 0))
             allowance = peer.home.allowances.find(task.submitter, "")

@@ -72,7 +72,7 @@ def _is_announceable(peer: LocalPeer, task: Task) -> bool:
         return False
     if task.method == THINK or not uses_agent(peer, task.method):
         return False
-    return not task.submitter or cluster_of(task.submitter) == peer.identity.cluster
+    return task.is_own or cluster_of(task.submitter) == peer.identity.cluster
 
 
 def record_announcements(peer: LocalPeer) -> None:

@@ -27,7 +27,14 @@ from peer.mail.recipients import resolve_recipient
 from peer.storage.neighbours import Neighbour
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
-from peer.tasks.budgets import limits as budgets
+from peer.tasks.budgets.limits import (
+    compute_portion,
+    find_exhausted_budget,
+    is_fully_reserved,
+    list_charter_budgets,
+    reserve_portion,
+    set_local_portion,
+)
 from peer.tasks.dispatch import assignee, engine_offers
 from peer.tasks.lifecycle import leases, merge_state, reviews, updates
 from peer.tasks.lifecycle.leases import get_advertised_capacity
@@ -48,7 +55,7 @@ from soma_protocol.tasks import (
 # The rest of a message is for the task's notes, its context and its result.
 _MAX_TEXT_BYTES = limits.relayed_bytes_max // 3
 # After these outcomes, the same worker continues in its worktree and agent session.
-_CONTINUED_OUTCOMES = ("question", "conflict", "check_failed", "returned", "landed", "done")
+_CONTINUED_OUTCOMES = ("question", "conflict", "check_failed", "rejected", "landed", "done")
 
 
 def _check_pinned_worker(peer: LocalPeer, options: TaskOptions) -> None:
@@ -258,9 +265,9 @@ def select_assignee(peer: LocalPeer, task: Task) -> str | None:
 
 def _choose_worker(peer: LocalPeer, task: Task) -> tuple[str, str] | None:
     """Return the result of `select_assignee` and the reason for it, which may be empty."""
-    if uses_agent(peer, task.method) and (budget := budgets.find_exhausted_budget(peer, task)):
+    if uses_agent(peer, task.method) and (budget := find_exhausted_budget(peer, task)):
         return None if budget.refills else (peer.name, "")
-    if uses_agent(peer, task.method) and budgets.is_fully_reserved(peer, task):
+    if uses_agent(peer, task.method) and is_fully_reserved(peer, task):
         return None
     if task.options.on:
         name = _select_pinned_worker(peer, task)
@@ -380,7 +387,7 @@ def _count_free_slots(
     if not _supports_method(capacity, task.method) or not accepts_labels(capacity.labels, labels):
         return None
     if name == peer.name:
-        charter = budgets.list_charter_budgets(peer) if uses_agent(peer, task.method) else ()
+        charter = list_charter_budgets(peer) if uses_agent(peer, task.method) else ()
         return capacity.free_slots if all(budget.remaining > 0 for budget in charter) else 0
     held_ids = [lease_id.partition(":")[0] for lease_id in capacity.leases]
     advertised_leases = sum(
@@ -398,11 +405,11 @@ def _count_free_slots(
 
 def _assign_locally(peer: LocalPeer, task: Task) -> None:
     """Pass an open task to the local workers, with a portion if another peer pays for it."""
-    if task.submitter and uses_agent(peer, task.method):
+    if task.is_foreign and uses_agent(peer, task.method):
         # Without a portion, the worker finds the exhausted budget and fails the task.
-        is_exhausted = budgets.find_exhausted_budget(peer, task) is not None
-        portion = (0, 0) if is_exhausted else budgets.compute_portion(peer, task)
-        budgets.set_local_portion(peer, task, portion)
+        is_exhausted = find_exhausted_budget(peer, task) is not None
+        portion = (0, 0) if is_exhausted else compute_portion(peer, task)
+        set_local_portion(peer, task, portion)
     peer.home.tasks.set_assignee(task)
 
 
@@ -423,8 +430,8 @@ def assign_task(peer: LocalPeer, task: Task, worker: str) -> bool:
         return False
     task = merge_state.fix_base(peer, store.get_by_row_id(task.row_id))
     if uses_agent(peer, task.method):
-        portion = budgets.compute_portion(peer, task)
-        budgets.reserve_portion(peer, task, worker, task.attempt, portion)
+        portion = compute_portion(peer, task)
+        reserve_portion(peer, task, worker, task.attempt, portion)
     store.start_run(task, worker, "", leases.find_epoch(peer, worker), now_ms)
     peer.home.task_sync.subscribe(task.row_id, worker)
     return True

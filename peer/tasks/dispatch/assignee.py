@@ -12,8 +12,8 @@ from peer.core.local_peer import LocalPeer
 from peer.core.validation import validate_topics
 from peer.governance.answering import has_answering_agent
 from peer.governance.authorization import get_authorization
-from peer.storage.tasks.rows import ResultMetadata, Task
-from peer.tasks.budgets import limits as budgets
+from peer.storage.tasks.rows import LOCAL_WORKERS, ResultMetadata, Task
+from peer.tasks.budgets.limits import set_local_portion
 from peer.tasks.dispatch.announcements import tally_results
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.leases import is_lost_epoch
@@ -51,7 +51,7 @@ def start_assignment(
     home = peer.home
     now_ms = peer.clock.wall_ms()
     _apply_terms(peer, task, assignment)
-    home.tasks.update(task.row_id, assignee=peer.address if was_claimed else None)
+    home.tasks.update(task.row_id, assignee=peer.address if was_claimed else LOCAL_WORKERS)
     home.tasks.set_replica_state(task, "running" if was_claimed else "open", now_ms)
     task = home.tasks.get_by_row_id(task.row_id)
     if is_lost_epoch(peer, assignment.epoch):
@@ -103,7 +103,7 @@ def _apply_terms(peer: LocalPeer, task: Task, assignment: Assignment) -> None:
         result_metadata=ResultMetadata(check=check),
         context_files=assignment.context_files,
     )
-    budgets.set_local_portion(peer, task, (assignment.tokens, assignment.micro_usd))
+    set_local_portion(peer, task, (assignment.tokens, assignment.micro_usd))
 
 
 def reply_to_assignment(
@@ -119,7 +119,7 @@ def reply_to_assignment(
 def holds_attempt(peer: LocalPeer, task: Task) -> bool:
     """Return whether the local peer has an unfinished attempt at another coordinator's task."""
     is_claimed = (task.state, task.assignee) == ("running", peer.address)
-    return bool(task.coordinator) and (task.assignee is None or is_claimed)
+    return task.is_replica and (task.runs_here or is_claimed)
 
 
 def report_stopped_attempt(peer: LocalPeer, task: Task) -> None:
@@ -134,7 +134,7 @@ def report_stopped_attempt(peer: LocalPeer, task: Task) -> None:
 
 def report_start(peer: LocalPeer, task: Task) -> None:
     """Tell the coordinator of a task that may have been held that it has now started."""
-    if not task.coordinator:
+    if task.is_coordinated_here:
         return
     merge_queue = peer.home.merge_queues.find(task.code.queue)
     config = merge_queue.state.config if merge_queue else RepositoryConfig()
@@ -167,7 +167,7 @@ def cancel_unauthorized_tasks(peer: LocalPeer) -> None:
             current = store.get_by_row_id(task.row_id)
             if holds_attempt(peer, current):
                 transitions.end_assignment(peer, current, "decline", reason)
-                if current.submitter:
+                if current.is_foreign:
                     store.set_replica_state(current, "cancelled", now_ms)
                     peer.home.tasks.update(current.row_id, reason=reason)
             elif not current.is_finished:
@@ -234,7 +234,7 @@ def get_local_capacity(peer: LocalPeer, *, is_own_task: bool = False) -> Capacit
         and (method != SHELL or work.shell == "yes")
         and (engines or not uses_agent(peer, method))
     ]
-    lease_ids = [task.lease_id for task in tasks.list_foreign(peer.address) if task.coordinator]
+    lease_ids = [task.lease_id for task in tasks.list_foreign(peer.address) if task.is_replica]
     return Capacity(
         free_slots=max(work.slots - tasks.count_local_active(), 0),
         methods=tuple(methods[: limits.held_tasks_max]),

@@ -51,7 +51,7 @@ def claim_task(peer: LocalPeer, prefix: str = "") -> Task:
         record_claim(peer, task)
         if (task.state, task.assignee) == ("running", peer.address):
             return task
-        if task.coordinator and task.state == "open" and task.assignee is not None:
+        if task.is_replica and task.state == "open" and not task.runs_here:
             tasks.set_assignee(task, peer.address)
             event = TaskEvent(task=task.id, term=task.term, action="claim")
             updates.send_update(peer, task.coordinator, event)
@@ -81,18 +81,14 @@ def _start_claimed_task(peer: LocalPeer, task: Task) -> bool:
     """Mark a task as run by the local user, or return False. Call inside a transaction."""
     tasks = peer.home.tasks
     now_ms = peer.clock.wall_ms()
-    if task.coordinator:  # The attempt must have been assigned to this peer, and not have started.
-        if task.state != "open" or task.assignee is not None:
+    if task.is_replica:  # The attempt must have been assigned to this peer, and not have started.
+        if task.state != "open" or not task.runs_here:
             return False
         peer.home.tasks.update(task.row_id, assignee=peer.address)
         tasks.set_replica_state(task, "running", now_ms)
     else:
         # Retrying a task also requeues the tasks that failed because of it.
-        if (
-            task.state in ("failed", "cancelled")
-            and not task.submitter
-            and tasks.retry(task, now_ms)
-        ):
+        if task.state in ("failed", "cancelled") and task.is_own and tasks.retry(task, now_ms):
             task = tasks.get_by_row_id(task.row_id)
         changes = {"attempt": task.attempt + 1, "worker": peer.address, "why": ""}
         if not tasks.apply_event(task, "claimed", now_ms, **changes):
@@ -227,7 +223,7 @@ def handle_claim(peer: LocalPeer, task: Task, author: str) -> None:
     if (
         is_eligible
         and task.state == "open"
-        and task.assignee == ""
+        and task.is_unassigned
         and assign.assign_task(peer, task, author)
     ):
         return

@@ -139,7 +139,7 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
         )
     if obstacles:
         return reject_task(peer, task, next(iter(obstacles.values())))
-    if task.coordinator or task.options.squad:  # Another peer may have a suitable engine.
+    if task.is_replica or task.options.squad:  # Another peer may have a suitable engine.
         return reject_task(peer, task, "no suitable agent is installed")
     names = ", ".join(dict.fromkeys(name for name, _ in candidates))
     return AttemptOutcome(
@@ -165,7 +165,7 @@ def _find_refusal(
         obstacles: For each installed candidate, the reason why it must not run the task, or "".
     """
     options = task.options
-    if not task.submitter or not candidates:
+    if task.is_own or not candidates:
         return ""
     if options.engine or options.model:
         refusal = find_choice_refusal(peer, candidates[0])
@@ -193,7 +193,7 @@ def reject_task(peer: LocalPeer, task: Task, reason: str) -> AttemptOutcome:
         task: The task that cannot run.
         reason: The explanation, which becomes the outcome's error.
     """
-    if task.coordinator or task.options.squad or task.result is not None:
+    if task.is_replica or task.options.squad or task.result is not None:
         return AttemptOutcome(error=reason, retry_at_ms=peer.clock.wall_ms() + HOUR_MS)
     return AttemptOutcome(error=reason, is_permanent=True)
 

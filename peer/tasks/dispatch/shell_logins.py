@@ -53,7 +53,7 @@ def _list_dependent_tasks(peer: LocalPeer) -> list[Task]:
     store = peer.home.tasks
     tasks = store.list_by_state(("open", "running"), limit=_MAX_EXAMINED_TASKS)
     tasks += map(store.get_by_row_id, store.list_postponed("login_missing"))
-    pending = [task for task in tasks if task.assignee is None and _is_about_to_start(peer, task)]
+    pending = [task for task in tasks if task.runs_here and _is_about_to_start(peer, task)]
     secrets = list_own_secrets(peer).items() if pending else {}.items()
     return [
         task

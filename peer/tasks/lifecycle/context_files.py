@@ -23,7 +23,7 @@ def collect_context_files(peer: LocalPeer, task: Task) -> dict[str, str]:
     They are the results of the tasks that it depends on, and the output of its last failed check.
     A review gets the result and the notes of the reviewed task.
     """
-    if task.coordinator:
+    if task.is_replica:
         received = peer.home.task_sync.get_context(task.row_id)
         return {name: text for name, text in received.items() if is_method_name(name)}
     if (reviewed := find_reviewed_task(peer, task)) is not None:

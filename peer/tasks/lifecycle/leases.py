@@ -82,7 +82,7 @@ def list_assigned_tasks(peer: LocalPeer) -> list[Task]:
     return [
         task
         for task in peer.home.tasks.list_dispatched()
-        if not task.coordinator and task.assignee != peer.address
+        if task.is_coordinated_here and task.assignee != peer.address
     ]
 
 

@@ -151,7 +151,7 @@ def list_authors(peer: LocalPeer, task: Task, *, is_starting: bool = False) -> s
         for attempt in peer.home.tasks.list_attempts(task)
         if not (is_starting and task.state == "running" and attempt.attempt >= task.attempt)
     }
-    if task.term > 1 and not task.submitter:
+    if task.term > 1 and task.is_own:
         authors.update(peer.home.task_sync.list_subscribers(task.row_id))
     return authors
 
@@ -508,7 +508,7 @@ def _reload_unchanged(peer: LocalPeer, queue: MergeQueue | None, task: Task) -> 
     if not peer.home.tasks.exists(task.id):
         return None
     current = peer.home.tasks.get(task.id)
-    if current.coordinator or _identify_step(current) != _identify_step(task):
+    if current.is_replica or _identify_step(current) != _identify_step(task):
         return None
     if queue is not None:
         state = peer.home.merge_queues.get(queue.id).state

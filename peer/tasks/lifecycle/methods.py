@@ -181,7 +181,7 @@ def find_skill(peer: LocalPeer, name: str, task: Task | None = None) -> Skill | 
         return None
     sources = [source for source in list_skill_sources(peer) if source.name == name]
     task_squad = task.options.squad if task else ""
-    submitters = [task.submitter] if task and task.submitter else []
+    submitters = [task.submitter] if task and task.is_foreign else []
     squads = [task_squad] if task_squad else list_common_squads(peer, submitters)
     allowed = [source for source in sources if not source.squad or source.squad in squads]
     if not allowed:

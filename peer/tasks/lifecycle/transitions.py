@@ -18,7 +18,14 @@ from peer.core.schedule import Timetable, check_cron
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
 from peer.mail.replies import send_reply
-from peer.storage.tasks.rows import NO_METADATA, ResultMetadata, Task, TaskChanges
+from peer.storage.tasks.rows import (
+    LOCAL_WORKERS,
+    NO_METADATA,
+    UNASSIGNED,
+    ResultMetadata,
+    Task,
+    TaskChanges,
+)
 from peer.tasks.budgets import limits
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.lifecycle.updates import report_to_coordinator
@@ -67,10 +74,10 @@ _STATE_DESCRIPTIONS: dict[State, str] = {
 _EVENT_REQUIREMENTS: dict[Event, str] = {
     "cancelled": "only an unfinished or unmerged task can be stopped",
     "accepted": "only a result that is awaiting review can be accepted",
-    "returned": "only a result that is awaiting review or unmerged can be returned",
+    "rejected": "only a result that is awaiting review or unmerged can be rejected",
     "answered": "only a task whose agent has asked a question can be answered",
     "retried": "only a failed or stopped task can be retried",
-    "claimed": "only an unassigned task can be taken",
+    "claimed": "only an unassigned task can be claimed",
 }
 
 
@@ -134,7 +141,7 @@ def finish_attempt(
     if metadata.gave_up:
         return give_up_attempt(peer, task, result, metadata)
     _keep_lesson(peer, task, metadata)
-    if task.coordinator:
+    if task.is_replica:
         return end_assignment(peer, task, "result", result, metadata)
     event: Event = task.options.review_event or "done"
     if (task.options.repo or task.options.check) and not task.origin.review_of:
@@ -166,7 +173,7 @@ def give_up_attempt(
     """
     metadata = replace(metadata, gave_up=False)
     reason = one_line(explanation, 300)
-    if task.coordinator:
+    if task.is_replica:
         return end_assignment(peer, task, "give-up", reason, metadata)
     with peer.home.db.atomic(durable=True):
         current = peer.home.tasks.get_by_row_id(task.row_id)
@@ -203,7 +210,7 @@ def fail_attempt(peer: LocalPeer, task: Task, reason: str, *, is_permanent: bool
     Returns:
         False if the attempt is no longer current.
     """
-    if task.coordinator:
+    if task.is_replica:
         return end_assignment(peer, task, "error", reason)
     failures = task.failed_attempts + 1
     now_ms = peer.clock.wall_ms()
@@ -238,7 +245,7 @@ def fail_budgeted_attempt(peer: LocalPeer, task: Task, reason: str, *, is_spent:
     Returns:
         False if the attempt is no longer current.
     """
-    budget = limits.find_exhausted_budget(peer, task._replace(assignee=""))
+    budget = limits.find_exhausted_budget(peer, task._replace(assignee=UNASSIGNED))
     if budget is not None and not budget.refills:
         reason = budget.exhausted_reason if is_spent else reason
         return fail_attempt(peer, task, reason, is_permanent=True)
@@ -262,7 +269,7 @@ def pause_for_answer(
         False if the attempt is no longer current.
     """
     question = question[: tasks.MAX_QUESTION_CHARS]
-    if task.coordinator:
+    if task.is_replica:
         return end_assignment(peer, task, "question", question, metadata)
     now_ms = peer.clock.wall_ms()
     with peer.home.db.atomic(durable=True):
@@ -303,7 +310,7 @@ def release_task(
     Returns:
         False if the attempt is no longer current.
     """
-    if task.coordinator:
+    if task.is_replica:
         return end_assignment(peer, task, "decline", reason, reason_code=reason_code)
     now_ms = peer.clock.wall_ms()  # Read the clock once, because it can be set at any moment.
     if interruptions and task.interruptions:
@@ -318,9 +325,8 @@ def release_task(
     if not task.options.needs_postprocessing:
         changes["result"] = None
     elif task.result is not None:
-        changes["assignee"] = (
-            None  # The result is checked locally, even if another peer produced it.
-        )
+        # The result is checked locally, even if another peer produced it.
+        changes["assignee"] = LOCAL_WORKERS
     with peer.home.db.atomic(durable=True):
         return peer.home.tasks.apply_event(task, "released", now_ms, **changes)
 
@@ -339,7 +345,7 @@ def interrupt_attempt(
     Returns:
         False if the attempt is no longer current.
     """
-    if task.interruptions + 1 >= MAX_INTERRUPTIONS and not task.coordinator:
+    if task.interruptions + 1 >= MAX_INTERRUPTIONS and task.is_coordinated_here:
         return fail_attempt(
             peer, task, f"the task was interrupted {MAX_INTERRUPTIONS} times", is_permanent=True
         )
@@ -401,7 +407,7 @@ def end_assignment(
     home = peer.home
     with home.db.atomic(durable=True):
         current = home.tasks.get_by_row_id(task.row_id)
-        is_assigned = current.assignee in (None, peer.address)
+        is_assigned = current.assignee in (LOCAL_WORKERS, peer.address)
         if not is_assigned or current.lease_id != task.lease_id:
             return False
         metadata = metadata or current.result_metadata
@@ -412,7 +418,7 @@ def end_assignment(
         reason = f"the attempt has ended{detail}; waiting for {peer.short_name(task.coordinator)}"
         home.tasks.update(
             task.row_id,
-            assignee="",
+            assignee=UNASSIGNED,
             slot=None,
             awaiting_approval=False,
             result=None,
@@ -422,7 +428,7 @@ def end_assignment(
         options = task.options
         is_examined = options.repo or options.check or options.review or options.reviewer
         # Another peer's plain task needs nothing more from here, even if its coordinator sleeps.
-        is_done = action == "result" and task.submitter and not is_examined
+        is_done = action == "result" and task.is_foreign and not is_examined
         home.tasks.set_replica_state(task, "done" if is_done else "waiting", peer.clock.wall_ms())
         # The coordinator's later records omit the outcome, unless this peer is the submitter.
         if action == "result":
@@ -442,12 +448,12 @@ def apply_acceptance(peer: LocalPeer, task: Task) -> None:
     peer.home.tasks.apply_event(task, "enqueued", now_ms, result_metadata=metadata, reason="")
 
 
-def apply_return(peer: LocalPeer, task: Task, reason: str) -> None:
+def apply_rejection(peer: LocalPeer, task: Task, reason: str) -> None:
     """Reopen a task whose result was not accepted, in a transaction. The caller adds a note."""
     now_ms = peer.clock.wall_ms()
     metadata = drop_verdicts(task) if task.code.queue else NO_METADATA
     peer.home.tasks.apply_event(
-        task, "returned", now_ms, result=None, result_metadata=metadata, reason=reason
+        task, "rejected", now_ms, result=None, result_metadata=metadata, reason=reason
     )
 
 

@@ -197,7 +197,7 @@ def select_tasks(peer: LocalPeer, ids: Sequence[str]) -> tuple[list[Task], list[
     """
     requested = [peer.home.tasks.get(prefix) for prefix in ids]
     for task in requested:
-        if task.submitter or task.code.queue is None:
+        if task.is_foreign or task.code.queue is None:
             raise UsageError(
                 f"task {task.id[:8]} did not work in a repository of yours; see its result with "
                 f"`peer task show {task.id[:8]}`"
@@ -228,7 +228,7 @@ def select_tasks(peer: LocalPeer, ids: Sequence[str]) -> tuple[list[Task], list[
 def is_ready(task: Task) -> bool:
     """Return whether a task is done, and the user has neither returned nor cancelled it since."""
     actions = {command.action for command in task.pending_commands}
-    return task.state == "done" and actions.isdisjoint(("return", "cancel"))
+    return task.state == "done" and actions.isdisjoint(("reject", "cancel"))
 
 
 def _list_unmerged_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
@@ -451,7 +451,7 @@ def _collect_passes(
     for task, _, commit in checked:
         state = peer.home.merge_queues.get(task.code.queue).state
         # A replica has the user's latest commands, which its coordinator may not have run.
-        former = read_repository_config(git, state.root) if task.coordinator else state.config
+        former = read_repository_config(git, state.root) if task.is_replica else state.config
         if (former.setup, former.check) == (config.setup, config.check):
             tree = git.resolve_tree(commit)
             passes[tree, ""] = passes[tree, task.options.check] = task.coordinator

@@ -68,7 +68,7 @@ def fetch_result(peer: LocalPeer, prefix: str, into: str | None, branch: str | N
     if commit is not None:
         mirror = open_mirror(peer, peer.home.merge_queues.get(task.code.queue))
         # Another peer's task has no repository of this user, so the default is the current one.
-        target_repo = folder if into or task.submitter else repo
+        target_repo = folder if into or task.is_foreign else repo
         target_branch = branch or name_branch(task.id)
         UserRepository(target_repo).create_branch(
             mirror.path, commit, target_branch, may_advance=not branch

@@ -66,7 +66,7 @@ def delete_old_tasks(peer: LocalPeer) -> None:
 def _is_code_needed(peer: LocalPeer, task: Task) -> bool:
     """Return whether the user can still merge or retry a task's work, or a rebuild needs it."""
     code = task.code
-    if code.queue is None or (task.submitter and task.coordinator):
+    if code.queue is None or (task.is_foreign and task.is_replica):
         return False
     if code.merged:
         others = peer.home.tasks.list_by_queue(code.queue) if code.first_revision else ()
@@ -80,7 +80,7 @@ def _delete_task_files(peer: LocalPeer, task: Task) -> str:
         return ""
     folder = get_task_dir(peer, task.id)
     try:
-        if task.options.repo and not task.submitter and not task.code.merged:
+        if task.options.repo and task.is_own and not task.code.merged:
             _check_working_directory(peer, task)
         delete_tree(folder)
     except SomaError as error:

@@ -155,7 +155,7 @@ class UserBranch:
         for task, parent, commit in originals:
             merged = merge_trees(mirror, parent, tip, commit, attributes_from=self.head)
             conflicts = set(merged.conflicts)
-            if task.coordinator and not conflicts:
+            if task.is_replica and not conflicts:
                 # Git follows renames, including those in a parent that the user never sees.
                 conflicts = set(mirror.list_changed_files(tip, merged.tree))
                 conflicts -= set(mirror.list_changed_files(parent, commit))

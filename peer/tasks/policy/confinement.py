@@ -21,7 +21,7 @@ from peer.core.task_environment import is_called_by_agent
 from peer.governance.home_peers import open_home_peer
 from peer.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import LOCAL_WORKERS, UNASSIGNED, Task
 from peer.tasks.policy import permissions
 from soma_protocol.records import replace
 from soma_protocol.tasks import THINK
@@ -61,7 +61,7 @@ def is_sent_by_user(peer: LocalPeer, task: Task) -> bool:
         original = submitter.home.tasks.get(task.id)
         origin = original.origin
         return (
-            not (original.submitter or origin.by_agent or origin.autonomous or origin.review_of)
+            not (original.is_foreign or origin.by_agent or origin.autonomous or origin.review_of)
             and (original.text, original.method) == (task.text, task.method)
             and submitter.full_address(original.options.on) == peer.address
             and permissions.list_involved_peers(submitter, original) <= {peer.address}
@@ -102,7 +102,7 @@ def select_sandbox_mode(
 def runs_unconfined(peer: LocalPeer, task: Task) -> bool:
     """Return whether a worker on this machine would run a task's commands without a sandbox."""
     # A claimed task can be abandoned, and a worker then runs it with its notes.
-    if task.assignee not in (None, "", peer.address):
+    if task.assignee not in (LOCAL_WORKERS, UNASSIGNED, peer.address):
         return False
     mode = select_sandbox_mode(peer, task.options, task.origin, trusted=is_trusted(peer, task))
     return mode in ("off", "unavailable")

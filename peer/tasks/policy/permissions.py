@@ -31,7 +31,7 @@ from peer.governance.policy import PolicyDecision, evaluate_run_policy
 from peer.governance.squads import list_common_squads
 from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle import transitions as queue
+from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.methods import list_methods, uses_agent
 from soma_protocol import limits
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
@@ -247,7 +247,7 @@ def admit_foreign_task(peer: LocalPeer, task: Task) -> str:
         HumanNeededError: Policy forbids the task.
     """
     options = task.options
-    runs_here = bool(task.coordinator) or peer.full_address(options.on or "") == peer.address
+    runs_here = task.is_replica or peer.full_address(options.on or "") == peer.address
     # The command could run untrusted code from the repository.
     if options.repo and task.method in (*BUILTIN_METHODS, SHELL, *peer.settings.methods):
         raise UsageError(f"method {task.method} cannot be used with a repository")
@@ -305,7 +305,7 @@ def _list_commands(peer: LocalPeer, task: Task) -> str:
 def _name_approval(peer: LocalPeer, task: Task) -> str:
     """Return a name for all that one approval covers: a task's origin, text and commands."""
     # Another peer's shell command must not be repeated at will.
-    is_single_use = task.method == SHELL and task.submitter
+    is_single_use = task.method == SHELL and task.is_foreign
     run = [task.term, _number_run(peer, task)] if is_single_use else None
     content = json.dumps([task.submitter, task.method, task.text, _list_commands(peer, task), run])
     return f"{task.id}:{hashlib.sha256(content.encode()).hexdigest()[:32]}"
@@ -313,7 +313,7 @@ def _name_approval(peer: LocalPeer, task: Task) -> str:
 
 def _number_run(peer: LocalPeer, task: Task) -> int:
     """Return a number that rises within a term whenever a task's command has run here."""
-    if task.coordinator:
+    if task.is_replica:
         return task.attempt
     # A coordinator raises the attempt only after the approval. An interrupted one is repeated.
     return max(
@@ -463,8 +463,8 @@ def authorize_start(peer: LocalPeer, task: Task) -> bool:
         if decision.verdict != "approve" or is_approved(peer, task):
             return True
         with home.transaction():
-            if task.coordinator:  # The next assignment requests the approval.
-                queue.end_assignment(peer, task, "decline", decision.rule)
+            if task.is_replica:  # The next assignment requests the approval.
+                transitions.end_assignment(peer, task, "decline", decision.rule)
             elif home.tasks.apply_event(
                 task, "released", now_ms, awaiting_approval=True, reason=""
             ):
@@ -472,8 +472,8 @@ def authorize_start(peer: LocalPeer, task: Task) -> bool:
     except SomaError as error:
         reason = one_line(str(error), 300)
         with home.transaction():
-            if task.coordinator:
-                queue.end_assignment(peer, task, "refuse", reason)
+            if task.is_replica:
+                transitions.end_assignment(peer, task, "refuse", reason)
             else:
                 home.tasks.apply_event(task, "failed permanently", now_ms, reason=reason)
     return False

@@ -58,7 +58,7 @@ def record_diff(peer: LocalPeer, tasks: Sequence[Task], *, is_combined: bool) ->
 
 def record_command(peer: LocalPeer, task: Task, action: str) -> None:
     """Record the user's decision about a task's commits. Must be called inside a transaction."""
-    if task.code.queue is None or action not in ("accept", "cancel", "answer", "return", "retry"):
+    if task.code.queue is None or action not in ("accept", "cancel", "answer", "reject", "retry"):
         return
     reviews = _load_reviews(peer)
     if action == "cancel":

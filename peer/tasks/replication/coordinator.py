@@ -12,7 +12,15 @@ from collections.abc import Sequence
 
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
-from peer.storage.tasks.rows import HELD, AgentRun, ResultMetadata, Task, TaskChanges
+from peer.storage.tasks.rows import (
+    HELD,
+    LOCAL_PEER,
+    UNASSIGNED,
+    AgentRun,
+    ResultMetadata,
+    Task,
+    TaskChanges,
+)
 from peer.tasks.lifecycle import merge_state, transitions, updates
 from peer.tasks.lifecycle.leases import is_lost_epoch
 from peer.tasks.policy import permissions
@@ -98,12 +106,16 @@ def _accept_task(peer: LocalPeer, item: Item) -> None:
         if record.term <= task.term:
             _answer_repeated_submission(peer, task, item)
             return
-        if not task.coordinator:
+        if task.is_coordinated_here:
             merge_state.withdraw_commits(peer, task)
         records.adopt_definition(peer, task, record, record.submitter)
     else:
-        task = records.add_foreign_task(peer, record, "")
-    changes: TaskChanges = {**records.get_state_columns(record), "coordinator": "", "revision": 0}
+        task = records.add_foreign_task(peer, record, LOCAL_PEER)
+    changes: TaskChanges = {
+        **records.get_state_columns(record),
+        "coordinator": LOCAL_PEER,
+        "revision": 0,
+    }
     home.tasks.update(task.row_id, **changes)
     code = record.code
     # Only the commits that land here are on this peer's integration branch.
@@ -128,7 +140,7 @@ def _answer_repeated_submission(peer: LocalPeer, task: Task, item: Item) -> None
     """Tell a submitter, which may have been restored from a backup, about the term known here."""
     assert isinstance(item.body, TaskSubmission)
     peer.home.attachments.release([item.id])
-    if not task.coordinator and task.term == item.body.task.term:
+    if task.is_coordinated_here and task.term == item.body.task.term:
         peer.home.task_sync.subscribe(task.row_id, task.submitter)
     else:
         send_resignation(peer, task.submitter, task.id, item.body.task.term, task.term)
@@ -154,7 +166,7 @@ def _find_predecessors(peer: LocalPeer, submission: TaskSubmission) -> list[Task
     for task_id in submission.task.after:
         known = store.get(task_id) if store.exists(task_id) else None
         # Waiting for another peer's task would reveal its result.
-        if known and known.submitter == submission.task.submitter and not known.coordinator:
+        if known and known.submitter == submission.task.submitter and known.is_coordinated_here:
             predecessors.append(known)
         elif task_id in submission.requires:
             raise UsageError(f"its dependency {task_id[:8]} is not coordinated here")
@@ -178,7 +190,7 @@ def resume_task(peer: LocalPeer, task: Task, state: State) -> None:
     if state == "waiting":
         store.set_outcome(task, "cancelled")
     peer.home.tasks.update(
-        task.row_id, state=state, since_ms=now_ms, assignee="", awaiting_approval=False
+        task.row_id, state=state, since_ms=now_ms, assignee=UNASSIGNED, awaiting_approval=False
     )
     store.add_dependencies(task, ())
     merge_state.admit_task(peer, store.get_by_row_id(task.row_id))
@@ -208,7 +220,7 @@ def apply_command_event(peer: LocalPeer, task: Task, event: TaskEvent, sender: s
         with peer.home.db.savepoint():
             commands.apply_command(peer, task, event.action, event.text, event.data, sender)
     except SomaError as error:
-        if task.submitter:
+        if task.is_foreign:
             denial = replace(event, action="deny", text=one_line(str(error), 300), data={})
             updates.send_update(peer, task.submitter, denial)
         else:
@@ -227,7 +239,7 @@ def apply_worker_event(peer: LocalPeer, task: Task, item: Item, event: TaskEvent
     is_current = (task.state, task.assignee) == ("running", worker) and (
         (task.term, task.attempt) == (event.term, event.attempt)
     )
-    is_current = is_current and not task.coordinator  # A replica follows only records.
+    is_current = is_current and task.is_coordinated_here  # A replica follows only records.
     if not is_current or event.action in _PROGRESS_ACTIONS:
         peer.home.attachments.release([item.id])
     if not runs:
@@ -240,7 +252,7 @@ def apply_worker_event(peer: LocalPeer, task: Task, item: Item, event: TaskEvent
             _record_progress(peer, task, runs[-1], event)
         return None
     portion = usage.release_portions(peer, task, worker, event.term, event.attempt)
-    if task.coordinator and task.submitter and any(used):
+    if task.is_replica and task.is_foreign and any(used):
         usage.send_late_usage(peer, task._replace(attempt=0), event.term)
     if is_current:
         is_spent = any(0 < allowed <= amount for allowed, amount in zip(portion, used, strict=True))

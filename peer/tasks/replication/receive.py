@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import LOCAL_PEER, Task
 from peer.tasks.dispatch import assignee, claims
 from peer.tasks.policy import stolen_keys
 from peer.tasks.replication import coordinator, replica, takeover
@@ -85,13 +85,13 @@ def _receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:
 
 def _is_commanded(task: Task, author: str, event: TaskEvent) -> bool:
     """Return whether the submitter has sent an event to its coordinator in the current term."""
-    return (task.submitter, task.coordinator, task.term) == (author, "", event.term)
+    return (task.submitter, task.coordinator, task.term) == (author, LOCAL_PEER, event.term)
 
 
 def _receive_command(
     peer: LocalPeer, task: Task | None, author: str, event: TaskEvent
 ) -> str | None:
-    if task is not None and not task.submitter and event.action == "sync":
+    if task is not None and task.is_own and event.action == "sync":
         takeover.repeat_announcement(peer, task, author, event.term)
         return None
     if task is not None and task.submitter != author:
@@ -110,11 +110,11 @@ def _receive_command(
 def _receive_reply(peer: LocalPeer, task: Task, author: str, event: TaskEvent) -> str | None:
     if event.term != task.term:
         return None
-    if event.action == "claim" and not task.coordinator:
+    if event.action == "claim" and task.is_coordinated_here:
         claims.handle_claim(peer, task, author)
     elif event.action == "deny" and author == task.coordinator:
         replica.handle_denial(peer, task, event)
-    elif event.action == "resign" and author == task.coordinator and not task.submitter:
+    elif event.action == "resign" and author == task.coordinator and task.is_own:
         takeover.record_resignation(peer, task, event.seq)
     else:
         return f"task {task.id[:8]}: {author} may not send the action {event.action}"

@@ -14,7 +14,7 @@ from peer.core.text import one_line
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
-from peer.storage.tasks.rows import Task, TaskChanges
+from peer.storage.tasks.rows import LOCAL_PEER, UNASSIGNED, Task, TaskChanges
 from peer.tasks.dispatch import assignee
 from peer.tasks.lifecycle import merge_state, reviews, updates
 from peer.tasks.policy import permissions
@@ -46,21 +46,21 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
         peer.home.attachments.release([item.id])
         if message.assignment is not None:
             assignee.reply_to_assignment(peer, author, record, "decline", problem)
-            if task is not None and task.submitter and record.term > task.term:
+            if task is not None and task.is_foreign and record.term > task.term:
                 # A restored home may have lost the announcement of that term.
                 question = TaskEvent(task=task.id, term=task.term, action="sync")
                 updates.send_update(peer, task.submitter, question)
         return f"task {record.id[:8]}: {problem}"
     if task is None:
         task = _add_replica(peer, record, author)
-    elif task.submitter and task.revision < 0:
+    elif task.is_foreign and task.revision < 0:
         records.adopt_definition(peer, task, record, author)
     if record.revision <= task.revision:
         peer.home.attachments.release([item.id])
         return None
     is_assigned = message.assignment is not None
     is_new_attempt = is_assigned and (task.revision < 0 or record.attempt > task.attempt)
-    if not task.submitter:
+    if task.is_own:
         _confirm_commands(peer, task, message)
     _store_queue(peer, task, record)
     records.import_history(peer, task, record)
@@ -94,7 +94,7 @@ def _add_replica(peer: LocalPeer, record: TaskRecord, coordinator: str) -> Task:
     )
     origin = TaskOrigin(review_of=reviewed.id, by_agent=reviewed.origin.by_agent)
     peer.home.tasks.update(
-        task.row_id, submitter="", cause=reviewed.id, options=options, origin=origin
+        task.row_id, submitter=LOCAL_PEER, cause=reviewed.id, options=options, origin=origin
     )
     return peer.home.tasks.get_by_row_id(task.row_id)
 
@@ -138,7 +138,7 @@ def _find_update_problem(
     if is_newer and task.revision >= 0 and record.attempt < task.attempt:
         return "its record goes back to an earlier attempt"
     is_same = record.submitter == (task.submitter or peer.address)
-    if not task.submitter:
+    if task.is_own:
         is_requested = peer.address in (peer.full_address(task.options.on), task.assignee)
         is_requested = is_requested or task.options.on_submitter
         if is_newer and record.assignee == peer.address and not is_requested:
@@ -175,7 +175,7 @@ def _store_queue(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
     if known is None:
         peer.home.merge_queues.put(MergeQueue(task.submitter, task.coordinator, "", state))
     elif state.revision >= known.state.revision or task.revision < 0:
-        if not task.submitter:  # Only the user's own commit says which commands run here.
+        if task.is_own:  # Only the user's own commit says which commands run here.
             state = replace(state, config=known.state.config)
         peer.home.merge_queues.put(known._replace(state=state))
 
@@ -187,12 +187,12 @@ def _store_state(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
     worker = record.assignee if is_running and not record.awaiting_approval else None
     changes: TaskChanges = {
         **records.get_state_columns(record),
-        "assignee": peer.address if is_still_claimed else worker or "",
-        "awaiting_approval": record.awaiting_approval and not task.submitter,
+        "assignee": peer.address if is_still_claimed else worker or UNASSIGNED,
+        "awaiting_approval": record.awaiting_approval and task.is_own,
     }
     peer.home.tasks.update(task.row_id, **changes)
     code = record.code
-    if not task.submitter:  # Only the submitter can know what the user's branch has.
+    if task.is_own:  # Only the submitter can know what the user's branch has.
         actions = {command.action for command in task.pending_commands}
         is_merged = task.code.merged and (code.merged or "merged" in actions)
         code = replace(code, merged=is_merged)
@@ -242,14 +242,14 @@ def abandon_task(peer: LocalPeer, task: Task, coordinator: str, term: int, reaso
         term: The term in which they count.
         reason: The explanation to show here.
     """
-    if not task.coordinator:
+    if task.is_coordinated_here:
         merge_state.withdraw_commits(peer, task)
     peer.home.tasks.update(
         task.row_id,
         coordinator=coordinator,
         term=term,
         revision=-1,
-        assignee="",
+        assignee=UNASSIGNED,
         slot=None,
         awaiting_approval=False,
         question=None,
@@ -270,7 +270,7 @@ def handle_denial(peer: LocalPeer, task: Task, event: TaskEvent) -> None:
     elif task.state == "submitted":
         submissions.fail_submission(peer, task, f"{name} refused: {event.text}")
     elif (task.state, task.assignee) == ("open", peer.address):
-        peer.home.tasks.update(task.row_id, assignee="", reason=one_line(event.text, 300))
+        peer.home.tasks.update(task.row_id, assignee=UNASSIGNED, reason=one_line(event.text, 300))
 
 
 def request_records(peer: LocalPeer, tasks: list[Task]) -> None:

@@ -14,7 +14,7 @@ from peer.core.task_environment import is_called_by_agent
 from peer.governance.authorization import get_authorization
 from peer.governance.squads import list_squad_members
 from peer.mail.recipients import resolve_recipient
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import LOCAL_PEER, LOCAL_WORKERS, Task
 from peer.tasks.dispatch import assign
 from peer.tasks.dispatch.engine_offers import can_coordinate
 from peer.tasks.lifecycle import leases, merge_state, reviews, updates
@@ -146,7 +146,7 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
     recipients = list[str]()
     opened_queues = set[str]()
     for task in tasks:
-        if not task.coordinator:
+        if task.is_coordinated_here:
             merge_state.withdraw_commits(peer, task)
         # The new term starts from the user's latest commit, which a rebase would set back.
         pending = [command for command in task.pending_commands if command.action != "rebase"]
@@ -172,7 +172,7 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
             submissions.mark_submitted(peer, task, new, state)
             artifacts.forget_sent_commits(peer, store.get_by_row_id(row_id))
             continue
-        peer.home.tasks.update(row_id, coordinator="", pending_commands=())
+        peer.home.tasks.update(row_id, coordinator=LOCAL_PEER, pending_commands=())
         for address in peer.home.task_sync.list_subscribers(row_id):
             peer.home.task_sync.subscribe(row_id, address)
         coordinator.resume_task(peer, store.get_by_row_id(row_id), state)
@@ -299,16 +299,16 @@ def check_own_epoch(peer: LocalPeer) -> None:
         if not may_send:
             return  # A halted peer does the rest once it is resumed.
         tasks = _select_movable(peer, peer.home.tasks.list_own_remote())
-        replica.request_records(peer, [task for task in tasks if task.coordinator])
+        replica.request_records(peer, [task for task in tasks if task.is_replica])
         for task in tasks:
-            if not task.coordinator and task.state != "done":
+            if task.is_coordinated_here and task.state != "done":
                 _fence_own_task(peer, task, _choose_term(peer, task.term))
 
 
 def _fence_own_task(peer: LocalPeer, task: Task, term: int) -> None:
     """Begin a new term for a task that stays with this peer, and restart a remote attempt."""
     store = peer.home.tasks
-    if task.state == "running" and task.assignee not in (None, peer.address):
+    if task.state == "running" and task.assignee not in (LOCAL_WORKERS, peer.address):
         reason = f"{peer.name} was restored or reset"
         store.apply_event(task, "released", peer.clock.wall_ms(), reason=reason, not_before_ms=0)
     elif task.state == "running":

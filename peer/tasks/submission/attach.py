@@ -121,7 +121,7 @@ def _check_task(peer: LocalPeer, task: Task) -> None:
         )
     if task.assignee == peer.address:
         raise UsageError(f"you have taken task {short_id}; end it with `peer task done`")
-    if task.state != "running" or task.assignee is not None:
+    if task.state != "running" or not task.runs_here:
         _check_ownership(peer, task)
         _check_state(task)
         # The worker would fail the task, and with it a result that awaits review.
@@ -144,7 +144,7 @@ def _check_ownership(peer: LocalPeer, task: Task) -> None:
             f"task {short_id} runs on {peer.short_name(task.assignee)}; run `peer task attach "
             f"{short_id}` there, or `peer task tell {short_id} TEXT` here"
         )
-    if task.submitter:
+    if task.is_foreign:
         raise UsageError(
             f"task {short_id} belongs to {peer.short_name(task.submitter)}; you can attach only "
             "while it runs on this machine"

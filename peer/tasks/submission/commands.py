@@ -1,4 +1,4 @@
-"""Carry out the user's commands on a task: tell, answer, accept, return, retry, cancel and more.
+"""Carry out the user's commands on a task: tell, answer, accept, reject, retry, cancel and more.
 
 `submit_command` applies a command at once if the local peer coordinates the task, and otherwise
 sends it to the coordinator. Either way, `apply_command` makes the change.
@@ -30,14 +30,14 @@ from soma_protocol.tasks import Event
 _EVENTS: dict[str, Event] = {
     "answer": "answered",
     "accept": "accepted",
-    "return": "returned",
+    "reject": "rejected",
     "retry": "retried",
     "cancel": "cancelled",
 }
 ACTIONS = (*_EVENTS, "tell", "rebase", "merged")
 # These refer to what the user has seen of one attempt, and must not apply to a later one.
-ATTEMPT_ACTIONS = ("answer", "accept", "return", "merged")
-_NOTE_ACTIONS = ("tell", "answer", "return")
+ATTEMPT_ACTIONS = ("answer", "accept", "reject", "merged")
+_NOTE_ACTIONS = ("tell", "answer", "reject")
 
 
 def submit_command(
@@ -60,7 +60,7 @@ def submit_command(
         HumanNeededError: The calling agent may not change or instruct this task.
     """
     files: tuple[Attachment, ...] = ()
-    if action == "rebase" and task.coordinator and not task.submitter:
+    if action == "rebase" and task.is_replica and task.is_own:
         state = wire.trusted(MergeQueueState, (data or {})["queue"])
         files = artifacts.pack_rebase(peer, task, state)
     with peer.home.transaction():
@@ -88,11 +88,11 @@ def stage_command(
         text = validate_text(text)
         sender = _identify_sender(peer, task)
     task = peer.home.tasks.get_by_row_id(task.row_id)
-    if task.submitter:
+    if task.is_foreign:
         _apply_to_foreign_task(peer, task, action, text, sender)
         return
     user_review.record_command(peer, task, action)
-    if not task.coordinator:
+    if task.is_coordinated_here:
         apply_command(peer, task, action, text, data or {}, sender)
         if "queue" in (data or {}):  # The tasks continue from this commit if they move.
             peer.home.merge_queues.set_origin(wire.trusted(MergeQueueState, (data or {})["queue"]))
@@ -100,8 +100,8 @@ def stage_command(
         _apply_to_unaccepted_task(peer, task, action)
     else:
         _check_remote_command(peer, task, action)
-        if action == "return":  # The coordinator's record keeps the outcome of a finished attempt.
-            peer.home.tasks.record_verdict(task, "returned")
+        if action == "reject":  # The coordinator's record keeps the outcome of a finished attempt.
+            peer.home.tasks.record_verdict(task, "rejected")
         if action == "merged":
             merge_state.mark_merged(peer, task)
         if "queue" in (data or {}):  # Later submissions and takeovers start from this commit.
@@ -117,12 +117,12 @@ def _apply_to_foreign_task(
 ) -> None:
     """Let a machine's owner stop or advise another peer's task, but not decide about its result."""
     has_attempt = assignee.holds_attempt(peer, task)
-    if action not in ("cancel", "tell") or (task.coordinator and not has_attempt):
+    if action not in ("cancel", "tell") or (task.is_replica and not has_attempt):
         raise UsageError(
             f"task {task.id[:8]} belongs to {peer.short_name(task.submitter)}; only that peer can "
             f"{'change' if action in ('cancel', 'tell') else action} it"
         )
-    if not task.coordinator:
+    if task.is_coordinated_here:
         reason = f"{peer.name} stopped the task" + (f": {text}" if text else "")
         apply_command(peer, task, action, text if action == "tell" else reason, {}, sender)
     elif action == "cancel":
@@ -202,9 +202,9 @@ def apply_command(
         store.add_note(task, sender, text, now_ms, task.question or "")
     elif action == "accept":
         transitions.apply_acceptance(peer, task)
-    elif action == "return":
-        transitions.apply_return(peer, task, text)
-        store.add_note(task, sender, f"Your result was returned: {text}", now_ms)
+    elif action == "reject":
+        transitions.apply_rejection(peer, task, text)
+        store.add_note(task, sender, f"Your result was rejected: {text}", now_ms)
     elif action == "retry":
         _retry_task(peer, task, data)
     elif action == "cancel":
@@ -292,7 +292,7 @@ def drain_pending_tasks(
         task
         for task in peer.home.tasks.list_by_state(states, parse_label(label))
         if task.pending_action != "cancel"
-        and not (task.submitter and task.assignee is not None and task.coordinator)
+        and not (task.is_foreign and not task.runs_here and task.is_replica)
     ]
     if dry_run or not pending:
         return pending, None

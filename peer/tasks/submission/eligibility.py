@@ -126,7 +126,7 @@ def describe_reviewer_problem(peer: LocalPeer, task: Task) -> str | None:
     workers = {peer.full_address(options.on or peer.name)}
     if options.squad and not options.on:
         workers = {peer.full_address(member) for member in list_squad_members(peer, options.squad)}
-        workers -= {peer.address} if task.coordinator else set()
+        workers -= {peer.address} if task.is_replica else set()
     if workers == {options.reviewer}:
         return f"warning: {name} will review its own work, in a new session; name another reviewer"
     if options.reviewer != peer.address and not list_shared_squads(peer, options.reviewer):

@@ -74,7 +74,7 @@ def retry_plan(peer: LocalPeer, prefix: str, budget: float | None = None) -> lis
             is_revived = (
                 task.state == "failed" and task.open_dependencies and predecessor_ids & retried_ids
             )
-            if _can_retry(current) and not (task.coordinator and is_revived):
+            if _can_retry(current) and not (task.is_replica and is_revived):
                 commands.stage_command(peer, current, "retry", data=data)
     assign.sync_tasks(peer, retried)
     return [store.get_by_row_id(task.row_id) for task in retried]

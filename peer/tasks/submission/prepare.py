@@ -293,7 +293,7 @@ def describe_limits(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
         notes.append(f"coordinated by {' and '.join(coordinators)}{suffix}")
     if is_unfunded:
         notes.append("keep this machine awake: the work waits for the charter's budget to recover")
-    if any(not task.coordinator for task in remote):
+    if any(task.is_coordinated_here for task in remote):
         notes.append("keep this machine awake: it is the coordinator, which assigns the work")
     elif is_reviewer:
         notes.append("keep this machine awake: it is the reviewer")

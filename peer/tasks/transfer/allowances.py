@@ -14,7 +14,14 @@ from collections.abc import Sequence
 
 from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.rows import Task
-from peer.tasks.budgets import limits as budgets
+from peer.tasks.budgets.limits import (
+    RESOURCES,
+    Budget,
+    list_charter_budgets,
+    list_spending_tasks,
+    list_squad_peers,
+    may_spend,
+)
 from peer.tasks.lifecycle import updates
 from soma_protocol import limits
 from soma_protocol.task_messages import Allowance, TaskEvent
@@ -23,7 +30,7 @@ from soma_protocol.task_messages import Allowance, TaskEvent
 def is_open(peer: LocalPeer, coordinator: str) -> bool:
     """Return whether a coordinator has been sent a task on which it can still spend."""
     unsent = {row_id for row_id, _ in peer.home.task_sync.list_unsent_submissions()}
-    return any(task.row_id not in unsent for task in budgets.list_spending_tasks(peer, coordinator))
+    return any(task.row_id not in unsent for task in list_spending_tasks(peer, coordinator))
 
 
 def get_terms(peer: LocalPeer, coordinator: str) -> Allowance | None:
@@ -35,7 +42,7 @@ def get_terms(peer: LocalPeer, coordinator: str) -> Allowance | None:
 def lacks_allowance(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task must wait because the charter had nothing left for its coordinator."""
     terms = get_terms(peer, task.coordinator)
-    return terms is not None and 0 in terms.limits and budgets.may_spend(task)
+    return terms is not None and 0 in terms.limits and may_spend(task)
 
 
 def grant_allowance(peer: LocalPeer, coordinator: str, *, was_open: bool) -> Allowance:
@@ -53,11 +60,11 @@ def grant_allowance(peer: LocalPeer, coordinator: str, *, was_open: bool) -> All
         store.put("", coordinator, Allowance(opened_at=revision, revision=revision))
         stored = store.find("", coordinator)
         assert stored is not None
-    charter = list(budgets.list_charter_budgets(peer, coordinator))
+    charter = list(list_charter_budgets(peer, coordinator))
     tasks = _list_funded_tasks(peer, coordinator) if charter else []
     new_limits: list[int | None] = []
     shares = []
-    for index, resource in enumerate(budgets.RESOURCES):
+    for index, resource in enumerate(RESOURCES):
         applicable = [budget for budget in charter if budget.resource == resource]
         shares.append(min((budget.share for budget in applicable), default=0))
         if not applicable:
@@ -80,7 +87,7 @@ def grant_allowance(peer: LocalPeer, coordinator: str, *, was_open: bool) -> All
 
 def _list_funded_tasks(peer: LocalPeer, coordinator: str) -> list[Task]:
     """Return the tasks that can spend, and those that a pending command may restart with them."""
-    tasks = {task.id: task for task in budgets.list_spending_tasks(peer, coordinator)}
+    tasks = {task.id: task for task in list_spending_tasks(peer, coordinator)}
     queue_ids = {task.code.queue for task in tasks.values() if task.pending_commands} - {None}
     for task in peer.home.tasks.list_own_replicas():
         if task.coordinator != coordinator or task.is_merged or task.state == "cancelled":
@@ -93,7 +100,7 @@ def _list_funded_tasks(peer: LocalPeer, coordinator: str) -> list[Task]:
     return list(tasks.values())
 
 
-def _compute_amount(peer: LocalPeer, tasks: Sequence[Task], budget: budgets.Budget) -> int:
+def _compute_amount(peer: LocalPeer, tasks: Sequence[Task], budget: Budget) -> int:
     """Return the unspent amount that a coordinator should have of one of the charter's budgets."""
     available = max(budget.remaining, 0)
     need = _sum_own_budgets(peer, tasks) if budget.resource == "money" else None
@@ -102,7 +109,7 @@ def _compute_amount(peer: LocalPeer, tasks: Sequence[Task], budget: budgets.Budg
     # One share stays for local agents. Outside a squad, other peers may be given tasks next.
     kept_shares = 1
     if not any(task.options.squad for task in tasks):
-        others = set(budgets.list_squad_peers(peer)) - {tasks[0].coordinator}
+        others = set(list_squad_peers(peer)) - {tasks[0].coordinator}
         kept_shares += sum(not is_open(peer, address) for address in others)
     return max(available - kept_shares * budget.share, -(-available // 2))
 
@@ -132,9 +139,9 @@ def top_up_empty_allowances(peer: LocalPeer) -> None:
         coordinator = stored.coordinator
         if stored.submitter or 0 not in stored.terms.limits:
             continue
-        tasks = budgets.list_spending_tasks(peer, coordinator)
+        tasks = list_spending_tasks(peer, coordinator)
         accepted = [task for task in tasks if task.state != "submitted"]
-        charter = budgets.list_charter_budgets(peer, coordinator)
+        charter = list_charter_budgets(peer, coordinator)
         if accepted and all(_compute_amount(peer, tasks, budget) for budget in charter):
             with peer.home.transaction():
                 terms = grant_allowance(peer, coordinator, was_open=True)

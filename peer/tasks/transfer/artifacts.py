@@ -289,8 +289,8 @@ def record_received(
         return
     transfers = peer.home.transfers
     task = peer.home.tasks.get_by_row_id(task.row_id)
-    if purpose != "result" and task.coordinator:
-        purpose = "assignment" if task.submitter else "replica"
+    if purpose != "result" and task.is_replica:
+        purpose = "assignment" if task.is_foreign else "replica"
     sender = item.head.author
     queue = peer.home.merge_queues.find(task.code.queue)
     if purpose == "result" and task.origin.review_of:
@@ -348,8 +348,8 @@ def unpack_received(peer: LocalPeer, task: Task) -> Task:
         with peer.home.transaction(durable=False):
             task = peer.home.tasks.get_by_row_id(task.row_id)
             claims = transfers.list_claims(task.id)
-        purpose: Purpose = "assignment" if task.submitter else "replica"
-        commits = _list_task_commits(task, purpose) if task.coordinator else []
+        purpose: Purpose = "assignment" if task.is_foreign else "replica"
+        commits = _list_task_commits(task, purpose) if task.is_replica else []
         try:
             _verify_commits(peer, queue, task.id, claims, commits)
         except SomaError as error:
@@ -494,7 +494,7 @@ def _unpack_transfer(peer: LocalPeer, transfer: PendingTransfer) -> None:
     with peer.home.transaction():
         if task is not None and tasks.exists(task.id):
             task = tasks.get(task.id)
-            if saved is not None and not task.coordinator and task.term == transfer.term:
+            if saved is not None and task.is_coordinated_here and task.term == transfer.term:
                 tasks.set_code(task, replace(task.code, saved=saved))
             if transfer.purpose != "rebase":  # That says nothing about the task's own attachments.
                 peer.home.transfers.set_error(task.id, refusal)

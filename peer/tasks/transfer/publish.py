@@ -17,7 +17,7 @@ from peer.core.text import one_line
 from peer.governance.authorization import get_authorization
 from peer.mail.encryption import find_encryption_key
 from peer.storage.tasks.rows import Task
-from peer.tasks.budgets import limits as budgets
+from peer.tasks.budgets.limits import get_reserved_portion
 from peer.tasks.lifecycle import leases, transitions, updates
 from peer.tasks.lifecycle.context_files import collect_context_files
 from peer.tasks.transfer import artifacts, records
@@ -173,7 +173,7 @@ def _build_message(peer: LocalPeer, task: Task, address: str) -> TaskState:
 
 def _build_assignment(peer: LocalPeer, task: Task, worker: str) -> Assignment:
     name = peer.short_name(worker)
-    tokens, micro_usd = budgets.get_reserved_portion(peer, task)
+    tokens, micro_usd = get_reserved_portion(peer, task)
     return Assignment(
         lease_ms=leases.lease_duration_ms(peer, peer.home.neighbours.all().get(name), name),
         micro_usd=micro_usd,

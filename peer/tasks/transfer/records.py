@@ -13,7 +13,7 @@ from peer.core.task_paths import WORKSPACE, get_task_dir
 from peer.core.text import one_line
 from peer.mail.save_attachments import sanitize_filename
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
-from peer.storage.tasks.rows import ResultMetadata, Task, TaskAttempt, TaskChanges
+from peer.storage.tasks.rows import UNASSIGNED, ResultMetadata, Task, TaskAttempt, TaskChanges
 from peer.tasks.lifecycle.updates import truncate_for_message
 from peer.tasks.transfer import usage
 from peer.tasks.workspace.repositories import name_queue
@@ -221,7 +221,7 @@ def add_foreign_task(peer: LocalPeer, record: TaskRecord, coordinator: str) -> T
         submitter=record.submitter,
         coordinator=coordinator,
         state="submitted",
-        assignee="",
+        assignee=UNASSIGNED,
         term=record.term,
         revision=-1,
     )
@@ -304,7 +304,7 @@ def import_history(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
         store.record_attempt(task, TaskAttempt(attempt.attempt, worker, attempt.outcome))
         if attempt.choice:
             store.set_choice(task, attempt.attempt, attempt.choice)
-    if not (task.submitter and task.coordinator):
+    if not (task.is_foreign and task.is_replica):
         usage.import_usage(peer, task, record.usage)
     known = {(note.at, note.text[:_NOTE_IDENTITY_CHARS]) for note in store.list_notes(task)}
     for note in record.notes:

@@ -43,7 +43,7 @@ def collect_result_files(peer: LocalPeer, task: Task, paths: Sequence[str]) -> l
         raise UsageError("two of the files have the same name; rename one")
     if not all(name.strip(".") and "\0" not in name for name in names):
         raise UsageError("a path does not end in a file name; name each file")
-    max_bytes = MAX_PLAINTEXT_BYTES if task.coordinator or task.submitter else _MAX_LOCAL_FILE_BYTES
+    max_bytes = MAX_PLAINTEXT_BYTES if task.is_replica or task.is_foreign else _MAX_LOCAL_FILE_BYTES
     source = locate_working_directory(peer, task)
     destination = os.path.join(get_task_dir(peer, task.id), RESULT_DIR)
     make_private_folder(destination)

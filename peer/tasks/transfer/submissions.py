@@ -14,7 +14,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks.merge_queues import MergeQueue
-from peer.storage.tasks.rows import PendingCommand, Task
+from peer.storage.tasks.rows import UNASSIGNED, PendingCommand, Task
 from peer.tasks.budgets import limits
 from peer.tasks.lifecycle import leases, updates
 from peer.tasks.transfer import allowances, artifacts, records
@@ -46,7 +46,7 @@ def mark_submitted(peer: LocalPeer, task: Task, coordinator: str, state: State =
         state="submitted",
         resume_state=state,
         since_ms=peer.clock.wall_ms(),
-        assignee="",
+        assignee=UNASSIGNED,
         slot=None,
         revision=-1,
         finished_day=None,
@@ -170,7 +170,7 @@ def fail_submission(peer: LocalPeer, task: Task, reason: str) -> None:
 
 def is_unaccepted(task: Task) -> bool:
     """Return whether a task of the local peer has ended without its coordinator accepting it."""
-    return bool(task.coordinator) and not task.submitter and task.revision < 0 and task.is_finished
+    return task.is_replica and task.is_own and task.revision < 0 and task.is_finished
 
 
 def resubmit_task(peer: LocalPeer, task: Task) -> None:

@@ -147,7 +147,7 @@ def import_usage(peer: LocalPeer, task: Task, entries: Sequence[UsageRecord]) ->
             known.add((entry.worker, entry.attempt))
             numbered = task._replace(attempt=entry.attempt)
             run_id = store.start_run(numbered, entry.worker, "", None, now_ms)
-            if not task.coordinator:  # An earlier allowance has paid for it.
+            if task.is_coordinated_here:  # An earlier allowance has paid for it.
                 peer.home.allowances.exclude_run(run_id)
         charge_worker(peer, task, entry.worker, entry.attempt, (entry.tokens, entry.micro_usd))
         record_engine(peer, task, entry.worker, entry)
@@ -155,7 +155,7 @@ def import_usage(peer: LocalPeer, task: Task, entries: Sequence[UsageRecord]) ->
     for run in store.list_runs(task):
         if "@" in run.engine and run.ended_at is None and run.attempt in decided:
             store.end_run(run.row_id, "", now_ms)
-    if not task.coordinator:
+    if task.is_coordinated_here:
         return
     reserved = {entry.attempt for entry in others if any(entry.reserved)}
     for reservation in limits.list_reservations(peer, task):
@@ -186,7 +186,7 @@ def receive_late_usage(peer: LocalPeer, task: Task, author: str, event: TaskEven
     is_subscriber = author in peer.home.task_sync.list_subscribers(task.row_id)
     is_member = bool(task.options.squad) and author in limits.list_squad_peers(peer)
     is_worker = is_member or any(each.worker == author for each in store.list_attempts(task))
-    if task.submitter or event.term >= task.term or not (is_subscriber or is_worker):
+    if task.is_foreign or event.term >= task.term or not (is_subscriber or is_worker):
         return f"task {task.id[:8]}: {author} has no usage to report"
     now_ms = peer.clock.wall_ms()
     for entry in event.usage:

@@ -254,7 +254,7 @@ def _open_runner(
 ) -> Iterator[tuple[CommandRunner, str]]:
     """Yield a runner that is confined as strictly as any of the tasks, and an empty directory."""
     is_trusted = bool(tasks) and all(
-        not (other.submitter or other.coordinator) and confinement.is_trusted(peer, other)
+        not (other.is_foreign or other.is_replica) and confinement.is_trusted(peer, other)
         for other in tasks
     )
     origin = TaskOrigin(by_agent=any(other.origin.by_agent for other in tasks))

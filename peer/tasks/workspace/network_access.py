@@ -176,9 +176,9 @@ def _resume_tasks(peer: LocalPeer, key: str) -> None:
     for task in _list_tasks(peer, key):
         if not task.is_awaiting_access or find_attempt_blocker(peer, task):
             continue
-        if task.coordinator and task.assignee is None:  # This is an attempt that is held here.
+        if task.is_replica and task.runs_here:  # This is an attempt that is held here.
             store.approve(task.id, peer.clock.wall_ms())
-        elif not task.coordinator and task.state != "running":
+        elif task.is_coordinated_here and task.state != "running":
             store.update(task.row_id, reason="", not_before_ms=0)
 
 

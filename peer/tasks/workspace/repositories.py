@@ -146,7 +146,7 @@ def join_merge_queue(peer: LocalPeer, task: Task) -> Task:
         UsageError: The repository is unusable, or the task is not a local one.
         SomaError: Git failed.
     """
-    if task.submitter or task.coordinator:  # Another peer must never choose a local path.
+    if task.is_foreign or task.is_replica:  # Another peer must never choose a local path.
         raise UsageError("the task has no merge queue; its submitter must submit it again")
     state = prepare_submission(peer, task.options.repo, "")
     with peer.home.transaction():

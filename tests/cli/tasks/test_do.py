@@ -48,7 +48,7 @@ def halt_workers(peer: PeerCli) -> None:
 
 def submit_and_get_repo(peer: PeerCli, *options: str, env: dict[str, str] | None = None) -> str:
     task_id = peer("do", "--json", "work", *options, env=env).json["id"]
-    return str(peer("task", "show", task_id, "--json").json.get("repo") or "")
+    return str(peer("task", "show", task_id, "--json").json["options"].get("repo") or "")
 
 
 def test_local_agent_works_in_the_current_repository(peer: PeerCli) -> None:

@@ -69,7 +69,7 @@ def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
 
     first_commit = tick_until(lambda task: task["state"] == "done")["commit"]
     assert run_git(repo, "rev-parse", "peer/scout/main") == first_commit
-    call("task", "return", task_id, "darker")
+    call("task", "reject", task_id, "darker")
     assert call("task", "merge")["merged"] == []
 
     task = tick_until(lambda task: task["state"] == "done" and task["commit"] != first_commit)

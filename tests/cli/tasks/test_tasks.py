@@ -440,7 +440,7 @@ def test_do_wait_exits_1_but_stores_the_task_result_when_stdout_is_unwritable(
         ["do", "echo x", "--budget", "-1"],
         ["do", "echo x", "--engine", "codex"],
         ["do", "echo x", "--every", "0 7 * * *", "--after", "k3va"],
-        ["task", "return", "k3va"],
+        ["task", "reject", "k3va"],
         ["spend", "--since", "soon"],
     ],
 )

@@ -391,7 +391,7 @@ class World:
         if roll == 3:
             return lambda peer: commands.accept_result(peer, task.id)
         if roll == 4:
-            return lambda peer: commands.return_result(peer, task.id, "not good enough")
+            return lambda peer: commands.reject_result(peer, task.id, "not good enough")
         return lambda peer: commands.retry_task(peer, task.id)
 
     def _draw_submit_job(self, rng: SeededRng, tasks: list[Task]) -> Job:

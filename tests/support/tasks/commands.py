@@ -18,9 +18,9 @@ def accept_result(peer: LocalPeer, prefix: str) -> Task:
     return submit_command(peer, homes.get_task(peer, prefix), "accept")
 
 
-def return_result(peer: LocalPeer, prefix: str, reason: str) -> Task:
+def reject_result(peer: LocalPeer, prefix: str, reason: str) -> Task:
     """Send the result of the task with an ID prefix back to its agent, with the reason."""
-    return submit_command(peer, homes.get_task(peer, prefix), "return", reason)
+    return submit_command(peer, homes.get_task(peer, prefix), "reject", reason)
 
 
 def answer_question(peer: LocalPeer, prefix: str, answer: str) -> Task:

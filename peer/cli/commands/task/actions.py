@@ -19,8 +19,8 @@ from peer.formatting.diff import format_diff
 from peer.formatting.messages import format_quoted_text
 from peer.formatting.tasks import (
     describe_task_state,
+    format_claimed_task,
     format_merge,
-    format_taken_task,
     format_task_details,
 )
 from peer.platform.shell import quote_argument
@@ -28,7 +28,7 @@ from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS
 from peer.tasks.merging.merge import MergeError
 from peer.tasks.submission import commands
 from peer.tasks.submission.current_repository import describe_uncommitted_files
-from peer.views.models import Task
+from peer.views.models import TaskSummary
 from soma_protocol.errors import UsageError
 
 _plan_option = click.option(
@@ -190,7 +190,7 @@ def send_task_note(invocation: Invocation, id: str, text: str | None) -> None:
     """Send TEXT as a note to the agent that runs or will run a task."""
     task = invocation.open_peer().tell_task(id, require_text(text))
     summary = "note sent to the agent" if task.state == "running" else "note saved for the agent"
-    if task.state == "running" and task.is_taken_by_user:
+    if task.state == "running" and task.is_claimed_by_user:
         summary = "note saved"
     elif task.state == "running" and task.runner == task.worker:
         summary = f"{output.sanitize_line(task.runner)} receives the note at its next tick"
@@ -267,14 +267,14 @@ def retry_task(
 )
 @click.argument("id", default="")
 @common_options
-def take_task(invocation: Invocation, id: str) -> None:
+def claim_task(invocation: Invocation, id: str) -> None:
     """Claim a task to do yourself, so that no local agent starts it.
 
     Without ID, the most urgent task is claimed. Another peer's task is requested from its
     coordinator first. Finish with `peer task done` or `peer task fail`.
     """
-    task = invocation.open_peer().take_task(id)
-    output.print_committed(invocation, task, lambda: format_taken_task(task))
+    task = invocation.open_peer().claim_task(id)
+    output.print_committed(invocation, task, lambda: format_claimed_task(task))
 
 
 @group.command(
@@ -306,7 +306,7 @@ def fail_task(invocation: Invocation, id: str, text: str | None) -> None:
     _print_task_change(invocation, task, f"is reported as failed{_format_sync_note(task)}")
 
 
-def _format_sync_note(task: Task) -> str:
+def _format_sync_note(task: TaskSummary) -> str:
     """Return a suffix that says when the coordinator of another peer's task is notified."""
     coordinator = output.sanitize_line(task.coordinator)
     return "" if task.is_own else f"; {coordinator} is notified at its next tick"
@@ -328,13 +328,13 @@ def accept_result(invocation: Invocation, id: str) -> None:
 @id_argument
 @text_options
 @common_options
-def return_result(invocation: Invocation, id: str, text: str | None) -> None:
+def reject_result(invocation: Invocation, id: str, text: str | None) -> None:
     """Reject a result, with TEXT as feedback.
 
     The agent resumes its work and receives TEXT. A done task can be returned until you merge it;
     it then gets a follow-up commit.
     """
-    task = invocation.open_peer().return_task(id, require_text(text))
+    task = invocation.open_peer().reject_task(id, require_text(text))
     _print_task_change(invocation, task, "was returned to its agent for more work")
 
 
@@ -415,18 +415,18 @@ def move_tasks(invocation: Invocation, source: str, destination: str) -> None:
     output.print_committed(invocation, {"tasks": tasks}, lambda: lines)
 
 
-def _print_plan_change(invocation: Invocation, tasks: list[Task], summary: str) -> None:
+def _print_plan_change(invocation: Invocation, tasks: list[TaskSummary], summary: str) -> None:
     """Print the ID and name of each changed task of a plan, and a summary of the change."""
     lines = [_format_change(task, f"{task.name} {summary}") for task in tasks]
     output.print_committed(invocation, {"tasks": tasks}, lambda: lines)
 
 
-def _print_task_change(invocation: Invocation, task: Task, summary: str) -> None:
+def _print_task_change(invocation: Invocation, task: TaskSummary, summary: str) -> None:
     """Print the task's ID and a summary of the change that was saved."""
     output.print_committed(invocation, task, lambda: [_format_change(task, summary)])
 
 
-def _format_change(task: Task, summary: str) -> str:
+def _format_change(task: TaskSummary, summary: str) -> str:
     """Return a task's ID with the summary, unless the command still has to reach a coordinator."""
     if task.pending_action:
         coordinator = output.sanitize_line(task.coordinator)

@@ -15,7 +15,7 @@ from peer.core.text import one_line
 from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
 from peer.formatting.tasks import describe_task_state, format_state_name, format_task_table
-from peer.views.models import Task
+from peer.views.models import TaskSummary
 from peer.views.tasks import HIDDEN_STATES, list_tasks_to_merge
 from soma_protocol.errors import UsageError
 
@@ -78,7 +78,7 @@ def command(
     )
 
 
-def _format_tasks(tasks: list[Task], total: int, *, include_finished: bool) -> Iterator[str]:
+def _format_tasks(tasks: list[TaskSummary], total: int, *, include_finished: bool) -> Iterator[str]:
     """Yield the task table, the reason for each waiting task, questions and hints."""
     if not tasks:
         yield "No tasks; `peer do TEXT` adds one" if include_finished else "No unfinished tasks"
@@ -92,7 +92,7 @@ def _format_tasks(tasks: list[Task], total: int, *, include_finished: bool) -> I
             short_id = task.id[: output.ID_CHARS]
             yield f"{short_id} has a question; answer with `peer task answer {short_id} TEXT`"
             yield from format_quoted_text(one_line(task.question, _MAX_QUESTION_CHARS))
-    if any(task.is_unassigned for task in tasks):
+    if any(task.is_claimable for task in tasks):
         yield "claim an unassigned task with `peer task claim ID`"
     if any(task.is_unmerged and task.is_own for task in tasks):
         yield "review with `peer task diff`, then run `peer task merge`"
