@@ -124,7 +124,7 @@ def _forward(bridge: LocalPeer) -> None:
 
 def _reset_budget(bridge: LocalPeer) -> None:
     with bridge.home.transaction(durable=False):
-        bridge.home.db.write("UPDATE carried SET day = day - 30")
+        bridge.home.db.write("UPDATE forwarded_item SET day = day - 30")
 
 
 def _measure_one_insight(network: Network, bridge: LocalPeer) -> float:

@@ -81,7 +81,7 @@ def _compare_searches(path: str, rounds: int) -> None:
 
     def measure_plain_fts() -> float:
         expression = " OR ".join(f'"{word}"' for word in split_query(next(queries)))
-        sql = "SELECT rowid FROM known_words WHERE known_words MATCH ? ORDER BY rank LIMIT 20"
+        sql = "SELECT rowid FROM knowledge_fts WHERE knowledge_fts MATCH ? ORDER BY rank LIMIT 20"
         return measure(lambda: home.db.read(sql, expression))
 
     trials: dict[str, Trial] = {FTS: measure_plain_fts, FULL_TEXT: measure_full_text}
@@ -239,7 +239,9 @@ def _add_random_vectors(home: Home) -> SemanticIndex:
     from peer.knowledge.embedding import nearest
 
     rng = np.random.default_rng(7)
-    row_ids: Iterable[int] = (row[0] for row in home.db.read("SELECT n FROM node ORDER BY n"))
+    row_ids: Iterable[int] = (
+        row[0] for row in home.db.read("SELECT row_id FROM node ORDER BY row_id")
+    )
     for batch in iter(lambda: list(islice(row_ids, 500)), []):
         vectors = rng.standard_normal((len(batch), 384)).astype(np.float32)
         vectors /= np.linalg.norm(vectors, axis=1, keepdims=True)

@@ -124,7 +124,7 @@ def _measure_squad() -> None:
                 )
             ticks = [0]
             seconds = measure(partial(_run_until_done, coordinator, peers, ticks))
-            sent = "SELECT count(*) FROM item WHERE mine = 1 AND kind LIKE 'task-%'"
+            sent = "SELECT count(*) FROM item WHERE is_local = 1 AND kind LIKE 'task-%'"
             messages = sum(peer.home.db.read(sent)[0][0] for peer in peers)
             print(
                 f"  {len(names)} peers: {ticks[0] / SQUAD_TASKS:.2f} ticks,"

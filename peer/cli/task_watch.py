@@ -78,7 +78,7 @@ class TaskWatch:
         self._stamp = None
 
     def _read_tasks(self) -> None:
-        stamp = self.peer.home.db.get_change_stamp("task", "session", "neighbour")
+        stamp = self.peer.home.db.get_change_stamp("task", "agent_run", "neighbour")
         if stamp != self._stamp:
             self._stamp = stamp
             tasks = {task.id: task for task in self._list_tasks()}

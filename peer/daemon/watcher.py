@@ -67,7 +67,7 @@ class FolderScanner:
             layout.ORDERS: layout.is_order_file,
         }
         for neighbour in neighbours:
-            if neighbour.mail:
+            if neighbour.has_mail:
                 self.folders[layout.mail_folder(neighbour.name, own_name)] = _make_page_filter(
                     neighbour.name
                 )

@@ -141,7 +141,7 @@ def start_new_epoch(
         home.sent.end_streams()
         requeued = home.sent.requeue_ended_epochs(home.state.earlier_epochs)
         requeued += home.sent.requeue_published(
-            home.retention.get_cutoff(day - republish_days).item
+            home.retention.get_cutoff(day - republish_days).item_row_id
         )
         home.state.put_all({"greet": 1, RENEW_ALL_KEY: 1})
         if key is not None:

@@ -214,7 +214,7 @@ def _build_neighbour(
     now: ClockReading,
 ) -> Neighbour:
     """Build the neighbour row for a new heartbeat, updating the mean tick interval."""
-    mean_ms = 0 if previous is None else previous.mean_ms
+    mean_ms = 0 if previous is None else previous.mean_interval_ms
     if (
         previous is not None
         and previous.epoch == heartbeat.epoch
@@ -222,7 +222,7 @@ def _build_neighbour(
     ):
         interval_ms = measure_heartbeat_age_ms(previous, now) // (heartbeat.tick - previous.tick)
         # An outage is not a normal interval, and would distort the mean for days.
-        if classify_liveness(interval_ms, previous.next_ms, mean_ms) != "dead":
+        if classify_liveness(interval_ms, previous.next_tick_ms, mean_ms) != "dead":
             mean_ms = update_mean_interval(mean_ms, interval_ms)
     has_mail = int(peer.name in heartbeat.pending_recipients)
     state = previous.state if previous else "unknown"
@@ -296,9 +296,11 @@ def _check_witnessed_page(peer: LocalPeer, witnessed: dict[str, Any], compared: 
 
 def measure_heartbeat_age_ms(neighbour: Neighbour, now: ClockReading) -> int:
     """Return the local time since a neighbour's latest heartbeat was first seen, at least 0."""
-    same_boot = now.boot_id == neighbour.seen_boot
+    same_boot = now.boot_id == neighbour.seen_boot_id
     age_ms = (
-        now.monotonic_ms - neighbour.seen_mono if same_boot else now.wall_ms - neighbour.seen_wall
+        now.monotonic_ms - neighbour.seen_monotonic_ms
+        if same_boot
+        else now.wall_ms - neighbour.seen_wall_ms
     )
     # Avoiding `max` saves a call for each of 1,000 peers.
     return age_ms if age_ms > 0 else 0  # noqa: FURB136

@@ -169,7 +169,7 @@ def requeue_lost_messages(peer: LocalPeer, recipient: str) -> None:
     retention = peer.home.retention
     state = peer.home.state
     retention.requeue_old_pages(
-        recipient, retention.get_cutoff(state.age_days - RESEND_DAYS).page, state.epoch
+        recipient, retention.get_cutoff(state.age_days - RESEND_DAYS).page_row_id, state.epoch
     )
 
 

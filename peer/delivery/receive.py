@@ -69,7 +69,7 @@ def receive_pages(
     done = _read_inbox(peer, authorization, report, pending, is_ignored)
     for neighbour in peer.home.neighbours.all().values():
         if (
-            neighbour.mail
+            neighbour.has_mail
             and authorization.find_member(neighbour.name) is not None
             and peer.should_continue()
         ):

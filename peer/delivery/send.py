@@ -66,9 +66,9 @@ def build_pages(
     sent = peer.home.sent
     now_ms = peer.clock.wall_ms()
     stream = sent.get_stream(peer.home.state.epoch, audience)
-    if stream.has_waiting or stream.stopped or not items:
+    if stream.has_waiting or stream.stop_reason or not items:
         sent.add(items, audience, now_ms, due_ms=due_ms)
-        pages = [] if stream.stopped else _build_waiting_pages(peer, stream)
+        pages = [] if stream.stop_reason else _build_waiting_pages(peer, stream)
         return pages, sent.get_stream(stream.epoch, audience).has_waiting
     pages = []
     while items and has_window_space(peer, stream):
@@ -252,11 +252,11 @@ class WriteResult(NamedTuple):
 
     Attributes:
         pages: The number of pages written.
-        pulled: How many of them went to the local outbox, for the recipient to pull.
+        in_outbox: How many of them went to the local outbox, for the recipient to pull.
     """
 
     pages: int
-    pulled: int
+    in_outbox: int
 
 
 def write_pages(
@@ -273,7 +273,7 @@ def write_pages(
     missing = [
         page
         for page in pages
-        if page.placed_at is None  # A write that reported an error may still have left the file.
+        if page.delivered_at is None  # A write that reported an error may still have left the file.
         or not listing
         or listing.get(get_page_name(peer, page)) != len(page.data)
     ]
@@ -313,7 +313,7 @@ def _upload_page_attachments(peer: LocalPeer, pages: list[SentPage]) -> list[Sen
         with peer.home.transaction(durable=False):
             peer.home.sent.mark_unwritten([page.row_id for page in pages])
         upload.upload_attachments(peer, {page.row_id for page in pages})
-        return [page._replace(placed_at=None) for page in pages]
+        return [page._replace(delivered_at=None) for page in pages]
     return pages
 
 
@@ -324,7 +324,7 @@ def _record_write_results(
     unwritten = [page.row_id for page in pages if page.row_id not in pulled_by_page]
     pulled = [row_id for row_id, is_pulled in pulled_by_page.items() if is_pulled]
     rewritten = [
-        page.row_id for page in pages if page.row_id in pulled_by_page and page.placed_at is None
+        page.row_id for page in pages if page.row_id in pulled_by_page and page.delivered_at is None
     ]
     if unwritten or pulled or rewritten:
         now_ms = peer.clock.wall_ms()

@@ -163,7 +163,7 @@ def _check_hash_chain(
     seq = page.header.seq
     previous = adjacent.get(seq - 1)
     following = adjacent.get(seq + 1)
-    if seq == stream.announced and page.digest != stream.announced_hash:
+    if seq == stream.announced_seq and page.digest != stream.announced_hash:
         return "STREAM-8"
     if previous is not None and previous.digest != page.header.prev:
         # The stored predecessor is the fork. Its author must learn that the other version never

@@ -274,7 +274,7 @@ def is_stale(peer: LocalPeer, stored: StoredSummary, clusters_between: int = 0) 
             one tick. It must come from verified rosters, because an entry's `via` is not signed.
     """
     bridge = peer.home.neighbours.all().get(stored.bridge)
-    tick_ms = peer.next_tick_ms if bridge is None else bridge.next_ms
+    tick_ms = peer.next_tick_ms if bridge is None else bridge.next_tick_ms
     renew_ms = min(max(stored.summary.renew_ms, RENEWAL_TICKS * tick_ms), MAX_RENEWAL_MS)
     transit_ms = clusters_between * renew_ms // RENEWAL_TICKS
     max_age_ms = min(2 * renew_ms + transit_ms, 2 * MAX_RENEWAL_MS)

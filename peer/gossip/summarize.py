@@ -125,7 +125,9 @@ def _measure_cluster(peer: LocalPeer) -> Totals:
     alive = {peer.name} | {
         name
         for name, row in peer.home.neighbours.all().items()
-        if classify_liveness(measure_heartbeat_age_ms(row, now), row.next_ms, row.mean_ms)
+        if classify_liveness(
+            measure_heartbeat_age_ms(row, now), row.next_tick_ms, row.mean_interval_ms
+        )
         in ("alive", "late")
     }
     by_member = spending.list_usage_by_member(peer, now.wall_ms - SPENDING_DAYS * DAY_MS)

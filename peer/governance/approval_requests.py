@@ -92,7 +92,7 @@ def hold_for_approval(
         due_ms: The home's monotonic age at which the item expires, or None if it has no expiry.
         cause: The result of `hash_cause`, if a handler produced the item.
     """
-    peer.home.sent.add([item], audience, peer.clock.wall_ms(), due_ms=due_ms, state="asked")
+    peer.home.sent.add([item], audience, peer.clock.wall_ms(), due_ms=due_ms, state="held")
     _create_request(peer, item.id, item.data, audience, decision, due_ms, cause)
 
 

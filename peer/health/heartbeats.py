@@ -91,7 +91,7 @@ def _describe_remote_heartbeat(peer: LocalPeer, auth: Authorization, name: str) 
     interval_ms = None if heartbeat is None else heartbeat.next_tick_ms
     fields = _heartbeat_fields(heartbeat)
     if heartbeat is None and cached is not None:
-        interval_ms = cached.next_ms
+        interval_ms = cached.next_tick_ms
         fields = _cached_heartbeat_fields(cached)
     next_ms = None if last_ms is None or interval_ms is None else last_ms + interval_ms
     return {

@@ -93,7 +93,9 @@ def evaluate_liveness(
         return "halted"
     if row.lifecycle == "left":
         return "unknown"
-    return classify_liveness(measure_heartbeat_age_ms(row, now), row.next_ms, row.mean_ms)
+    return classify_liveness(
+        measure_heartbeat_age_ms(row, now), row.next_tick_ms, row.mean_interval_ms
+    )
 
 
 def _apply_grace_period(
@@ -163,12 +165,12 @@ def _reset_last_seen_after_reboot(peer: LocalPeer) -> None:
         peer.home.neighbours.put(
             [
                 row._replace(
-                    seen_boot=boot_id,
-                    seen_mono=peer.clock.monotonic_ms(),
-                    seen_wall=peer.clock.wall_ms(),
+                    seen_boot_id=boot_id,
+                    seen_monotonic_ms=peer.clock.monotonic_ms(),
+                    seen_wall_ms=peer.clock.wall_ms(),
                 )
                 for row in peer.home.neighbours.all().values()
-                if row.seen_boot != boot_id
+                if row.seen_boot_id != boot_id
             ]
         )
 
@@ -238,7 +240,9 @@ def _snapshot_liveness(
             phi = 0.0
             state = None if row is None else evaluate_liveness(peer, authorization, row, now)
             if row is not None and state not in ("halted", "revoked", "unknown"):
-                phi = compute_phi(measure_heartbeat_age_ms(row, now), row.next_ms, row.mean_ms)
+                phi = compute_phi(
+                    measure_heartbeat_age_ms(row, now), row.next_tick_ms, row.mean_interval_ms
+                )
             if row is not None and state in ("alive", "halted", "revoked"):
                 # A heartbeat or order that was read between ticks is newer than the stored state.
                 row = row._replace(state=state)

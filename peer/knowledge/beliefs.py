@@ -291,4 +291,4 @@ MIN_EXPERT_SCORE = UNRATED_SCORE + 1e-9
 
 
 def _support_sort_key(hit: SearchHit) -> tuple[int, float, int, str]:
-    return (*hit.belief.rank, -hit.node.timestamp_ms, hit.node.id)
+    return (*hit.belief.rank, -hit.node.at, hit.node.id)

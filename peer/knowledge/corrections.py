@@ -139,7 +139,7 @@ class Corrections:
         nodes = [
             node for node in home.knowledge.get_many(ids).values() if node.kind == Insight.kind
         ]
-        nodes.sort(key=lambda node: (-node.timestamp_ms, node.id))
+        nodes.sort(key=lambda node: (-node.at, node.id))
         return self._beliefs.select_visible(filter_unmuted(home, nodes))
 
     def _describe(self, node: KnowledgeNode) -> RelatedInsight:

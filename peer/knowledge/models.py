@@ -77,7 +77,7 @@ def build_item_fields(
         "kind": node.kind,
         "text": node.text,
         "topics": tuple(topics),
-        "at": format_timestamp(node.timestamp_ms),
+        "at": format_timestamp(node.at),
         "confidence": None if confidence is None else confidence / 1000,
         "certainty": round(belief.opinion.certainty, 3) if node.kind in RATED_KINDS else None,
         "state": belief.state,

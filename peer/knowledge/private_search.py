@@ -47,8 +47,8 @@ class RecordFilter:
             and self.topic in (None, *json.loads(entry.labels_json))
             and self.author in (None, author)
             and self.cluster in (None, author.partition("@")[2])
-            and (self.since_ms is None or entry.timestamp_ms >= self.since_ms)
-            and (self.until_ms is None or entry.timestamp_ms < self.until_ms)
+            and (self.since_ms is None or entry.at >= self.since_ms)
+            and (self.until_ms is None or entry.at < self.until_ms)
         )
 
 
@@ -67,7 +67,7 @@ def build_record_fields(entry: PrivateRecord, words: Sequence[str], address: str
         "kind": entry.kind,
         "text": f"Task: {one_line(entry.request, _MAX_REQUEST_CHARS)}\n{excerpt}",
         "topics": tuple(json.loads(entry.labels_json)),
-        "at": format_timestamp(entry.timestamp_ms),
+        "at": format_timestamp(entry.at),
         "confidence": None,
         "certainty": None,
         "state": "current",

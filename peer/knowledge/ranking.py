@@ -82,9 +82,7 @@ def rank_hits(beliefs: Beliefs, relevance: Mapping[int, float]) -> list[SearchHi
             score = max(score, question_relevance.get(node.item.head.re or "", 0.0))
         score *= 0.75 + 0.5 * certainty
         hits.append(SearchHit(node, belief, tuple(topics.get(node.row_id, ())), score))
-    return sorted(
-        hits, key=lambda hit: (hit.belief.rank[0], -hit.score, -hit.node.timestamp_ms, hit.node.id)
-    )
+    return sorted(hits, key=lambda hit: (hit.belief.rank[0], -hit.score, -hit.node.at, hit.node.id))
 
 
 def merge_equal_texts(hits: Sequence[SearchHit]) -> list[SearchHit]:

@@ -306,7 +306,7 @@ def _map_earlier_texts(
 
 def _is_outdated_copy(insight: RelevantInsight, revision: RelevantInsight) -> bool:
     """Return whether a revision of the same text is newer than an insight, and shares its scope."""
-    is_newer = revision.node.timestamp_ms > insight.node.timestamp_ms
+    is_newer = revision.node.at > insight.node.at
     return is_newer and (revision.repository, revision.squad) == (insight.repository, insight.squad)
 
 
@@ -343,7 +343,7 @@ def _select_usable(
     view = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
     beliefs = view.compute_beliefs(trustworthy, credible_only=True)
     current = [node for node in trustworthy if beliefs[node.id].state == "current"]
-    current.sort(key=lambda node: (beliefs[node.id].rank, -node.timestamp_ms, node.id))
+    current.sort(key=lambda node: (beliefs[node.id].rank, -node.at, node.id))
     copies_by_text: dict[str, list[KnowledgeNode]] = {}
     for node in current:
         copies_by_text.setdefault(normalise_text(_get_body(node).text), []).append(node)

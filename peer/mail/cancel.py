@@ -56,7 +56,7 @@ def cancel_message(home: Home, prefix: str, now_ms: int) -> Cancelled:
         if not home.retention.cancel_item(message.id, now_ms):
             raise SomaError(f"cannot cancel {short_id}: it {_explain_too_late(message, short_id)}")
         expired = message.state == "expired"
-        if message.state == "asked":
+        if message.state == "held":
             home.approvals.withdraw(message.id, now_ms)
         if expired and not home.expiry.count_expired(message.audience):
             home.problems.resolve("expired_messages", now_ms, message.audience)
@@ -67,7 +67,7 @@ def _explain_too_late(message: StoredMessage, short_id: str) -> str:
     """Explain why a message in a signed page cannot be cancelled, and suggest an alternative."""
     if message.audience == ALL:
         return f"is already published; remove its content with `peer message erase {short_id}`"
-    if message.covered_at is not None or message.processed_at is not None:
+    if message.acknowledged_at is not None or message.processed_at is not None:
         status = "was already received"
     else:
         status = "was already signed and sent"

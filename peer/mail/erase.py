@@ -111,7 +111,7 @@ def _delete_attachments(peer: LocalPeer, item_id: str) -> None:
 
 def _check_erasable(message: StoredMessage) -> None:
     short_id = message.id[:8]
-    if message.state in ("asked", "dropped"):
+    if message.state in ("held", "dropped"):
         raise UsageError(
             f"{short_id} was never published; if it is awaiting approval, cancel it with `peer "
             f"message cancel {short_id}`"

@@ -140,8 +140,8 @@ class Mailbox:
         The state is `queued` (not in the shared folder yet), `delivered`, `expired` or `held`
         (awaiting a steward's approval).
         """
-        delivery_state = "queued" if stored.placed_at is None else "delivered"
-        state = {"expired": "expired", "asked": "held"}.get(stored.state, delivery_state)
+        delivery_state = "queued" if stored.delivered_at is None else "delivered"
+        state = stored.state if stored.state in ("expired", "held") else delivery_state
         return self.to_message(stored).with_fields(state=state)
 
     def list_thread(self, stored: StoredMessage) -> list[Message]:

@@ -99,7 +99,7 @@ def _diagnose_message(
             "the message expired before it was received",
             f"send the message again, or remove it with `peer message cancel {short_id}`",
         )
-    if message.state == "asked":
+    if message.state == "held":
         return DelayCause(
             "approval",
             "the message needs a steward's approval",
@@ -177,9 +177,9 @@ class _RecipientDiagnosis:
                 f"{name} is no longer a member",
                 "ask a steward, or cancel the message with `peer message cancel`",
             )
-        if stream.stopped:
+        if stream.stop_reason:
             return DelayCause(
-                "stopped", f"delivery to {name} has stopped: {stream.stopped}", _SEE_ATTENTION
+                "stopped", f"delivery to {name} has stopped: {stream.stop_reason}", _SEE_ATTENTION
             )
         return None
 
@@ -209,7 +209,7 @@ class _RecipientDiagnosis:
         if state in ("late", "suspect", "dead"):
             return DelayCause(
                 "silent",
-                f"{name} has not synced since {_format_time(neighbour.seen_wall)}, and seems "
+                f"{name} has not synced since {_format_time(neighbour.seen_wall_ms)}, and seems "
                 f"{state}",
                 f"check that {name}'s machine is running",
             )
@@ -286,7 +286,7 @@ class _RecipientDiagnosis:
                 f"{self._name} has not received the {pages_ahead} batches sent before it",
                 "the message will be sent as soon as an earlier batch is received",
             )
-        if page is not None and message.placed_at is not None:
+        if page is not None and message.delivered_at is not None:
             return None
         last_error = self._peer.home.state.get_text("last_tick_fault")
         if last_error:
@@ -305,8 +305,8 @@ class _RecipientDiagnosis:
         neighbour = self._neighbour
         page = self._open_pages[message.row_id]
         assert neighbour is not None
-        next_tick = _format_time(neighbour.seen_wall + neighbour.next_ms)
-        if page.pulled:
+        next_tick = _format_time(neighbour.seen_wall_ms + neighbour.next_tick_ms)
+        if page.in_outbox:
             problem = f"{name}'s inbox is not writable"
             if self._peer.identity.announced_share:
                 problem = f"{name} had not moved to this folder yet, or its inbox is not writable"
@@ -316,7 +316,7 @@ class _RecipientDiagnosis:
                 f"{name}'s next tick was announced for {next_tick}",
             )
         # A heartbeat read after the write may be older than it, so check its own timestamp too.
-        has_ticked_since = min(neighbour.seen_wall, neighbour.at) > (message.placed_at or 0)
+        has_ticked_since = min(neighbour.seen_wall_ms, neighbour.at) > (message.delivered_at or 0)
         if has_ticked_since and attachment_count:
             return DelayCause(
                 "fetching",

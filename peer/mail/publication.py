@@ -68,9 +68,9 @@ def withdraw_insight(peer: LocalPeer, insight_id: str, reason: str, *, is_automa
     home = peer.home
     with suppress(NotFoundError):
         state = home.messages.get(insight_id, cancelled=True).state
-        if state == "asked" and home.retention.cancel_item(insight_id, peer.clock.wall_ms()):
+        if state == "held" and home.retention.cancel_item(insight_id, peer.clock.wall_ms()):
             home.approvals.withdraw(insight_id, peer.clock.wall_ms())
-        if state in ("asked", "cancelled", "dropped", "erased"):
+        if state in ("held", "cancelled", "dropped", "erased"):
             return
     retractions = home.knowledge.get_incoming_links([insight_id], ("retracts",))
     if all(link.author != peer.address for link in retractions.get(insight_id, ())):

@@ -280,7 +280,7 @@ def retract_item(peer: LocalPeer, prefix: str, reason: str) -> Sent | Cancelled:
     """
     body = Retraction(reason=validate_text(reason) if reason else "")
     message = get_retractable_item(peer, prefix)
-    if message.state == "asked" or message.id in {
+    if message.state == "held" or message.id in {
         item.id for item in peer.home.approvals.list_unpaged()
     }:
         return cancel_message(peer.home, message.id, peer.clock.wall_ms())
@@ -403,6 +403,6 @@ def _has_reached_stage(peer: LocalPeer, message: StoredMessage, stage: Stage) ->
         return bool(Mailbox(peer.home, peer.identity).list_replies(message))
     if message.is_internal:  # It is in the recipient's home as soon as it is sent.
         return True
-    if message.covered_at is None:
+    if message.acknowledged_at is None:
         return False
     return stage == "received" or message.page_processed_at is not None

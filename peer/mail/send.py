@@ -841,7 +841,7 @@ def _write_pages(
             return bool(send_messages(peer, audience))
         elif not write_pages(
             peer, peer.short_name(audience), pages, scan.listing if scan else None
-        ).pulled:
+        ).in_outbox:
             return True
         from peer.delivery.write_heartbeat import publish_heartbeat
 

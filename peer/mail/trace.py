@@ -45,7 +45,7 @@ from soma_registry.layout import PageName
 from soma_registry.peer_folder import try_read_receipt
 
 _FINAL_STATES = ("expired", "cancelled", "dropped")  # The message is no longer resent.
-_UNSENT_STATES = ("asked", "dropped", "expired")  # A reply in these states has answered nobody.
+_UNSENT_STATES = ("held", "dropped", "expired")  # A reply in these states has answered nobody.
 # The first of these events that a message has is its state, whatever the clocks of two peers say.
 _DECISIVE_EVENTS = ("quarantined", "answered", READ, CONTINUED, WOKEN)
 
@@ -163,7 +163,7 @@ def trace_message(
     # A bridge's receipt may arrive after the recipient's.
     if {"acknowledged", "quarantined"} & set(states):
         states = [state for state in states if state not in ("delivered", "forwarded")]
-    held = "held" if message.state == "asked" else None
+    held = "held" if message.state == "held" else None
     final = message.state if message.state in _FINAL_STATES else None
     return Trace(
         id=message.id,
@@ -489,18 +489,22 @@ def _list_sender_events(identity: Identity, message: StoredMessage) -> list[_Raw
         (message.stored_at, "queued", f"home of {identity.name}"),
     ]
     if not _is_cross_cluster(identity, message):
-        events.append((message.placed_at, "delivered", location))
+        events.append((message.delivered_at, "delivered", location))
     if message.refused:
         events.append(
-            (message.covered_at, "quarantined", f"refused by {recipient}, rule {message.refused}")
+            (
+                message.acknowledged_at,
+                "quarantined",
+                f"refused by {recipient}, rule {message.refused}",
+            )
         )
         return events
     home = f"home of {identity.name}"
     events += [(message.expired_at, "expired", home), (message.cancelled_at, "cancelled", home)]
     # Pages are pruned before messages, after which the message row holds the time.
-    acknowledged_ms = message.covered_at or message.processed_at
+    acknowledged_ms = message.acknowledged_at or message.processed_at
     events.append((acknowledged_ms, "acknowledged", f"receipt from {recipient}"))
-    if message.covered_at is not None:
+    if message.acknowledged_at is not None:
         events.append((message.page_processed_at, "processed", recipient))
     return events
 
@@ -509,7 +513,7 @@ def _list_recipient_events(identity: Identity, message: StoredMessage) -> list[_
     home = f"home of {identity.name}"
     if message.is_internal:
         return [(message.stored_at, "delivered", home), (message.read_at, READ, home)]
-    outcome = "quarantined" if message.state == "set-aside" else "processed"
+    outcome = "quarantined" if message.state == "quarantined" else "processed"
     return [
         (message.stored_at, "received", home),
         (message.processed_at, outcome, home),

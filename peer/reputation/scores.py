@@ -58,7 +58,7 @@ REASON_DISCREDITED_WORKER = "does not make up for wrong insights"
 REASON_SUPERSEDED = "replaced by a newer opinion"
 REASON_FORMER_HOLDER = "concerns an earlier peer that had the same name"
 REASON_KEY_COMPROMISED = "a steward declared the key compromised"
-_TABLES = ("node", "edge", "evidence", "document", "carried", "task_result")
+_TABLES = ("node", "edge", "misbehaviour", "document", "forwarded_item", "task_result")
 
 EvidenceByPeer = Mapping[str, list[Evidence]]
 

@@ -172,4 +172,4 @@ def _estimate_writing_time(heartbeat: Heartbeat, previous: Neighbour | None, now
     """
     if previous is None:
         return now_ms
-    return min(previous.seen_wall + max(heartbeat.at - previous.at, 0), now_ms)
+    return min(previous.seen_wall_ms + max(heartbeat.at - previous.at, 0), now_ms)

@@ -80,7 +80,8 @@ class Ledger:
         if not instance.has_changed("ledger", "item"):
             return []
         rows = instance.home.db.read(
-            "SELECT n, id, audience, kind, auto FROM item WHERE mine = 1 AND n > ? ORDER BY n",
+            "SELECT row_id, id, audience, kind, auto FROM item WHERE is_local = 1 AND row_id > ?"
+            " ORDER BY row_id",
             instance.last_own_row_id,
         )
         for row_id, item_id, audience, kind, auto in rows:
@@ -102,8 +103,9 @@ class Ledger:
             )
         # An answer that a home finds for its own question arrives in no page: it is not received.
         rows = instance.home.db.read(
-            "SELECT n, id, author FROM item WHERE mine = 0 AND n > ?"
-            " AND NOT (state = 'internal' AND stream IS NULL AND author = ?) ORDER BY n",
+            "SELECT row_id, id, author FROM item WHERE is_local = 0 AND row_id > ?"
+            " AND NOT (state = 'internal' AND stream_row_id IS NULL AND author = ?)"
+            " ORDER BY row_id",
             instance.last_received_row_id,
             instance.identity.address,
         )

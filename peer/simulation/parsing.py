@@ -165,7 +165,7 @@ def read_plain_item(
     item: dict[str, Any] = {} if row is None else orjson.loads(row[0])
     if item.get("kind") != ENCRYPTED:
         return item
-    row = home.db.read_one("SELECT plain FROM encrypted WHERE item = ?", item_id)
+    row = home.db.read_one("SELECT plaintext FROM sent_plaintext WHERE item = ?", item_id)
     plain = _decrypt_item(item, seed, network, audience) if row is None else row[0]
     return item if plain is None else item | orjson.loads(plain)
 

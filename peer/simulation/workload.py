@@ -136,7 +136,9 @@ def simulate_operator(world: World, instance: Instance) -> None:
 def _decide_pending_requests(world: World, instance: Instance) -> None:
     """Make the steward approve or deny some of a peer's open requests; the rest wait."""
     address = instance.identity.address
-    rows = instance.home.db.read("SELECT item, hash FROM ask WHERE state = 'open' ORDER BY item")
+    rows = instance.home.db.read(
+        "SELECT item, hash FROM approval_request WHERE state = 'open' ORDER BY item"
+    )
     for item_id, digest in rows:
         message = world.ledger.messages.get(item_id)
         age_rounds = 0 if message is None else world.round - message.round

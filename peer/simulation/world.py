@@ -282,7 +282,7 @@ class World:
 
     def list_own_item_ids(self, instance: Instance) -> list[str]:
         """Return the ids of the items that a peer wrote and still has in its home."""
-        return [row[0] for row in instance.home.db.read("SELECT id FROM item WHERE mine = 1")]
+        return [row[0] for row in instance.home.db.read("SELECT id FROM item WHERE is_local = 1")]
 
     def list_members(self) -> list[Instance]:
         """Return all current members, including hostile ones, sorted by name."""
@@ -503,7 +503,9 @@ class World:
         """Return a hex hash of all events so far and of the items now in every home."""
         trace = self._trace.copy()
         for name, instance in sorted(self.instances.items()):
-            rows = instance.home.db.read("SELECT id, state, seq, place FROM item ORDER BY n")
+            rows = instance.home.db.read(
+                "SELECT id, state, seq, position FROM item ORDER BY row_id"
+            )
             trace.update(f"{name} {rows}".encode())
         return trace.hexdigest()
 
@@ -540,7 +542,7 @@ class World:
     def _collect_relays(self, instance: Instance) -> None:
         """Count processed relays, which no handler sees because only their content has effects."""
         rows = instance.home.db.read(
-            "SELECT id FROM item WHERE kind = 'relay' AND mine = 0 AND state = 'processed'"
+            "SELECT id FROM item WHERE kind = 'relay' AND is_local = 0 AND state = 'processed'"
         )
         for item_id in sorted({row[0] for row in rows} - instance.processed.keys()):
             instance.processed[item_id] += 1
@@ -573,7 +575,8 @@ class ReactionTracker:
         reactions = ["paused"] if report.state == "paused" else []
         if report.quarantined:
             rows = instance.home.db.read(
-                "SELECT n, rule FROM quarantine WHERE n > ? ORDER BY n", self.last_quarantine_row_id
+                "SELECT row_id, rule FROM quarantine WHERE row_id > ? ORDER BY row_id",
+                self.last_quarantine_row_id,
             )
             reactions += [f"quarantined {rule}" for _, rule in rows]
             self.last_quarantine_row_id = max(

@@ -45,11 +45,11 @@ ChangeStamp = tuple[int, int, int]
 # Retention derives age from row ids (`peer.storage.mail.retention`), so an id must never be reused.
 # SQLite would reuse the ids of deleted newest rows.
 _NEXT_ROW_ID = (
-    "(SELECT max(coalesce((SELECT max(n) FROM {1}), 0),"
-    " coalesce((SELECT {0} FROM age ORDER BY day DESC LIMIT 1), 0)) + 1)"
+    "(SELECT max(coalesce((SELECT max(row_id) FROM {1}), 0),"
+    " coalesce((SELECT {0} FROM age_cutoff ORDER BY day DESC LIMIT 1), 0)) + 1)"
 )
-NEXT_ITEM_ID_SQL = _NEXT_ROW_ID.format("item", "item")
-NEXT_PAGE_ID_SQL = _NEXT_ROW_ID.format("page", "own_page")
+NEXT_ITEM_ID_SQL = _NEXT_ROW_ID.format("item_row_id", "item")
+NEXT_PAGE_ID_SQL = _NEXT_ROW_ID.format("page_row_id", "outgoing_page")
 
 _MEMORY = ":memory:"
 _SMALL_PAGES = "PRAGMA page_size = 1024"  # Most tables of an in-memory home are nearly empty.

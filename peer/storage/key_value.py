@@ -52,11 +52,11 @@ INVITED_EPOCH_KEY = "invited-epoch"
 
 
 class KeyValueStore:
-    """Named text, integer and byte values, in the table `self`. Writes require a transaction."""
+    """The table `key_value`. Writes require a transaction."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
-        self._stamp = db.get_change_stamp("self")
+        self._stamp = db.get_change_stamp("key_value")
         self._values: dict[str, Any] = {}  # None caches an absent key.
         self._suffixes: dict[str, list[str]] = {}  # Cached by prefix.
 
@@ -133,7 +133,7 @@ class KeyValueStore:
         self._invalidate_if_stale()
         if prefix not in self._suffixes:
             rows = self._db.read(
-                "SELECT substr(name, ?) FROM self WHERE name >= ? AND name < ? ORDER BY 1",
+                "SELECT substr(name, ?) FROM key_value WHERE name >= ? AND name < ? ORDER BY 1",
                 len(prefix) + 1,
                 prefix,
                 prefix + "\x7f",
@@ -144,7 +144,7 @@ class KeyValueStore:
     def delete(self, name: str) -> None:
         """Delete a key if it exists."""
         self._invalidate_if_stale()
-        self._db.write("DELETE FROM self WHERE name = ?", name)
+        self._db.write("DELETE FROM key_value WHERE name = ?", name)
         self._update_cache({name: None})
 
     def put(self, name: str, value: str | int | bytes) -> None:
@@ -155,7 +155,7 @@ class KeyValueStore:
         """Set the values of several keys."""
         self._invalidate_if_stale()
         self._db.write_many(
-            "INSERT INTO self VALUES (?, ?)"
+            "INSERT INTO key_value VALUES (?, ?)"
             " ON CONFLICT (name) DO UPDATE SET value = excluded.value",
             list(values.items()),
         )
@@ -168,7 +168,7 @@ class KeyValueStore:
     def _get_cached(self, name: str) -> Any:
         if name in self._values:
             return self._values[name]
-        row = self._db.read_one("SELECT value FROM self WHERE name = ?", name)
+        row = self._db.read_one("SELECT value FROM key_value WHERE name = ?", name)
         value = None if row is None else row[0]
         if value is not None or len(self._values) < _MAX_CACHED_MISSES:
             self._values[name] = value
@@ -178,11 +178,11 @@ class KeyValueStore:
         self._values.update(values)
         for name in values:
             self._suffixes.pop(name[: name.find(":") + 1], None)
-        self._stamp = self._db.get_change_stamp("self")
+        self._stamp = self._db.get_change_stamp("key_value")
 
     def _invalidate_if_stale(self) -> None:
         """Clear the cache if another writer or a rollback changed the table."""
-        stamp = self._db.get_change_stamp("self")
+        stamp = self._db.get_change_stamp("key_value")
         if stamp != self._stamp:
             self._values.clear()
             self._suffixes.clear()

@@ -17,18 +17,18 @@ class Neighbour(NamedTuple):
 
     Attributes:
         name: Its short name.
-        digest: The digest of the heartbeat file, to detect changes. It is empty after an upgrade.
+        digest: The digest of the heartbeat file, to detect changes.
         epoch: Its current epoch.
         seq: The heartbeat's sequence number.
         tick: Its tick counter.
         at: The heartbeat's timestamp in milliseconds, by the neighbour's clock.
         lifecycle: Its activity state, such as `idle` or `busy`.
-        next_ms: The interval until its next heartbeat, as announced.
-        mean_ms: The mean observed interval between its ticks.
-        seen_boot: The local boot id when this heartbeat was first seen.
-        seen_mono: The local monotonic time then, in milliseconds.
-        seen_wall: The local wall-clock time then, in milliseconds.
-        mail: 1 if its outbox has messages for the local peer.
+        next_tick_ms: The interval until its next heartbeat, as announced.
+        mean_interval_ms: The mean observed interval between its ticks.
+        seen_boot_id: The local boot id when this heartbeat was first seen.
+        seen_monotonic_ms: The local monotonic time then, in milliseconds.
+        seen_wall_ms: The local wall-clock time then, in milliseconds.
+        has_mail: 1 if its outbox has messages for the local peer.
         state: Its liveness, such as `alive`, `suspect` or `dead`.
         work: Its advertised task capacity as JSON, or "".
     """
@@ -40,12 +40,12 @@ class Neighbour(NamedTuple):
     tick: int
     at: int
     lifecycle: str
-    next_ms: int
-    mean_ms: int
-    seen_boot: str
-    seen_mono: int
-    seen_wall: int
-    mail: int
+    next_tick_ms: int
+    mean_interval_ms: int
+    seen_boot_id: str
+    seen_monotonic_ms: int
+    seen_wall_ms: int
+    has_mail: int
     state: str
     work: str = ""
 
@@ -62,30 +62,30 @@ HISTORY_SLOTS = 112
 STATE_SYMBOLS = {"alive": "|", "late": ":", "halted": "-", "suspect": "x", "dead": "x"}
 _SEVERITY_ORDER = " |:-x"  # If a slot has two symbols, the later one in this string wins.
 _SYMBOL_CASES = " ".join(
-    f"WHEN '{state}' THEN '{letter}'" for state, letter in STATE_SYMBOLS.items()
+    f"WHEN '{state}' THEN '{symbol}'" for state, symbol in STATE_SYMBOLS.items()
 )
 _IS_WORSE = (
-    f"instr('{_SEVERITY_ORDER}', excluded.letters) > instr('{_SEVERITY_ORDER}', substr(letters, "
+    f"instr('{_SEVERITY_ORDER}', excluded.symbols) > instr('{_SEVERITY_ORDER}', substr(symbols, "
     "-1))"
 )
 # A new slot appends a symbol. Otherwise, also if the clock was set back, the last symbol can only
 # get worse.
 _UPSERT_HISTORY = f"""
-    INSERT INTO beats SELECT name, ?1, CASE state {_SYMBOL_CASES} END AS letter
-    FROM neighbour WHERE letter IS NOT NULL
-    ON CONFLICT (name) DO UPDATE SET slot = ?1, letters = CASE
+    INSERT INTO liveness_history SELECT name, ?1, CASE state {_SYMBOL_CASES} END AS symbol
+    FROM neighbour WHERE symbol IS NOT NULL
+    ON CONFLICT (name) DO UPDATE SET slot = ?1, symbols = CASE
         WHEN ?1 > slot THEN substr(
-            letters || substr('{" " * HISTORY_SLOTS}', 1, min(?1 - slot - 1, {HISTORY_SLOTS}))
-                || excluded.letters,
+            symbols || substr('{" " * HISTORY_SLOTS}', 1, min(?1 - slot - 1, {HISTORY_SLOTS}))
+                || excluded.symbols,
             -{HISTORY_SLOTS})
-        WHEN {_IS_WORSE} THEN substr(letters, 1, length(letters) - 1) || excluded.letters
-        ELSE letters END
+        WHEN {_IS_WORSE} THEN substr(symbols, 1, length(symbols) - 1) || excluded.symbols
+        ELSE symbols END
     WHERE slot <> ?1 OR {_IS_WORSE}
 """
 
 
 class NeighbourStore:
-    """Neighbours and their liveness history, in the tables `neighbour` and `beats`.
+    """Neighbours and their liveness history, in the tables `neighbour` and `liveness_history`.
 
     Writes require a transaction.
     """
@@ -131,7 +131,9 @@ class NeighbourStore:
         """Return `HISTORY_SLOTS` liveness symbols per neighbour, the last one for the present."""
         slot = now_ms // SLOT_MS
         history = {}
-        for name, last_slot, symbols in self._db.read("SELECT name, slot, letters FROM beats"):
+        for name, last_slot, symbols in self._db.read(
+            "SELECT name, slot, symbols FROM liveness_history"
+        ):
             unchecked = " " * min(max(slot - last_slot, 0), HISTORY_SLOTS)
             history[name] = (symbols + unchecked)[-HISTORY_SLOTS:].rjust(HISTORY_SLOTS)
         return history

@@ -7,17 +7,17 @@
 -- === The home ====================================================================================
 
 -- The key-value table: the epoch, counters, flags and the times of the last tick.
-CREATE TABLE self (
+CREATE TABLE key_value (
     name  TEXT PRIMARY KEY,
     value NOT NULL
 ) WITHOUT ROWID;
 
--- The highest row ids of `item` and `own_page` on each day of the home's age. Retention uses these,
+-- The highest row ids of `item` and `outgoing_page` on each day of the home's age. Retention uses these,
 -- so that a wrong clock never makes rows look old.
-CREATE TABLE age (
+CREATE TABLE age_cutoff (
     day  INTEGER PRIMARY KEY,
-    item INTEGER NOT NULL,
-    page INTEGER NOT NULL
+    item_row_id INTEGER NOT NULL,
+    page_row_id INTEGER NOT NULL
 );
 
 
@@ -32,9 +32,9 @@ CREATE TABLE age (
 -- `due_ms`: the home's age at which it expires, or NULL for the default. `priority`: 0 is the most
 -- urgent. `cancelled_at`: when it was cancelled, or dismissed after it expired.
 CREATE TABLE item (
-    n          INTEGER PRIMARY KEY,
+    row_id          INTEGER PRIMARY KEY,
     id         TEXT NOT NULL UNIQUE,
-    mine       INTEGER NOT NULL,
+    is_local       INTEGER NOT NULL,
     author     TEXT NOT NULL,
     audience   TEXT NOT NULL,
     kind       TEXT NOT NULL,
@@ -44,11 +44,11 @@ CREATE TABLE item (
     understood INTEGER NOT NULL,
     data       BLOB NOT NULL,
     epoch      TEXT,
-    stream     INTEGER,
+    stream_row_id     INTEGER,
     seq        INTEGER,
-    place      INTEGER,
+    position      INTEGER,
     state      TEXT NOT NULL,
-    tries      INTEGER NOT NULL DEFAULT 0,
+    failed_attempts      INTEGER NOT NULL DEFAULT 0,
     stored_at  INTEGER NOT NULL,
     processed_at   INTEGER,
     read_at    INTEGER,
@@ -57,33 +57,33 @@ CREATE TABLE item (
     expired_at INTEGER,
     cancelled_at INTEGER
 );
-CREATE INDEX item_waiting ON item (audience, n) WHERE state = 'waiting';
-CREATE INDEX item_new ON item (stream, seq, place, priority) WHERE state = 'new';
+CREATE INDEX item_waiting ON item (audience, row_id) WHERE state = 'waiting';
+CREATE INDEX item_new ON item (stream_row_id, seq, position, priority) WHERE state = 'new';
 -- Published knowledge is never marked as read, so it is left out. The last term must match
 -- `peer.storage.mail.messages.IN_INBOX_SQL`.
-CREATE INDEX item_unread ON item (n) WHERE mine = 0 AND read_at IS NULL
+CREATE INDEX item_unread ON item (row_id) WHERE is_local = 0 AND read_at IS NULL
     AND (audience <> 'all' OR (auto = 0 AND kind IN ('note', 'question', 'alert')));
 CREATE INDEX item_reply ON item (thread) WHERE thread <> id;
-CREATE INDEX item_auto ON item (audience, stored_at) WHERE mine = 1 AND auto = 1;
+CREATE INDEX item_auto ON item (audience, stored_at) WHERE is_local = 1 AND auto = 1;
 CREATE INDEX item_due ON item (due_ms)
     WHERE due_ms IS NOT NULL AND state IN ('waiting', 'paged');
 -- Pending messages are counted after every tick, which would otherwise scan a year of messages.
-CREATE INDEX item_page ON item (epoch, audience, seq) WHERE mine = 1;
-CREATE INDEX item_expired ON item (n) WHERE mine = 1 AND state = 'expired';
+CREATE INDEX item_page ON item (epoch, audience, seq) WHERE is_local = 1;
+CREATE INDEX item_expired ON item (row_id) WHERE is_local = 1 AND state = 'expired';
 -- For rate limits on recently written items. The condition keeps other queries from using it.
-CREATE INDEX item_written ON item (stored_at) WHERE mine = 1 AND stored_at > 0;
+CREATE INDEX item_written ON item (stored_at) WHERE is_local = 1 AND stored_at > 0;
 -- The direct messages that may be questions; see `MessageStore.list_unanswered`.
-CREATE INDEX item_question ON item (n)
-    WHERE mine = 0 AND auto = 0 AND audience <> 'all' AND kind IN ('question', 'encrypted');
+CREATE INDEX item_question ON item (row_id)
+    WHERE is_local = 0 AND auto = 0 AND audience <> 'all' AND kind IN ('question', 'encrypted');
 
 -- The plaintext of outgoing encrypted items, which only their recipient can decrypt.
-CREATE TABLE encrypted (
+CREATE TABLE sent_plaintext (
     item  TEXT PRIMARY KEY,
-    plain BLOB NOT NULL
+    plaintext BLOB NOT NULL
 ) WITHOUT ROWID;
 
 -- Items that their authors erased, by the hash that their pages list.
-CREATE TABLE erased (
+CREATE TABLE erased_item (
     author TEXT NOT NULL,
     hash   TEXT NOT NULL,
     day    INTEGER NOT NULL,
@@ -120,56 +120,56 @@ CREATE INDEX message_event_unreported ON message_event (report_to) WHERE unrepor
 -- the lowest seq still offered. `told`: the floor stated in the latest page. `owes`: the recipient
 -- may be waiting for expired pages, so the floor must be announced. `gone`: the highest seq that
 -- expired unacknowledged; the floor rises past it once all lower pages are acknowledged or expired.
-CREATE TABLE own_stream (
+CREATE TABLE outgoing_stream (
     epoch    TEXT NOT NULL,
     audience TEXT NOT NULL,
     seq      INTEGER NOT NULL,
     digest   TEXT NOT NULL,
-    stopped  TEXT,
+    stop_reason  TEXT,
     floor    INTEGER NOT NULL DEFAULT 1,
-    told     INTEGER NOT NULL DEFAULT 1,
-    owes     INTEGER NOT NULL DEFAULT 0,
-    gone     INTEGER NOT NULL DEFAULT 0,
+    announced_floor     INTEGER NOT NULL DEFAULT 1,
+    must_announce_floor     INTEGER NOT NULL DEFAULT 0,
+    last_expired_seq     INTEGER NOT NULL DEFAULT 0,
     PRIMARY KEY (epoch, audience)
 ) WITHOUT ROWID;
 
--- Outgoing pages. `placed_at`: when it was written to the shared folder. `covered_at`: when a
+-- Outgoing pages. `delivered_at`: when it was written to the shared folder. `acknowledged_at`: when a
 -- receipt acknowledged it. `due_ms`: the latest deadline of its items.
-CREATE TABLE own_page (
-    n          INTEGER PRIMARY KEY,
+CREATE TABLE outgoing_page (
+    row_id          INTEGER PRIMARY KEY,
     epoch      TEXT NOT NULL,
     audience   TEXT NOT NULL,
     seq        INTEGER NOT NULL,
     digest     TEXT NOT NULL,
-    formed_at  INTEGER NOT NULL,
-    placed_at  INTEGER,
-    covered_at INTEGER,
+    built_at  INTEGER NOT NULL,
+    delivered_at  INTEGER,
+    acknowledged_at INTEGER,
     processed_at   INTEGER,
     refused    TEXT,
-    pulled     INTEGER NOT NULL DEFAULT 0,
+    in_outbox     INTEGER NOT NULL DEFAULT 0,
     due_ms     INTEGER,
     UNIQUE (epoch, audience, seq)
 );
-CREATE INDEX own_page_open ON own_page (audience, n) WHERE covered_at IS NULL;
-CREATE INDEX own_page_unprocessed ON own_page (epoch, audience, seq)
-    WHERE processed_at IS NULL AND covered_at IS NOT NULL;
-CREATE INDEX own_page_due ON own_page (due_ms) WHERE due_ms IS NOT NULL AND covered_at IS NULL;
+CREATE INDEX outgoing_page_open ON outgoing_page (audience, row_id) WHERE acknowledged_at IS NULL;
+CREATE INDEX outgoing_page_unprocessed ON outgoing_page (epoch, audience, seq)
+    WHERE processed_at IS NULL AND acknowledged_at IS NOT NULL;
+CREATE INDEX outgoing_page_due ON outgoing_page (due_ms) WHERE due_ms IS NOT NULL AND acknowledged_at IS NULL;
 
 -- The bytes of outgoing pages, up to 512 KB each. They are separate so that an acknowledgement does
 -- not rewrite them.
-CREATE TABLE own_page_data (
-    n    INTEGER PRIMARY KEY,
+CREATE TABLE outgoing_page_data (
+    row_id    INTEGER PRIMARY KEY,
     data BLOB NOT NULL
 );
 
 -- The latest receipt from each recipient (`reader`) and each of its epochs.
-CREATE TABLE receipt (
+CREATE TABLE incoming_receipt (
     reader TEXT NOT NULL,
     epoch  TEXT NOT NULL,
-    n      INTEGER NOT NULL,
+    seq      INTEGER NOT NULL,
     data   BLOB NOT NULL,
-    at     INTEGER NOT NULL,
-    over   INTEGER NOT NULL DEFAULT 0,
+    stored_at     INTEGER NOT NULL,
+    epoch_ended   INTEGER NOT NULL DEFAULT 0,
     PRIMARY KEY (reader, epoch)
 ) WITHOUT ROWID;
 
@@ -179,25 +179,25 @@ CREATE TABLE attachment (
     item   TEXT NOT NULL,
     sha256 TEXT NOT NULL,
     size   INTEGER NOT NULL,
-    mine   INTEGER NOT NULL,
-    open   INTEGER NOT NULL,
+    is_local   INTEGER NOT NULL,
+    upload_state   INTEGER NOT NULL,
     PRIMARY KEY (item, sha256)
 ) WITHOUT ROWID;
 CREATE INDEX attachment_file ON attachment (sha256);
-CREATE INDEX attachment_open ON attachment (open) WHERE open > 0;
+CREATE INDEX attachment_open ON attachment (upload_state) WHERE upload_state > 0;
 
 -- When a recipient loses acknowledged pages, their attachments must be published again.
-CREATE TRIGGER attachment_reopened AFTER UPDATE OF covered_at ON own_page
-WHEN OLD.covered_at IS NOT NULL AND NEW.covered_at IS NULL
+CREATE TRIGGER attachment_reopened AFTER UPDATE OF acknowledged_at ON outgoing_page
+WHEN OLD.acknowledged_at IS NOT NULL AND NEW.acknowledged_at IS NULL
 BEGIN
-    UPDATE attachment SET open = 1 WHERE mine = 1 AND open = 0;
+    UPDATE attachment SET upload_state = 1 WHERE is_local = 1 AND upload_state = 0;
 END;
 
 -- A requeued item needs its attachments again.
 CREATE TRIGGER attachment_waiting AFTER UPDATE OF state ON item
 WHEN OLD.state <> 'waiting' AND NEW.state = 'waiting'
 BEGIN
-    UPDATE attachment SET open = 1 WHERE item = NEW.id AND mine = 1 AND open = 0;
+    UPDATE attachment SET upload_state = 1 WHERE item = NEW.id AND is_local = 1 AND upload_state = 0;
 END;
 
 
@@ -206,8 +206,8 @@ END;
 -- Incoming streams. `received`: the highest seq without a gap. `frozen`: the rule that stopped the
 -- stream. `over`: the home's age in days, counted from 1, when its epoch ended. `kept`: pages below
 -- this seq were received and pruned. `announced`: a feed's latest page, according to heartbeats.
-CREATE TABLE stream (
-    n        INTEGER PRIMARY KEY,
+CREATE TABLE incoming_stream (
+    row_id        INTEGER PRIMARY KEY,
     author   TEXT NOT NULL,
     key      TEXT NOT NULL,
     epoch    TEXT NOT NULL,
@@ -216,46 +216,46 @@ CREATE TABLE stream (
     head     TEXT,
     floor    INTEGER NOT NULL DEFAULT 1,
     frozen   TEXT,
-    over     INTEGER NOT NULL DEFAULT 0,
-    kept     INTEGER NOT NULL DEFAULT 1,
-    announced      INTEGER NOT NULL DEFAULT 0,
+    ended_day     INTEGER NOT NULL DEFAULT 0,
+    first_kept_seq     INTEGER NOT NULL DEFAULT 1,
+    announced_seq      INTEGER NOT NULL DEFAULT 0,
     announced_hash TEXT,
     UNIQUE (author, key, epoch, audience)
 );
 -- A condition on `audience` here would make SQLite recompile every lookup of a stream.
-CREATE INDEX stream_ahead ON stream (author) WHERE announced > received AND frozen IS NULL;
+CREATE INDEX incoming_stream_ahead ON incoming_stream (author) WHERE announced_seq > received AND frozen IS NULL;
 
 -- Received pages. `bare` is the signed header, which suffices as proof of a fork.
-CREATE TABLE page (
-    stream  INTEGER NOT NULL,
+CREATE TABLE incoming_page (
+    stream_row_id  INTEGER NOT NULL,
     seq     INTEGER NOT NULL,
     digest  TEXT NOT NULL,
     prev    TEXT,
-    bare    BLOB NOT NULL,
+    signed_header    BLOB NOT NULL,
     refused TEXT,
-    PRIMARY KEY (stream, seq)
+    PRIMARY KEY (stream_row_id, seq)
 ) WITHOUT ROWID;
-CREATE INDEX page_refused ON page (stream, seq) WHERE refused IS NOT NULL;
+CREATE INDEX incoming_page_refused ON incoming_page (stream_row_id, seq) WHERE refused IS NOT NULL;
 
 -- The local peer's receipts, one per author. `placed`: the digest of the latest published one.
-CREATE TABLE own_receipt (
+CREATE TABLE outgoing_receipt (
     author TEXT PRIMARY KEY,
-    n      INTEGER NOT NULL DEFAULT 0,
-    due    INTEGER NOT NULL DEFAULT 0,
-    placed BLOB
+    seq      INTEGER NOT NULL DEFAULT 0,
+    is_due    INTEGER NOT NULL DEFAULT 0,
+    published_digest BLOB
 ) WITHOUT ROWID;
 
 -- Pages whose file in the author's own folder is unreadable.
-CREATE TABLE damage (
+CREATE TABLE damaged_page (
     author   TEXT NOT NULL,
-    epoch8   TEXT NOT NULL,
+    epoch_prefix   TEXT NOT NULL,
     audience TEXT NOT NULL,
     seq      INTEGER NOT NULL,
-    PRIMARY KEY (author, epoch8, audience, seq)
+    PRIMARY KEY (author, epoch_prefix, audience, seq)
 ) WITHOUT ROWID;
 
 -- Files that did not parse and may be incomplete. The same bytes on a later tick are quarantined.
-CREATE TABLE unripe (
+CREATE TABLE incomplete_file (
     file   TEXT PRIMARY KEY,
     digest TEXT NOT NULL,
     tick   INTEGER NOT NULL
@@ -263,7 +263,7 @@ CREATE TABLE unripe (
 
 -- Invalid files from other peers and items whose processing failed, with the rule that each broke.
 CREATE TABLE quarantine (
-    n      INTEGER PRIMARY KEY,
+    row_id      INTEGER PRIMARY KEY,
     file   TEXT NOT NULL,
     digest TEXT NOT NULL,
     author TEXT,
@@ -273,7 +273,7 @@ CREATE TABLE quarantine (
     data   BLOB NOT NULL,
     item   TEXT,
     at     INTEGER NOT NULL,
-    times  INTEGER NOT NULL DEFAULT 1,
+    occurrences  INTEGER NOT NULL DEFAULT 1,
     UNIQUE (file, digest, rule)
 );
 
@@ -290,12 +290,12 @@ CREATE TABLE neighbour (
     tick        INTEGER NOT NULL,
     at          INTEGER NOT NULL,
     lifecycle   TEXT NOT NULL,
-    next_ms     INTEGER NOT NULL,
-    mean_ms     INTEGER NOT NULL,
-    seen_boot   TEXT NOT NULL,
-    seen_mono   INTEGER NOT NULL,
-    seen_wall   INTEGER NOT NULL,
-    mail        INTEGER NOT NULL,
+    next_tick_ms     INTEGER NOT NULL,
+    mean_interval_ms     INTEGER NOT NULL,
+    seen_boot_id   TEXT NOT NULL,
+    seen_monotonic_ms   INTEGER NOT NULL,
+    seen_wall_ms   INTEGER NOT NULL,
+    has_mail        INTEGER NOT NULL,
     state       TEXT NOT NULL,
     -- A neighbour's advertised task capacity as JSON (`soma_protocol.peer_documents.Capacity`), or ''.
     work        TEXT NOT NULL DEFAULT ''
@@ -303,22 +303,22 @@ CREATE TABLE neighbour (
 
 -- Liveness history. `letters` has one symbol per six hours (see `peer.storage.neighbours`), and
 -- `slot` is the number since 1970 of the period that the last symbol describes.
-CREATE TABLE beats (
+CREATE TABLE liveness_history (
     name    TEXT PRIMARY KEY,
     slot    INTEGER NOT NULL,
-    letters TEXT NOT NULL
+    symbols TEXT NOT NULL
 ) WITHOUT ROWID;
 
 -- Proofs of misbehaviour by the peer `about` with the key `by`. They fade with the home's age, so
 -- changing the clock forgives nothing.
-CREATE TABLE evidence (
-    about TEXT NOT NULL,
+CREATE TABLE misbehaviour (
+    offender TEXT NOT NULL,
     kind  TEXT NOT NULL,
-    by    TEXT NOT NULL,
+    key    TEXT NOT NULL,
     data  BLOB NOT NULL,
-    at    INTEGER NOT NULL,
+    stored_at    INTEGER NOT NULL,
     day   INTEGER NOT NULL DEFAULT 0,
-    PRIMARY KEY (about, kind, by)
+    PRIMARY KEY (offender, kind, key)
 ) WITHOUT ROWID;
 
 -- The sessions and edits in each neighbour's latest heartbeat. Times are on the local clock.
@@ -355,21 +355,21 @@ CREATE TABLE document (
     scope  TEXT NOT NULL,
     number INTEGER NOT NULL,
     data   BLOB NOT NULL,
-    at     INTEGER NOT NULL,
+    stored_at     INTEGER NOT NULL,
     keys   TEXT NOT NULL DEFAULT ''
 ) WITHOUT ROWID;
 -- A home keeps every roster that it has seen. With this index, listing the documents and finding
 -- conflicting versions reads none of their contents.
-CREATE INDEX document_version ON document (type, scope, number, digest, keys, at);
+CREATE INDEX document_version ON document (type, scope, number, digest, keys, stored_at);
 
 -- Withheld documents: signed heads whose document is in neither the home nor the shared folder.
-CREATE TABLE hidden (
+CREATE TABLE withheld_document (
     digest TEXT PRIMARY KEY,
     type   TEXT NOT NULL,
     scope  TEXT NOT NULL,
     number INTEGER NOT NULL,
     data   BLOB NOT NULL,
-    at     INTEGER NOT NULL
+    stored_at     INTEGER NOT NULL
 ) WITHOUT ROWID;
 
 -- Proposals, by the hash of their item. `because`: the proposer's reason.
@@ -381,7 +381,7 @@ CREATE TABLE proposal (
     roster  INTEGER NOT NULL,
     version INTEGER NOT NULL,
     value   TEXT NOT NULL,
-    because TEXT NOT NULL,
+    reason TEXT NOT NULL,
     at      INTEGER NOT NULL
 ) WITHOUT ROWID;
 
@@ -390,7 +390,7 @@ CREATE TABLE proposal (
 CREATE TABLE ballot (
     key      TEXT NOT NULL,
     roster   INTEGER NOT NULL,
-    members  TEXT NOT NULL,
+    roster_hash  TEXT NOT NULL,
     version  INTEGER NOT NULL,
     proposal TEXT NOT NULL,
     value    TEXT NOT NULL,
@@ -398,17 +398,17 @@ CREATE TABLE ballot (
     voter    TEXT NOT NULL,
     sig      TEXT NOT NULL,
     item     TEXT NOT NULL,
-    PRIMARY KEY (key, roster, members, version, voter, proposal, value, yes)
+    PRIMARY KEY (key, roster, roster_hash, version, voter, proposal, value, yes)
 ) WITHOUT ROWID;
 
 -- Certificates of agreed values. `taken`: 0 until verified. `data`: the item's body, kept for the
 -- latest verified certificates of each key. `day`: when it was last published.
 CREATE TABLE certificate (
     item     TEXT PRIMARY KEY,
-    taken    INTEGER NOT NULL,
+    verified    INTEGER NOT NULL,
     key      TEXT NOT NULL,
     roster   INTEGER NOT NULL,
-    members  TEXT NOT NULL,
+    roster_hash  TEXT NOT NULL,
     version  INTEGER NOT NULL,
     proposal TEXT NOT NULL,
     value    TEXT NOT NULL,
@@ -420,7 +420,7 @@ CREATE TABLE certificate (
 -- name. `cause`: the trigger, which prevents duplicate requests. `until`: the wall-clock deadline
 -- shown to stewards. `due_ms`: the home's age at which the request lapses. `state`: open, approved,
 -- denied, lapsed, forbidden or withdrawn.
-CREATE TABLE ask (
+CREATE TABLE approval_request (
     item     TEXT PRIMARY KEY,
     hash     TEXT NOT NULL UNIQUE,
     cause    TEXT UNIQUE,
@@ -428,28 +428,28 @@ CREATE TABLE ask (
     audience TEXT NOT NULL,
     kind     TEXT NOT NULL,
     rule     TEXT NOT NULL,
-    at       INTEGER NOT NULL,
-    until    INTEGER NOT NULL,
+    requested_ms       INTEGER NOT NULL,
+    deadline_ms    INTEGER NOT NULL,
     due_ms   INTEGER NOT NULL,
     state    TEXT NOT NULL DEFAULT 'open',
-    because  TEXT NOT NULL DEFAULT '',
-    ended    INTEGER
+    reason  TEXT NOT NULL DEFAULT '',
+    ended_ms    INTEGER
 ) WITHOUT ROWID;
-CREATE INDEX ask_left ON ask (state) WHERE state IN ('open', 'approved');
+CREATE INDEX approval_request_pending ON approval_request (state) WHERE state IN ('open', 'approved');
 
 -- The stewards' mailboxes to which each approval request was sent.
-CREATE TABLE ask_told (
+CREATE TABLE approval_recipient (
     item    TEXT NOT NULL,
     mailbox TEXT NOT NULL,
     PRIMARY KEY (item, mailbox)
 ) WITHOUT ROWID;
 
 -- Counts of the reportable and forbidden actions since the last digest.
-CREATE TABLE deed (
+CREATE TABLE action_count (
     verdict TEXT NOT NULL,
     effect  TEXT NOT NULL,
     kind    TEXT NOT NULL,
-    times   INTEGER NOT NULL,
+    occurrences   INTEGER NOT NULL,
     PRIMARY KEY (verdict, effect, kind)
 ) WITHOUT ROWID;
 
@@ -502,30 +502,30 @@ CREATE INDEX received_escalation_item ON received_escalation (item);
 -- number of other peers that endorsed it. Row ids are never reused, because the full-text and
 -- vector indexes refer to them.
 CREATE TABLE node (
-    n        INTEGER PRIMARY KEY AUTOINCREMENT,
+    row_id        INTEGER PRIMARY KEY AUTOINCREMENT,
     id       TEXT NOT NULL UNIQUE,
     kind     TEXT NOT NULL,
     author   TEXT NOT NULL,
     audience TEXT NOT NULL,
     at       INTEGER NOT NULL,
-    seen     INTEGER NOT NULL,
+    received_day     INTEGER NOT NULL,
     data     BLOB NOT NULL,
-    supporters INTEGER NOT NULL DEFAULT 0
+    supporter_count INTEGER NOT NULL DEFAULT 0
 );
-CREATE INDEX node_kind ON node (kind, n) WHERE kind <> 'insight';
-CREATE INDEX node_author ON node (author, n);
+CREATE INDEX node_kind ON node (kind, row_id) WHERE kind <> 'insight';
+CREATE INDEX node_author ON node (author, row_id);
 -- The local peer's opinions are read whenever an insight is evaluated.
-CREATE INDEX node_opinion ON node (author, n) WHERE kind IN ('dispute', 'endorsement');
-CREATE INDEX node_supported ON node (supporters, n) WHERE supporters > 0;
+CREATE INDEX node_opinion ON node (author, row_id) WHERE kind IN ('dispute', 'endorsement');
+CREATE INDEX node_supported ON node (supporter_count, row_id) WHERE supporter_count > 0;
 -- The items that name a squad. Inside a text, the quotes would be escaped.
-CREATE INDEX node_squad ON node (n) WHERE instr(data, CAST('"squad":' AS BLOB)) > 0;
+CREATE INDEX node_squad ON node (row_id) WHERE instr(data, CAST('"squad":' AS BLOB)) > 0;
 
-CREATE TABLE about (
+CREATE TABLE node_topic (
     topic TEXT NOT NULL,
-    node  INTEGER NOT NULL,
-    PRIMARY KEY (topic, node)
+    node_row_id  INTEGER NOT NULL,
+    PRIMARY KEY (topic, node_row_id)
 ) WITHOUT ROWID;
-CREATE INDEX about_node ON about (node);
+CREATE INDEX node_topic_node ON node_topic (node_row_id);
 
 -- `target` is an item id, because the referenced item may arrive later or never.
 CREATE TABLE edge (
@@ -537,7 +537,7 @@ CREATE TABLE edge (
 CREATE INDEX edge_source ON edge (source);
 
 -- Endorsements, so that widely endorsed items can be found without counting opinions each time.
-CREATE TABLE support (
+CREATE TABLE endorsement (
     target TEXT NOT NULL,
     author TEXT NOT NULL,
     PRIMARY KEY (target, author)
@@ -567,7 +567,7 @@ CREATE TABLE shown_insight (
 CREATE TABLE imported_path (
     path        TEXT PRIMARY KEY,
     options     TEXT NOT NULL,
-    followed    INTEGER NOT NULL,
+    is_followed    INTEGER NOT NULL,
     fingerprint TEXT NOT NULL
 ) WITHOUT ROWID;
 
@@ -575,38 +575,38 @@ CREATE TABLE imported_part (
     file    TEXT NOT NULL,
     digest  TEXT NOT NULL,
     key     TEXT NOT NULL,
-    insight TEXT NOT NULL,
+    insight_id TEXT NOT NULL,
     PRIMARY KEY (file, digest)
 );
-CREATE INDEX imported_part_insight ON imported_part (insight);
+CREATE INDEX imported_part_insight ON imported_part (insight_id);
 
 -- Items forwarded from other clusters. `relay`: the relay that contained the item, or '' or 'gone'
 -- if it was withdrawn. `by`: the bridge. `source`: the cluster that it came from last. `key`: the
 -- key with which its author signed it.
-CREATE TABLE carried (
+CREATE TABLE forwarded_item (
     id    TEXT NOT NULL,
     relay TEXT NOT NULL,
-    by    TEXT NOT NULL,
+    bridge    TEXT NOT NULL,
     source TEXT NOT NULL,
     key   TEXT NOT NULL,
     day   INTEGER NOT NULL,
     PRIMARY KEY (id, relay)
 ) WITHOUT ROWID;
-CREATE INDEX carried_relay ON carried (relay);
-CREATE INDEX carried_day ON carried (by, day);
+CREATE INDEX forwarded_item_relay ON forwarded_item (relay);
+CREATE INDEX forwarded_item_day ON forwarded_item (bridge, day);
 
 -- For a bridge: the items in its cluster `source` that may still be forwarded into this one.
 -- `since_ms`, `due_ms`: the home's age when the item was found and when it is next considered.
 -- `why`: the reason for waiting.
-CREATE TABLE crossing (
+CREATE TABLE forward_queue (
     source   TEXT NOT NULL,
     id       TEXT NOT NULL,
     since_ms INTEGER NOT NULL,
     due_ms   INTEGER NOT NULL,
-    why      TEXT NOT NULL DEFAULT '',
+    reason      TEXT NOT NULL DEFAULT '',
     PRIMARY KEY (source, id)
 ) WITHOUT ROWID;
-CREATE INDEX crossing_due ON crossing (source, due_ms);
+CREATE INDEX forward_queue_due ON forward_queue (source, due_ms);
 
 
 -- === Tasks =======================================================================================
@@ -681,7 +681,7 @@ WHEN json_extract(NEW.code, '$.merged') IS 1 AND json_extract(OLD.code, '$.merge
     AND json_extract(NEW.code, '$.queue') IS NOT NULL
 BEGIN
     INSERT INTO merge_queue_change (queue) VALUES (json_extract(NEW.code, '$.queue'))
-    ON CONFLICT (queue) DO UPDATE SET changes = changes + 1;
+    ON CONFLICT (queue) DO UPDATE SET change_count = change_count + 1;
 END;
 
 CREATE TRIGGER task_changed
@@ -712,27 +712,27 @@ CREATE INDEX task_note_task ON task_note (task_row_id, delivered);
 
 -- `worker` is a full address, or '' for the local peer. `outcome` is NULL while undecided.
 CREATE TABLE task_attempt (
-    task    INTEGER NOT NULL,
+    task_row_id    INTEGER NOT NULL,
     attempt INTEGER NOT NULL,
     worker  TEXT NOT NULL,
     outcome TEXT,
-    PRIMARY KEY (task, attempt)
+    PRIMARY KEY (task_row_id, attempt)
 ) WITHOUT ROWID;
 
 -- Why the coordinator chose the worker of an attempt.
 CREATE TABLE task_choice (
-    task    INTEGER NOT NULL,
+    task_row_id    INTEGER NOT NULL,
     attempt INTEGER NOT NULL,
     reason  TEXT NOT NULL,
-    PRIMARY KEY (task, attempt)
+    PRIMARY KEY (task_row_id, attempt)
 ) WITHOUT ROWID;
 
 -- The peers to which a coordinator sends a task's record, and the `revision` that each was sent last.
 CREATE TABLE task_subscriber (
-    task     INTEGER NOT NULL,
+    task_row_id     INTEGER NOT NULL,
     address  TEXT NOT NULL,
     sent_revision INTEGER NOT NULL DEFAULT -1,
-    PRIMARY KEY (task, address)
+    PRIMARY KEY (task_row_id, address)
 ) WITHOUT ROWID;
 
 -- `state` is a `MergeQueueState`. `path` is the user's repository, or '' on other peers.
@@ -750,7 +750,7 @@ CREATE TABLE merge_queue (
 -- of date on this machine. `changes` grows with every change.
 CREATE TABLE merge_queue_change (
     queue   TEXT PRIMARY KEY,
-    changes INTEGER NOT NULL DEFAULT 1
+    change_count INTEGER NOT NULL DEFAULT 1
 ) WITHOUT ROWID;
 
 
@@ -815,18 +815,18 @@ CREATE TABLE task_reservation (
 
 -- The lessons of local attempts. `insight` and `digest` are set once a lesson is published.
 CREATE TABLE lesson (
-    task    INTEGER NOT NULL,
+    task_row_id    INTEGER NOT NULL,
     attempt INTEGER NOT NULL,
     text    TEXT NOT NULL,
-    insight TEXT,
+    insight_id TEXT,
     digest  TEXT,
-    PRIMARY KEY (task, attempt)
+    PRIMARY KEY (task_row_id, attempt)
 ) WITHOUT ROWID;
 
 -- See `PrivateRecord`. `cause` is the task's cause. The index refers to `n`, so it is never reused.
 CREATE TABLE private_record (
-    n       INTEGER PRIMARY KEY AUTOINCREMENT,
-    task    TEXT NOT NULL,
+    row_id       INTEGER PRIMARY KEY AUTOINCREMENT,
+    task_id    TEXT NOT NULL,
     kind    TEXT NOT NULL,
     cause   TEXT,
     worker  TEXT NOT NULL,
@@ -834,7 +834,7 @@ CREATE TABLE private_record (
     at      INTEGER NOT NULL,
     request TEXT NOT NULL,
     outcome TEXT NOT NULL,
-    UNIQUE (task, kind)
+    UNIQUE (task_id, kind)
 );
 CREATE INDEX private_record_kind ON private_record (kind);
 CREATE INDEX private_record_cause ON private_record (cause) WHERE cause IS NOT NULL;
@@ -842,8 +842,8 @@ CREATE INDEX private_record_cause ON private_record (cause) WHERE cause IS NOT N
 -- Accepted and rejected results, which outlive their tasks. `worker`: '' for the local peer.
 -- `key`: its newest key, if known. `labels`, `keywords`: one per line. `day`: the home's age.
 CREATE TABLE task_result (
-    n        INTEGER PRIMARY KEY,
-    task     TEXT NOT NULL,
+    row_id        INTEGER PRIMARY KEY,
+    task_id     TEXT NOT NULL,
     attempt  INTEGER NOT NULL,
     worker   TEXT NOT NULL,
     key      TEXT,
@@ -851,16 +851,16 @@ CREATE TABLE task_result (
     labels   TEXT NOT NULL,
     keywords TEXT NOT NULL,
     day      INTEGER NOT NULL,
-    UNIQUE (task, attempt, worker)
+    UNIQUE (task_id, attempt, worker)
 );
-CREATE INDEX task_result_worker ON task_result (worker, n);
+CREATE INDEX task_result_worker ON task_result (worker, row_id);
 
 -- The id prefixes of the insights that a task's agent has seen. `verdict`: helped, wrong or NULL.
 CREATE TABLE task_insight (
-    task    INTEGER NOT NULL,
-    insight TEXT NOT NULL,
+    task_row_id    INTEGER NOT NULL,
+    insight_id TEXT NOT NULL,
     verdict TEXT,
-    PRIMARY KEY (task, insight)
+    PRIMARY KEY (task_row_id, insight_id)
 ) WITHOUT ROWID;
 
 
@@ -868,7 +868,7 @@ CREATE TABLE task_insight (
 
 -- The tables of `peer.storage.tasks.transfers`. A `channel` is another peer and a repository.
 CREATE TABLE transfer_pending (
-    n           INTEGER PRIMARY KEY,
+    row_id           INTEGER PRIMARY KEY,
     item        TEXT NOT NULL,
     sender      TEXT NOT NULL,
     purpose     TEXT NOT NULL,
@@ -886,16 +886,16 @@ CREATE TABLE transfer_commit (
     sent      INTEGER NOT NULL DEFAULT 0,
     confirmed INTEGER NOT NULL DEFAULT 0,
     verified  INTEGER NOT NULL DEFAULT 0,
-    used      INTEGER NOT NULL,
+    last_use      INTEGER NOT NULL,
     PRIMARY KEY (channel, hash)
 ) WITHOUT ROWID;
 
 CREATE TABLE transfer_bundle (
-    n        INTEGER PRIMARY KEY,
+    row_id        INTEGER PRIMARY KEY,
     channel  TEXT NOT NULL,
     heads    TEXT NOT NULL,
     parts    TEXT NOT NULL,
-    reusable INTEGER NOT NULL
+    is_reusable INTEGER NOT NULL
 );
 
 -- `subject` is the id of a task or a merge queue.
@@ -912,7 +912,7 @@ CREATE TABLE transfer_error (
     subject  TEXT PRIMARY KEY,
     attempt  INTEGER NOT NULL,
     reason   TEXT NOT NULL,
-    fixable  INTEGER NOT NULL
+    is_fixable  INTEGER NOT NULL
 ) WITHOUT ROWID;
 
 
@@ -921,7 +921,7 @@ CREATE TABLE transfer_error (
 -- Interactive runs of agent programs; see `peer.storage.sessions.agent_sessions`. A session is live while
 -- `ended_at` is NULL and a process holds the file lock named `lock`. Row ids are never reused.
 CREATE TABLE agent_session (
-    n             INTEGER PRIMARY KEY AUTOINCREMENT,
+    id             INTEGER PRIMARY KEY AUTOINCREMENT,
     name          TEXT NOT NULL,
     program       TEXT NOT NULL,
     instance      TEXT NOT NULL,
@@ -945,7 +945,7 @@ CREATE UNIQUE INDEX agent_session_name ON agent_session (name) WHERE ended_at IS
 -- The messages that agents sent. `session` is 0 for an agent that is not a registered session.
 CREATE TABLE agent_sent (
     item        TEXT PRIMARY KEY,
-    session     INTEGER NOT NULL,
+    session_id     INTEGER NOT NULL,
     is_question INTEGER NOT NULL,
     wake_depth  INTEGER NOT NULL
 ) WITHOUT ROWID;
@@ -962,7 +962,7 @@ CREATE TABLE agent_inbox (
     from_session TEXT,
     repository   TEXT,
     wake_depth   INTEGER NOT NULL DEFAULT 0,
-    session      INTEGER,
+    session_id      INTEGER,
     routed_at    INTEGER,
     reserved_for INTEGER,
     shown_to     INTEGER
@@ -970,24 +970,24 @@ CREATE TABLE agent_inbox (
 
 -- The tasks that sessions submitted. `seen_cause`: the end of the task that the session was shown.
 CREATE TABLE agent_task (
-    task         TEXT PRIMARY KEY,
-    session      INTEGER NOT NULL,
+    task_id         TEXT PRIMARY KEY,
+    session_id      INTEGER NOT NULL,
     wake_depth   INTEGER NOT NULL,
     seen_cause   TEXT
 ) WITHOUT ROWID;
-CREATE INDEX agent_task_session ON agent_task (session);
+CREATE INDEX agent_task_session ON agent_task (session_id);
 
 -- The tasks that sessions took to do themselves; see `peer.sessions.claims`.
 CREATE TABLE agent_claim (
-    task    TEXT PRIMARY KEY,
-    session INTEGER NOT NULL
+    task_id    TEXT PRIMARY KEY,
+    session_id INTEGER NOT NULL
 ) WITHOUT ROWID;
 
 -- Wake-ups and continued turns. `state`: `pending`, `confirmed` once a turn began, or `failed`.
 -- `age_ms`: the home's age, on which the rate limits are measured.
 CREATE TABLE agent_wake (
-    n          INTEGER PRIMARY KEY AUTOINCREMENT,
-    session    INTEGER NOT NULL,
+    id          INTEGER PRIMARY KEY AUTOINCREMENT,
+    session_id    INTEGER NOT NULL,
     mechanism  TEXT NOT NULL,
     wake_depth INTEGER NOT NULL,
     sent_at    INTEGER NOT NULL,
@@ -996,31 +996,31 @@ CREATE TABLE agent_wake (
     settled_at INTEGER
 );
 CREATE INDEX agent_wake_age ON agent_wake (age_ms);
-CREATE INDEX agent_wake_pending ON agent_wake (session) WHERE state = 'pending';
+CREATE INDEX agent_wake_pending ON agent_wake (session_id) WHERE state = 'pending';
 
 -- The latest decision about each cause of a wake-up: either the `wake` that it is part of, or the
 -- reason why it was `withheld`. `cause` is an item id, or `FinishedTask.cause` for a task.
 -- `reported`: the reason has been shown in the agent program.
 CREATE TABLE agent_wake_cause (
     cause      TEXT NOT NULL,
-    session    INTEGER NOT NULL,
-    wake       INTEGER,
+    session_id    INTEGER NOT NULL,
+    wake_id       INTEGER,
     withheld   TEXT,
     decided_at INTEGER NOT NULL,
     reported   INTEGER NOT NULL DEFAULT 0,
-    PRIMARY KEY (cause, session)
+    PRIMARY KEY (cause, session_id)
 ) WITHOUT ROWID;
-CREATE INDEX agent_wake_cause_withheld ON agent_wake_cause (session) WHERE withheld IS NOT NULL;
+CREATE INDEX agent_wake_cause_withheld ON agent_wake_cause (session_id) WHERE withheld IS NOT NULL;
 
 -- The files that local sessions edited recently. `path` is relative to the working tree `root`.
 CREATE TABLE agent_edit (
-    session     INTEGER NOT NULL,
+    session_id     INTEGER NOT NULL,
     root        TEXT NOT NULL,
     repository  TEXT NOT NULL,
     root_commit TEXT NOT NULL,
     path        TEXT NOT NULL,
     edited_at   INTEGER NOT NULL,
-    PRIMARY KEY (session, root, path)
+    PRIMARY KEY (session_id, root, path)
 ) WITHOUT ROWID;
 
 -- The recent collision warnings. `reader` identifies the warned agent, and `editor` is the address

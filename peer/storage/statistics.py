@@ -31,7 +31,7 @@ def has_task_work(db: Database) -> bool:
     sources = [
         *(f"task WHERE state = '{state}'" for state in states),
         "transfer_pending",
-        "task_subscriber CROSS JOIN task ON row_id = task WHERE coordinator = ''"
+        "task_subscriber CROSS JOIN task ON row_id = task_row_id WHERE coordinator = ''"
         " AND sent_revision < revision",
     ]
     query = " UNION ALL ".join(f"SELECT 1 FROM {source}" for source in sources)
@@ -45,11 +45,11 @@ def summarize_knowledge(db: Database) -> str:
     retraction change it only on the next day.
     """
     [row] = db.read(
-        "SELECT (SELECT n || id FROM node ORDER BY n DESC LIMIT 1),"
+        "SELECT (SELECT row_id || id FROM node ORDER BY row_id DESC LIMIT 1),"
         " (SELECT count(*) || ' ' || total(length(keys)) FROM document),"
-        " (SELECT count(*) FROM carried), (SELECT count(*) FROM evidence),"
-        " (SELECT group_concat(name) FROM self WHERE name BETWEEN 'muted:' AND 'muted;'),"
-        " (SELECT value / ? FROM self WHERE name = 'lived_ms')",
+        " (SELECT count(*) FROM forwarded_item), (SELECT count(*) FROM misbehaviour),"
+        " (SELECT group_concat(name) FROM key_value WHERE name BETWEEN 'muted:' AND 'muted;'),"
+        " (SELECT value / ? FROM key_value WHERE name = 'lived_ms')",
         DAY_MS,
     )
     return repr(tuple(row)) if row[0] else ""
@@ -62,22 +62,22 @@ def summarize_pending_actions(db: Database) -> str:
         " WHERE resolved_ms IS NULL AND severity = 'critical'"
         " UNION ALL SELECT count(*), total(since_ms) FROM task"
         " WHERE (state = 'review' OR state = 'needs_input' OR state = 'failed')"
-        " UNION ALL SELECT count(*), total(at) FROM ask WHERE state = 'open'"
+        " UNION ALL SELECT count(*), total(requested_ms) FROM approval_request WHERE state = 'open'"
     )
     return " ".join(f"{count}:{total:.0f}" for count, total in rows)
 
 
 def get_last_item_row_id(db: Database) -> int:
     """Return the row id of the newest stored item, or 0 if there is none."""
-    return _query_count(db, "SELECT coalesce(max(n), 0) FROM item")
+    return _query_count(db, "SELECT coalesce(max(row_id), 0) FROM item")
 
 
 def has_question_since(db: Database, day: int) -> bool:
     """Return whether a question was asked or received since the home was `day` days old."""
     # The second condition selects the partial index `node_kind`.
     row = db.read_one(
-        "SELECT seen FROM node WHERE kind = 'question' AND kind <> 'insight'"
-        " ORDER BY n DESC LIMIT 1"
+        "SELECT received_day FROM node WHERE kind = 'question' AND kind <> 'insight'"
+        " ORDER BY row_id DESC LIMIT 1"
     )
     return row is not None and row[0] >= day
 
@@ -94,7 +94,7 @@ def summarize_question_tasks(db: Database) -> str:
 def has_urgent_item_after(db: Database, row_id: int) -> bool:
     """Return whether an approval request, an escalation or a question arrived after an item."""
     query = (
-        "SELECT 1 FROM item NOT INDEXED WHERE n > ? AND mine = 0"
+        "SELECT 1 FROM item NOT INDEXED WHERE row_id > ? AND is_local = 0"
         " AND kind IN ('request', 'escalation', 'question') LIMIT 1"
     )
     return db.read_one(query, row_id) is not None
@@ -167,7 +167,7 @@ def list_published_alerts(db: Database) -> list[bytes]:
     """Return the encoded alerts that members have published, last received first."""
     rows = db.read(
         "SELECT data FROM item WHERE kind = 'alert' AND audience = 'all' AND understood"
-        " AND state NOT IN ('asked', 'dropped', 'cancelled', 'erased') ORDER BY n DESC"
+        " AND state NOT IN ('held', 'dropped', 'cancelled', 'erased') ORDER BY row_id DESC"
     )
     return [row[0] for row in rows]
 
@@ -182,16 +182,16 @@ def count_unacknowledged_messages(db: Database) -> dict[str, int]:
     paged: dict[int, int] = dict(
         db.read(
             # CROSS JOIN makes SQLite start from the few open pages.
-            "SELECT placed_at IS NOT NULL, count(*) FROM own_page CROSS JOIN item"
-            " ON item.mine = 1 AND item.epoch = own_page.epoch"
-            " AND item.audience = own_page.audience AND item.seq = own_page.seq"
-            " WHERE covered_at IS NULL AND own_page.audience <> 'all'"
+            "SELECT delivered_at IS NOT NULL, count(*) FROM outgoing_page CROSS JOIN item"
+            " ON item.is_local = 1 AND item.epoch = outgoing_page.epoch"
+            " AND item.audience = outgoing_page.audience AND item.seq = outgoing_page.seq"
+            " WHERE acknowledged_at IS NULL AND outgoing_page.audience <> 'all'"
             " AND item.state = 'paged' AND item.kind <> 'relay' GROUP BY 1"
         )
     )
     expired = _query_count(
         db,
-        "SELECT count(*) FROM item WHERE mine = 1 AND state = 'expired' AND kind <> 'relay'",
+        "SELECT count(*) FROM item WHERE is_local = 1 AND state = 'expired' AND kind <> 'relay'",
     )
     return {
         "queued": waiting + paged.get(0, 0),
@@ -206,8 +206,9 @@ def get_item_position(db: Database, row_id: int) -> tuple[str, int] | None:
     The epoch identifies the author's database instance, and `seq` is the page's number.
     """
     row = db.read_one(
-        "SELECT coalesce(item.epoch, stream.epoch), item.seq FROM item"
-        " LEFT JOIN stream ON stream.n = item.stream WHERE item.n = ?",
+        "SELECT coalesce(item.epoch, incoming_stream.epoch), item.seq FROM item"
+        " LEFT JOIN incoming_stream ON incoming_stream.row_id = item.stream_row_id"
+        " WHERE item.row_id = ?",
         row_id,
     )
     return None if row is None or None in row else (row[0], row[1])
@@ -218,20 +219,20 @@ class OpenPagePosition(NamedTuple):
 
     Attributes:
         rank: The position, starting at 1 for the oldest page.
-        pulled: Whether the page is in the local outbox, for the recipient to pull.
+        in_outbox: Whether the page is in the local outbox, for the recipient to pull.
     """
 
     rank: int
-    pulled: bool
+    in_outbox: bool
 
 
 def get_open_page_positions(db: Database, audience: str) -> dict[int, OpenPagePosition]:
     """Return the queue position of each unacknowledged message to a recipient, by row id."""
     rows = db.read(
-        "SELECT item.n, page.rank, page.pulled FROM"
-        " (SELECT epoch, audience, seq, pulled, row_number() OVER (ORDER BY n) AS rank"
-        " FROM own_page WHERE audience = ? AND covered_at IS NULL) AS page"
-        " JOIN item ON item.mine = 1 AND item.epoch = page.epoch"
+        "SELECT item.row_id, page.rank, page.in_outbox FROM"
+        " (SELECT epoch, audience, seq, in_outbox, row_number() OVER (ORDER BY row_id) AS rank"
+        " FROM outgoing_page WHERE audience = ? AND acknowledged_at IS NULL) AS page"
+        " JOIN item ON item.is_local = 1 AND item.epoch = page.epoch"
         " AND item.audience = page.audience AND item.seq = page.seq",
         audience,
     )
@@ -240,7 +241,7 @@ def get_open_page_positions(db: Database, audience: str) -> dict[int, OpenPagePo
 
 def count_built_pages(db: Database) -> dict[str, int]:
     """Count all pages that the local peer ever built, as `messages` and `feed`."""
-    rows = db.read("SELECT audience = 'all', sum(seq) FROM own_stream GROUP BY 1")
+    rows = db.read("SELECT audience = 'all', sum(seq) FROM outgoing_stream GROUP BY 1")
     pages: dict[int, int] = dict(rows)
     return {"messages": pages.get(0, 0), "feed": pages.get(1, 0)}
 

@@ -311,7 +311,7 @@ def _record_failure(
     with peer.home.transaction():
         if peer.home.received.record_failure(pending.row_id) < MAX_ATTEMPTS:
             return
-        peer.home.received.set_item_state([pending.row_id], "set-aside", peer.clock.wall_ms())
+        peer.home.received.set_item_state([pending.row_id], "quarantined", peer.clock.wall_ms())
         if pending.audience == peer.address:
             peer.home.received.schedule_receipt(pending.author)
         peer.home.quarantine.add(

@@ -35,7 +35,7 @@ def summarize_inputs(peer: LocalPeer) -> str:
         statistics.summarize_knowledge(db),
         statistics.summarize_question_tasks(db),
         sorted(
-            (name, neighbour.state, neighbour.work, neighbour.next_ms // _INTERVAL_STEP_MS)
+            (name, neighbour.state, neighbour.work, neighbour.next_tick_ms // _INTERVAL_STEP_MS)
             for name, neighbour in peer.home.neighbours.all().items()
         ),
         get_enabled_at_ms(peer),

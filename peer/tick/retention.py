@@ -234,7 +234,7 @@ def _prune_feed(peer: LocalPeer, retention: RetentionStore, day: int, report: Ti
     expired_ids = {page.row_id for page in expired}
     due = {item.row_id for item in lasting if item.page_id is None or item.page_id in expired_ids}
     if due:
-        soon_id = retention.get_cutoff(day - FEED_PAGE_DAYS + EARLY_RENEWAL_DAYS).page
+        soon_id = retention.get_cutoff(day - FEED_PAGE_DAYS + EARLY_RENEWAL_DAYS).page_row_id
         due.update(item.row_id for item in lasting if (item.page_id or 0) <= soon_id)
     with peer.home.transaction(durable=False):
         peer.home.state.put(_EXTRA_PAGES_KEY, extra_pages)

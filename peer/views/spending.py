@@ -107,8 +107,10 @@ def _read_neighbour(
         return MemberUsage(address, "removed", None, entries)
     if neighbour is None:
         return MemberUsage(address, "silent", None, entries)
-    reported_ms = min(neighbour.seen_wall, neighbour.at + spending.get_clock_shift_ms(peer, name))
-    is_overdue = peer.clock.wall_ms() - reported_ms > 2 * neighbour.next_ms + 60_000
+    reported_ms = min(
+        neighbour.seen_wall_ms, neighbour.at + spending.get_clock_shift_ms(peer, name)
+    )
+    is_overdue = peer.clock.wall_ms() - reported_ms > 2 * neighbour.next_tick_ms + 60_000
     state = "left" if neighbour.lifecycle == "left" else "stale" if is_overdue else "current"
     return MemberUsage(address, state, reported_ms, entries)
 

@@ -211,7 +211,7 @@ def _get_last_renewal(peer: LocalPeer, task: Task) -> str | None:
         return None
     neighbour = peer.home.neighbours.all().get(peer.short_name(task.assignee or ""))
     return (
-        format_timestamp(neighbour.seen_wall)
+        format_timestamp(neighbour.seen_wall_ms)
         if neighbour and task.lease_id in neighbour.work
         else None
     )

@@ -262,7 +262,7 @@ def _build_status(
         value=proposal.value,
         reason=proposal.reason,
         sender=to_short_name(proposal.author, peer.identity.cluster),
-        at=format_timestamp(proposal.timestamp_ms),
+        at=format_timestamp(proposal.at),
         state=state,
         version=proposal.version,
         roster=proposal.roster,

@@ -326,7 +326,7 @@ def test_doctor_warns_if_clock_is_behind_other_peers(cli: PeerCli) -> None:
     rows = list(homes.get_neighbours(home).values())
     assert not list_finding_texts(checks._check_clock(identity, home, SystemClock()), "warn")
     late = [
-        row._replace(name=name, seen_wall=row.seen_wall - 600_000)
+        row._replace(name=name, seen_wall_ms=row.seen_wall_ms - 600_000)
         for name, row in zip(("a", "b", "c"), rows * 2, strict=False)
     ]
     with home.transaction():

@@ -149,14 +149,14 @@ class _HomeSnapshot:
             self.pending = [
                 *((row.audience, "page", row.seq) for row in homes.list_pages(db) if row.is_open),
                 *(
-                    (row.audience, "item", row.n)
+                    (row.audience, "item", row.row_id)
                     for row in homes.list_written(db)
                     if row.is_waiting
                 ),
                 *(
-                    (row.audience, "approval of item", row.n)
+                    (row.audience, "approval of item", row.row_id)
                     for row in homes.list_written(db)
-                    if row.state == "asked"
+                    if row.state == "held"
                 ),
             ]
 

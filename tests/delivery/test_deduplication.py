@@ -161,9 +161,9 @@ def test_replayed_receipt_acknowledges_nothing() -> None:
     assert network.count_open_pages("core", "scout") == 1, "the old receipt closes nothing"
     assert network.problem_keys("core") == []
     numbers = [
-        receipt.n
+        receipt.seq
         for receipt in homes.list_receipts(network.peers["core"])
-        if receipt.reader == f"scout@{CLUSTER}" and not receipt.over
+        if receipt.reader == f"scout@{CLUSTER}" and not receipt.epoch_ended
     ]
     assert numbers[-1] > canonical.decode(old)["signed"]["seq"]
     network.run_rounds(3)

@@ -296,10 +296,10 @@ def test_peer_detects_its_clone_despite_junk_flood_in_its_broadcast_folder(
     network = make_network()
     network.send("core", "all", make_insight("one"))
     nodes = network.memory.get_folder_nodes(layout.feed_folder("core"))
-    [own_page] = nodes
+    [outgoing_page] = nodes
     nodes.update({f"2222{index:04}".translate(DIGITS) + ".1.page": b"torn" for index in range(400)})
     calls = network.record_calls("core", lambda: network.tick_on_current_share("core"))
-    assert ("read", f"{layout.feed_folder('core')}/{own_page}") not in calls, (
+    assert ("read", f"{layout.feed_folder('core')}/{outgoing_page}") not in calls, (
         "a page with the right size need not be read"
     )
     name, data, _ = network.forge_page("core", "all", seq=2, prev="0" * 64)

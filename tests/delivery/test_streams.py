@@ -48,7 +48,7 @@ def test_two_different_pages_with_same_number_block_delivery_and_are_kept_as_pro
         f"forked_stream:{core.address}:{homes.get_epoch(core)}"
     ]
     [evidence] = homes.list_proofs(scout)
-    assert (evidence.about, evidence.kind, evidence.by) == (
+    assert (evidence.offender, evidence.kind, evidence.key) == (
         core.address,
         "equivocation",
         core.signer.key,
@@ -248,7 +248,7 @@ def test_broadcasts_are_blocked_if_authors_heartbeat_contradicts_a_received_page
     assert network.processed("smith") == ["core: for smith"]
     assert network.processed("scout") == ["core: for scout"]
     assert any(key.startswith("forked_stream:core@") for key in network.problem_keys("scout"))
-    assert core.address in [proof.about for proof in homes.list_proofs(network.peers["scout"])]
+    assert core.address in [proof.offender for proof in homes.list_proofs(network.peers["scout"])]
     assert network.problem_keys("smith") == []
 
 
@@ -278,7 +278,7 @@ def test_author_showing_readers_different_broadcasts_is_detected_through_heartbe
     for reader in versions:
         assert f"core: for {reader}" in network.processed(reader)
         [evidence] = homes.list_proofs(network.peers[reader])
-        assert (evidence.about, evidence.kind) == (core.address, "equivocation")
+        assert (evidence.offender, evidence.kind) == (core.address, "equivocation")
         first, second = evidence.data.split(b"\n")
         assert prove_equivocation(first, second, network.network).seq == 1
         assert network.problem_keys(reader) == [

@@ -89,7 +89,7 @@ def _check_receipts(world: World, name: str) -> Iterator[str]:
     for receipt in homes.list_receipts(peer):
         path = layout.receipt_path(receipt.reader.partition("@")[0], CLUSTER, name)
         if receipt.data not in {_extract_payload(data) for data in world.genuine[path]}:
-            yield f"accepted receipt {receipt.n}, which {receipt.reader} never signed"
+            yield f"accepted receipt {receipt.seq}, which {receipt.reader} never signed"
     if any(page.refused is not None for page in homes.list_pages(peer)):
         yield "wrongly treats one of its own pages as refused"
     if homes.list_stopped_streams(peer):
@@ -102,9 +102,9 @@ def _check_pages(world: World, name: str) -> Iterator[str]:
         for author, peer in world.network.peers.items()
         for page in homes.list_pages(peer)
     }
-    streams = {stream.n: stream for stream in homes.list_streams(world.network.peers[name])}
+    streams = {stream.row_id: stream for stream in homes.list_streams(world.network.peers[name])}
     for page in homes.list_received_pages(world.network.peers[name]):
-        _, author, epoch, audience, *_ = streams[page.stream]
+        _, author, epoch, audience, *_ = streams[page.stream_row_id]
         if signed.get((author, epoch, audience, page.seq)) != page.digest or page.refused:
             yield (
                 f"stores page {page.seq} to {audience}, which {author} never signed "
@@ -113,10 +113,13 @@ def _check_pages(world: World, name: str) -> Iterator[str]:
     for stream in streams.values():
         if stream.frozen:
             yield f"froze a stream of {stream.author} by {stream.frozen}"
-        genuine_digest = signed.get((stream.author, stream.epoch, "all", stream.announced))
-        if stream.announced and (genuine_digest is None or genuine_digest != stream.announced_hash):
+        genuine_digest = signed.get((stream.author, stream.epoch, "all", stream.announced_seq))
+        if stream.announced_seq and (
+            genuine_digest is None or genuine_digest != stream.announced_hash
+        ):
             yield (
-                f"expects page {stream.announced} in the feed of {stream.author}, which does not "
+                f"expects page {stream.announced_seq} in the feed of {stream.author}, "
+                "which does not "
                 "exist"
             )
 
@@ -130,7 +133,7 @@ def _check_no_alarms(world: World, name: str) -> Iterator[str]:
         yield f"paused itself: {homes.get_pause_reason(peer)}"
     for proof in homes.list_proofs(peer):
         if proof.kind not in ("endorsement", "dispute"):
-            yield f"accuses {proof.about} of {proof.kind}"
+            yield f"accuses {proof.offender} of {proof.kind}"
 
 
 def _check_processed_once(world: World, name: str) -> Iterator[str]:

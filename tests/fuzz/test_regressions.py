@@ -39,7 +39,7 @@ def test_special_or_oversized_file_is_quarantined_once_with_the_violated_rule(
         write_node(network, path, node)
         network.tick("scout")
     [entry] = homes.list_quarantined(network.peers["scout"])
-    assert (entry.file, entry.rule, entry.times) == (path, rule, 3)
+    assert (entry.file, entry.rule, entry.occurrences) == (path, rule, 3)
     assert entry.reason
     network.run_rounds(4)
     assert network.processed("core") == ["scout: one"]

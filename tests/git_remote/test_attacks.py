@@ -183,7 +183,7 @@ def test_message_is_not_shown_as_delivered_before_its_push(team, https_server) -
         peer = open_peer(*select_identity(str(team.kay.home), "peers", "kay", None))
         with closing(peer.home):
             (message,) = homes.list_unacknowledged(peer)
-            write_times.append(message.placed_at)
+            write_times.append(message.delivered_at)
 
     https_server.on_push = record_write_times
     team.kay("send", "scout", "hello")

@@ -268,7 +268,7 @@ def test_approval_is_bound_to_exact_item_author_audience_and_network() -> None:
     other = network.send("core", "all", make_insight("poison")).ids[0]
     network.run_rounds(2)
     assert list_from_core(network) == ["core: copper"], "an approval covers only its own item"
-    assert homes.get_message(core, other).state == "asked"
+    assert homes.get_message(core, other).state == "held"
     digest = "1" * 64
     hashes = {compute_request_hash(network.network, "core@lab.eu", "all", digest)}
     hashes.add(compute_request_hash("f" * 64, "core@lab.eu", "all", digest))

@@ -118,15 +118,15 @@ def test_search_filters_return_exactly_the_matching_items(
         (NodeFilter(author=SMITH), lambda row_id: nodes[row_id].author == SMITH),
         (NodeFilter(cluster="lab.us"), lambda row_id: nodes[row_id].author == REMOTE_AUTHOR),
         (NodeFilter(kinds=("question",)), lambda row_id: nodes[row_id].kind == "question"),
-        (NodeFilter(since_ms=50_000), lambda row_id: nodes[row_id].timestamp_ms >= 50_000),
-        (NodeFilter(until_ms=50_000), lambda row_id: nodes[row_id].timestamp_ms < 50_000),
+        (NodeFilter(since_ms=50_000), lambda row_id: nodes[row_id].at >= 50_000),
+        (NodeFilter(until_ms=50_000), lambda row_id: nodes[row_id].at < 50_000),
         (NodeFilter(above=190), lambda row_id: row_id > 190),
         (NodeFilter(public=True), lambda row_id: nodes[row_id].audience == "all"),
         (
             NodeFilter(kinds=SEARCHABLE_KINDS, topic="metal", until_ms=90_000, author=SCOUT),
             lambda row_id: (
                 "metal" in topics[row_id]
-                and nodes[row_id].timestamp_ms < 90_000
+                and nodes[row_id].at < 90_000
                 and nodes[row_id].author == SCOUT
             ),
         ),
@@ -223,7 +223,7 @@ def test_item_erased_concurrently_is_not_added_to_the_index(
 
     monkeypatch.setattr(home.db, "atomic", erased_first)
     assert search_index(home, "mirror") == [1]
-    assert home.db.read("SELECT count(*) FROM known_words WHERE known_words MATCH 'vault'") == [
+    assert home.db.read("SELECT count(*) FROM knowledge_fts WHERE knowledge_fts MATCH 'vault'") == [
         (0,)
     ]
 
@@ -264,9 +264,9 @@ def test_endorsements_and_disputes_are_not_indexed_for_search() -> None:
         == [1]
     )
     assert home.knowledge_index.count(NodeFilter()) == 1
-    changes = home.db.get_change_stamp("known_words")
+    changes = home.db.get_change_stamp("knowledge_fts")
     home.knowledge_index.update()
-    assert home.db.get_change_stamp("known_words") == changes, "nothing is new"
+    assert home.db.get_change_stamp("knowledge_fts") == changes, "nothing is new"
 
 
 def test_get_matched_words_returns_query_words_found_in_each_item(indexed_home: Home) -> None:
@@ -285,7 +285,7 @@ def test_erasing_an_item_removes_its_words_from_the_index() -> None:
     with home.transaction():
         home.knowledge.erase(SCOUT, item.id, lambda data: data)
     assert search_index(home, "vault mirror") == [2]
-    rows = home.db.read("SELECT count(*) FROM known_words WHERE known_words MATCH 'vault'")
+    rows = home.db.read("SELECT count(*) FROM knowledge_fts WHERE knowledge_fts MATCH 'vault'")
     assert rows == [(0,)]
 
 

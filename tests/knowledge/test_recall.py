@@ -123,7 +123,7 @@ class TestSearchableItems:
         network.send("core", "all", make_insight(SECRET))
         assert recall_texts(network.peers["core"], "vault") == []
 
-    @pytest.mark.parametrize(("verdict", "state"), [("approve", "asked"), ("forbidden", "dropped")])
+    @pytest.mark.parametrize(("verdict", "state"), [("approve", "held"), ("forbidden", "dropped")])
     def test_queued_insight_blocked_by_new_charter_stops_being_searchable(
         self, verdict: Any, state: str
     ) -> None:

@@ -16,7 +16,7 @@ from tests.support.network import make_insight, make_network
 UNAVAILABLE = Fault(name="unavailable", times=-1)
 
 
-@pytest.mark.parametrize(("verdict", "state"), [("approve", "asked"), ("forbidden", "dropped")])
+@pytest.mark.parametrize(("verdict", "state"), [("approve", "held"), ("forbidden", "dropped")])
 def test_queued_insight_blocked_by_new_charter_is_removed_from_knowledge(
     verdict: Any, state: str
 ) -> None:

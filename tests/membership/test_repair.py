@@ -987,7 +987,7 @@ def test_crash_during_repair_loses_no_readable_rows(
     repair_home(str(path.parent), core.identity, network.clock, core.entropy)
     core = network.open("core")
     assert homes.list_processed_texts(core) == ["scout: processed before"]
-    assert [item.tries for item in homes.list_received(core)] == [0]
+    assert [item.failed_attempts for item in homes.list_received(core)] == [0]
     network.run_rounds(4)
     assert homes.list_processed_texts(network.peers["scout"]) == ["core: waits"]
     assert homes.list_problems(network.peers["scout"]) == []

@@ -77,9 +77,12 @@ def test_outbox_listing_puts_own_messages_ahead_of_junk_files_and_counts_the_jun
     nodes = share.get_folder_nodes(outbox.outbox_folder("core", to))
     nodes.update({f"aaaaaaaa.{n}.page": b"" for n in range(1, 10)})
     nodes.update({f"0junk{n}": b"" for n in range(9)} | {".tmp": b"", "a b": b""})
-    own_page = PageName("core", "zzzzzzz2", 7)
+    outgoing_page = PageName("core", "zzzzzzz2", 7)
     for list_pages, size in ((outbox.list_own_pages, None), (outbox.list_own_page_sizes, 4)):
-        listing = list_pages(share, "core", to, lambda page: page == own_page)
-        assert list(listing.sizes) == [own_page, *(PageName("core", "aaaaaaaa", n) for n in (1, 2))]
-        assert listing.sizes[own_page] == size
+        listing = list_pages(share, "core", to, lambda page: page == outgoing_page)
+        assert list(listing.sizes) == [
+            outgoing_page,
+            *(PageName("core", "aaaaaaaa", n) for n in (1, 2)),
+        ]
+        assert listing.sizes[outgoing_page] == size
         assert listing.junk_count == 11

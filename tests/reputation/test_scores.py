@@ -144,7 +144,7 @@ def test_signing_conflicting_pages_lowers_reputation_until_key_is_declared_compr
         network.tick("core")
     core = network.peers["core"]
     (proof,) = homes.list_proofs(core)
-    assert (proof.about, proof.kind, proof.by) == (scout.address, "equivocation", signer.key)
+    assert (proof.offender, proof.kind, proof.key) == (scout.address, "equivocation", signer.key)
     assert get_trust(network, "core", "scout") == pytest.approx(1 / 7)
     network.rekey("scout", "retired")
     network.run_rounds(2)

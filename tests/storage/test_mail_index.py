@@ -84,10 +84,10 @@ def test_deleted_items_are_removed_from_the_index(network: Network) -> None:
     home = network.peers["scout"].home
     assert search_texts(network, "scout", "tin") == ["a tin roof"]
     with home.transaction():
-        (last,) = home.db.read("SELECT max(n) FROM item")
+        (last,) = home.db.read("SELECT max(row_id) FROM item")
         home.db.write("DELETE FROM item")
     assert search_texts(network, "scout", "tin") == []
-    assert home.db.read("SELECT count(*) FROM words, indexed") == [(0,)]
+    assert home.db.read("SELECT count(*) FROM mail_fts, indexed_item") == [(0,)]
     network.send("scout", "core", "a new roof")
     assert search_texts(network, "scout", "roof") == ["a new roof"]
     assert last[0] >= 5
@@ -101,8 +101,8 @@ def test_daily_retention_prunes_the_search_index(
     home = network.peers["scout"].home
     assert len(search_texts(network, "scout", "copper")) == 3
     network.run_rounds(10, hours=24)
-    assert home.db.read("SELECT count(*) FROM indexed") == [(0,)]
-    assert home.db.read("SELECT count(*) FROM words") == [(0,)]
+    assert home.db.read("SELECT count(*) FROM indexed_item") == [(0,)]
+    assert home.db.read("SELECT count(*) FROM mail_fts") == [(0,)]
 
 
 def test_indexing_runs_in_batches_and_reports_progress(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,7 @@ from peer.storage import Home, create_home, open_home
 from peer.storage.key_value import KeyValueStore
 from tests.support.network import SeededEntropy
 
-NAMES_SQL = "SELECT name FROM self WHERE name LIKE 'x%' ORDER BY 1"
+NAMES_SQL = "SELECT name FROM key_value WHERE name LIKE 'x%' ORDER BY 1"
 
 
 @pytest.fixture(params=["memory", "file"])
@@ -117,7 +117,7 @@ def test_listing_stored_keys_by_prefix_reflects_puts_and_deletes(home: Home) -> 
 
 def test_query_cache_size_is_limited(home: Home) -> None:
     for number in range(1_000):
-        home.db.read_cached("SELECT name FROM self WHERE name = ?", str(number))
+        home.db.read_cached("SELECT name FROM key_value WHERE name = ?", str(number))
     assert len(home.db._query_cache) <= 200
 
 

@@ -91,7 +91,7 @@ def test_erasing_an_insight_deletes_its_search_embedding() -> None:
     with home.transaction():
         home.knowledge.erase(AUTHOR, items[1].id, lambda data: data)
     assert sorted(load_all_codes(home)) == [1, 3, 4]
-    assert home.db.read("SELECT n FROM vector ORDER BY n") == [(1,), (3,), (4,)]
+    assert home.db.read("SELECT row_id FROM vector ORDER BY row_id") == [(1,), (3,), (4,)]
     assert home.vectors.count_unembedded() == 0
 
 

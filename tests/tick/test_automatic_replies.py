@@ -337,7 +337,7 @@ def test_page_of_failing_items_does_not_block_later_items() -> None:
         network.run_rounds(3, only=["scout"])
     assert len(network.quarantined("scout")) == 300
     states = {item.state for item in homes.list_received(network.peers["scout"])}
-    assert states == {"processed", "set-aside"}
+    assert states == {"processed", "quarantined"}
 
 
 def test_tick_survives_handler_error_with_unencodable_text() -> None:

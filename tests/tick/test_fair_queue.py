@@ -116,7 +116,8 @@ def test_fair_order_yields_each_item_once_in_stream_order_without_starvation(ite
 def list_processed_in_order(network: Network, name: str) -> list[str]:
     done = [item for item in homes.list_received(network.peers[name]) if item.processed]
     return [
-        item.body["text"] for item in sorted(done, key=lambda item: (item.processed_at, item.n))
+        item.body["text"]
+        for item in sorted(done, key=lambda item: (item.processed_at, item.row_id))
     ]
 
 

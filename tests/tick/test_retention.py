@@ -382,7 +382,7 @@ def test_item_resent_in_new_page_is_processed_only_once() -> None:
     home = network.peers["scout"].home
     homes.delete_received_pages(home)  # The new epoch's receipt claims that it has no pages.
     network.run_rounds(4)
-    covered = [page.covered_at for page in homes.list_pages(network.peers["core"])]
+    covered = [page.acknowledged_at for page in homes.list_pages(network.peers["core"])]
     assert (len(covered), covered.count(0)) == (2, 1)
     assert network.processed("scout") == ["core: received"]
     assert network.count_open_pages("core", "scout") == 0

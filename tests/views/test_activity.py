@@ -51,9 +51,9 @@ def test_tick_does_not_rewrite_unchanged_liveness_history() -> None:
     network = make_network("core", "scout")
     network.run_rounds()
     home = network.peers["core"].home
-    before = homes.get_change_stamp(home, "beats")
+    before = homes.get_change_stamp(home, "liveness_history")
     network.run_rounds(2, hours=0.01)
-    assert homes.get_change_stamp(home, "beats") == before
+    assert homes.get_change_stamp(home, "liveness_history") == before
 
 
 def test_halt_appears_in_liveness_history_and_activity() -> None:

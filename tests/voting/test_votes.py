@@ -254,7 +254,7 @@ def test_double_voter_is_disqualified_and_reported_with_proof() -> None:
         assert [entry["name"] for entry in row["void"]] == ["smith"]
         assert sum(key.startswith("double_vote:") for key in network.problem_keys(name)) == 1
         [proof] = homes.list_proofs(network.peers[name], "double-vote")
-        assert proof.about == "smith@lab.eu"
+        assert proof.offender == "smith@lab.eu"
         first, second = proof.data.split(b"\n")
         entry, other = prove_double_vote(first, second, network.network)
         assert {entry.choice.value, other.choice.value} == {"slow", "fast"}

@@ -348,7 +348,7 @@ def _check_clock(identity: Identity, home: Home, clock: Clock) -> Findings:
 def _get_median_skew_ms(home: Home) -> int:
     """Return the median lead of the neighbours' clocks, or 0 with fewer than three neighbours."""
     rows = home.neighbours.all().values()
-    skews_ms = sorted(row.at - row.seen_wall for row in rows)
+    skews_ms = sorted(row.at - row.seen_wall_ms for row in rows)
     return int(skews_ms[len(skews_ms) // 2]) if len(skews_ms) >= 3 else 0
 
 

@@ -129,6 +129,7 @@ def disconnect_agent(locator: Locator, agent: Connector, *, dry_run: bool) -> Co
     )
     # The record of the original files is in the home that made the connection.
     home = connection.home if connection and os.path.isdir(connection.home) else locator.home
+    paths.refuse_old_home(home)
     placeholders = install.build_placeholders(agent.name, home, identity)
     installation = install.remove_connection(agent, placeholders, dry_run=dry_run)
 

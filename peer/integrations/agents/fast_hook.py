@@ -30,23 +30,23 @@ _NOW_MS = "(CAST(strftime('%s', 'now') AS INTEGER) * 1000)"
 # that.
 _CLEARANCE_QUERY = f"""
 SELECT began,
-    (SELECT max(value) FROM self WHERE name IN ('tick_began', 'hook_tick')) > now - 60000
-    AND (SELECT value FROM self WHERE name = 'free_until') > now
-    AND (? OR NOT EXISTS (SELECT 1 FROM self WHERE name = 'session'
+    (SELECT max(value) FROM key_value WHERE name IN ('tick_began', 'hook_tick')) > now - 60000
+    AND (SELECT value FROM key_value WHERE name = 'free_until') > now
+    AND (? OR NOT EXISTS (SELECT 1 FROM key_value WHERE name = 'session'
         AND value NOT BETWEEN 'busy ' || (now - 300000) AND 'busy~'))
-FROM (SELECT {_NOW_MS} AS now, (SELECT value FROM self WHERE name = 'tick_began') AS began)
+FROM (SELECT {_NOW_MS} AS now, (SELECT value FROM key_value WHERE name = 'tick_began') AS began)
 """
 # The caller's session, and whether the full hook has nothing to record about it. A subagent, which
 # has an `agent_id`, may run while its session is idle.
 _SESSION_QUERY = f"""
-SELECT n, (state = 'busy' OR ?) AND abs({_NOW_MS} - active_at) < 60000
+SELECT id, (state = 'busy' OR ?) AND abs({_NOW_MS} - active_at) < 60000
 FROM agent_session WHERE ended_at IS NULL AND handle = ? AND handle <> ''
 """
 _UNIDENTIFIED_SESSION_QUERY = "SELECT 1 FROM agent_session WHERE ended_at IS NULL AND handle = ''"
 # A session's working trees are its own, and any other in which the full hook has recorded an edit.
 _REPOSITORY_QUERY = """
-SELECT repository, root_commit FROM agent_session WHERE n = ?1 AND root = ?2 AND repository <> ''
-UNION ALL SELECT repository, root_commit FROM agent_edit WHERE session = ?1 AND root = ?2 LIMIT 1
+SELECT repository, root_commit FROM agent_session WHERE id = ?1 AND root = ?2 AND repository <> ''
+UNION ALL SELECT repository, root_commit FROM agent_edit WHERE session_id = ?1 AND root = ?2 LIMIT 1
 """
 _RECORD_EDIT = f"INSERT OR REPLACE INTO agent_edit VALUES (?, ?, ?, ?, ?, {_NOW_MS})"
 # This finds every collision that `peer.sessions.collisions` can find, and a few more. The
@@ -56,7 +56,8 @@ _COLLISION_QUERY = f"""
 SELECT 1 FROM (
     SELECT repository, root_commit, edited_at FROM remote_edit WHERE ?5 AND path = ?4
     UNION ALL SELECT repository, root_commit, edited_at FROM agent_edit
-    WHERE path = ?4 AND session IN (SELECT n FROM agent_session WHERE ended_at IS NULL AND n <> ?1)
+    WHERE path = ?4
+        AND session_id IN (SELECT id FROM agent_session WHERE ended_at IS NULL AND id <> ?1)
 ) WHERE edited_at >= {_NOW_MS} - {EDIT_WINDOW_MS}
     AND (?2 = '' OR repository = ?2 COLLATE NOCASE OR (root_commit = ?3 AND ?3 <> ''))
 """

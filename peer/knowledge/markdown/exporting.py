@@ -168,7 +168,7 @@ def _format_header(name: str, scope: _Scope) -> str:
 
 
 def _format_section(peer: LocalPeer, node: KnowledgeNode, body: Insight, author: str) -> str:
-    details = [format_timestamp(node.timestamp_ms)[:10], *(f"`{topic}`" for topic in body.topics)]
+    details = [format_timestamp(node.at)[:10], *(f"`{topic}`" for topic in body.topics)]
     text = _MENTION.sub(r"\\@", body.text)
     lines = [
         f"## {node.id[:8]} from {one_line(author, 200)}",

@@ -57,7 +57,9 @@ def score_mentor_candidates(
         if insights and not beliefs.evidence.is_discredited(address):
             score = scores.get(address, 0.0)
             candidates.append(
-                MentorCandidate(address, score, len(insights), neighbour.next_ms, neighbour.tick)
+                MentorCandidate(
+                    address, score, len(insights), neighbour.next_tick_ms, neighbour.tick
+                )
             )
     return candidates
 

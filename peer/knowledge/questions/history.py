@@ -57,14 +57,14 @@ class Assignment:
     Attributes:
         id: The id of the item that made the request.
         researcher: That peer's full address.
-        timestamp_ms: The time of the request by the asker's clock. It only breaks ties.
+        at: The time of the request by the asker's clock. It only breaks ties.
         stored_ms: The local wall-clock time at which the request was stored.
         outcome: The researcher's last report (see `Research.step`), or "".
     """
 
     id: str
     researcher: str
-    timestamp_ms: int
+    at: int
     stored_ms: int
     outcome: str
 
@@ -425,7 +425,7 @@ def list_live_assignments(
         )
         if pending and is_awaited and not is_silent(peer, pending):
             live.append(pending)
-    return sorted(live, key=lambda assignment: (assignment.timestamp_ms, assignment.id))
+    return sorted(live, key=lambda assignment: (assignment.at, assignment.id))
 
 
 def is_silent(peer: LocalPeer, assignment: Assignment) -> bool:
@@ -436,7 +436,9 @@ def is_silent(peer: LocalPeer, assignment: Assignment) -> bool:
 def compute_time_left(peer: LocalPeer, assignment: Assignment) -> int:
     """Return the milliseconds that a researcher has left to report; negative if it is overdue."""
     neighbour = peer.home.neighbours.all().get(peer.short_name(assignment.researcher))
-    interval_ms = min(neighbour.next_ms if neighbour else peer.next_tick_ms, _MAX_TICK_INTERVAL_MS)
+    interval_ms = min(
+        neighbour.next_tick_ms if neighbour else peer.next_tick_ms, _MAX_TICK_INTERVAL_MS
+    )
     silence_ms = max(SILENCE_MS, _SILENT_TICKS * interval_ms)
     # The absolute value ends the wait after the clock was set back, too.
     return silence_ms - abs(peer.clock.wall_ms() - assignment.stored_ms)

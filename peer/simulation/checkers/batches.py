@@ -55,5 +55,5 @@ class FlushChecker(Checker):
                     self.fail(instance.name, f"wrongly recorded receipt {body['seq']} as written")
             elif document.type == PAGE and instance.failure != "killed":
                 page = instance.home.sent.get_page(body["epoch"], body["audience"], body["seq"])
-                if page is not None and page.placed_at is not None:
+                if page is not None and page.delivered_at is not None:
                     self.fail(instance.name, f"wrongly recorded page {body['seq']} as written")

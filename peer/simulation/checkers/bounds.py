@@ -123,8 +123,9 @@ class ResourceBoundsChecker(Checker):
         document = parse_document(data)
         audience = "" if document is None else document.body["audience"]
         row = instance.home.db.read_one(
-            "SELECT count(*) FROM own_page WHERE audience = ?1 AND covered_at IS NULL AND n <"
-            " (SELECT n FROM own_page WHERE epoch = ?2 AND audience = ?1 AND seq = ?3)",
+            "SELECT count(*) FROM outgoing_page WHERE audience = ?1 AND acknowledged_at IS NULL"
+            " AND row_id < (SELECT row_id FROM outgoing_page WHERE epoch = ?2 AND audience = ?1"
+            " AND seq = ?3)",
             *(audience, "" if document is None else document.body["epoch"], page.seq),
         )
         if row is not None and row[0] >= WINDOW_PAGES:
@@ -159,9 +160,10 @@ class ResourceBoundsChecker(Checker):
             return True
         return (
             recipient.home.db.read_one(
-                "SELECT 1 FROM stream LEFT JOIN page ON stream.n = page.stream AND seq = ?4"
+                "SELECT 1 FROM incoming_stream LEFT JOIN incoming_page"
+                " ON incoming_stream.row_id = incoming_page.stream_row_id AND seq = ?4"
                 " WHERE author = ?1 AND substr(epoch, 1, 8) = ?2 AND audience = ?3"
-                " AND (seq IS NOT NULL OR kept > ?4)",
+                " AND (seq IS NOT NULL OR first_kept_seq > ?4)",
                 *(author.identity.address, page.epoch8, recipient.identity.address, page.seq),
             )
             is not None
@@ -262,7 +264,7 @@ class QuiescenceChecker(Checker):
             documents = self._count_rows(instance, EFFECTIVE_DOCUMENTS_SQL)
             documents += self._count_unknown_documents(instance)
             attached = bool(
-                self._count_rows(instance, "attachment WHERE mine = 1")
+                self._count_rows(instance, "attachment WHERE is_local = 1")
                 or self.world.drive.list_files(f"peers/{instance.name}/blobs")
             )
             # A damaged page of an ended epoch cannot be repaired. Its feed is listed and the page
@@ -365,7 +367,7 @@ class QuiescenceChecker(Checker):
                 or "no reason given"
             )
             self.fail(instance.name, f"failed to recover and is still paused: {reason}")
-        hidden = instance.home.db.read("SELECT type, digest FROM hidden")
+        hidden = instance.home.db.read("SELECT type, digest FROM withheld_document")
         if hidden:
             self.fail(
                 instance.name,
@@ -376,7 +378,8 @@ class QuiescenceChecker(Checker):
         for other in members:
             address = other.identity.address
             row = instance.home.db.read_one(
-                "SELECT count(*), min(seq) FROM own_page WHERE audience = ? AND covered_at IS NULL",
+                "SELECT count(*), min(seq) FROM outgoing_page WHERE audience = ?"
+                " AND acknowledged_at IS NULL",
                 address,
             )
             if row is not None and row[0]:
@@ -386,7 +389,7 @@ class QuiescenceChecker(Checker):
                     f"starting at page {row[1]}",
                 )
         row = instance.home.db.read_one(
-            "SELECT count(*), min(audience) FROM item WHERE mine = 1 AND state = 'waiting'"
+            "SELECT count(*), min(audience) FROM item WHERE is_local = 1 AND state = 'waiting'"
             f" AND audience IN ({', '.join('?' * (len(members) + 1))})",
             *("all", *(other.identity.address for other in members)),
         )
@@ -398,7 +401,7 @@ class QuiescenceChecker(Checker):
             )
         addresses = {other.identity.address for other in members}
         for state, author, count in instance.home.db.read(
-            "SELECT state, author, count(*) FROM item WHERE mine = 0 AND state <> 'processed'"
+            "SELECT state, author, count(*) FROM item WHERE is_local = 0 AND state <> 'processed'"
             " AND NOT (state = 'internal' AND author = ?) GROUP BY state, author",
             instance.identity.address,  # A home's own answers need no processing.
         ):

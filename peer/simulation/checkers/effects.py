@@ -37,7 +37,7 @@ class EffectsChecker(Checker):
         if not instance.honest:
             return
         row = instance.home.db.read_one(
-            "SELECT kind, author, audience FROM item WHERE id = ? AND mine = 0", item_id
+            "SELECT kind, author, audience FROM item WHERE id = ? AND is_local = 0", item_id
         )
         if row is None:
             self.fail(
@@ -52,7 +52,7 @@ class EffectsChecker(Checker):
             if kind == "announcement" and not instance.has_custom_handlers:
                 self._check_overlap_problem(instance, item_id, author, audience, item)
         elif kind in ("endorsement", "dispute") and item.get("re"):
-            condition = "target = ? AND source = (SELECT n FROM node WHERE id = ?)"
+            condition = "target = ? AND source = (SELECT row_id FROM node WHERE id = ?)"
             self._require_row(instance, item_id, "edge", condition, item["re"], item_id)
         elif kind == "alert":
             self._check_alert(instance, item_id, author, item)
@@ -62,8 +62,8 @@ class EffectsChecker(Checker):
     def _check_insight(self, instance: Instance, item_id: str, item: dict[str, Any]) -> None:
         self._require_row(instance, item_id, "node", "id = ?", item_id)
         for topic in item["body"].get("topics", ()):
-            condition = "topic = ? AND node = (SELECT n FROM node WHERE id = ?)"
-            self._require_row(instance, item_id, "about", condition, topic, item_id)
+            condition = "topic = ? AND node_row_id = (SELECT row_id FROM node WHERE id = ?)"
+            self._require_row(instance, item_id, "node_topic", condition, topic, item_id)
 
     def _check_alert(
         self, instance: Instance, item_id: str, author: str, item: dict[str, Any]
@@ -124,9 +124,9 @@ class EffectsChecker(Checker):
     ) -> None:
         """Check replies to an announcement; all simulated ones are similar enough to overlap."""
         plans = instance.home.db.read(
-            "SELECT node.seen FROM node JOIN item ON item.id = node.id WHERE item.mine = 1"
-            " AND item.kind = 'announcement' AND item.audience = 'all'"
-            " AND item.state NOT IN ('asked', 'dropped') ORDER BY node.seen"
+            "SELECT node.received_day FROM node JOIN item ON item.id = node.id"
+            " WHERE item.is_local = 1 AND item.kind = 'announcement' AND item.audience = 'all'"
+            " AND item.state NOT IN ('held', 'dropped') ORDER BY node.received_day"
         )
         may_reply = not item.get("auto") and audience == "all" and item.get("depth", 0) < MAX_DEPTH
         replies = self._count_automatic_items(instance, "re", item_id)
@@ -156,7 +156,7 @@ class EffectsChecker(Checker):
         rows = instance.home.db.read(
             "SELECT id, author FROM node WHERE kind = 'insight' AND audience = 'all'"
             " AND instr(CAST(data AS TEXT), ?) AND NOT EXISTS (SELECT 1 FROM item"
-            " WHERE item.id = node.id AND item.state IN ('asked', 'dropped'))",
+            " WHERE item.id = node.id AND item.state IN ('held', 'dropped'))",
             f"is about {subject}",
         )
         return {row[0]: row[1] for row in rows}
@@ -164,7 +164,7 @@ class EffectsChecker(Checker):
     def _is_unchallenged(self, instance: Instance, item_id: str) -> bool:
         """Return whether a home wrote an insight itself, and no item refutes or withdraws it."""
         db = instance.home.db
-        is_own = db.read_one("SELECT 1 FROM item WHERE id = ? AND mine = 1", item_id)
+        is_own = db.read_one("SELECT 1 FROM item WHERE id = ? AND is_local = 1", item_id)
         challenge = db.read_one(
             "SELECT 1 FROM edge WHERE target = ? AND link IN ('refutes', 'retracts', 'supersedes')",
             item_id,
@@ -183,8 +183,8 @@ class EffectsChecker(Checker):
     def _count_recent_questions(self, instance: Instance, author: str) -> int:
         """Count an author's questions among the last 400 processed items."""
         rows = instance.home.db.read(
-            "SELECT author, kind FROM item WHERE mine = 0 AND state = 'processed' ORDER BY n DESC"
-            " LIMIT 400"
+            "SELECT author, kind FROM item WHERE is_local = 0 AND state = 'processed'"
+            " ORDER BY row_id DESC LIMIT 400"
         )
         return sum(
             item_author == author and kind in ("question", "encrypted")
@@ -194,7 +194,8 @@ class EffectsChecker(Checker):
     def _count_automatic_items(self, instance: Instance, field: str, value: str) -> int:
         """Count recent automatic items whose "audience" or "re" field has this value."""
         rows = instance.home.db.read(
-            "SELECT audience, id FROM item WHERE mine = 1 AND auto = 1 ORDER BY n DESC LIMIT 400"
+            "SELECT audience, id FROM item WHERE is_local = 1 AND auto = 1 ORDER BY row_id DESC"
+            " LIMIT 400"
         )
         if field == "audience":
             return sum(audience == value for audience, _ in rows)
@@ -224,8 +225,8 @@ class TerminationChecker(Checker):
         for instance in self.world.list_honest_members():
             asked = Counter[str]()
             rows = instance.home.db.read(
-                "SELECT thread, kind, depth FROM item WHERE mine = 1 AND auto = 1"
-                " AND kind IN ('question', 'answer') ORDER BY n"
+                "SELECT thread, kind, depth FROM item WHERE is_local = 1 AND auto = 1"
+                " AND kind IN ('question', 'answer') ORDER BY row_id"
             )
             for thread, kind, depth in rows:
                 (asked if kind == "question" else answers)[thread] += 1
@@ -268,11 +269,11 @@ class MentoringChecker(Checker):
             self._check_relations(instance)
 
     def _check_messages(self, instance: Instance) -> None:
-        sent = self._list_mentoring_items(instance, "mine = 1 AND auto = 1")
+        sent = self._list_mentoring_items(instance, "is_local = 1 AND auto = 1")
         asked = Counter(audience for audience, step, _ in sent if step == "ask")
         if len(asked) > MAX_MENTOR_REQUESTS or any(times > 1 for times in asked.values()):
             self.fail(instance.name, f"sent too many automatic mentor requests: {dict(asked)}")
-        received = self._list_mentoring_items(instance, "mine = 0 AND state = 'processed'")
+        received = self._list_mentoring_items(instance, "is_local = 0 AND state = 'processed'")
         asks = {item_id for _, step, item_id in received if step == "ask"}
         answered = Counter[str]()
         for audience, step, item_id in sent:
@@ -299,9 +300,9 @@ class MentoringChecker(Checker):
             self.fail(instance.name, f"has too many mentors or mentees: {active}")
         for mentor in mentors:
             offers = self._list_mentoring_items(
-                instance, "mine = 0 AND state = 'processed' AND author = ?", mentor
+                instance, "is_local = 0 AND state = 'processed' AND author = ?", mentor
             )
-            asked = self._list_mentoring_items(instance, "mine = 1 AND audience = ?", mentor)
+            asked = self._list_mentoring_items(instance, "is_local = 1 AND audience = ?", mentor)
             if not any(step == "offer" for _, step, _ in offers):
                 self.fail(
                     instance.name,
@@ -320,13 +321,13 @@ class MentoringChecker(Checker):
         """Return (audience, step, id) of the mentoring items that match an SQL condition."""
         rows = instance.home.db.read(
             "SELECT audience, json_extract(CAST(data AS TEXT), '$.body.step'), id FROM item"
-            f" WHERE kind = 'mentoring' AND {condition} ORDER BY n",
+            f" WHERE kind = 'mentoring' AND {condition} ORDER BY row_id",
             *values,
         )
         return [(row[0], row[1], row[2]) for row in rows]
 
     def _read_age_ms(self, instance: Instance) -> int:
         row: tuple[Any, ...] | None = instance.home.db.read_one(
-            "SELECT value FROM self WHERE name = 'lived_ms'"
+            "SELECT value FROM key_value WHERE name = 'lived_ms'"
         )
         return 0 if row is None else int(row[0])

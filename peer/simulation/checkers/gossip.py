@@ -32,7 +32,7 @@ class GossipChecker(Checker):
         if not (
             instance.remote_identities
             and instance.honest
-            and instance.has_changed(self.name, "carried")
+            and instance.has_changed(self.name, "forwarded_item")
         ):
             return
         home, newest = self._seen.get(instance, (None, 0))
@@ -40,11 +40,12 @@ class GossipChecker(Checker):
         if home is not instance.home:  # A restored home may forward insights again.
             return
         duplicate = instance.home.db.read_one(
-            "SELECT carried.id, item.id, first.author FROM item"
-            " JOIN carried ON carried.relay = item.id"
-            " JOIN carried AS known ON known.id = carried.id"
+            "SELECT forwarded_item.id, item.id, first.author FROM item"
+            " JOIN forwarded_item ON forwarded_item.relay = item.id"
+            " JOIN forwarded_item AS known ON known.id = forwarded_item.id"
             " JOIN item AS first ON first.id = known.relay"
-            " WHERE item.mine = 1 AND item.n > ? AND first.n < item.n AND first.state <> 'new'"
+            " WHERE item.is_local = 1 AND item.row_id > ? AND first.row_id < item.row_id"
+            " AND first.state <> 'new'"
             # A relay that was taken back from a lost epoch is not a new forward (KEEP-3).
             " AND item.id NOT IN (SELECT id FROM recovered_item)",
             newest,
@@ -80,7 +81,7 @@ class GossipChecker(Checker):
         known = {row[0] for row in recipient.home.db.read("SELECT id FROM node")}
         for item_id, author in remote_identity.home.db.read(
             "SELECT id, author FROM node WHERE audience = 'all'"
-            f" AND kind IN {FORWARDED_KINDS} ORDER BY n"
+            f" AND kind IN {FORWARDED_KINDS} ORDER BY row_id"
         ):
             message = self._find_genuine_message(item_id, author)
             if item_id not in known and message is not None and message.round >= WARM_UP_ROUNDS:
@@ -93,8 +94,8 @@ class GossipChecker(Checker):
 
     def _check_forgeries_disputed(self, recipient: Instance) -> None:
         for item_id, author in recipient.home.db.read(
-            "SELECT id, author FROM node WHERE id IN (SELECT id FROM carried)"
-            " AND id NOT IN (SELECT target FROM edge WHERE link = 'refutes') ORDER BY n"
+            "SELECT id, author FROM node WHERE id IN (SELECT id FROM forwarded_item)"
+            " AND id NOT IN (SELECT target FROM edge WHERE link = 'refutes') ORDER BY row_id"
         ):
             name, _, cluster = author.partition("@")
             writer = self.world.linked[cluster].instances.get(name)
@@ -151,8 +152,8 @@ class CrossClusterMailChecker(Checker):
             return
         for author in self.world.list_honest_members():
             rows = author.home.db.read(
-                "SELECT id, audience FROM item WHERE mine = 1 AND state = 'paged' AND audience"
-                " <> 'all' ORDER BY n"
+                "SELECT id, audience FROM item WHERE is_local = 1 AND state = 'paged' AND audience"
+                " <> 'all' ORDER BY row_id"
             )
             for item_id, audience in rows:
                 name, _, cluster = audience.partition("@")

@@ -169,7 +169,7 @@ class HaltChecker(Checker):
             and operation not in ("work", "command")
         ):
             rows = instance.home.db.read(
-                "SELECT id FROM item WHERE mine = 1 AND n > ?", restrictions.newest_row_id
+                "SELECT id FROM item WHERE is_local = 1 AND row_id > ?", restrictions.newest_row_id
             )
             if rows:
                 self._require_permitted(
@@ -261,7 +261,7 @@ class HaltChecker(Checker):
         return stored
 
     def _list_hidden_orders(self, instance: Instance) -> set[str]:
-        rows = instance.home.db.read("SELECT digest FROM hidden WHERE type = ?", ORDER)
+        rows = instance.home.db.read("SELECT digest FROM withheld_document WHERE type = ?", ORDER)
         return {row[0] for row in rows}
 
     def _can_read_orders(self, instance: Instance) -> bool:
@@ -388,7 +388,10 @@ class ApprovalChecker(Checker):
         return compute_request_hash(network, address, item.audience, item.digest), address
 
     def _needs_approval(self, instance: Instance, item: _PagedItem) -> bool:
-        if instance.home.db.read_one("SELECT 1 FROM ask WHERE item = ?", item.id) is not None:
+        if (
+            instance.home.db.read_one("SELECT 1 FROM approval_request WHERE item = ?", item.id)
+            is not None
+        ):
             return True
         effect = "publish" if item.audience == "all" else "send"
         # Policy applies to both the encrypted wrapper and its content.
@@ -468,14 +471,15 @@ class AuthorizationChecker(Checker):
         """Check that stored steward documents are genuine and automatic items have a cause."""
         if not instance.honest:
             return
-        if instance.has_changed(self.name, "document", "hidden"):
+        if instance.has_changed(self.name, "document", "withheld_document"):
             self._check_documents(instance)
         home, newest = self._seen.get(instance, (instance.home, 0))
         newest = newest if home is instance.home else 0
         if not instance.has_changed(f"{self.name} items", "item"):
             return
         rows = instance.home.db.read(
-            "SELECT n, id, audience FROM item WHERE mine = 1 AND auto = 1 AND n > ? ORDER BY n",
+            "SELECT row_id, id, audience FROM item WHERE is_local = 1 AND auto = 1 AND row_id > ?"
+            " ORDER BY row_id",
             newest,
         )
         for row_id, item_id, audience in rows:
@@ -495,7 +499,7 @@ class AuthorizationChecker(Checker):
                     instance.name, f"wrongly accepted {label} ({digest[:8]}) that no steward signed"
                 )
             self._verified.add(data)
-        for (digest,) in instance.home.db.read("SELECT digest FROM hidden"):
+        for (digest,) in instance.home.db.read("SELECT digest FROM withheld_document"):
             if digest not in signed:
                 self.fail(
                     instance.name,
@@ -516,7 +520,8 @@ class AuthorizationChecker(Checker):
         if self._is_self_check_alert(instance, item, audience):
             return
         row = instance.home.db.read_one(
-            "SELECT kind, auto, state, author, depth, audience FROM item WHERE id = ? AND mine = 0",
+            "SELECT kind, auto, state, author, depth, audience FROM item WHERE id = ?"
+            " AND is_local = 0",
             item.get("re") or "",
         )
         if row is None:
@@ -556,7 +561,7 @@ class AuthorizationChecker(Checker):
         if (item["kind"], audience, item.get("depth", 0)) != ("alert", "all", 0):
             return False
         row = instance.home.db.read_one(
-            "SELECT auto, kind FROM item WHERE id = ? AND mine = 1", item.get("re") or ""
+            "SELECT auto, kind FROM item WHERE id = ? AND is_local = 1", item.get("re") or ""
         )
         return bool(instance.checks) and (item.get("re") is None or row == (1, "alert"))
 
@@ -565,7 +570,7 @@ def is_gossip_item(instance: Instance, item: dict[str, Any]) -> bool:
     """Return whether an item forwards data between clusters or replies to a forwarded item."""
     if item["kind"] in ("relay", "erasure"):
         return bool(instance.remote_identities)
-    query = "SELECT 1 FROM carried WHERE id = ?"
+    query = "SELECT 1 FROM forwarded_item WHERE id = ?"
     return instance.home.db.read_one(query, item.get("re") or "") is not None
 
 
@@ -601,7 +606,8 @@ class QuorumChecker(Checker):
             return
         seen = self._seen.setdefault(instance.home, set())
         rows = instance.home.db.read(
-            f"SELECT item, {', '.join(_BALLOT_FIELDS)} FROM certificate WHERE taken ORDER BY item"
+            f"SELECT item, {', '.join(_BALLOT_FIELDS)} FROM certificate WHERE verified"
+            " ORDER BY item"
         )
         for item, *fields in rows:
             if item not in seen:

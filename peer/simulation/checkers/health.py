@@ -140,7 +140,7 @@ class FalseDeathChecker(Checker):
 
     def _read_last_scan(self, instance: Instance) -> object:
         """Return the time of the peer's last heartbeat scan on its own monotonic clock."""
-        return instance.home.db.read_one("SELECT value FROM self WHERE name = 'last_mono'")
+        return instance.home.db.read_one("SELECT value FROM key_value WHERE name = 'last_mono'")
 
     def _check_no_recent_heartbeat(
         self, instance: Instance, observer: _Observer, name: str
@@ -348,7 +348,7 @@ class RecoveryChecker(Checker):
             self.fail(instance.name, f"failed to recover: still has health issue {min(keys)}")
         alert_counts: Counter[str] = Counter()
         for item_id, data in instance.home.db.read(
-            "SELECT id, data FROM item WHERE mine = 1 AND auto = 1 AND kind = 'alert'"
+            "SELECT id, data FROM item WHERE is_local = 1 AND auto = 1 AND kind = 'alert'"
         ):
             alert_counts[canonical.decode(data).get("re") or item_id] += 1
         for item_id, times in alert_counts.items():
@@ -372,5 +372,7 @@ class RecoveryChecker(Checker):
                     )
 
     def _is_automatic(self, instance: Instance, item_id: str) -> bool:
-        row = instance.home.db.read_one("SELECT auto FROM item WHERE id = ? AND mine = 1", item_id)
+        row = instance.home.db.read_one(
+            "SELECT auto FROM item WHERE id = ? AND is_local = 1", item_id
+        )
         return row is not None and bool(row[0])

@@ -125,7 +125,7 @@ class DeliveryChecker(Checker):
     def _describe_progress(self, message: Message, author: Instance, recipient: Instance) -> str:
         """Describe how far a message got: author's home, page, shared folder, recipient's home."""
         row = author.home.db.read_one(
-            "SELECT state, epoch, seq, audience FROM item WHERE id = ? AND mine = 1", message.id
+            "SELECT state, epoch, seq, audience FROM item WHERE id = ? AND is_local = 1", message.id
         )
         if row is None:
             return "the message is missing from its author's home"
@@ -142,13 +142,15 @@ class DeliveryChecker(Checker):
 
     def _describe_stopped_stream(self, author: Instance, audience: str) -> str:
         row = author.home.db.read_one(
-            "SELECT stopped FROM own_stream WHERE audience = ? AND stopped IS NOT NULL", audience
+            "SELECT stop_reason FROM outgoing_stream WHERE audience = ?"
+            " AND stop_reason IS NOT NULL",
+            audience,
         )
         return "" if row is None else f", stream stopped: {row[0]}"
 
     def _describe_page(self, author: Instance, epoch: str, seq: int, audience: str) -> str:
         row = author.home.db.read_one(
-            "SELECT placed_at, covered_at, refused FROM own_page"
+            "SELECT delivered_at, acknowledged_at, refused FROM outgoing_page"
             " WHERE epoch = ? AND audience = ? AND seq = ?",
             *(epoch, audience, seq),
         )
@@ -185,17 +187,19 @@ class DeliveryChecker(Checker):
         db = recipient.home.db
         facts = []
         item = db.read_one(
-            "SELECT state, seq, tries FROM item WHERE id = ? AND mine = 0", message.id
+            "SELECT state, seq, failed_attempts FROM item WHERE id = ? AND is_local = 0", message.id
         )
         facts.append("no item" if item is None else f"item {item[0]} at page {item[1]}")
         stream = db.read_one(
-            "SELECT n, received, floor, frozen, over, announced FROM stream"
+            "SELECT row_id, received, floor, frozen, ended_day, announced_seq FROM incoming_stream"
             " WHERE author = ? AND epoch = ? AND audience = ?",
             *(author.identity.address, epoch, audience),
         )
         if stream is None:
             return f"{facts[0]}, no stream"
-        page = db.read_one("SELECT refused FROM page WHERE stream = ? AND seq = ?", stream[0], seq)
+        page = db.read_one(
+            "SELECT refused FROM incoming_page WHERE stream_row_id = ? AND seq = ?", stream[0], seq
+        )
         facts.append(
             "no page" if page is None else f"page stored{f' {page[0]}' if page[0] else ''}"
         )
@@ -243,8 +247,8 @@ class ExactlyOnceChecker(Checker):
 
     def _check_processed_marks(self, instance: Instance) -> None:
         rows = instance.home.db.read(
-            "SELECT id, kind, audience, author, stream FROM item"
-            " WHERE mine = 0 AND state = 'processed' AND understood = 1"
+            "SELECT id, kind, audience, author, stream_row_id FROM item"
+            " WHERE is_local = 0 AND state = 'processed' AND understood = 1"
         )
         marked = {
             item_id
@@ -276,7 +280,7 @@ class ExactlyOnceChecker(Checker):
 
     def _check_single_answers(self, instance: Instance) -> None:
         rows = instance.home.db.read(
-            "SELECT id, audience FROM item WHERE mine = 1 AND auto = 1 AND kind <> 'alert'"
+            "SELECT id, audience FROM item WHERE is_local = 1 AND auto = 1 AND kind <> 'alert'"
         )
         answered = Counter(instance.read_item(*row).get("re") for row in rows)
         for question, times in answered.items():
@@ -360,7 +364,7 @@ class ReceiptChecker(Checker):
             self._checked[instance] = (instance.home, checked)
         label = f"its receipt for {strip_cluster(author)} (epoch {entry['epoch'][:8]})"
         stream = instance.home.db.read_one(
-            "SELECT n, max(floor, kept) FROM stream"
+            "SELECT row_id, max(floor, first_kept_seq) FROM incoming_stream"
             " WHERE author = ? AND key = ? AND epoch = ? AND audience = ?",
             *(author, entry["key"], entry["epoch"], entry["audience"]),
         )
@@ -371,7 +375,7 @@ class ReceiptChecker(Checker):
             )
         stream_id, floor = stream
         rows = instance.home.db.read(
-            "SELECT seq, digest, refused FROM page WHERE stream = ?", stream_id
+            "SELECT seq, digest, refused FROM incoming_page WHERE stream_row_id = ?", stream_id
         )
         pages = {row[0]: (row[1], row[2]) for row in rows}
         covered = list(range(max(floor, 1), entry["received"] + 1))
@@ -388,7 +392,7 @@ class ReceiptChecker(Checker):
             self._check_page_items(instance, position, *pages[seq], label)
             checked.add(position)
         row = instance.home.db.read_one(
-            "SELECT min(seq) FROM item WHERE stream = ? AND state = 'new' AND seq <= ?",
+            "SELECT min(seq) FROM item WHERE stream_row_id = ? AND state = 'new' AND seq <= ?",
             *(stream_id, entry["processed"]),
         )
         if row is not None and row[0] is not None:
@@ -423,7 +427,9 @@ class ReceiptChecker(Checker):
                 f"{label} wrongly acknowledges a page {position[3]} that its author never signed",
             )
         for item_id in ids:
-            row = instance.home.db.read_one("SELECT 1 FROM item WHERE id = ? AND mine = 0", item_id)
+            row = instance.home.db.read_one(
+                "SELECT 1 FROM item WHERE id = ? AND is_local = 0", item_id
+            )
             if row is None:
                 self.fail(
                     instance.name,

@@ -57,7 +57,9 @@ _SELECT_ROWS = f"SELECT {', '.join(TaskRow._fields)} FROM task"
 
 def read_task_rows(instance: Instance) -> dict[str, TaskRow]:
     """Return all tasks in a peer's home, by ID."""
-    return {row[0]: TaskRow(*row) for row in instance.home.db.read(f"{_SELECT_ROWS} ORDER BY n")}
+    return {
+        row[0]: TaskRow(*row) for row in instance.home.db.read(f"{_SELECT_ROWS} ORDER BY row_id")
+    }
 
 
 def _read_task_row(instance: Instance, task_id: str) -> TaskRow | None:

@@ -69,9 +69,9 @@ class ForgeryChecker(Checker):
                 self.fail(
                     instance.name, f"accepted the forged heartbeat {seq}, which {name} never signed"
                 )
-        if not instance.has_changed(self.name, "receipt"):
+        if not instance.has_changed(self.name, "incoming_receipt"):
             return
-        for recipient, epoch, number in db.read("SELECT reader, epoch, n FROM receipt"):
+        for recipient, epoch, number in db.read("SELECT reader, epoch, seq FROM incoming_receipt"):
             name = strip_cluster(recipient)
             checker = self._get_checker_for(recipient)
             if (name, epoch, number, own_address) not in checker._signed and checker._is_honest(
@@ -95,9 +95,10 @@ class ForgeryChecker(Checker):
         """Fail if a stored item is forged, meant for another peer or has an unadmitted key."""
         placeholders = ", ".join("?" * len(items))
         rows = instance.home.db.read(
-            "SELECT item.id, item.author, item.audience, item.data, stream.author, stream.key,"
-            " stream.audience FROM item LEFT JOIN stream ON item.stream = stream.n"
-            f" WHERE item.mine = 0 AND item.id IN ({placeholders})",
+            "SELECT item.id, item.author, item.audience, item.data, incoming_stream.author,"
+            " incoming_stream.key, incoming_stream.audience FROM item LEFT JOIN incoming_stream"
+            " ON item.stream_row_id = incoming_stream.row_id WHERE item.is_local = 0"
+            f" AND item.id IN ({placeholders})",
             *(item_id for item_id, _ in items),
         )
         for item_id, author, audience, data, writer, key, stream_audience in rows:
@@ -123,7 +124,7 @@ class ForgeryChecker(Checker):
 
     def on_item_processed(self, instance: Instance, item_id: str) -> None:
         """Fail if the peer processed an item that it did not receive from another peer."""
-        row = instance.home.db.read_one("SELECT mine, state FROM item WHERE id = ?", item_id)
+        row = instance.home.db.read_one("SELECT is_local, state FROM item WHERE id = ?", item_id)
         if row is None or row[0]:
             label = "its own item" if row else "an item that is not in its home"
             self.fail(instance.name, f"wrongly processed {label}, {item_id[:8]}")
@@ -169,7 +170,7 @@ class ForgeryChecker(Checker):
         """Return whether the author's home has the item, which the ledger may not list yet."""
         copies = [self.world.instances[name], self.world.clones.get(name)]
         return any(
-            member.home.db.read_one("SELECT 1 FROM item WHERE id = ? AND mine = 1", item_id)
+            member.home.db.read_one("SELECT 1 FROM item WHERE id = ? AND is_local = 1", item_id)
             is not None
             for member in copies
             if member is not None
@@ -286,10 +287,10 @@ class ReplayChecker(Checker):
                     "ended",
                 )
             accepted.heartbeats[name] = (epoch, seq)
-        if not instance.has_changed(self.name, "receipt"):
+        if not instance.has_changed(self.name, "incoming_receipt"):
             return
         for recipient, epoch, number in instance.home.db.read(
-            "SELECT reader, epoch, n FROM receipt"
+            "SELECT reader, epoch, seq FROM incoming_receipt"
         ):
             newest = accepted.receipts.get((recipient, epoch), 0)
             if number < newest:
@@ -302,8 +303,8 @@ class ReplayChecker(Checker):
 
 
 _STORED_FEED_PAGE_SQL = (
-    "FROM stream JOIN page ON page.stream = stream.n"
-    " WHERE author = ? AND epoch = ? AND audience = 'all' AND seq = ?"
+    "FROM incoming_stream JOIN incoming_page ON incoming_page.stream_row_id ="
+    " incoming_stream.row_id WHERE author = ? AND epoch = ? AND audience = 'all' AND seq = ?"
 )
 
 
@@ -342,7 +343,8 @@ class ForkDetectionChecker(Checker):
             if instance.view.interceptors.was_hidden(path):
                 continue
             row = instance.home.db.read_one(
-                "SELECT 1 FROM evidence WHERE about = ? AND kind = 'equivocation' AND by = ?",
+                "SELECT 1 FROM misbehaviour"
+                " WHERE offender = ? AND kind = 'equivocation' AND key = ?",
                 *(author, key),
             )
             if row is None:
@@ -421,8 +423,9 @@ class ForkDetectionChecker(Checker):
             if claimed != position or not str(claimed[2]).startswith(file.epoch8):
                 continue
             row = instance.home.db.read_one(
-                "SELECT digest FROM page JOIN stream ON page.stream = stream.n"
-                " WHERE author = ? AND key = ? AND epoch = ? AND audience = ? AND seq = ?",
+                "SELECT digest FROM incoming_page JOIN incoming_stream"
+                " ON incoming_page.stream_row_id = incoming_stream.row_id WHERE author = ?"
+                " AND key = ? AND epoch = ? AND audience = ? AND seq = ?",
                 *position,
             )
             if row is not None and row[0] != page.digest and _is_valid_page(page, data):
@@ -483,17 +486,17 @@ class FalseAccusationChecker(Checker):
         if operation != "tick" or not instance.honest:
             return
         db = instance.home.db
-        paused = db.read_one("SELECT value FROM self WHERE name = 'paused'")
+        paused = db.read_one("SELECT value FROM key_value WHERE name = 'paused'")
         if paused is not None and instance.home.state.epoch not in instance.cloned_epochs:
             self.fail(
                 instance.name,
                 "wrongly paused itself although its home was never cloned or restored: "
                 f"{paused[0]}",
             )
-        if not instance.has_changed(self.name, "evidence", "stream", "problem"):
+        if not instance.has_changed(self.name, "misbehaviour", "incoming_stream", "problem"):
             return
         for accused, kind, key, proof in db.read(
-            "SELECT about, kind, by, data FROM evidence"
+            "SELECT offender, kind, key, data FROM misbehaviour"
             " WHERE kind IN ('equivocation', 'false-head')"
         ):
             # Both kinds of proof start with a page.
@@ -501,7 +504,8 @@ class FalseAccusationChecker(Checker):
             epoch = "" if page is None else page.body.get("epoch", "")
             self._check_accusation(instance, accused, key, epoch, f"recorded {kind} evidence")
         for author, key, epoch, seq, rule in db.read(
-            "SELECT author, key, epoch, received, frozen FROM stream WHERE frozen IS NOT NULL"
+            "SELECT author, key, epoch, received, frozen FROM incoming_stream"
+            " WHERE frozen IS NOT NULL"
         ):
             self._check_accusation(
                 instance,
@@ -559,7 +563,7 @@ class WriteAheadChecker(Checker):
     def _check_page(self, instance: Instance, path: str, data: bytes) -> None:
         page = parse_document(data)
         row = page and instance.home.db.read_one(
-            "SELECT data FROM own_page JOIN own_page_data USING (n)"
+            "SELECT data FROM outgoing_page JOIN outgoing_page_data USING (row_id)"
             " WHERE epoch = ? AND audience = ? AND seq = ?",
             *(page.body["epoch"], page.body["audience"], page.body["seq"]),
         )
@@ -585,7 +589,7 @@ class WriteAheadChecker(Checker):
     def _check_receipt(self, instance: Instance, path: str, data: bytes) -> None:
         receipt = parse_document(data)
         row = receipt and instance.home.db.read_one(
-            "SELECT n FROM own_receipt WHERE author = ?", receipt.body["author"]
+            "SELECT seq FROM outgoing_receipt WHERE author = ?", receipt.body["author"]
         )
         count = row[0] if row else 0
         if receipt is None or receipt.body["seq"] > count:
@@ -609,5 +613,5 @@ class WriteAheadChecker(Checker):
             self.fail(instance.name, f"wrongly wrote document {path} before storing it in its home")
 
     def _read_counters(self, instance: Instance) -> dict[str, Any]:
-        query = "SELECT name, value FROM self WHERE name = ?"
+        query = "SELECT name, value FROM key_value WHERE name = ?"
         return dict(instance.home.db.read(f"{query} UNION ALL {query}", "epoch", "beat_seq"))

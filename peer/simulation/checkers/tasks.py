@@ -20,7 +20,7 @@ _RECORDS_SQL = (
 )
 _UNREPORTED_SQL = (
     "SELECT 1 FROM task WHERE id = ? AND reason_code = 'result_sent' AND NOT EXISTS"
-    " (SELECT 1 FROM item WHERE mine = 1 AND kind = 'task-event'"
+    " (SELECT 1 FROM item WHERE is_local = 1 AND kind = 'task-event'"
     " AND json_extract(CAST(data AS TEXT), '$.body.task') = task.id"
     " AND json_extract(CAST(data AS TEXT), '$.body.action') IN ('result', 'question'))"
 )

@@ -378,7 +378,7 @@ def _make_flood_message(
 ) -> Item:
     text = f"{number} of a flood"
     latest_item = recipient.home.db.read_one(
-        "SELECT id FROM item WHERE mine = 1 ORDER BY n DESC LIMIT 1"
+        "SELECT id FROM item WHERE is_local = 1 ORDER BY row_id DESC LIMIT 1"
     )
     reply_to = None if latest_item is None else str(latest_item[0])
     bodies: tuple[Body, ...] = (
@@ -455,8 +455,8 @@ def inject_false_remote_receipt(world: World, instance: Instance, rng: SeededRng
         (author, *row)
         for author in list_victims(world, attacker)
         for row in author.home.db.read(
-            "SELECT audience, epoch, seq, digest FROM own_page WHERE covered_at IS NULL"
-            " AND audience LIKE '%@%' AND audience NOT LIKE ? ORDER BY n",
+            "SELECT audience, epoch, seq, digest FROM outgoing_page WHERE acknowledged_at IS NULL"
+            " AND audience LIKE '%@%' AND audience NOT LIKE ? ORDER BY row_id",
             f"%@{world.cluster}",
         )
     ]
@@ -538,10 +538,10 @@ def inject_duplicated_mail(world: World, instance: Instance, rng: SeededRng) -> 
     """
     attacker = get_or_create_attacker(world, instance) if instance.remote_identities else None
     sent_relays = (
-        "FROM item WHERE mine = 1 AND kind = 'relay' AND audience <> 'all' AND state = 'paged'"
+        "FROM item WHERE is_local = 1 AND kind = 'relay' AND audience <> 'all' AND state = 'paged'"
     )
     if attacker is None or not (
-        rows := attacker.home.db.read(f"SELECT audience, data {sent_relays} ORDER BY n")
+        rows := attacker.home.db.read(f"SELECT audience, data {sent_relays} ORDER BY row_id")
     ):
         return None
     to, data = rng.choice(rows)

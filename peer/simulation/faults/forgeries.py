@@ -336,7 +336,7 @@ def _make_decision(world: World, instance: Instance, rng: SeededRng, signer: Sig
     requests = [
         (row[0], member.identity.address)
         for member in world.list_honest_members()
-        for row in member.home.db.read("SELECT hash FROM ask ORDER BY hash")
+        for row in member.home.db.read("SELECT hash FROM approval_request ORDER BY hash")
     ]
     request_hash, scope = rng.choice(
         requests or [(rng.random_bytes(32).hex(), instance.identity.address)]

@@ -1,6 +1,6 @@
 """Store approval requests for outgoing items, and the action counts for the stewards' digest.
 
-An item that awaits approval has the state `asked` and is never put into a page. It becomes
+An item that awaits approval has the state `held` and is never put into a page. It becomes
 `waiting` only in the transaction that records the approval.
 """
 
@@ -54,15 +54,16 @@ class UnpagedItem(NamedTuple):
 
 
 _SELECT_APPROVALS = (
-    "SELECT item, hash, effect, audience, kind, rule, at, until, due_ms, state, because, ended"
-    " FROM ask"
+    "SELECT item, hash, effect, audience, kind, rule, requested_ms, deadline_ms, due_ms, state,"
+    " reason, ended_ms FROM approval_request"
 )
 
 
 class ApprovalStore:
     """Approval requests, the stewards notified of them, and audit counts.
 
-    Uses the tables `ask`, `ask_told` and `deed`. Writes require a transaction.
+    Uses the tables `approval_request`, `approval_recipient` and `action_count`. Writes require a
+    transaction.
     """
 
     def __init__(self, db: Database) -> None:
@@ -71,31 +72,36 @@ class ApprovalStore:
     def add(self, request: ApprovalRecord, cause: str | None) -> None:
         """Store a new approval request. `cause` identifies its trigger, to prevent duplicates."""
         self._db.write(
-            "INSERT INTO ask (item, hash, effect, audience, kind, rule, at, until, due_ms, cause)"
-            " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+            "INSERT INTO approval_request (item, hash, effect, audience, kind, rule, requested_ms,"
+            " deadline_ms, due_ms, cause) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
             *request[:9],
             cause,
         )
 
     def has_request_for(self, cause: str) -> bool:
         """Return whether approval was ever requested for this cause, whatever the outcome."""
-        return self._db.read_one("SELECT 1 FROM ask WHERE cause = ?", cause) is not None
+        return (
+            self._db.read_one("SELECT 1 FROM approval_request WHERE cause = ?", cause) is not None
+        )
 
     def list_approved_hashes(self, task_id: str) -> list[str]:
         """Return the hashes of the approved requests to run a task."""
-        sql = "SELECT hash FROM ask WHERE cause > ? AND cause < ? AND state = 'approved'"
+        sql = (
+            "SELECT hash FROM approval_request WHERE cause > ? AND cause < ? AND state = 'approved'"
+        )
         return [row[0] for row in self._db.read(sql, f"{task_id}:", f"{task_id};")]
 
     def is_task_requested(self, task_id: str) -> bool:
         """Return whether a request to run a task awaits a steward's decision."""
-        sql = "SELECT 1 FROM ask WHERE cause > ? AND cause < ? AND state = 'open'"
+        sql = "SELECT 1 FROM approval_request WHERE cause > ? AND cause < ? AND state = 'open'"
         return self._db.read_one(sql, f"{task_id}:", f"{task_id};") is not None
 
     def list_unfinished(self) -> list[ApprovalRecord]:
         """Return the requests that are open, or approved but not yet sent, oldest first."""
         rows = self._db.read_cached(
-            f"{_SELECT_APPROVALS} WHERE state = 'open' OR (state = 'approved' AND EXISTS"
-            " (SELECT 1 FROM item WHERE id = ask.item AND state = 'waiting')) ORDER BY at, item"
+            f"{_SELECT_APPROVALS} WHERE state = 'open' OR (state = 'approved' AND EXISTS (SELECT 1"
+            " FROM item WHERE id = approval_request.item AND state = 'waiting'))"
+            " ORDER BY requested_ms, item"
         )
         return [ApprovalRecord(*row) for row in rows]
 
@@ -104,26 +110,29 @@ class ApprovalStore:
         return [
             ApprovalRecord(*row)
             for row in self._db.read_cached(
-                f"{_SELECT_APPROVALS} WHERE state = 'open' ORDER BY at, item"
+                f"{_SELECT_APPROVALS} WHERE state = 'open' ORDER BY requested_ms, item"
             )
         ]
 
     def list_all(self) -> list[ApprovalRecord]:
         """Return all stored approval requests, oldest first."""
         return [
-            ApprovalRecord(*row) for row in self._db.read(f"{_SELECT_APPROVALS} ORDER BY at, item")
+            ApprovalRecord(*row)
+            for row in self._db.read(f"{_SELECT_APPROVALS} ORDER BY requested_ms, item")
         ]
 
     def is_approved(self, item_id: str) -> bool:
         """Return whether a steward approved an item."""
-        row = self._db.read_one("SELECT 1 FROM ask WHERE item = ? AND state = 'approved'", item_id)
+        row = self._db.read_one(
+            "SELECT 1 FROM approval_request WHERE item = ? AND state = 'approved'", item_id
+        )
         return row is not None
 
     def list_unpaged(self) -> list[UnpagedItem]:
         """Return the outgoing items that await their first page, excluding requeued ones."""
         rows = self._db.read(
-            "SELECT id, audience, data, due_ms FROM item WHERE state = 'waiting' AND mine = 1"
-            " AND place IS NOT NULL ORDER BY n"
+            "SELECT id, audience, data, due_ms FROM item WHERE state = 'waiting' AND is_local = 1"
+            " AND position IS NOT NULL ORDER BY row_id"
         )
         return [UnpagedItem(*row) for row in rows]
 
@@ -131,7 +140,7 @@ class ApprovalStore:
         """Hold a queued item for approval, and remove it from the knowledge graph meanwhile."""
         from peer.storage.knowledge.graph import remove_node  # Deferred: rarely needed.
 
-        sql = "UPDATE item SET state = 'asked' WHERE id = ? AND state = 'waiting'"
+        sql = "UPDATE item SET state = 'held' WHERE id = ? AND state = 'waiting'"
         if self._db.write(sql, item_id):
             remove_node(self._db, item_id)
 
@@ -139,7 +148,7 @@ class ApprovalStore:
         """Record an approval and queue the item. Return False if the item was no longer held."""
         self._close_request(item_id, "approved", "", now_ms)
         changed = self._db.write(
-            "UPDATE item SET state = 'waiting' WHERE id = ? AND state = 'asked'", item_id
+            "UPDATE item SET state = 'waiting' WHERE id = ? AND state = 'held'", item_id
         )
         return changed > 0
 
@@ -156,14 +165,14 @@ class ApprovalStore:
 
         self._close_request(item_id, state, reason, now_ms)
         if self._db.write(
-            "UPDATE item SET state = 'dropped' WHERE id = ? AND state IN ('asked', 'waiting')",
+            "UPDATE item SET state = 'dropped' WHERE id = ? AND state IN ('held', 'waiting')",
             item_id,
         ):
             remove_node(self._db, item_id)
 
     def _close_request(self, item_id: str, state: str, reason: str, now_ms: int) -> None:
         self._db.write(
-            "UPDATE ask SET state = ?, because = ?, ended = ? WHERE item = ?",
+            "UPDATE approval_request SET state = ?, reason = ?, ended_ms = ? WHERE item = ?",
             state,
             reason,
             now_ms,
@@ -173,7 +182,8 @@ class ApprovalStore:
     def withdraw(self, item_id: str, now_ms: int) -> None:
         """Mark an open approval request as withdrawn by its author."""
         self._db.write(
-            "UPDATE ask SET state = 'withdrawn', ended = ? WHERE item = ? AND state = 'open'",
+            "UPDATE approval_request SET state = 'withdrawn', ended_ms = ? WHERE item = ?"
+            " AND state = 'open'",
             now_ms,
             item_id,
         )
@@ -181,12 +191,13 @@ class ApprovalStore:
     def list_notified(self) -> set[tuple[str, str]]:
         """Return (item id, steward's address) for each approval request that was sent."""
         return {
-            (row[0], row[1]) for row in self._db.read_cached("SELECT item, mailbox FROM ask_told")
+            (row[0], row[1])
+            for row in self._db.read_cached("SELECT item, mailbox FROM approval_recipient")
         }
 
     def mark_notified(self, item_id: str, mailbox: str) -> None:
         """Record that an item's approval request was sent to a steward's mailbox."""
-        self._db.write("INSERT OR IGNORE INTO ask_told VALUES (?, ?)", item_id, mailbox)
+        self._db.write("INSERT OR IGNORE INTO approval_recipient VALUES (?, ?)", item_id, mailbox)
 
     def count_action(self, verdict: str, effect: str, kind: str) -> None:
         """Count a reportable or forbidden action for the next activity summary to stewards.
@@ -197,8 +208,8 @@ class ApprovalStore:
             kind: The kind of item involved.
         """
         self._db.write(
-            "INSERT INTO deed VALUES (?, ?, ?, 1) ON CONFLICT (verdict, effect, kind)"
-            " DO UPDATE SET times = times + 1",
+            "INSERT INTO action_count VALUES (?, ?, ?, 1) ON CONFLICT (verdict, effect, kind)"
+            " DO UPDATE SET occurrences = occurrences + 1",
             verdict,
             effect,
             kind,
@@ -207,13 +218,14 @@ class ApprovalStore:
     def list_action_counts(self) -> list[tuple[str, str, str, int]]:
         """Return (verdict, action, item kind, count) for actions not yet reported to stewards."""
         rows = self._db.read_cached(
-            "SELECT verdict, effect, kind, times FROM deed ORDER BY verdict, effect, kind"
+            "SELECT verdict, effect, kind, occurrences FROM action_count"
+            " ORDER BY verdict, effect, kind"
         )
         return [(row[0], row[1], row[2], row[3]) for row in rows]
 
     def clear_action_counts(self) -> None:
         """Reset the action counts after their summary (digest) has been sent to the stewards."""
-        self._db.write("DELETE FROM deed")
+        self._db.write("DELETE FROM action_count")
 
     def count_written(self, *, published: bool, since_ms: int, exclude: Iterable[str]) -> int:
         """Count the items that the local peer wrote recently, for rate limits.
@@ -253,7 +265,7 @@ class ApprovalStore:
     def _build_written_clause(self, published: bool, exclude: Iterable[str]) -> str:
         kinds = ", ".join(f"'{kind}'" for kind in sorted(exclude))
         return (
-            "FROM item WHERE mine = 1 AND stored_at > 0 AND stored_at > ?"
+            "FROM item WHERE is_local = 1 AND stored_at > 0 AND stored_at > ?"
             f" AND kind NOT IN ({kinds}) AND audience {'=' if published else '<>'} 'all'"
             " AND audience <> author"
         )

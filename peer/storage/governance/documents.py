@@ -43,7 +43,7 @@ class StoredDocument:
 class DocumentStore:
     """Verified steward documents, and records of announced ones that are missing (withheld).
 
-    Uses the tables `document` and `hidden`. Writes require a transaction.
+    Uses the tables `document` and `withheld_document`. Writes require a transaction.
     """
 
     def __init__(self, db: Database) -> None:
@@ -52,7 +52,7 @@ class DocumentStore:
 
     def get_derived(self, name: str, compute: Callable[[], T]) -> T:
         """Return the result of `compute`, cached under `name` until the stored documents change."""
-        stamp = self._db.get_change_stamp("document", "hidden")
+        stamp = self._db.get_change_stamp("document", "withheld_document")
         entry = self._derived.get(name)
         if entry is None or entry[0] != stamp:
             entry = self._derived[name] = (stamp, compute())
@@ -71,7 +71,7 @@ class DocumentStore:
             awaited, because this one is the same document or at least as new.
         """
         self._db.write(
-            "INSERT INTO document (digest, type, scope, number, data, at, keys)"
+            "INSERT INTO document (digest, type, scope, number, data, stored_at, keys)"
             " VALUES (?, ?, ?, ?, ?, ?, ?)"
             " ON CONFLICT (digest) DO UPDATE SET data = excluded.data, keys = excluded.keys",
             document.digest,
@@ -83,9 +83,9 @@ class DocumentStore:
             " ".join(sorted(document.keys)),
         )
         # The effective documents may change, so drop the values cached from them.
-        self._db.write("DELETE FROM self WHERE name IN ('roster', 'free_until')")
+        self._db.write("DELETE FROM key_value WHERE name IN ('roster', 'free_until')")
         superseded = (
-            " FROM hidden WHERE digest = ?1"
+            " FROM withheld_document WHERE digest = ?1"
             " OR (type = ?2 AND scope = ?3 AND number > 0 AND number <= ?4)"
         )
         values = (document.digest, document.type, document.scope, document.number)
@@ -99,7 +99,7 @@ class DocumentStore:
 
     def get_first_seen_times(self) -> dict[str, int]:
         """Return the wall-clock time in milliseconds at which each digest was first stored."""
-        return {row[0]: row[1] for row in self._db.read("SELECT digest, at FROM document")}
+        return {row[0]: row[1] for row in self._db.read("SELECT digest, stored_at FROM document")}
 
     def list_by_type(self, type_: str) -> list[StoredDocument]:
         """Return the documents of a type, by descending version and then ascending digest."""
@@ -171,7 +171,7 @@ class DocumentStore:
             now_ms: The wall-clock time.
         """
         self._db.write(
-            "INSERT OR IGNORE INTO hidden VALUES (?, ?, ?, ?, ?, ?)",
+            "INSERT OR IGNORE INTO withheld_document VALUES (?, ?, ?, ?, ?, ?)",
             head.hash,
             head.document_type,
             head.scope,
@@ -183,7 +183,7 @@ class DocumentStore:
     def clear_withheld(self, digests: Iterable[str]) -> None:
         """Stop treating the documents with these hashes as announced but missing (withheld)."""
         for digest in digests:
-            self._db.write("DELETE FROM hidden WHERE digest = ?", digest)
+            self._db.write("DELETE FROM withheld_document WHERE digest = ?", digest)
 
     def list_withheld(self) -> list[StoredDocument]:
         """Return the steward documents that were announced but cannot be found.
@@ -191,6 +191,6 @@ class DocumentStore:
         Their `data` is the signed summary (head) that announced them.
         """
         rows = self._db.read_cached(
-            "SELECT digest, type, scope, number, data FROM hidden ORDER BY digest"
+            "SELECT digest, type, scope, number, data FROM withheld_document ORDER BY digest"
         )
         return [StoredDocument(*row) for row in rows]

@@ -137,9 +137,9 @@ class EscalationStore:
     def list_topics(self, kind: str) -> list[EscalationTopic]:
         """Return the latest report on each problem (`escalation`) or `request`, oldest first."""
         rows = self._db.read(  # CROSS JOIN makes SQLite start from the few topics.
-            "SELECT latest.author, topic, latest.item, resolved, item.n"
+            "SELECT latest.author, topic, latest.item, resolved, item.row_id"
             " FROM received_escalation AS latest"
-            " CROSS JOIN item ON item.id = latest.item WHERE item.kind = ? ORDER BY item.n",
+            " CROSS JOIN item ON item.id = latest.item WHERE item.kind = ? ORDER BY item.row_id",
             kind,
         )
         return [EscalationTopic(row[0], row[1], row[2], bool(row[3]), row[4]) for row in rows]

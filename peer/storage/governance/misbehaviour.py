@@ -26,7 +26,7 @@ class MisbehaviourProof(NamedTuple):
 
 
 class MisbehaviourStore:
-    """Proofs of misbehaviour, in the table `evidence`. Writes require a transaction."""
+    """Proofs of misbehaviour, in the table `misbehaviour`. Writes require a transaction."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
@@ -42,8 +42,9 @@ class MisbehaviourStore:
             now_ms: The wall-clock time.
         """
         self._db.write(
-            "INSERT OR IGNORE INTO evidence (about, kind, by, data, at, day) VALUES (?, ?, ?, ?, ?,"
-            " coalesce((SELECT CAST(value AS INTEGER) / ? FROM self WHERE name = 'lived_ms'), 0))",
+            "INSERT OR IGNORE INTO misbehaviour (offender, kind, key, data, stored_at, day)"
+            " VALUES (?, ?, ?, ?, ?, coalesce((SELECT CAST(value AS INTEGER) / ? FROM key_value"
+            " WHERE name = 'lived_ms'), 0))",
             offender,
             kind,
             key,
@@ -55,7 +56,8 @@ class MisbehaviourStore:
     def list_for_peer(self, offender: str) -> list[MisbehaviourProof]:
         """Return the proofs against one peer, oldest first."""
         rows = self._db.read_cached(
-            "SELECT about, kind, by, day FROM evidence WHERE about = ? ORDER BY day, by, kind",
+            "SELECT offender, kind, key, day FROM misbehaviour WHERE offender = ?"
+            " ORDER BY day, key, kind",
             offender,
         )
         return [MisbehaviourProof(*row) for row in rows]
@@ -63,6 +65,6 @@ class MisbehaviourStore:
     def list_all(self) -> list[MisbehaviourProof]:
         """Return all proofs, sorted by offender and then by age."""
         rows = self._db.read_cached(
-            "SELECT about, kind, by, day FROM evidence ORDER BY about, day, by, kind"
+            "SELECT offender, kind, key, day FROM misbehaviour ORDER BY offender, day, key, kind"
         )
         return [MisbehaviourProof(*row) for row in rows]

@@ -32,7 +32,7 @@ class StoredProposal(NamedTuple):
         version: The version of the key that this value would be.
         value: The proposed value.
         reason: The proposer's justification.
-        timestamp_ms: The time of the proposal, by the proposer's clock.
+        at: The time of the proposal, by the proposer's clock.
     """
 
     hash: str
@@ -43,7 +43,7 @@ class StoredProposal(NamedTuple):
     version: int
     value: str
     reason: str
-    timestamp_ms: int
+    at: int
 
     @property
     def choice(self) -> Choice:
@@ -69,10 +69,8 @@ class StoredCertificate(NamedTuple):
     day: int
 
 
-_SELECT_PROPOSALS = (
-    "SELECT hash, id, author, key, roster, version, value, because, at FROM proposal"
-)
-_MATCH_SLOT = "key = ? AND roster = ? AND members = ? AND version = ?"
+_SELECT_PROPOSALS = "SELECT hash, id, author, key, roster, version, value, reason, at FROM proposal"
+_MATCH_SLOT = "key = ? AND roster = ? AND roster_hash = ? AND version = ?"
 
 
 class VoteStore:
@@ -109,7 +107,7 @@ class VoteStore:
     def add_ballots(self, ballots: Iterable[SignedBallot], item_id: str) -> None:
         """Store verified ballots with the id of their item, ignoring duplicates."""
         self._db.write_many(
-            "INSERT OR IGNORE INTO ballot (key, roster, members, version, proposal, value, yes,"
+            "INSERT OR IGNORE INTO ballot (key, roster, roster_hash, version, proposal, value, yes,"
             " voter, sig, item) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
             [
                 (*ballot.slot, *ballot.choice, ballot.yes, ballot.voter, ballot.sig, item_id)
@@ -149,7 +147,7 @@ class VoteStore:
             members: The roster's digest.
         """
         rows = self._db.read_cached(
-            "SELECT DISTINCT version FROM ballot WHERE key = ? AND roster = ? AND members = ?"
+            "SELECT DISTINCT version FROM ballot WHERE key = ? AND roster = ? AND roster_hash = ?"
             " ORDER BY version",
             key,
             roster,
@@ -180,7 +178,7 @@ class VoteStore:
 
     def _touch_certificate(self, slot: Slot, choice: Choice, day: int) -> int:
         return self._db.write(
-            f"UPDATE certificate SET day = ? WHERE taken AND {_MATCH_SLOT} AND proposal = ?"
+            f"UPDATE certificate SET day = ? WHERE verified AND {_MATCH_SLOT} AND proposal = ?"
             " AND value = ?",
             day,
             *slot,
@@ -195,7 +193,7 @@ class VoteStore:
         Only certificates for one of `rosters` are returned, oldest version first.
         """
         rows = self._db.read_cached(
-            "SELECT item, roster FROM certificate WHERE NOT taken AND key = ?"
+            "SELECT item, roster FROM certificate WHERE NOT verified AND key = ?"
             " ORDER BY roster, version, item",
             key,
         )
@@ -203,7 +201,7 @@ class VoteStore:
 
     def delete_unverified_certificate(self, item_id: str) -> None:
         """Remove a claimed vote result (certificate) from the verification queue."""
-        self._db.write("DELETE FROM certificate WHERE item = ? AND NOT taken", item_id)
+        self._db.write("DELETE FROM certificate WHERE item = ? AND NOT verified", item_id)
 
     def accept_certificate(
         self, item_id: str, slot: Slot, choice: Choice, data: bytes, day: int
@@ -229,12 +227,12 @@ class VoteStore:
             day,
         )
         self._db.write(
-            "DELETE FROM ballot WHERE key = ? AND roster = ? AND members = ? AND version < ?",
+            "DELETE FROM ballot WHERE key = ? AND roster = ? AND roster_hash = ? AND version < ?",
             *slot,
         )
         self._db.write(
-            "UPDATE certificate SET data = NULL WHERE taken AND key = ?1 AND item NOT IN"
-            " (SELECT item FROM certificate WHERE taken AND key = ?1 AND data IS NOT NULL"
+            "UPDATE certificate SET data = NULL WHERE verified AND key = ?1 AND item NOT IN"
+            " (SELECT item FROM certificate WHERE verified AND key = ?1 AND data IS NOT NULL"
             " ORDER BY roster DESC, version DESC LIMIT ?2)",
             slot.key,
             MAX_CERTIFICATE_BODIES,
@@ -256,8 +254,9 @@ class VoteStore:
     def list_certificates(self) -> list[StoredCertificate]:
         """Return the verified proofs of vote results (certificates), sorted by voting round."""
         rows = self._db.read_cached(
-            "SELECT item, key, roster, members, version, proposal, value, data, day"
-            " FROM certificate WHERE taken ORDER BY key, roster, members, version, proposal, value"
+            "SELECT item, key, roster, roster_hash, version, proposal, value, data, day"
+            " FROM certificate WHERE verified ORDER BY key, roster, roster_hash, version,"
+            " proposal, value"
         )
         return [
             StoredCertificate(row[0], Slot(*row[1:5]), Choice(*row[5:7]), *row[7:]) for row in rows

@@ -39,12 +39,13 @@ _OPINION_KINDS = (Dispute.kind, Endorsement.kind, Retraction.kind)
 
 
 _NODE_COLUMNS = (
-    "node.n, node.id, node.kind, node.author, node.audience, node.at, node.seen, node.data"
+    "node.row_id, node.id, node.kind, node.author, node.audience, node.at, node.received_day,"
+    " node.data"
 )
 # True unless the node's author retracted it. A retraction cannot itself be retracted.
 _NOT_RETRACTED = (
     "({0}.kind = 'retraction' OR NOT EXISTS (SELECT 1 FROM edge AS retracts"
-    " JOIN node AS retraction ON retraction.n = retracts.source"
+    " JOIN node AS retraction ON retraction.row_id = retracts.source"
     " WHERE retracts.target = {0}.id AND retracts.link = 'retracts'"
     " AND retraction.author = {0}.author))"
 )
@@ -64,7 +65,7 @@ class KnowledgeNode:
         kind: The item's kind.
         author: The author's full address.
         audience: The recipient's address, or `all` if the item was published.
-        timestamp_ms: The time of writing, by the author's clock.
+        at: The time of writing, by the author's clock.
         received_day: The home's age in days when the item arrived.
         data: The encoded item.
     """
@@ -74,7 +75,7 @@ class KnowledgeNode:
     kind: str
     author: str
     audience: str
-    timestamp_ms: int
+    at: int
     received_day: int
     data: bytes
     _item: Item | None = field(default=None, compare=False, repr=False)
@@ -135,7 +136,7 @@ class KnowledgeEdge(NamedTuple):
 
 
 class KnowledgeStore:
-    """The knowledge graph, in the tables `node`, `about`, `edge` and `support`.
+    """The knowledge graph, in the tables `node`, `node_topic`, `edge` and `endorsement`.
 
     Writes require a transaction.
     """
@@ -155,7 +156,7 @@ class KnowledgeStore:
             day: The home's age in days.
         """
         row_id = self._db.insert(
-            "INSERT INTO node (id, kind, author, audience, at, seen, data)"
+            "INSERT INTO node (id, kind, author, audience, at, received_day, data)"
             " VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT (id) DO UPDATE"
             f" SET audience = '{ALL}' WHERE excluded.audience = '{ALL}'",
             item.id,
@@ -166,10 +167,10 @@ class KnowledgeStore:
             day,
             item.data,
         )
-        row = self._db.read_one("SELECT n FROM node WHERE id = ?", item.id)
+        row = self._db.read_one("SELECT row_id FROM node WHERE id = ?", item.id)
         assert row is not None, row_id
         self._db.write_many(
-            "INSERT OR IGNORE INTO about VALUES (?, ?)", [(topic, row[0]) for topic in topics]
+            "INSERT OR IGNORE INTO node_topic VALUES (?, ?)", [(topic, row[0]) for topic in topics]
         )
         self._db.write_many(
             "INSERT OR IGNORE INTO edge VALUES (?, ?, ?)",
@@ -195,7 +196,7 @@ class KnowledgeStore:
         return {
             node.row_id: node
             for batch in split_batches(sorted(row_ids))
-            for node in self._select_nodes(f"n IN ({make_placeholders(batch)})", *batch)
+            for node in self._select_nodes(f"row_id IN ({make_placeholders(batch)})", *batch)
         }
 
     def list_by_topics(
@@ -215,7 +216,8 @@ class KnowledgeStore:
             kinds: The item kinds to include.
         """
         condition = (
-            f"n IN (SELECT node FROM about WHERE topic IN ({make_placeholders(topics)}))"
+            "row_id IN (SELECT node_row_id FROM node_topic"
+            f" WHERE topic IN ({make_placeholders(topics)}))"
             f" AND kind IN ({', '.join(map(repr, kinds))})"
         )
         values: list[object] = [*topics]
@@ -224,9 +226,9 @@ class KnowledgeStore:
             values.append(author)
         supported_quota = max_nodes // 5
         return self._select_nodes(
-            f"n IN (SELECT n FROM (SELECT n FROM node WHERE {condition} AND supporters > 0"
-            f" ORDER BY supporters DESC, n DESC LIMIT ?))"
-            f" OR {_build_round_robin_clause(condition)} ORDER BY n DESC",
+            f"row_id IN (SELECT row_id FROM (SELECT row_id FROM node WHERE {condition}"
+            " AND supporter_count > 0 ORDER BY supporter_count DESC, row_id DESC LIMIT ?))"
+            f" OR {_build_round_robin_clause(condition)} ORDER BY row_id DESC",
             *values,
             supported_quota,
             *values,
@@ -246,10 +248,10 @@ class KnowledgeStore:
         condition = f"kind IN ({', '.join(map(repr, kinds))})"
         if author is not None:
             return self._select_nodes(
-                f"author = ? AND {condition} ORDER BY n DESC LIMIT ?", author, max_nodes
+                f"author = ? AND {condition} ORDER BY row_id DESC LIMIT ?", author, max_nodes
             )
         return self._select_nodes(
-            f"{_build_round_robin_clause(condition)} ORDER BY n DESC", max_nodes
+            f"{_build_round_robin_clause(condition)} ORDER BY row_id DESC", max_nodes
         )
 
     def list_questions_for(self, address: str, max_nodes: int) -> list[KnowledgeNode]:
@@ -279,15 +281,15 @@ class KnowledgeStore:
         Ranking by authors keeps one prolific peer from promoting its own topics.
         """
         rows = self._db.read(
-            "SELECT topic, count(*) FROM about JOIN node ON node.n = about.node"
-            " WHERE node.kind = 'insight' GROUP BY topic"
+            "SELECT topic, count(*) FROM node_topic JOIN node"
+            " ON node.row_id = node_topic.node_row_id WHERE node.kind = 'insight' GROUP BY topic"
             " ORDER BY count(DISTINCT node.author) DESC, 2 DESC, topic"
         )
         return [(row[0], row[1]) for row in rows]
 
     def has_subject(self, subject: str) -> bool:
         """Return whether any node has this topic, author address or `@cluster`."""
-        where = "about WHERE topic = ?"
+        where = "node_topic WHERE topic = ?"
         if "@" in subject:
             where = "node WHERE ? IN (author, substr(author, instr(author, '@')))"
         return bool(self._db.read(f"SELECT 1 FROM {where} LIMIT 1", subject))
@@ -296,7 +298,7 @@ class KnowledgeStore:
         """Count the insights that have no topic."""
         row = self._db.read_one(
             "SELECT count(*) FROM node WHERE kind = 'insight'"
-            " AND NOT EXISTS (SELECT 1 FROM about WHERE about.node = node.n)"
+            " AND NOT EXISTS (SELECT 1 FROM node_topic WHERE node_topic.node_row_id = node.row_id)"
         )
         return 0 if row is None else int(row[0])
 
@@ -311,8 +313,8 @@ class KnowledgeStore:
         topics: dict[int, list[str]] = defaultdict(list)
         for batch in split_batches(row_ids):
             for topic, row_id in self._db.read(
-                f"SELECT topic, node FROM about WHERE node IN ({make_placeholders(batch)})"
-                " ORDER BY node, topic",
+                "SELECT topic, node_row_id FROM node_topic"
+                f" WHERE node_row_id IN ({make_placeholders(batch)}) ORDER BY node_row_id, topic",
                 *batch,
             ):
                 topics[row_id].append(topic)
@@ -324,12 +326,11 @@ class KnowledgeStore:
         The items in `exempt_ids` are treated as if they did not have the topic.
         """
         rows = self._db.read(
-            "WITH RECURSIVE closure (id) AS ("
-            " SELECT node.id FROM about JOIN node ON node.n = about.node WHERE about.topic = ?"
-            " AND node.id NOT IN (SELECT value FROM json_each(?))"
-            " UNION SELECT node.id FROM closure JOIN edge ON edge.target = closure.id"
-            " JOIN node ON node.n = edge.source"
-            ") SELECT id FROM closure",
+            "WITH RECURSIVE closure (id) AS ( SELECT node.id FROM node_topic JOIN node"
+            " ON node.row_id = node_topic.node_row_id WHERE node_topic.topic = ?"
+            " AND node.id NOT IN (SELECT value FROM json_each(?)) UNION SELECT node.id"
+            " FROM closure JOIN edge ON edge.target = closure.id JOIN node"
+            " ON node.row_id = edge.source) SELECT id FROM closure",
             topic,
             canonical.encode(sorted(exempt_ids)).decode(),
         )
@@ -345,13 +346,13 @@ class KnowledgeStore:
         squads: dict[str, set[str]] = defaultdict(set)
         for batch in split_batches(sorted(ids)) if self.has_squad_items() else ():
             for item_id, squad in self._db.read(
-                "WITH RECURSIVE reached (origin, n) AS ("
-                f" SELECT id, n FROM node WHERE id IN ({make_placeholders(batch)})"
-                " UNION SELECT origin, node.n FROM reached JOIN edge ON edge.source = reached.n"
-                " JOIN node ON node.id = edge.target"
-                ") SELECT origin, json_extract(CAST(data AS TEXT), '$.body.squad') AS squad"
-                " FROM reached CROSS JOIN node ON node.n = reached.n"
-                " WHERE kind IN ('insight', 'question') AND squad IS NOT NULL",
+                "WITH RECURSIVE reached (origin, row_id) AS ( SELECT id, row_id FROM node"
+                f" WHERE id IN ({make_placeholders(batch)}) UNION SELECT origin, node.row_id"
+                " FROM reached JOIN edge ON edge.source = reached.row_id JOIN node"
+                " ON node.id = edge.target) SELECT origin, json_extract(CAST(data AS TEXT),"
+                " '$.body.squad') AS squad FROM reached CROSS JOIN node"
+                " ON node.row_id = reached.row_id WHERE kind IN ('insight', 'question')"
+                " AND squad IS NOT NULL",
                 *batch,
             ):
                 squads[item_id].add(squad)
@@ -369,7 +370,7 @@ class KnowledgeStore:
             for target, link, author, source, _ in self._db.read(
                 "SELECT edge.target, edge.link, node.author, node.id,"
                 " max(printf('%020d', node.at) || node.id) FROM edge"
-                " JOIN node ON node.n = edge.source"
+                " JOIN node ON node.row_id = edge.source"
                 f" WHERE edge.target IN ({make_placeholders(batch)})"
                 f" AND edge.link IN ({', '.join(map(repr, link_types))})"
                 f" AND {_NOT_RETRACTED.format('node')} GROUP BY edge.target, edge.link,"
@@ -386,12 +387,13 @@ class KnowledgeStore:
         Items from the local cluster are left out.
         """
         bridges: dict[str, list[str]] = defaultdict(list)
-        is_linked = self._db.read_cached("SELECT 1 FROM carried LIMIT 1")
+        is_linked = self._db.read_cached("SELECT 1 FROM forwarded_item LIMIT 1")
         for batch in split_batches(sorted(ids)) if is_linked else ():
             for item_id, bridge in self._db.read(
-                "SELECT carried.id, by FROM carried JOIN item ON item.id = carried.relay"
-                f" WHERE carried.id IN ({make_placeholders(batch)}) GROUP BY carried.id, by"
-                " ORDER BY carried.id, min(item.n)",
+                "SELECT forwarded_item.id, bridge FROM forwarded_item JOIN item"
+                " ON item.id = forwarded_item.relay WHERE forwarded_item.id IN"
+                f" ({make_placeholders(batch)}) GROUP BY forwarded_item.id, bridge"
+                " ORDER BY forwarded_item.id, min(item.row_id)",
                 *batch,
             ):
                 bridges[item_id].append(bridge)
@@ -403,11 +405,11 @@ class KnowledgeStore:
             row[0]
             for batch in split_batches(sorted(ids))
             for row in self._db.read(
-                "SELECT carried.id FROM carried JOIN node ON node.id = carried.id"
-                f" WHERE carried.id IN ({make_placeholders(batch)})"
-                " AND carried.key <> (SELECT first.key"
-                " FROM node AS earliest JOIN carried AS first ON first.id = earliest.id"
-                " WHERE earliest.author = node.author ORDER BY earliest.n LIMIT 1)",
+                "SELECT forwarded_item.id FROM forwarded_item JOIN node"
+                " ON node.id = forwarded_item.id WHERE forwarded_item.id IN"
+                f" ({make_placeholders(batch)}) AND forwarded_item.key <> (SELECT first.key"
+                " FROM node AS earliest JOIN forwarded_item AS first ON first.id = earliest.id"
+                " WHERE earliest.author = node.author ORDER BY earliest.row_id LIMIT 1)",
                 *batch,
             )
         }
@@ -425,8 +427,8 @@ class KnowledgeStore:
     def list_recent_opinions_by(self, witness: str, max_opinions: int) -> list[OpinionRecord]:
         """Return the newest of the opinions that `list_opinions_by` returns, oldest first."""
         return self._select_opinions(
-            "opinion.n IN (SELECT n FROM node WHERE author = ?"
-            " AND kind IN ('dispute', 'endorsement') ORDER BY n DESC LIMIT ?)",
+            "opinion.row_id IN (SELECT row_id FROM node WHERE author = ?"
+            " AND kind IN ('dispute', 'endorsement') ORDER BY row_id DESC LIMIT ?)",
             witness,
             max_opinions,
         )
@@ -445,7 +447,7 @@ class KnowledgeStore:
         """Count the disputes of each author's items, including repeated and retracted ones."""
         rows = self._db.read(
             "SELECT target.author, count(*) FROM node AS dispute"
-            " CROSS JOIN edge ON edge.source = dispute.n"
+            " CROSS JOIN edge ON edge.source = dispute.row_id"
             " CROSS JOIN node AS target ON target.id = edge.target"
             " WHERE dispute.kind = 'dispute' AND dispute.kind <> 'insight' GROUP BY 1"
         )
@@ -453,14 +455,14 @@ class KnowledgeStore:
 
     def filter_topics(self, words: Collection[str]) -> list[str]:
         """Return the words that are the topic of at least one item, sorted."""
-        sql = "SELECT 1 FROM about WHERE topic = ? LIMIT 1"
+        sql = "SELECT 1 FROM node_topic WHERE topic = ? LIMIT 1"
         return [word for word in sorted(words) if self._db.read(sql, word)]
 
     def get_forwarded_keys(self, ids: Collection[str]) -> dict[str, set[str]]:
         """Return the keys that signed the copies of each item that bridges forwarded, by id."""
         keys: dict[str, set[str]] = {}
         for batch in split_batches(sorted(ids)):
-            sql = f"SELECT id, key FROM carried WHERE id IN ({make_placeholders(batch)})"
+            sql = f"SELECT id, key FROM forwarded_item WHERE id IN ({make_placeholders(batch)})"
             for item_id, key in self._db.read(sql, *batch):
                 keys.setdefault(item_id, set()).add(key)
         return keys
@@ -476,15 +478,16 @@ class KnowledgeStore:
         """
         rows = self._db.read(
             "SELECT target.id, other.author, prior.link = 'supports' FROM node AS own"
-            " JOIN edge AS rating ON rating.source = own.n"
-            " JOIN edge AS prior ON prior.target = rating.target AND prior.source <> own.n"
-            " JOIN node AS other ON other.n = prior.source AND other.seen < own.seen"
+            " JOIN edge AS rating ON rating.source = own.row_id"
+            " JOIN edge AS prior ON prior.target = rating.target AND prior.source <> own.row_id"
+            " JOIN node AS other ON other.row_id = prior.source"
+            " AND other.received_day < own.received_day"
             # Joined last: few rows remain.
             " CROSS JOIN node AS target ON target.id = rating.target"
             " WHERE own.author = ?1 AND own.kind IN ('dispute', 'endorsement')"
             " AND rating.link IN ('supports', 'refutes') AND prior.link IN ('supports', 'refutes')"
             f" AND other.author NOT IN (?1, target.author) AND {_NOT_RETRACTED.format('other')}"
-            " ORDER BY target.id, other.author, other.n",
+            " ORDER BY target.id, other.author, other.row_id",
             witness,
         )
         return [(row[0], row[1], bool(row[2])) for row in rows]
@@ -495,7 +498,8 @@ class KnowledgeStore:
             row[0]: row[1]
             for batch in split_batches(sorted(ids))
             for row in self._db.read(
-                "SELECT item.id, stream.key FROM item JOIN stream ON stream.n = item.stream"
+                "SELECT item.id, incoming_stream.key FROM item JOIN incoming_stream"
+                " ON incoming_stream.row_id = item.stream_row_id"
                 f" WHERE item.id IN ({make_placeholders(batch)})",
                 *batch,
             )
@@ -508,13 +512,13 @@ class KnowledgeStore:
         insights and as many questions are considered, from all authors in round-robin order.
         """
         return self._select_opinions(
-            f"(target.n IN ({_build_topic_query('insight', _HAS_OPINION)})"
+            f"(target.row_id IN ({_build_topic_query('insight', _HAS_OPINION)})"
             " OR (target.kind = 'answer' AND"
-            " target.n IN (SELECT edge.source FROM node AS question JOIN edge"
+            " target.row_id IN (SELECT edge.source FROM node AS question JOIN edge"
             " ON edge.target = question.id AND edge.link = 'answers'"
-            f" WHERE question.n IN ({_build_topic_query('question')}))))"
+            f" WHERE question.row_id IN ({_build_topic_query('question')}))))"
             " AND (edge.link = 'refutes' OR NOT EXISTS (SELECT 1 FROM edge AS replaces"
-            " JOIN node AS successor ON successor.n = replaces.source"
+            " JOIN node AS successor ON successor.row_id = replaces.source"
             " WHERE replaces.target = target.id"
             " AND replaces.link IN ('retracts', 'supersedes') AND successor.author = target.author"
             f" AND {_NOT_RETRACTED.format('successor')}))",
@@ -527,12 +531,12 @@ class KnowledgeStore:
         rows = self._db.read(
             "SELECT target.author, target.id, target.kind, edge.link, opinion.author, opinion.id,"
             # Quotes inside a text are escaped, so a text cannot match.
-            """ opinion.seen, instr(opinion.data, CAST('"auto":true' AS BLOB))"""
+            """ opinion.received_day, instr(opinion.data, CAST('"auto":true' AS BLOB))"""
             " FROM node AS target JOIN edge ON edge.target = target.id"
-            " JOIN node AS opinion ON opinion.n = edge.source"
+            " JOIN node AS opinion ON opinion.row_id = edge.source"
             f" WHERE ({where}) AND edge.link IN ('supports', 'refutes')"
             " AND opinion.author <> target.author"
-            f" AND {_NOT_RETRACTED.format('opinion')} ORDER BY opinion.n, target.n",
+            f" AND {_NOT_RETRACTED.format('opinion')} ORDER BY opinion.row_id, target.row_id",
             *values,
         )
         return [OpinionRecord._make((*row[:-1], bool(row[-1]))) for row in rows]
@@ -541,7 +545,7 @@ class KnowledgeStore:
         """Count an author's questions since a day, by the peer that they were directed at."""
         counts: Counter[str] = Counter()
         for node in self._select_nodes(
-            "kind = 'question' AND author = ? AND seen >= ?", author, since_day
+            "kind = 'question' AND author = ? AND received_day >= ?", author, since_day
         ):
             body = node.item.body
             assert isinstance(body, Question)
@@ -585,7 +589,7 @@ class KnowledgeStore:
             for batch in split_batches(targets)
             for row in self._db.read(
                 "SELECT max(edge.source), edge.link, edge.target FROM edge"
-                " JOIN node ON node.n = edge.source"
+                " JOIN node ON node.row_id = edge.source"
                 f" WHERE edge.target IN ({make_placeholders(batch)})"
                 " AND edge.link IN ('refutes', 'supersedes', 'retracts')"
                 " AND edge.source > ? AND edge.source <= ?"
@@ -600,7 +604,9 @@ class KnowledgeStore:
     def get_last_row_id_before(self, day: int) -> int:
         """Return the row id of the last node received before the home was `day` days old, or 0."""
         # Days never decrease with the row id, so the scan stops at the first match.
-        row = self._db.read_one("SELECT n FROM node WHERE seen < ? ORDER BY n DESC LIMIT 1", day)
+        row = self._db.read_one(
+            "SELECT row_id FROM node WHERE received_day < ? ORDER BY row_id DESC LIMIT 1", day
+        )
         return 0 if row is None else int(row[0])
 
     def list_range(self, after: int, up_to: int, max_nodes: int) -> list[KnowledgeNode]:
@@ -611,13 +617,13 @@ class KnowledgeStore:
             up_to: The inclusive upper bound.
             max_nodes: The limit. If it is exceeded, each author's newest nodes are preferred.
         """
-        newest = _build_round_robin_clause("n > ? AND n <= ?")
-        return self._select_nodes(f"{newest} ORDER BY n DESC", after, up_to, max_nodes)
+        newest = _build_round_robin_clause("row_id > ? AND row_id <= ?")
+        return self._select_nodes(f"{newest} ORDER BY row_id DESC", after, up_to, max_nodes)
 
     def list_public(self, after: int, max_nodes: int) -> list[KnowledgeNode]:
         """Return up to `max_nodes` published nodes with a row id above `after`, oldest first."""
         return self._select_nodes(
-            f"n > ? AND audience = '{ALL}' ORDER BY n LIMIT ?", after, max_nodes
+            f"row_id > ? AND audience = '{ALL}' ORDER BY row_id LIMIT ?", after, max_nodes
         )
 
     def count(
@@ -632,8 +638,8 @@ class KnowledgeStore:
             exclude_author: An address whose nodes do not count.
         """
         row = self._db.read_one(
-            "SELECT count(*) FROM node WHERE n > ?1 AND n <= ?2 AND (?3 IS NULL OR kind = ?3)"
-            " AND author <> ?4",
+            "SELECT count(*) FROM node WHERE row_id > ?1 AND row_id <= ?2 AND (?3 IS NULL"
+            " OR kind = ?3) AND author <> ?4",
             after,
             up_to,
             kind,
@@ -643,7 +649,7 @@ class KnowledgeStore:
 
     def get_newest_row_id(self) -> int:
         """Return the row id of the newest node, or 0 if the graph is empty."""
-        row = self._db.read_one("SELECT max(n) FROM node")
+        row = self._db.read_one("SELECT max(row_id) FROM node")
         return 0 if row is None or row[0] is None else int(row[0])
 
     def get_highest_assigned_row_id(self) -> int:
@@ -667,7 +673,9 @@ class KnowledgeStore:
             return False
         if node.kind in _OPINION_KINDS:
             knowledge_index.remove_from_index(self._db, node.row_id, node.data)
-            self._db.write("UPDATE node SET data = ? WHERE n = ?", strip(node.data), node.row_id)
+            self._db.write(
+                "UPDATE node SET data = ? WHERE row_id = ?", strip(node.data), node.row_id
+            )
         else:
             self._delete_nodes([node.row_id])
         return True
@@ -683,18 +691,19 @@ class KnowledgeStore:
         too.
         """
         # Row ids increase with time, so recent nodes need not be scanned.
-        first_recent = "SELECT n FROM node WHERE seen >= ?1 ORDER BY n LIMIT 1"
+        first_recent = "SELECT row_id FROM node WHERE received_day >= ?1 ORDER BY row_id LIMIT 1"
         rows = self._db.read(
-            f"SELECT n FROM node WHERE n < coalesce(({first_recent}),"
-            " (SELECT max(n) + 1 FROM node))"
-            " AND NOT EXISTS (SELECT 1 FROM edge JOIN node AS later ON later.n = edge.source"
-            " WHERE edge.target = node.id AND later.seen >= ?1)"
+            f"SELECT row_id FROM node WHERE row_id < coalesce(({first_recent}),"
+            " (SELECT max(row_id) + 1 FROM node))"
+            " AND NOT EXISTS (SELECT 1 FROM edge JOIN node AS later ON later.row_id = edge.source"
+            " WHERE edge.target = node.id AND later.received_day >= ?1)"
             f" AND NOT {LASTING_NODE_SQL}",
             before_day,
         )
         self._delete_nodes([row[0] for row in rows])
         self._db.write(
-            "DELETE FROM carried WHERE day < ? AND id NOT IN (SELECT id FROM node)", before_day
+            "DELETE FROM forwarded_item WHERE day < ? AND id NOT IN (SELECT id FROM node)",
+            before_day,
         )
         row = self._db.read_one("SELECT count(*) FROM node")
         excess = 0 if row is None else row[0] - max_nodes
@@ -704,7 +713,7 @@ class KnowledgeStore:
             )
             surplus = count - others[0][1] + 1 if others else count
             oldest = self._db.read(
-                "SELECT n FROM node WHERE author = ? ORDER BY n LIMIT ?",
+                "SELECT row_id FROM node WHERE author = ? ORDER BY row_id LIMIT ?",
                 author,
                 min(excess, surplus),
             )
@@ -716,7 +725,11 @@ class KnowledgeStore:
             knowledge_index.remove_from_index(self._db, node.row_id, node.data)
             vectors.delete_vector(self._db, node.row_id, node.id if node.is_public else None)
             _remove_support(self._db, node, self.get_outgoing_links(node.row_id))
-        for table, column in (("about", "node"), ("edge", "source"), ("node", "n")):
+        for table, column in (
+            ("node_topic", "node_row_id"),
+            ("edge", "source"),
+            ("node", "row_id"),
+        ):
             self._db.write_many(
                 f"DELETE FROM {table} WHERE {column} = ?", [(row_id,) for row_id in row_ids]
             )
@@ -733,7 +746,7 @@ def remove_node(db: Database, item_id: str) -> None:
 
     Must be called inside a transaction.
     """
-    row = db.read_one("SELECT n FROM node WHERE id = ?", item_id)
+    row = db.read_one("SELECT row_id FROM node WHERE id = ?", item_id)
     if row is not None:
         KnowledgeStore(db)._delete_nodes([row[0]])
 
@@ -741,17 +754,19 @@ def remove_node(db: Database, item_id: str) -> None:
 def _build_topic_query(kind: str, condition: str = "") -> str:
     """Return SQL for the row ids of ?2 nodes of a kind on topic ?1, round-robin by author."""
     return (
-        "SELECT n FROM (SELECT n, row_number() OVER (PARTITION BY author ORDER BY n DESC) AS place"
-        f" FROM node WHERE n IN (SELECT node FROM about WHERE topic = ?1) AND kind = '{kind}'"
-        f"{condition}) ORDER BY place, n DESC LIMIT ?2"
+        "SELECT row_id FROM (SELECT row_id, row_number() OVER (PARTITION BY author"
+        " ORDER BY row_id DESC) AS position FROM node WHERE row_id IN (SELECT node_row_id"
+        f" FROM node_topic WHERE topic = ?1) AND kind = '{kind}'{condition})"
+        " ORDER BY position, row_id DESC LIMIT ?2"
     )
 
 
 def _build_round_robin_clause(condition: str, max_nodes: str = "?") -> str:
     """Return a SQL condition that selects each author's newest node, then each one's next."""
     return (
-        "n IN (SELECT n FROM (SELECT n, row_number() OVER (PARTITION BY author ORDER BY n DESC)"
-        f" AS place FROM node WHERE {condition}) ORDER BY place, n DESC LIMIT {max_nodes})"
+        "row_id IN (SELECT row_id FROM (SELECT row_id, row_number() OVER (PARTITION BY author"
+        f" ORDER BY row_id DESC) AS position FROM node WHERE {condition})"
+        f" ORDER BY position, row_id DESC LIMIT {max_nodes})"
     )
 
 
@@ -762,27 +777,27 @@ def _add_support(db: Database, item: Item) -> None:
     """
     author = item.head.author
     db.write(
-        "UPDATE node SET supporters = (SELECT count(*) FROM support WHERE target = ?1"
-        " AND author <> ?2) WHERE id = ?1 AND EXISTS (SELECT 1 FROM support WHERE target = ?1)",
+        "UPDATE node SET supporter_count = (SELECT count(*) FROM endorsement WHERE target = ?1"
+        " AND author <> ?2) WHERE id = ?1 AND EXISTS (SELECT 1 FROM endorsement WHERE target = ?1)",
         item.id,
         author,
     )
     for target in [target for link, target in extract_edges(item) if link == "supports"]:
-        if db.write("INSERT OR IGNORE INTO support VALUES (?, ?)", target, author):
+        if db.write("INSERT OR IGNORE INTO endorsement VALUES (?, ?)", target, author):
             _change_supporters(db, target, author, 1)
 
 
 def _remove_support(db: Database, node: KnowledgeNode, outgoing: Iterable[tuple[str, str]]) -> None:
     """Update the endorsement counts for a deleted node with these (link type, target) edges."""
-    db.write("DELETE FROM support WHERE target = ?", node.id)
+    db.write("DELETE FROM endorsement WHERE target = ?", node.id)
     for target in [target for link, target in outgoing if link == "supports"]:
-        if db.write("DELETE FROM support WHERE target = ? AND author = ?", target, node.author):
+        if db.write("DELETE FROM endorsement WHERE target = ? AND author = ?", target, node.author):
             _change_supporters(db, target, node.author, -1)
 
 
 def _change_supporters(db: Database, target: str, author: str, delta: int) -> None:
     db.write(
-        "UPDATE node SET supporters = supporters + ? WHERE id = ? AND author <> ?",
+        "UPDATE node SET supporter_count = supporter_count + ? WHERE id = ? AND author <> ?",
         delta,
         target,
         author,

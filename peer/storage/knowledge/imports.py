@@ -65,7 +65,7 @@ class ImportStore:
 
     def list_paths(self) -> list[ImportedPath]:
         """Return the imported paths, in alphabetical order."""
-        sql = "SELECT path, options, followed, fingerprint FROM imported_path ORDER BY path"
+        sql = "SELECT path, options, is_followed, fingerprint FROM imported_path ORDER BY path"
         return [
             ImportedPath(path, _decode_options(options), bool(is_followed), fingerprint)
             for path, options, is_followed, fingerprint in self._db.read_cached(sql)
@@ -87,7 +87,9 @@ class ImportStore:
 
     def list_parts(self) -> list[ImportedPart]:
         """Return all published parts, oldest first."""
-        rows = self._db.read("SELECT file, digest, key, insight FROM imported_part ORDER BY rowid")
+        rows = self._db.read(
+            "SELECT file, digest, key, insight_id FROM imported_part ORDER BY rowid"
+        )
         return [ImportedPart(*row) for row in rows]
 
     def add_part(self, part: ImportedPart) -> None:
@@ -101,7 +103,7 @@ class ImportStore:
 
     def delete_insight(self, insight_id: str) -> None:
         """Forget the parts whose insight has been superseded or retracted."""
-        self._db.write("DELETE FROM imported_part WHERE insight = ?", insight_id)
+        self._db.write("DELETE FROM imported_part WHERE insight_id = ?", insight_id)
 
 
 def _decode_options(text: str) -> ImportOptions:

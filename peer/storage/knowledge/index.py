@@ -34,9 +34,9 @@ MAX_PREFILTERED_NODES = 5_000  # A filter that leaves no more is applied before 
 _BATCH = 500
 _AUTHOR_BATCH = 100
 _KINDS = ", ".join(map(repr, SEARCHABLE_KINDS))
-_INDEX_EXISTS = "SELECT 1 FROM sqlite_master WHERE name = 'known_words'"
+_INDEX_EXISTS = "SELECT 1 FROM sqlite_master WHERE name = 'knowledge_fts'"
 _MATCH_AMONG = (
-    "known_words MATCH ? AND rowid BETWEEN ? AND ? AND +rowid IN (SELECT value FROM json_each(?))"
+    "knowledge_fts MATCH ? AND rowid BETWEEN ? AND ? AND +rowid IN (SELECT value FROM json_each(?))"
 )
 ScoredNode = tuple[int, float]  # A node's row id and its relevance.
 Progress = Callable[[int, int, str], None]
@@ -87,7 +87,7 @@ class NodeFilter:
         if kinds and set(kinds) != set(SEARCHABLE_KINDS):  # Other kinds are never indexed.
             self._add(f"node.kind IN ({', '.join('?' * len(kinds))})", *kinds)
         if topic is not None:
-            self._add("node.n IN (SELECT node FROM about WHERE topic = ?)", topic)
+            self._add("node.row_id IN (SELECT node_row_id FROM node_topic WHERE topic = ?)", topic)
         if author is not None:
             self._add("node.author = ?", author)
         if cluster is not None:
@@ -97,15 +97,15 @@ class NodeFilter:
         if until_ms is not None:
             self._add("node.at < ?", until_ms)
         if above is not None:
-            self._add("node.n > ?", above)
+            self._add("node.row_id > ?", above)
         if public:
             self._add("node.audience = 'all'")
         if muted:
             placeholders = ", ".join("?" * len(muted))
             self._add(
-                f"node.author NOT IN ({placeholders})"
-                f" AND substr(node.author, instr(node.author, '@')) NOT IN ({placeholders})"
-                f" AND node.n NOT IN (SELECT node FROM about WHERE topic IN ({placeholders}))",
+                f"node.author NOT IN ({placeholders}) AND substr(node.author, instr(node.author,"
+                f" '@')) NOT IN ({placeholders}) AND node.row_id NOT IN (SELECT node_row_id"
+                f" FROM node_topic WHERE topic IN ({placeholders}))",
                 *muted,
                 *muted,
                 *muted,
@@ -121,8 +121,8 @@ class NodeFilter:
         """Exclude the nodes that none of these peers wrote or endorsed."""
         encoded = canonical.encode(sorted(addresses)).decode()
         self._add(
-            "(+node.author IN (SELECT value FROM json_each(?)) OR EXISTS (SELECT 1 FROM support"
-            " WHERE target = node.id AND +support.author IN (SELECT value FROM json_each(?))))",
+            "(+node.author IN (SELECT value FROM json_each(?)) OR EXISTS (SELECT 1 FROM endorsement"
+            " WHERE target = node.id AND +endorsement.author IN (SELECT value FROM json_each(?))))",
             encoded,
             encoded,
         )
@@ -130,10 +130,10 @@ class NodeFilter:
     def exclude_withdrawn(self) -> None:
         """Exclude the nodes that their authors retracted, or superseded by an unretracted item."""
         self._add(
-            "NOT EXISTS (SELECT 1 FROM edge JOIN node AS later ON later.n = edge.source"
+            "NOT EXISTS (SELECT 1 FROM edge JOIN node AS later ON later.row_id = edge.source"
             " WHERE edge.target = node.id AND edge.link IN ('retracts', 'supersedes')"
-            " AND +later.author = node.author AND (edge.link = 'retracts' OR NOT EXISTS"
-            " (SELECT 1 FROM edge AS undo JOIN node AS retraction ON retraction.n = undo.source"
+            " AND +later.author = node.author AND (edge.link = 'retracts' OR NOT EXISTS (SELECT 1"
+            " FROM edge AS undo JOIN node AS retraction ON retraction.row_id = undo.source"
             " WHERE undo.target = later.id AND undo.link = 'retracts'"
             " AND +retraction.author = later.author)))"
         )
@@ -158,7 +158,7 @@ class Corpus(NamedTuple):
 
     Attributes:
         size: Their approximate number.
-        sql: A condition on `known_words` that selects them, starting with AND.
+        sql: A condition on `knowledge_fts` that selects them, starting with AND.
         values: The parameters to bind to `sql`.
     """
 
@@ -168,7 +168,7 @@ class Corpus(NamedTuple):
 
 
 class KnowledgeIndex:
-    """The full-text index of the knowledge graph, in the lazily created table `known_words`."""
+    """The full-text index of the knowledge graph, in the lazily created table `knowledge_fts`."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
@@ -212,7 +212,7 @@ class KnowledgeIndex:
         if len(words) < len(frequencies):
             query = f"({query}) AND ({_match_any(frequencies)})"
         newest = self._db.read(
-            f"SELECT rowid, -rank FROM known_words WHERE known_words MATCH ?{corpus.sql}"
+            f"SELECT rowid, -rank FROM knowledge_fts WHERE knowledge_fts MATCH ?{corpus.sql}"
             " ORDER BY rowid DESC LIMIT ?",
             query,
             *corpus.values,
@@ -256,10 +256,11 @@ class KnowledgeIndex:
             return []
         # The + makes SQLite search by words; see `_add_other_authors`.
         rows = self._db.read(
-            "SELECT node.n FROM node WHERE node.n IN (SELECT rowid FROM known_words"
-            " WHERE known_words MATCH ? AND +rowid IN (SELECT n FROM node WHERE supporters > 0"
-            f" ORDER BY supporters DESC, n DESC LIMIT ?)){node_filter.sql}"
-            " ORDER BY +node.supporters DESC, node.n DESC LIMIT ?",
+            "SELECT node.row_id FROM node WHERE node.row_id IN (SELECT rowid FROM knowledge_fts"
+            " WHERE knowledge_fts MATCH ? AND +rowid IN (SELECT row_id FROM node"
+            " WHERE supporter_count > 0 ORDER BY supporter_count DESC, row_id DESC"
+            f" LIMIT ?)){node_filter.sql} ORDER BY +node.supporter_count DESC, node.row_id DESC"
+            " LIMIT ?",
             _match_any(words),
             MAX_ENDORSED_CANDIDATES,
             *node_filter.values,
@@ -272,7 +273,7 @@ class KnowledgeIndex:
 
         Questions and untrusted peers' insights are excluded, so they cannot make a word common.
         """
-        other_kinds = f"SELECT n FROM node WHERE kind <> 'insight' AND kind IN ({_KINDS})"
+        other_kinds = f"SELECT row_id FROM node WHERE kind <> 'insight' AND kind IN ({_KINDS})"
         sql = f" AND +rowid NOT IN ({other_kinds})"
         total = self.count_insights()
         outsiders = self._list_authors().difference(backers)
@@ -292,8 +293,9 @@ class KnowledgeIndex:
             ("IN", encoded_backers) if 2 * excluded > total else ("NOT IN", encoded_outsiders)
         )
         sql += (
-            f" AND (+rowid {operator} (SELECT n FROM node WHERE {is_listed}) OR +rowid IN"
-            f" (SELECT n FROM support CROSS JOIN node ON id = target WHERE support.{is_listed}))"
+            f" AND (+rowid {operator} (SELECT row_id FROM node WHERE {is_listed}) OR +rowid IN"
+            " (SELECT row_id FROM endorsement CROSS JOIN node ON id = target"
+            f" WHERE endorsement.{is_listed}))"
         )
         return Corpus(total - excluded, sql, (authors, encoded_backers))
 
@@ -314,10 +316,11 @@ class KnowledgeIndex:
         self.update()
         sample_size = min(_MAX_COUNTED_PER_QUERY // (len(words) or 1) + 1, MAX_COUNTED_MATCHES)
         rows = self._db.read(
-            "SELECT key, (SELECT CASE WHEN count(*) < ? THEN count(*)"
-            " ELSE max(count(*), min(count(*) * (SELECT max(n) FROM node) / max(row_id), ?)) END"
-            " FROM (SELECT rowid AS row_id FROM known_words"
-            f" WHERE known_words MATCH word.value{corpus.sql} LIMIT ?)) FROM json_each(?) AS word",
+            "SELECT key, (SELECT CASE WHEN count(*) < ? THEN count(*) ELSE max(count(*),"
+            " min(count(*) * (SELECT max(row_id) FROM node) / max(row_id), ?)) END FROM"
+            " (SELECT rowid AS row_id FROM knowledge_fts"
+            f" WHERE knowledge_fts MATCH word.value{corpus.sql} LIMIT ?))"
+            " FROM json_each(?) AS word",
             sample_size,
             min(corpus.size, MAX_COUNTED_MATCHES),
             *corpus.values,
@@ -329,8 +332,8 @@ class KnowledgeIndex:
     def count_insights(self) -> int:
         """Count all insights, using only indexes. In a large home, deleted items count too."""
         rows = self._db.read_cached(
-            "SELECT CASE WHEN EXISTS (SELECT n FROM node LIMIT 1 OFFSET ?)"
-            " THEN (SELECT max(n) FROM node) ELSE (SELECT count(*) FROM node) END"
+            "SELECT CASE WHEN EXISTS (SELECT row_id FROM node LIMIT 1 OFFSET ?)"
+            " THEN (SELECT max(row_id) FROM node) ELSE (SELECT count(*) FROM node) END"
             " - (SELECT count(*) FROM node WHERE kind <> 'insight')",
             _MAX_COUNTED_NODES,
         )
@@ -346,8 +349,8 @@ class KnowledgeIndex:
         if candidates is not None:
             return self._rank_candidates(candidates, terms)
         ranked = self._db.read(  # `rank` is recomputed at every mention.
-            "SELECT rowid, -rank AS score FROM known_words WHERE known_words MATCH ? AND rowid > ?"
-            " ORDER BY score DESC, rowid DESC",
+            "SELECT rowid, -rank AS score FROM knowledge_fts WHERE knowledge_fts MATCH ?"
+            " AND rowid > ? ORDER BY score DESC, rowid DESC",
             " OR ".join(terms),
             above,
         )
@@ -367,7 +370,7 @@ class KnowledgeIndex:
         if not candidates:
             return []
         rows = self._db.read(
-            f"SELECT rowid, -rank FROM known_words WHERE {_MATCH_AMONG}",
+            f"SELECT rowid, -rank FROM knowledge_fts WHERE {_MATCH_AMONG}",
             " OR ".join(terms),
             *_encode_row_ids(candidates),
         )
@@ -383,9 +386,9 @@ class KnowledgeIndex:
         lowest = above - MAX_LOOKBACK_ROWS
         # The + makes SQLite search by words. A search by row id would rank again for each row.
         others = self._db.read(
-            "SELECT rowid, -rank FROM known_words WHERE known_words MATCH ?"
+            "SELECT rowid, -rank FROM knowledge_fts WHERE knowledge_fts MATCH ?"
             " AND rowid BETWEEN ? AND ? AND +rowid NOT IN"
-            " (SELECT n FROM node WHERE author = ? AND n BETWEEN ? AND ?)"
+            " (SELECT row_id FROM node WHERE author = ? AND row_id BETWEEN ? AND ?)"
             " ORDER BY rowid DESC LIMIT ?",
             " OR ".join(terms),
             lowest,
@@ -402,7 +405,7 @@ class KnowledgeIndex:
         if not node_filter.indexed:
             return None
         rows = self._db.read(
-            f"SELECT node.n FROM node WHERE 1{node_filter.sql} LIMIT ?",
+            f"SELECT node.row_id FROM node WHERE 1{node_filter.sql} LIMIT ?",
             *node_filter.values,
             MAX_PREFILTERED_NODES + 1,
         )
@@ -423,7 +426,7 @@ class KnowledgeIndex:
             if _quote_term(word) not in terms:
                 continue
             rows = self._db.read(
-                f"SELECT rowid FROM known_words WHERE {_MATCH_AMONG}",
+                f"SELECT rowid FROM knowledge_fts WHERE {_MATCH_AMONG}",
                 _quote_term(word),
                 *_encode_row_ids(row_ids),
             )
@@ -438,8 +441,8 @@ class KnowledgeIndex:
     def list_supported_and_newest(self, node_filter: NodeFilter, max_each: int) -> list[int]:
         """Return the row ids of the most endorsed and of the newest nodes that pass a filter."""
         rows = self._db.read(
-            f"SELECT node.n FROM node WHERE node.supporters > 0{node_filter.sql}"
-            " ORDER BY node.supporters DESC, node.n DESC LIMIT ?",
+            f"SELECT node.row_id FROM node WHERE node.supporter_count > 0{node_filter.sql}"
+            " ORDER BY node.supporter_count DESC, node.row_id DESC LIMIT ?",
             *node_filter.values,
             max_each,
         )
@@ -459,8 +462,8 @@ class KnowledgeIndex:
 
     def _list_row_ids(self, node_filter: NodeFilter, order: str, max_hits: int) -> list[int]:
         rows = self._db.read(
-            f"SELECT node.n FROM node WHERE node.kind IN ({_KINDS}){node_filter.sql}"
-            f" ORDER BY node.n {order} LIMIT ?",
+            f"SELECT node.row_id FROM node WHERE node.kind IN ({_KINDS}){node_filter.sql}"
+            f" ORDER BY node.row_id {order} LIMIT ?",
             *node_filter.values,
             max_hits,
         )
@@ -477,7 +480,7 @@ class KnowledgeIndex:
                 texts = [(row_id, _extract_index_text(data)) for row_id, data in rows]
                 # The last row marks the progress, so it is inserted even if it has no text.
                 self._db.write_many(
-                    "INSERT INTO known_words (rowid, text) VALUES (?, ?)",
+                    "INSERT INTO knowledge_fts (rowid, text) VALUES (?, ?)",
                     [entry for entry in texts if entry[1] or entry == texts[-1]],
                 )
             if rows:
@@ -486,8 +489,8 @@ class KnowledgeIndex:
     def _list_unindexed(self, max_rows: int) -> list[Row]:
         """Return the nodes that are not indexed yet, oldest first."""
         return self._db.read(
-            "SELECT n, data FROM node WHERE n > (SELECT coalesce(max(id), 0)"
-            " FROM known_words_docsize) ORDER BY n LIMIT ?",
+            "SELECT row_id, data FROM node WHERE row_id > (SELECT coalesce(max(id), 0)"
+            " FROM knowledge_fts_docsize) ORDER BY row_id LIMIT ?",
             max_rows,
         )
 
@@ -498,13 +501,13 @@ class KnowledgeIndex:
             The quoted terms, and a row id above which to search. It is 0 unless even the rarest
             term has too many matches.
         """
-        cache_key = (tuple(words), self._db.get_change_stamp("known_words"))
+        cache_key = (tuple(words), self._db.get_change_stamp("knowledge_fts"))
         if self._cached_terms[0] == cache_key:
             return self._cached_terms[1]
         counts = {}
         for word in dict.fromkeys(words):
             row = self._db.read_one(
-                "SELECT count(*) FROM (SELECT 1 FROM known_words WHERE known_words"
+                "SELECT count(*) FROM (SELECT 1 FROM knowledge_fts WHERE knowledge_fts"
                 " MATCH ? LIMIT ?)",
                 _quote_term(word),
                 MAX_SCANNED_MATCHES,
@@ -516,7 +519,7 @@ class KnowledgeIndex:
         row = None
         if sum(counts[word] for word in rarest) >= MAX_SCANNED_MATCHES:
             row = self._db.read_one(
-                "SELECT rowid FROM known_words WHERE known_words MATCH ?"
+                "SELECT rowid FROM knowledge_fts WHERE knowledge_fts MATCH ?"
                 " ORDER BY rowid DESC LIMIT 1 OFFSET ?",
                 " OR ".join(terms),
                 MAX_SCANNED_MATCHES,
@@ -532,7 +535,7 @@ class KnowledgeIndex:
             placeholders = ", ".join("?" * len(batch))
             authors.update(
                 self._db.read(
-                    "SELECT node.n, node.author FROM node WHERE node.n IN "
+                    "SELECT node.row_id, node.author FROM node WHERE node.row_id IN "
                     f"({placeholders}){node_filter.sql}",
                     *batch,
                     *node_filter.values,
@@ -546,7 +549,7 @@ class KnowledgeIndex:
         self._db.require_full_text_search()
         with self._db.atomic():
             self._db.write(
-                "CREATE VIRTUAL TABLE IF NOT EXISTS known_words USING fts5(text, content = '',"
+                "CREATE VIRTUAL TABLE IF NOT EXISTS knowledge_fts USING fts5(text, content = '',"
                 f" tokenize = '{STEMMING_TOKENIZER}')"
             )
 
@@ -561,9 +564,9 @@ def remove_from_index(db: Database, row_id: int, data: bytes) -> None:
     """
     if db.read_one(_INDEX_EXISTS) is None:
         return
-    if db.read_one("SELECT 1 FROM known_words_docsize WHERE id = ?", row_id):
+    if db.read_one("SELECT 1 FROM knowledge_fts_docsize WHERE id = ?", row_id):
         db.write(
-            "INSERT INTO known_words (known_words, rowid, text) VALUES ('delete', ?, ?)",
+            "INSERT INTO knowledge_fts (knowledge_fts, rowid, text) VALUES ('delete', ?, ?)",
             row_id,
             _extract_index_text(data),
         )

@@ -15,8 +15,11 @@ from peer.storage.problems import ProblemKind
 from soma_protocol.messages import Item, load_stored_item
 from soma_protocol.page import ALL
 
-WITHDRAWN_RELAY = "gone"  # Replaces a withdrawn relay's id once `collect_orphans` has seen it.
-_COPY_WITH_RELAY = "INSERT OR IGNORE INTO carried SELECT id, ?, by, source, key, day FROM carried"
+WITHDRAWN_RELAY = "withdrawn"  # Replaces a withdrawn relay's id once `collect_orphans` has seen it.
+_COPY_WITH_RELAY = (
+    "INSERT OR IGNORE INTO forwarded_item SELECT id, ?, bridge, source, key, day"
+    " FROM forwarded_item"
+)
 ACTIVE_RELAY_SQL = f"relay NOT IN ('', '{WITHDRAWN_RELAY}')"
 _READABLE_SQL = "understood = 1 AND state NOT IN ('erased', 'cancelled', 'expired')"
 
@@ -61,7 +64,7 @@ class ItemSource(NamedTuple):
 
 
 class RelayStore:
-    """Forwarded items and pending forwards, in the tables `carried` and `crossing`.
+    """Forwarded items and pending forwards, in the tables `forwarded_item` and `forward_queue`.
 
     Writes require a transaction.
     """
@@ -83,7 +86,7 @@ class RelayStore:
             day: The home's age in days.
         """
         self._db.write_many(
-            "INSERT OR IGNORE INTO carried VALUES (?, ?, ?, ?, ?, ?)",
+            "INSERT OR IGNORE INTO forwarded_item VALUES (?, ?, ?, ?, ?, ?)",
             [(item_id, relay_id, bridge, source, key, day) for item_id in ids],
         )
 
@@ -96,7 +99,8 @@ class RelayStore:
             since_day: The first day that counts, as the home's age.
         """
         row = self._db.read_one(
-            "SELECT count(DISTINCT id) FROM carried WHERE by = ? AND day >= ? AND source = ?",
+            "SELECT count(DISTINCT id) FROM forwarded_item WHERE bridge = ? AND day >= ?"
+            " AND source = ?",
             bridge,
             since_day,
             source,
@@ -105,21 +109,22 @@ class RelayStore:
 
     def list_forwarded(self, bridge: str, source: str, since_day: int) -> set[str]:
         """Return the ids of the items that `count_forwarded` counts for the same arguments."""
-        sql = "SELECT id FROM carried WHERE by = ? AND day >= ? AND source = ?"
+        sql = "SELECT id FROM forwarded_item WHERE bridge = ? AND day >= ? AND source = ?"
         return {row[0] for row in self._db.read(sql, bridge, since_day, source)}
 
     def get_last_forward_ms(self, bridge: str) -> int | None:
         """Return the wall-clock time at which a bridge's latest forwarded page arrived, or None."""
         row = self._db.read_one(
-            "SELECT item.stored_at FROM carried JOIN item ON item.id = carried.relay"
-            " WHERE carried.by = ? ORDER BY carried.day DESC, item.n DESC LIMIT 1",
+            "SELECT item.stored_at FROM forwarded_item JOIN item ON item.id = forwarded_item.relay"
+            " WHERE forwarded_item.bridge = ? ORDER BY forwarded_item.day DESC, item.row_id DESC"
+            " LIMIT 1",
             bridge,
         )
         return None if row is None else int(row[0])
 
     def list_relay_items(self, relay_id: str) -> list[str]:
         """Return the sorted ids of the items that one relay (a bridge's wrapper item) forwarded."""
-        rows = self._db.read("SELECT id FROM carried WHERE relay = ? ORDER BY id", relay_id)
+        rows = self._db.read("SELECT id FROM forwarded_item WHERE relay = ? ORDER BY id", relay_id)
         return [row[0] for row in rows]
 
     def find_relays(self, ids: Collection[str], bridge: str) -> list[str]:
@@ -131,8 +136,8 @@ class RelayStore:
             row[0]
             for batch in split_batches(sorted(ids))
             for row in self._db.read(
-                f"SELECT relay FROM carried WHERE by = ? AND {ACTIVE_RELAY_SQL} AND id IN "
-                f"({make_placeholders(batch)})",
+                f"SELECT relay FROM forwarded_item WHERE bridge = ? AND {ACTIVE_RELAY_SQL}"
+                f" AND id IN ({make_placeholders(batch)})",
                 bridge,
                 *batch,
             )
@@ -152,9 +157,9 @@ class RelayStore:
             max_relays: The maximum number of relays.
         """
         rows = self._db.read(
-            "SELECT n, data FROM item WHERE kind = 'relay' AND mine = 0 AND state = 'processed'"
-            " AND audience = 'all' AND n > ? AND stored_at < ?"
-            " AND id IN (SELECT relay FROM carried) ORDER BY n LIMIT ?",
+            "SELECT row_id, data FROM item WHERE kind = 'relay' AND is_local = 0"
+            " AND state = 'processed' AND audience = 'all' AND row_id > ? AND stored_at < ?"
+            " AND id IN (SELECT relay FROM forwarded_item) ORDER BY row_id LIMIT ?",
             after,
             until_ms,
             max_relays,
@@ -176,8 +181,9 @@ class RelayStore:
             relay.
         """
         rows = self._db.read(
-            "SELECT item.n, data, stream.key FROM item LEFT JOIN stream ON stream.n = item.stream"
-            " WHERE kind = 'relay' AND item.audience = ? AND item.n > ? ORDER BY item.n LIMIT ?",
+            "SELECT item.row_id, data, incoming_stream.key FROM item LEFT JOIN incoming_stream"
+            " ON incoming_stream.row_id = item.stream_row_id WHERE kind = 'relay'"
+            " AND item.audience = ? AND item.row_id > ? ORDER BY item.row_id LIMIT ?",
             recipient,
             after,
             max_relays,
@@ -191,9 +197,9 @@ class RelayStore:
             Tuples of the bridge's address and the times of writing and acknowledgement, if any.
         """
         rows = self._db.read(
-            "SELECT item.audience, placed_at, covered_at FROM item LEFT JOIN own_page"
+            "SELECT item.audience, delivered_at, acknowledged_at FROM item LEFT JOIN outgoing_page"
             " USING (epoch, audience, seq) WHERE item.thread = ? AND item.thread <> item.id"
-            " AND item.kind = 'relay' AND item.mine = 1 ORDER BY item.n",
+            " AND item.kind = 'relay' AND item.is_local = 1 ORDER BY item.row_id",
             item_id,
         )
         return [(row[0], row[1], row[2]) for row in rows]
@@ -202,7 +208,7 @@ class RelayStore:
         """Count the local peer's replies in the threads whose id starts with `thread_prefix`."""
         rows = self._db.read(
             "SELECT count(*) FROM item WHERE thread BETWEEN ?1 AND ?1 || '~' AND thread <> id"
-            " AND mine = 1",
+            " AND is_local = 1",
             thread_prefix,
         )
         return int(rows[0][0])
@@ -214,18 +220,19 @@ class RelayStore:
         as new if they arrive again.
         """
         rows = self._db.read(
-            "SELECT DISTINCT id FROM carried AS withdrawn WHERE relay = '' AND NOT EXISTS"
-            f" (SELECT 1 FROM carried WHERE id = withdrawn.id AND {ACTIVE_RELAY_SQL}) ORDER BY id"
+            "SELECT DISTINCT id FROM forwarded_item AS withdrawn WHERE relay = '' AND NOT EXISTS"
+            f" (SELECT 1 FROM forwarded_item WHERE id = withdrawn.id AND {ACTIVE_RELAY_SQL})"
+            " ORDER BY id"
         )
         self._db.write(f"{_COPY_WITH_RELAY} WHERE relay = ''", WITHDRAWN_RELAY)
-        self._db.write("DELETE FROM carried WHERE relay = ''")
+        self._db.write("DELETE FROM forwarded_item WHERE relay = ''")
         return [row[0] for row in rows]
 
     def list_withdrawn(self, since_day: int) -> list[str]:
         """Return the ids of the items forwarded since a day that their bridges later took back."""
         rows = self._db.read(
-            "SELECT DISTINCT id FROM carried WHERE relay = ? AND day >= ?"
-            " AND NOT EXISTS (SELECT 1 FROM node WHERE node.id = carried.id) ORDER BY id",
+            "SELECT DISTINCT id FROM forwarded_item WHERE relay = ? AND day >= ?"
+            " AND NOT EXISTS (SELECT 1 FROM node WHERE node.id = forwarded_item.id) ORDER BY id",
             WITHDRAWN_RELAY,
             since_day,
         )
@@ -237,7 +244,7 @@ class RelayStore:
             row[0]
             for batch in split_batches(sorted(ids))
             for row in self._db.read(
-                f"SELECT id FROM carried WHERE id IN ({make_placeholders(batch)})", *batch
+                f"SELECT id FROM forwarded_item WHERE id IN ({make_placeholders(batch)})", *batch
             )
         }
 
@@ -247,8 +254,8 @@ class RelayStore:
         The result is None for an item from the local cluster.
         """
         row = self._db.read_one(
-            "SELECT item.data FROM carried JOIN item ON item.id = carried.relay"
-            " WHERE carried.id = ? ORDER BY item.n LIMIT 1",
+            "SELECT item.data FROM forwarded_item JOIN item ON item.id = forwarded_item.relay"
+            " WHERE forwarded_item.id = ? ORDER BY item.row_id LIMIT 1",
             item_id,
         )
         return None if row is None else bytes(row[0])
@@ -259,20 +266,23 @@ class RelayStore:
         This is the item's page, or the wrapper (relay) in which a bridge forwarded that page.
         """
         row = self._db.read_one(
-            "SELECT coalesce(page.bare, own_page_data.data) FROM item"
-            " LEFT JOIN page ON item.mine = 0 AND page.stream = item.stream AND page.seq = item.seq"
-            " LEFT JOIN own_page ON item.mine = 1 AND own_page.epoch = item.epoch"
-            " AND own_page.audience = item.audience AND own_page.seq = item.seq"
-            " LEFT JOIN own_page_data ON own_page_data.n = own_page.n"
-            " WHERE item.id = ? AND item.audience = ? AND item.state <> 'erased'",
+            "SELECT coalesce(incoming_page.signed_header, outgoing_page_data.data) FROM item"
+            " LEFT JOIN incoming_page ON item.is_local = 0"
+            " AND incoming_page.stream_row_id = item.stream_row_id"
+            " AND incoming_page.seq = item.seq LEFT JOIN outgoing_page ON item.is_local = 1"
+            " AND outgoing_page.epoch = item.epoch AND outgoing_page.audience = item.audience"
+            " AND outgoing_page.seq = item.seq LEFT JOIN outgoing_page_data"
+            " ON outgoing_page_data.row_id = outgoing_page.row_id WHERE item.id = ?"
+            " AND item.audience = ? AND item.state <> 'erased'",
             item_id,
             ALL,
         )
         if row is not None and row[0] is not None:
             return ItemSource(row[0], None)
         row = self._db.read_one(
-            "SELECT item.data, carried.by FROM carried JOIN item ON item.id = carried.relay"
-            " WHERE carried.id = ? AND item.state <> 'erased' ORDER BY carried.day, item.n LIMIT 1",
+            "SELECT item.data, forwarded_item.bridge FROM forwarded_item JOIN item"
+            " ON item.id = forwarded_item.relay WHERE forwarded_item.id = ?"
+            " AND item.state <> 'erased' ORDER BY forwarded_item.day, item.row_id LIMIT 1",
             item_id,
         )
         return None if row is None else ItemSource(row[0], row[1])
@@ -281,7 +291,7 @@ class RelayStore:
         """Return the linked clusters from which each forwarded item arrived, by item id."""
         sources: dict[str, set[str]] = {}
         for batch in split_batches(sorted(ids)):
-            sql = f"SELECT id, source FROM carried WHERE id IN ({make_placeholders(batch)})"
+            sql = f"SELECT id, source FROM forwarded_item WHERE id IN ({make_placeholders(batch)})"
             for item_id, source in self._db.read(sql, *batch):
                 sources.setdefault(item_id, set()).add(source)
         return sources
@@ -293,14 +303,17 @@ class RelayStore:
 
     def list_ids_by_topics(self, topics: Collection[str]) -> set[str]:
         """Return the ids of the knowledge items that have any of the topics."""
-        sql = "SELECT id FROM about JOIN node ON node.n = about.node WHERE topic = ?"
+        sql = (
+            "SELECT id FROM node_topic JOIN node ON node.row_id = node_topic.node_row_id"
+            " WHERE topic = ?"
+        )
         return {row[0] for topic in sorted(topics) for row in self._db.read(sql, topic)}
 
     # Alerts. They are not knowledge, so forwarded ones are stored in the table `item`.
 
     def get_newest_item_row_id(self) -> int:
         """Return the row id of the newest item of any kind, or 0 if there is none."""
-        return int(self._db.read("SELECT coalesce(max(n), 0) FROM item")[0][0])
+        return int(self._db.read("SELECT coalesce(max(row_id), 0) FROM item")[0][0])
 
     def list_latest_alerts(
         self, after: int, since_ms: int, max_alerts: int
@@ -315,12 +328,12 @@ class RelayStore:
             max_alerts: The limit. The local authors and bridges take turns, newest alerts first.
         """
         rows = self._db.read(
-            "SELECT n, data FROM item WHERE n IN (SELECT max(n) FROM item"
-            " LEFT JOIN carried USING (id) WHERE n > ? AND kind = 'alert' AND audience = 'all'"
-            f" AND stored_at >= ? GROUP BY author, thread, carried.key) AND {_READABLE_SQL}"
-            " ORDER BY row_number() OVER (PARTITION BY"
-            " coalesce((SELECT min(by) FROM carried WHERE carried.id = item.id), author)"
-            " ORDER BY n DESC), n LIMIT ?",
+            "SELECT row_id, data FROM item WHERE row_id IN (SELECT max(row_id) FROM item"
+            " LEFT JOIN forwarded_item USING (id) WHERE row_id > ? AND kind = 'alert'"
+            " AND audience = 'all' AND stored_at >= ? GROUP BY author, thread,"
+            f" forwarded_item.key) AND {_READABLE_SQL} ORDER BY row_number() OVER (PARTITION BY"
+            " coalesce((SELECT min(bridge) FROM forwarded_item"
+            " WHERE forwarded_item.id = item.id), author) ORDER BY row_id DESC), row_id LIMIT ?",
             after,
             since_ms,
             max_alerts,
@@ -349,8 +362,9 @@ class RelayStore:
     def list_forwarded_alerts(self, bridge: str, since_day: int) -> list[tuple[str, str, int]]:
         """Return (id, author, day) for each alert that a bridge has forwarded since a day."""
         rows = self._db.read(
-            "SELECT id, author, min(carried.day) FROM carried CROSS JOIN item USING (id)"
-            " WHERE by = ? AND carried.day >= ? AND kind = 'alert' GROUP BY id",
+            "SELECT id, author, min(forwarded_item.day) FROM forwarded_item"
+            " CROSS JOIN item USING (id) WHERE bridge = ? AND forwarded_item.day >= ?"
+            " AND kind = 'alert' GROUP BY id",
             bridge,
             since_day,
         )
@@ -359,10 +373,9 @@ class RelayStore:
     def list_alert_problems(self) -> list[AlertProblem]:
         """Return the open problems of forwarded alerts."""
         rows = self._db.read(
-            "SELECT DISTINCT problem.kind, problem.author, problem.subject,"
-            " by, source, item.id FROM problem"
-            " CROSS JOIN carried ON carried.id = problem.item CROSS JOIN item USING (id)"
-            " WHERE resolved_ms IS NULL AND item.kind = 'alert'"
+            "SELECT DISTINCT problem.kind, problem.author, problem.subject, bridge, source,"
+            " item.id FROM problem CROSS JOIN forwarded_item ON forwarded_item.id = problem.item"
+            " CROSS JOIN item USING (id) WHERE resolved_ms IS NULL AND item.kind = 'alert'"
         )
         return [AlertProblem(*row) for row in rows]
 
@@ -377,8 +390,8 @@ class RelayStore:
         if self._db.write("DELETE FROM quarantine WHERE rule IN ('LINK-12', 'LINK-27')"):
             self._db.write(
                 "UPDATE item SET state = 'new', processed_at = NULL WHERE kind = 'relay'"
-                " AND mine = 0 AND audience = 'all' AND state = 'processed' AND understood = 1"
-                " AND id NOT IN (SELECT relay FROM carried)"
+                " AND is_local = 0 AND audience = 'all' AND state = 'processed' AND understood = 1"
+                " AND id NOT IN (SELECT relay FROM forwarded_item)"
             )
 
     def add_pending(self, source: str, ids: Iterable[str], age_ms: int) -> None:
@@ -390,7 +403,7 @@ class RelayStore:
             age_ms: The home's age.
         """
         self._db.write_many(
-            "INSERT INTO crossing (source, id, since_ms, due_ms) VALUES (?1, ?2, ?3, ?3)"
+            "INSERT INTO forward_queue (source, id, since_ms, due_ms) VALUES (?1, ?2, ?3, ?3)"
             " ON CONFLICT (source, id) DO UPDATE SET due_ms = min(due_ms, excluded.due_ms)",
             [(source, item_id, age_ms) for item_id in ids],
         )
@@ -404,8 +417,8 @@ class RelayStore:
             reasons: Items that wait for one of these reasons are due at any age.
         """
         rows = self._db.read(
-            "SELECT id, since_ms, due_ms, why FROM crossing WHERE source = ?"
-            f" AND (due_ms <= ? OR why IN ({make_placeholders(reasons)})) ORDER BY due_ms, id",
+            "SELECT id, since_ms, due_ms, reason FROM forward_queue WHERE source = ?"
+            f" AND (due_ms <= ? OR reason IN ({make_placeholders(reasons)})) ORDER BY due_ms, id",
             source,
             age_ms,
             *reasons,
@@ -414,7 +427,7 @@ class RelayStore:
 
     def get_pending(self, source: str, item_id: str) -> PendingForward | None:
         """Return the queue entry of an item from a cluster, or None if it is not waiting."""
-        sql = "SELECT id, since_ms, due_ms, why FROM crossing WHERE source = ? AND id = ?"
+        sql = "SELECT id, since_ms, due_ms, reason FROM forward_queue WHERE source = ? AND id = ?"
         row = self._db.read_one(sql, source, item_id)
         return None if row is None else PendingForward(*row)
 
@@ -424,7 +437,8 @@ class RelayStore:
             row[0]
             for batch in split_batches(sorted(ids))
             for row in self._db.read(
-                f"SELECT id FROM crossing WHERE source = ? AND id IN ({make_placeholders(batch)})",
+                "SELECT id FROM forward_queue WHERE source = ?"
+                f" AND id IN ({make_placeholders(batch)})",
                 source,
                 *batch,
             )
@@ -433,26 +447,26 @@ class RelayStore:
     def postpone(self, source: str, updates: Iterable[tuple[str, int, str]]) -> None:
         """Reschedule pending forwards from a cluster, given (item id, due_ms, reason) tuples."""
         self._db.write_many(
-            "UPDATE crossing SET due_ms = ?, why = ? WHERE source = ? AND id = ?",
+            "UPDATE forward_queue SET due_ms = ?, reason = ? WHERE source = ? AND id = ?",
             [(due_ms, reason, source, item_id) for item_id, due_ms, reason in updates],
         )
 
     def remove_pending(self, source: str, ids: Iterable[str]) -> None:
         """Remove items that were forwarded, or never will be, from a cluster's pending forwards."""
         self._db.write_many(
-            "DELETE FROM crossing WHERE source = ? AND id = ?",
+            "DELETE FROM forward_queue WHERE source = ? AND id = ?",
             [(source, item_id) for item_id in ids],
         )
 
     def clear_pending(self, source: str) -> None:
         """Remove all pending forwards from a cluster."""
-        self._db.write("DELETE FROM crossing WHERE source = ?", source)
+        self._db.write("DELETE FROM forward_queue WHERE source = ?", source)
 
     def list_pending(self, item_id: str | None = None) -> list[tuple[str, PendingForward]]:
         """Return (source cluster, pending forward) pairs, for one item or for all."""
         rows = self._db.read(
-            "SELECT source, id, since_ms, due_ms, why FROM crossing WHERE ?1 IS NULL OR id = ?1"
-            " ORDER BY source, since_ms, id",
+            "SELECT source, id, since_ms, due_ms, reason FROM forward_queue WHERE ?1 IS NULL"
+            " OR id = ?1 ORDER BY source, since_ms, id",
             item_id,
         )
         return [(row[0], PendingForward(*row[1:])) for row in rows]
@@ -466,4 +480,4 @@ def withdraw_relay(db: Database, relay_id: str) -> None:
     The items in it are kept until a tick has checked whether another bridge forwarded them too.
     """
     db.write(f"{_COPY_WITH_RELAY} WHERE relay = ?", "", relay_id)
-    db.write("DELETE FROM carried WHERE relay = ?", relay_id)
+    db.write("DELETE FROM forwarded_item WHERE relay = ?", relay_id)

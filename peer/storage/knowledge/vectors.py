@@ -27,13 +27,14 @@ _BATCH = 500  # Bound values per query.
 _TABLES_EXIST = "SELECT 1 FROM sqlite_master WHERE name = 'vector'"
 _KINDS = ", ".join(map(repr, SEARCHABLE_KINDS))
 _TABLES = (
-    "CREATE TABLE IF NOT EXISTS vector (n INTEGER PRIMARY KEY, whole BLOB NOT NULL)",
+    "CREATE TABLE IF NOT EXISTS vector (row_id INTEGER PRIMARY KEY, embedding BLOB NOT NULL)",
     "CREATE TABLE IF NOT EXISTS vector_code (chunk INTEGER PRIMARY KEY, codes BLOB NOT NULL)",
-    "CREATE TABLE IF NOT EXISTS vector_done (low INTEGER PRIMARY KEY, high INTEGER NOT NULL)",
+    "CREATE TABLE IF NOT EXISTS vector_range (first_row_id INTEGER PRIMARY KEY,"
+    " last_row_id INTEGER NOT NULL)",
 )
 _SHARING_TABLES_EXIST = "SELECT 1 FROM sqlite_master WHERE name = 'vector_copy'"
 _SHARING_TABLES = (
-    "CREATE TABLE IF NOT EXISTS vector_copy (n INTEGER PRIMARY KEY)",
+    "CREATE TABLE IF NOT EXISTS vector_copy (row_id INTEGER PRIMARY KEY)",
     "CREATE TABLE IF NOT EXISTS vector_deletion (id TEXT PRIMARY KEY) WITHOUT ROWID",
 )
 
@@ -50,7 +51,7 @@ class NodeVector(NamedTuple):
 
 
 class VectorStore:
-    """Node embeddings, in the lazily created tables `vector`, `vector_code` and `vector_done`."""
+    """Node embeddings, in the lazily created tables `vector`, `vector_code` and `vector_range`."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
@@ -64,8 +65,8 @@ class VectorStore:
         """
         for low, high in self._find_gaps():
             rows = self._db.read(
-                f"SELECT n, data FROM node WHERE n BETWEEN ? AND ? AND kind IN ({_KINDS})"
-                " ORDER BY n DESC LIMIT ?",
+                f"SELECT row_id, data FROM node WHERE row_id BETWEEN ? AND ? AND kind IN ({_KINDS})"
+                " ORDER BY row_id DESC LIMIT ?",
                 low,
                 high,
                 max_nodes,
@@ -81,7 +82,8 @@ class VectorStore:
         """Count the searchable nodes that have no embedding yet."""
         counts = [
             self._db.read(
-                f"SELECT count(*) FROM node WHERE n BETWEEN ? AND ? AND kind IN ({_KINDS})", *gap
+                f"SELECT count(*) FROM node WHERE row_id BETWEEN ? AND ? AND kind IN ({_KINDS})",
+                *gap,
             )[0][0]
             for gap in self._find_gaps()
         ]
@@ -111,7 +113,7 @@ class VectorStore:
                 )
             if self._is_sharing():
                 self._db.write_many(
-                    "DELETE FROM vector_copy WHERE n = ?", [(row_id,) for row_id in existing]
+                    "DELETE FROM vector_copy WHERE row_id = ?", [(row_id,) for row_id in existing]
                 )
                 self._db.write_many(
                     "INSERT INTO vector_copy VALUES (?)",
@@ -142,7 +144,7 @@ class VectorStore:
         """Return the row ids of all nodes that have a vector."""
         if self._db.read_one(_TABLES_EXIST) is None:
             return []
-        return [row[0] for row in self._db.read("SELECT n FROM vector")]
+        return [row[0] for row in self._db.read("SELECT row_id FROM vector")]
 
     def list_deletions(self) -> list[str]:
         """Return the next batch of item ids to delete from the shared index."""
@@ -188,8 +190,9 @@ class VectorStore:
             embeddings |= {
                 row[0]: row[1]
                 for row in self._db.read(
-                    "SELECT vector.n, vector.whole FROM vector JOIN node ON node.n = vector.n"
-                    f" WHERE vector.n IN ({', '.join('?' * len(batch))}){where}",
+                    "SELECT vector.row_id, vector.embedding FROM vector JOIN node"
+                    " ON node.row_id = vector.row_id WHERE vector.row_id IN"
+                    f" ({', '.join('?' * len(batch))}){where}",
                     *batch,
                     *values,
                 )
@@ -201,18 +204,20 @@ class VectorStore:
 
     def _select_present(self, table: str, row_ids: Collection[int]) -> list[int]:
         rows = self._db.read(
-            f"SELECT n FROM {table} WHERE n IN (SELECT value FROM json_each(?))",
+            f"SELECT row_id FROM {table} WHERE row_id IN (SELECT value FROM json_each(?))",
             canonical.encode(list(row_ids)).decode(),
         )
         return [row[0] for row in rows]
 
     def _find_gaps(self) -> list[RowRange]:
         """Return the ranges of row ids that have not been embedded, newest first."""
-        row = self._db.read_one("SELECT max(n) FROM node")
+        row = self._db.read_one("SELECT max(row_id) FROM node")
         top = 0 if row is None or row[0] is None else int(row[0])
         covered = []
         if self._db.read_one(_TABLES_EXIST) is not None:
-            covered = self._db.read("SELECT low, high FROM vector_done ORDER BY low DESC")
+            covered = self._db.read(
+                "SELECT first_row_id, last_row_id FROM vector_range ORDER BY first_row_id DESC"
+            )
         gaps = []
         for low, high in covered:
             if high < top:
@@ -223,13 +228,16 @@ class VectorStore:
     def _mark_covered(self, low: int, high: int) -> None:
         """Record a range as embedded, merging it with adjacent ranges."""
         adjacent = self._db.read(
-            "SELECT low, high FROM vector_done WHERE low <= ? + 1 AND high >= ? - 1", high, low
+            "SELECT first_row_id, last_row_id FROM vector_range WHERE first_row_id <= ? + 1"
+            " AND last_row_id >= ? - 1",
+            high,
+            low,
         )
         self._db.write_many(
-            "DELETE FROM vector_done WHERE low = ?", [(row[0],) for row in adjacent]
+            "DELETE FROM vector_range WHERE first_row_id = ?", [(row[0],) for row in adjacent]
         )
         self._db.write(
-            "INSERT INTO vector_done VALUES (?, ?)",
+            "INSERT INTO vector_range VALUES (?, ?)",
             min([low, *(row[0] for row in adjacent)]),
             max([high, *(row[1] for row in adjacent)]),
         )
@@ -252,9 +260,9 @@ def delete_vector(db: Database, row_id: int, published_id: str | None) -> None:
     if db.read_one(_TABLES_EXIST) is None:
         return
     if published_id is not None and db.read_one(_SHARING_TABLES_EXIST) is not None:
-        db.write("DELETE FROM vector_copy WHERE n = ?", row_id)
+        db.write("DELETE FROM vector_copy WHERE row_id = ?", row_id)
         db.write("INSERT OR IGNORE INTO vector_deletion VALUES (?)", published_id)
-    if db.write("DELETE FROM vector WHERE n = ?", row_id):
+    if db.write("DELETE FROM vector WHERE row_id = ?", row_id):
         _set_codes(db, row_id // _CODES_PER_ROW, [(row_id, bytes(CODE_BYTES))])
 
 

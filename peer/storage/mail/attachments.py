@@ -32,16 +32,16 @@ class RequiredFile(NamedTuple):
 
 
 _FROM_OPEN_ATTACHMENTS = (
-    "FROM attachment JOIN item ON item.id = attachment.item LEFT JOIN own_page"
-    " ON (own_page.epoch, own_page.audience, own_page.seq)"
-    " = (item.epoch, item.audience, item.seq) WHERE attachment.open > 0 AND item.mine = 1"
+    "FROM attachment JOIN item ON item.id = attachment.item LEFT JOIN outgoing_page"
+    " ON (outgoing_page.epoch, outgoing_page.audience, outgoing_page.seq) = (item.epoch,"
+    " item.audience, item.seq) WHERE attachment.upload_state > 0 AND item.is_local = 1"
 )
 
 
 class AttachmentStore:
     """Attachment metadata, and the plaintext of the messages that the local peer encrypted.
 
-    Uses the tables `attachment` and `encrypted`. Writes require a transaction.
+    Uses the tables `attachment` and `sent_plaintext`. Writes require a transaction.
     """
 
     def __init__(self, db: Database) -> None:
@@ -64,15 +64,14 @@ class AttachmentStore:
                 Attachments of later pages are left out.
         """
         earlier_pages = (
-            "SELECT 1 FROM own_page AS other WHERE other.audience = own_page.audience"
-            " AND other.covered_at IS NULL AND other.n < own_page.n LIMIT ?1"
+            "SELECT 1 FROM outgoing_page AS other WHERE other.audience = outgoing_page.audience"
+            " AND other.acknowledged_at IS NULL AND other.row_id < outgoing_page.row_id LIMIT ?1"
         )
         rows = self._db.read(
-            "SELECT own_page.n, sha256, size, open = 2"
-            f" {_FROM_OPEN_ATTACHMENTS} AND own_page.n IS NOT NULL AND own_page.covered_at IS NULL"
-            " AND item.state <> 'erased'"
-            f" AND (own_page.audience = 'all' OR (SELECT count(*) FROM ({earlier_pages})) < ?1)"
-            " ORDER BY own_page.n, sha256",
+            f"SELECT outgoing_page.row_id, sha256, size, upload_state = 2 {_FROM_OPEN_ATTACHMENTS}"
+            " AND outgoing_page.row_id IS NOT NULL AND outgoing_page.acknowledged_at IS NULL"
+            " AND item.state <> 'erased' AND (outgoing_page.audience = 'all' OR (SELECT count(*)"
+            f" FROM ({earlier_pages})) < ?1) ORDER BY outgoing_page.row_id, sha256",
             window,
         )
         return [
@@ -84,14 +83,15 @@ class AttachmentStore:
         """Return the (item id, hash) of outgoing attachments that recipients no longer need."""
         rows = self._db.read(
             f"SELECT item.id, sha256 {_FROM_OPEN_ATTACHMENTS} AND item.state <> 'waiting'"
-            " AND (own_page.n IS NULL OR own_page.covered_at IS NOT NULL OR item.state = 'erased')"
+            " AND (outgoing_page.row_id IS NULL OR outgoing_page.acknowledged_at IS NOT NULL"
+            " OR item.state = 'erased')"
         )
         return [(row[0], row[1]) for row in rows]
 
     def mark_finished(self, finished: Iterable[tuple[str, str]]) -> None:
         """Mark (item id, hash) pairs as no longer needed in the shared folder."""
         self._db.write_many(
-            "UPDATE attachment SET open = 0 WHERE item = ? AND sha256 = ?", list(finished)
+            "UPDATE attachment SET upload_state = 0 WHERE item = ? AND sha256 = ?", list(finished)
         )
 
     def mark_damaged(self, epoch: str, audience: str, seqs: Iterable[int]) -> None:
@@ -103,7 +103,7 @@ class AttachmentStore:
             seqs: The pages' sequence numbers.
         """
         self._db.write_many(
-            "UPDATE attachment SET open = 2 WHERE open = 1 AND mine = 1 AND"
+            "UPDATE attachment SET upload_state = 2 WHERE upload_state = 1 AND is_local = 1 AND"
             " (SELECT (epoch, audience, seq) = (?, ?, ?) FROM item WHERE id = attachment.item)",
             [(epoch, audience, seq) for seq in seqs],
         )
@@ -111,7 +111,7 @@ class AttachmentStore:
     def mark_reuploaded(self, names: Iterable[str]) -> None:
         """Record that the damaged attachments with these hashes were uploaded again."""
         self._db.write_many(
-            "UPDATE attachment SET open = 1 WHERE open = 2 AND sha256 = ?",
+            "UPDATE attachment SET upload_state = 1 WHERE upload_state = 2 AND sha256 = ?",
             [(name,) for name in names],
         )
 
@@ -119,7 +119,9 @@ class AttachmentStore:
         """Return those of the given hashes that belong to a stored outgoing item."""
         local = set()
         for name in names:
-            if self._db.read_one("SELECT 1 FROM attachment WHERE sha256 = ? AND mine = 1", name):
+            if self._db.read_one(
+                "SELECT 1 FROM attachment WHERE sha256 = ? AND is_local = 1", name
+            ):
                 local.add(name)
         return local
 
@@ -127,11 +129,11 @@ class AttachmentStore:
         """Return the hashes of the attachment files that the home must keep."""
         rows = self._db.read(
             "SELECT sha256 FROM attachment JOIN item ON item.id = attachment.item"
-            " LEFT JOIN own_page ON (own_page.epoch, own_page.audience, own_page.seq)"
-            " = (item.epoch, item.audience, item.seq) WHERE attachment.mine = 0"
-            " OR item.state IN ('asked', 'waiting')"
-            " OR (own_page.n IS NOT NULL AND item.state <> 'erased'"
-            " AND (item.kind <> 'relay' OR covered_at IS NULL))"
+            " LEFT JOIN outgoing_page ON (outgoing_page.epoch, outgoing_page.audience,"
+            " outgoing_page.seq) = (item.epoch, item.audience, item.seq)"
+            " WHERE attachment.is_local = 0 OR item.state IN ('held', 'waiting')"
+            " OR (outgoing_page.row_id IS NOT NULL AND item.state <> 'erased'"
+            " AND (item.kind <> 'relay' OR acknowledged_at IS NULL))"
         )
         return {row[0] for row in rows}
 
@@ -150,7 +152,7 @@ class AttachmentStore:
         """Return the total size of the received attachments, by the sender's full address."""
         rows = self._db.read(
             "SELECT author, sum(size) FROM (SELECT DISTINCT author, sha256, size FROM attachment"
-            " JOIN item ON item.id = attachment.item WHERE attachment.mine = 0) GROUP BY author"
+            " JOIN item ON item.id = attachment.item WHERE attachment.is_local = 0) GROUP BY author"
         )
         return {row[0]: row[1] for row in rows}
 
@@ -158,10 +160,10 @@ class AttachmentStore:
         """Delete the attachment records and plaintexts of deleted or cancelled items."""
         self._db.write("DELETE FROM attachment WHERE item NOT IN (SELECT id FROM item)")
         self._db.write(
-            "DELETE FROM attachment WHERE open = 0"
+            "DELETE FROM attachment WHERE upload_state = 0"
             " AND item IN (SELECT id FROM item WHERE state IN ('erased', 'cancelled', 'dropped'))"
         )
-        self._db.write("DELETE FROM encrypted WHERE item NOT IN (SELECT id FROM item)")
+        self._db.write("DELETE FROM sent_plaintext WHERE item NOT IN (SELECT id FROM item)")
 
     def save_plaintext(self, item_id: str, plaintext: bytes, thread: str | None) -> None:
         """Store the plaintext of an outgoing encrypted item, so that its author can read it.
@@ -171,7 +173,7 @@ class AttachmentStore:
             plaintext: The item before encryption.
             thread: The thread that the plaintext names, if any.
         """
-        self._db.write("INSERT OR IGNORE INTO encrypted VALUES (?, ?)", item_id, plaintext)
+        self._db.write("INSERT OR IGNORE INTO sent_plaintext VALUES (?, ?)", item_id, plaintext)
         self.set_thread(item_id, thread)
 
     def set_thread(self, item_id: str, thread: str | None) -> None:
@@ -181,5 +183,5 @@ class AttachmentStore:
 
     def get_plaintext(self, item_id: str) -> bytes | None:
         """Return the plaintext of an item that the local peer encrypted, or None."""
-        row = self._db.read_one("SELECT plain FROM encrypted WHERE item = ?", item_id)
+        row = self._db.read_one("SELECT plaintext FROM sent_plaintext WHERE item = ?", item_id)
         return None if row is None else bytes(row[0])

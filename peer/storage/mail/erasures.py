@@ -18,15 +18,15 @@ from soma_protocol.page import ALL, erase_items
 
 MAX_ERASURES_PER_AUTHOR = 20_000  # Further erasures from another peer are ignored.
 _PURGE_PENDING_KEY = "unscrubbed"
-_INSERT_ERASURE = "INSERT OR IGNORE INTO erased VALUES (?, ?, ?)"
-_SET_FLAG = "INSERT OR REPLACE INTO self (name, value) VALUES (?, 1)"
+_INSERT_ERASURE = "INSERT OR IGNORE INTO erased_item VALUES (?, ?, ?)"
+_SET_FLAG = "INSERT OR REPLACE INTO key_value (name, value) VALUES (?, 1)"
 _CONTENT_FIELDS = ("attachments", "body", "salt")
 
 
 class ErasureStore:
     """The hashes of erased items, and the removal of their content.
 
-    Uses the table `erased`. Writes require a transaction unless stated otherwise.
+    Uses the table `erased_item`. Writes require a transaction unless stated otherwise.
     """
 
     def __init__(self, db: Database) -> None:
@@ -34,7 +34,7 @@ class ErasureStore:
 
     def get_erased_hashes(self, author: str) -> frozenset[str]:
         """Return the hashes of the items that an author has erased."""
-        rows = self._db.read_cached("SELECT hash FROM erased WHERE author = ?", author)
+        rows = self._db.read_cached("SELECT hash FROM erased_item WHERE author = ?", author)
         return frozenset(row[0] for row in rows)
 
     def get_item_hash(self, item_id: str) -> str | None:
@@ -54,7 +54,7 @@ class ErasureStore:
         Returns:
             The number of erasures that were not known before.
         """
-        row = self._db.read_one("SELECT count(*) FROM erased WHERE author = ?", author)
+        row = self._db.read_one("SELECT count(*) FROM erased_item WHERE author = ?", author)
         quota = None if is_local or row is None else max(MAX_ERASURES_PER_AUTHOR - int(row[0]), 0)
         new_hashes = [
             digest
@@ -69,7 +69,7 @@ class ErasureStore:
 
     def list_erased_since(self, day: int) -> list[str]:
         """Return the ids of the items erased since the home was `day` days old."""
-        rows = self._db.read("SELECT hash FROM erased WHERE day >= ? ORDER BY hash", day)
+        rows = self._db.read("SELECT hash FROM erased_item WHERE day >= ? ORDER BY hash", day)
         return [id_of_hash(row[0]) for row in rows]
 
     def erase_orphans(self, day: int) -> None:
@@ -77,7 +77,7 @@ class ErasureStore:
 
         This opens its own transaction. `day` is the home's age in days.
         """
-        if not self._db.read_cached("SELECT 1 FROM carried WHERE relay = '' LIMIT 1"):
+        if not self._db.read_cached("SELECT 1 FROM forwarded_item WHERE relay = '' LIMIT 1"):
             return
         from peer.storage.knowledge.graph import KnowledgeStore
         from peer.storage.knowledge.relays import RelayStore
@@ -95,7 +95,7 @@ class ErasureStore:
                     # A bridge that forwarded the item further needs this to withdraw it too.
                     self._db.write(_INSERT_ERASURE, node.author, digest, day)
                     self._db.write(  # An answer to a local question is also stored as a message.
-                        "UPDATE item SET state = 'erased', data = ? WHERE id = ? AND mine = 0",
+                        "UPDATE item SET state = 'erased', data = ? WHERE id = ? AND is_local = 0",
                         strip_content(node.data),
                         item_id,
                     )
@@ -106,16 +106,16 @@ class ErasureStore:
         The local peer's stay, so that it never recovers an erased item from a replayed page.
         """
         self._db.write(
-            "DELETE FROM erased WHERE day < ? AND author <> ?", before_day, local_address
+            "DELETE FROM erased_item WHERE day < ? AND author <> ?", before_day, local_address
         )
 
     def purge_if_needed(self) -> None:
         """Overwrite recently erased content on disk. Must be called outside a transaction."""
-        if self._db.read_one("SELECT 1 FROM self WHERE name = ?", _PURGE_PENDING_KEY) is None:
+        if self._db.read_one("SELECT 1 FROM key_value WHERE name = ?", _PURGE_PENDING_KEY) is None:
             return
-        if self._db.purge_deleted(("known_words", "words", "private_words")):
+        if self._db.purge_deleted(("knowledge_fts", "mail_fts", "private_record_fts")):
             with self._db.transaction(durable=False):
-                self._db.write("DELETE FROM self WHERE name = ?", _PURGE_PENDING_KEY)
+                self._db.write("DELETE FROM key_value WHERE name = ?", _PURGE_PENDING_KEY)
 
     def _erase_content(self, author: str, item_id: str) -> None:
         """Remove a published item's content from every table. An opinion keeps its effect."""
@@ -125,7 +125,7 @@ class ErasureStore:
 
         was_known = KnowledgeStore(self._db).erase(author, item_id, strip_content)
         row = self._db.read_one(
-            "SELECT n, data FROM item WHERE id = ? AND author = ? AND audience = 'all'",
+            "SELECT row_id, data FROM item WHERE id = ? AND author = ? AND audience = 'all'",
             item_id,
             author,
         )
@@ -136,7 +136,7 @@ class ErasureStore:
             return
         row_id, data = row
         stub = strip_content(data)
-        self._db.write("UPDATE item SET state = 'erased', data = ? WHERE n = ?", stub, row_id)
+        self._db.write("UPDATE item SET state = 'erased', data = ? WHERE row_id = ?", stub, row_id)
         self._db.write("DELETE FROM proposal WHERE id = ?", item_id)  # Its ballots are kept.
         relays.withdraw_relay(self._db, item_id)
         self._db.write(
@@ -159,13 +159,13 @@ class ErasureStore:
     def _redact_own_pages(self, author: str, digest: str) -> None:
         """Remove an item from the stored feed pages, so that they are rewritten without it."""
         rows = self._db.read(
-            "SELECT n, data FROM own_page JOIN own_page_data USING (n)"
+            "SELECT row_id, data FROM outgoing_page JOIN outgoing_page_data USING (row_id)"
             " WHERE audience = ? AND instr(data, ?) > 0",
             ALL,
             digest.encode(),
         )
         self._db.write_many(
-            "UPDATE own_page_data SET data = ? WHERE n = ?",
+            "UPDATE outgoing_page_data SET data = ? WHERE row_id = ?",
             [(erase_items(data, author, frozenset({digest})), row_id) for row_id, data in rows],
         )
 

@@ -10,14 +10,14 @@ from __future__ import annotations
 from peer.storage.database import Database
 from peer.storage.mail.retention import COUNT_NON_RELAY_SQL, AgeCutoff, PageRef
 
-_OPEN_PAGE = "due_ms IS NOT NULL AND covered_at IS NULL"
+_OPEN_PAGE = "due_ms IS NOT NULL AND acknowledged_at IS NULL"
 _UNDELIVERED_ITEM = "due_ms IS NOT NULL AND state IN ('waiting', 'paged')"
 
 
 class ExpiryStore:
     """The delivery deadlines of outgoing items and pages.
 
-    Uses the `due_ms` columns of `item` and `own_page`. Writes require a transaction.
+    Uses the `due_ms` columns of `item` and `outgoing_page`. Writes require a transaction.
     """
 
     def __init__(self, db: Database) -> None:
@@ -31,16 +31,16 @@ class ExpiryStore:
             row_ids: The row ids of its items.
             due_ms: The home's age at which the last of its items expires.
         """
-        self._db.write("UPDATE own_page SET due_ms = ? WHERE n = ?", due_ms, page_id)
+        self._db.write("UPDATE outgoing_page SET due_ms = ? WHERE row_id = ?", due_ms, page_id)
         self._db.write_many(
-            "UPDATE item SET due_ms = ? WHERE n = ? AND due_ms IS NULL",
+            "UPDATE item SET due_ms = ? WHERE row_id = ? AND due_ms IS NULL",
             [(due_ms, row_id) for row_id in row_ids],
         )
 
     def get_next_deadline_ms(self) -> int | None:
         """Return the home's age at which the next message expires, or None."""
         rows = self._db.read_cached(
-            f"SELECT min(due_ms) FROM own_page WHERE {_OPEN_PAGE} UNION ALL"
+            f"SELECT min(due_ms) FROM outgoing_page WHERE {_OPEN_PAGE} UNION ALL"
             " SELECT min(due_ms) FROM item WHERE due_ms IS NOT NULL AND state = 'waiting'"
         )
         return min((row[0] for row in rows if row[0] is not None), default=None)
@@ -48,8 +48,8 @@ class ExpiryStore:
     def list_overdue_pages(self, age_ms: int) -> list[PageRef]:
         """Return the unacknowledged pages whose deadline has passed at the given home age."""
         rows = self._db.read(
-            f"SELECT n, epoch, audience, seq FROM own_page WHERE {_OPEN_PAGE} AND due_ms <= ?"
-            " AND audience <> 'all' ORDER BY n",
+            f"SELECT row_id, epoch, audience, seq FROM outgoing_page WHERE {_OPEN_PAGE}"
+            " AND due_ms <= ? AND audience <> 'all' ORDER BY row_id",
             age_ms,
         )
         return [PageRef(*row) for row in rows]
@@ -65,11 +65,12 @@ class ExpiryStore:
             The number of expired messages, by recipient.
         """
         in_overdue_page = (
-            f"EXISTS (SELECT 1 FROM own_page WHERE own_page.{_OPEN_PAGE} AND own_page.due_ms <= ?1"
-            " AND (epoch, audience, seq) = (item.epoch, item.audience, item.seq))"
+            f"EXISTS (SELECT 1 FROM outgoing_page WHERE outgoing_page.{_OPEN_PAGE}"
+            " AND outgoing_page.due_ms <= ?1 AND (epoch, audience, seq) = (item.epoch,"
+            " item.audience, item.seq))"
         )
         condition = (
-            f"{_UNDELIVERED_ITEM} AND due_ms <= ?1 AND mine = 1 AND (state = 'waiting' OR "
+            f"{_UNDELIVERED_ITEM} AND due_ms <= ?1 AND is_local = 1 AND (state = 'waiting' OR "
             f"{in_overdue_page})"
         )
         counts = self._db.read(
@@ -91,25 +92,26 @@ class ExpiryStore:
         """
         affected_items = "SELECT item FROM attachment WHERE sha256 = ?1"
         pages = self._db.read(
-            "SELECT DISTINCT own_page.n FROM own_page JOIN item ON (own_page.epoch,"
-            " own_page.audience, own_page.seq) = (item.epoch, item.audience, item.seq)"
-            " WHERE covered_at IS NULL AND own_page.audience <> 'all' AND mine = 1"
+            "SELECT DISTINCT outgoing_page.row_id FROM outgoing_page JOIN item"
+            " ON (outgoing_page.epoch, outgoing_page.audience, outgoing_page.seq) = (item.epoch,"
+            " item.audience, item.seq) WHERE acknowledged_at IS NULL"
+            " AND outgoing_page.audience <> 'all' AND is_local = 1"
             f" AND item.id IN ({affected_items})",
             sha256,
         )
         self._db.write(
-            "UPDATE item SET due_ms = ?2 WHERE mine = 1 AND audience <> 'all'"
+            "UPDATE item SET due_ms = ?2 WHERE is_local = 1 AND audience <> 'all'"
             f" AND state IN ('waiting', 'paged') AND id IN ({affected_items})",
             sha256,
             age_ms,
         )
         for (page_id,) in pages:
-            self._db.write("UPDATE own_page SET due_ms = ? WHERE n = ?", age_ms, page_id)
+            self._db.write("UPDATE outgoing_page SET due_ms = ? WHERE row_id = ?", age_ms, page_id)
             self._db.write(
-                "UPDATE item SET state = 'waiting', epoch = NULL, seq = NULL, place = NULL"
-                f" WHERE mine = 1 AND state = 'paged' AND id NOT IN ({affected_items})"
-                " AND (epoch, audience, seq) = (SELECT epoch, audience, seq FROM own_page"
-                " WHERE n = ?2)",
+                "UPDATE item SET state = 'waiting', epoch = NULL, seq = NULL, position = NULL"
+                f" WHERE is_local = 1 AND state = 'paged' AND id NOT IN ({affected_items})"
+                " AND (epoch, audience, seq) = (SELECT epoch, audience, seq FROM outgoing_page"
+                " WHERE row_id = ?2)",
                 sha256,
                 page_id,
             )
@@ -117,19 +119,19 @@ class ExpiryStore:
     def count_unacknowledged(self, cutoff: AgeCutoff) -> dict[str, int]:
         """Count the messages older than a cutoff that are still being resent, by recipient."""
         rows = self._db.read(
-            "SELECT audience, count(*) FROM item WHERE mine = 1 AND audience <> 'all'"
-            " AND kind <> 'relay' AND n <= ?1"
-            " AND (state = 'waiting' OR (state = 'paged' AND EXISTS (SELECT 1 FROM own_page"
-            " WHERE covered_at IS NULL AND audience = item.audience AND epoch = item.epoch"
+            "SELECT audience, count(*) FROM item WHERE is_local = 1 AND audience <> 'all'"
+            " AND kind <> 'relay' AND row_id <= ?1"
+            " AND (state = 'waiting' OR (state = 'paged' AND EXISTS (SELECT 1 FROM outgoing_page"
+            " WHERE acknowledged_at IS NULL AND audience = item.audience AND epoch = item.epoch"
             " AND seq = item.seq))) GROUP BY audience",
-            cutoff.item,
+            cutoff.item_row_id,
         )
         return dict(rows)
 
     def count_expired(self, audience: str) -> int:
         """Count the expired messages to a recipient that the user has not dismissed."""
         row = self._db.read_one(
-            f"SELECT {COUNT_NON_RELAY_SQL} FROM item WHERE mine = 1 AND state = 'expired' AND "
+            f"SELECT {COUNT_NON_RELAY_SQL} FROM item WHERE is_local = 1 AND state = 'expired' AND "
             "audience = ?",
             audience,
         )

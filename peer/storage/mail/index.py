@@ -15,11 +15,11 @@ from soma_protocol import canonical
 from soma_protocol.knowledge import separate_cjk
 
 _BATCH = 1_000  # Items per transaction, so that other processes can write in between.
-_INDEX_EXISTS = "SELECT 1 FROM sqlite_master WHERE name = 'indexed'"
+_INDEX_EXISTS = "SELECT 1 FROM sqlite_master WHERE name = 'indexed_item'"
 
 
 class MailIndex:
-    """The full-text index of messages, in the lazily created tables `words` and `indexed`."""
+    """The full-text index of messages, in the lazily created `mail_fts` and `indexed_item`."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
@@ -38,10 +38,11 @@ class MailIndex:
             max_hits: The maximum number of results.
         """
         rows = self._db.read(
-            "SELECT item.n FROM words JOIN indexed ON indexed.n = words.rowid"
-            " JOIN item ON item.n = indexed.n AND item.id = indexed.id"
-            " WHERE words MATCH ?1 AND (?2 IS NULL OR item.author = ?2) AND item.stored_at >= ?3"
-            " ORDER BY bm25(words), item.n DESC LIMIT ?4",
+            "SELECT item.row_id FROM mail_fts JOIN indexed_item"
+            " ON indexed_item.row_id = mail_fts.rowid JOIN item"
+            " ON item.row_id = indexed_item.row_id AND item.id = indexed_item.id"
+            " WHERE mail_fts MATCH ?1 AND (?2 IS NULL OR item.author = ?2)"
+            " AND item.stored_at >= ?3 ORDER BY bm25(mail_fts), item.row_id DESC LIMIT ?4",
             " ".join(f'"{separate_cjk(word)}" *' for word in words),
             author,
             since_ms,
@@ -65,8 +66,8 @@ class MailIndex:
         with self._db.transaction(durable=False):
             prune_index(self._db)
         rows = self._db.read(
-            "SELECT item.n FROM item LEFT JOIN indexed ON indexed.id = item.id"
-            " WHERE indexed.id IS NULL ORDER BY item.n"
+            "SELECT item.row_id FROM item LEFT JOIN indexed_item ON indexed_item.id = item.id"
+            " WHERE indexed_item.id IS NULL ORDER BY item.row_id"
         )
         row_ids = [row[0] for row in rows]
         for start in range(0, len(row_ids), _BATCH):
@@ -80,26 +81,27 @@ class MailIndex:
         self._db.require_full_text_search()
         with self._db.transaction(durable=False):
             self._db.write(
-                "CREATE VIRTUAL TABLE IF NOT EXISTS words USING"
+                "CREATE VIRTUAL TABLE IF NOT EXISTS mail_fts USING"
                 " fts5(text, tokenize = 'unicode61 remove_diacritics 2')"
             )
             self._db.write(
-                "CREATE TABLE IF NOT EXISTS indexed"
-                " (n INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE)"
+                "CREATE TABLE IF NOT EXISTS indexed_item"
+                " (row_id INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE)"
             )
 
     def _index_items(self, row_ids: list[int]) -> None:
         placeholders = ", ".join("?" * len(row_ids))
         rows = self._db.read(
-            f"SELECT n, id, data, understood FROM item WHERE n IN ({placeholders})", *row_ids
+            f"SELECT row_id, id, data, understood FROM item WHERE row_id IN ({placeholders})",
+            *row_ids,
         )
         self._db.write_many(
-            "INSERT OR REPLACE INTO indexed VALUES (?, ?)",
+            "INSERT OR REPLACE INTO indexed_item VALUES (?, ?)",
             [(row_id, item_id) for row_id, item_id, _, _ in rows],
         )
         self._db.write_many(
             # A concurrent search may have indexed the same items.
-            "INSERT OR REPLACE INTO words (rowid, text) VALUES (?, ?)",
+            "INSERT OR REPLACE INTO mail_fts (rowid, text) VALUES (?, ?)",
             [
                 (row_id, separate_cjk(text))
                 for row_id, _, data, understood in rows
@@ -111,7 +113,7 @@ class MailIndex:
 def remove_from_index(db: Database, row_id: int) -> None:
     """Remove an item's text from the message index. Must be called inside a transaction."""
     if db.read_one(_INDEX_EXISTS) is not None:
-        db.write("DELETE FROM words WHERE rowid = ?", row_id)
+        db.write("DELETE FROM mail_fts WHERE rowid = ?", row_id)
 
 
 def prune_index(db: Database) -> None:
@@ -120,11 +122,11 @@ def prune_index(db: Database) -> None:
         return
     # A row id may have been reused, so the item id is compared too.
     stale = db.read(
-        "SELECT indexed.n FROM indexed LEFT JOIN item"
-        " ON item.id = indexed.id AND item.n = indexed.n WHERE item.n IS NULL"
+        "SELECT indexed_item.row_id FROM indexed_item LEFT JOIN item ON item.id = indexed_item.id"
+        " AND item.row_id = indexed_item.row_id WHERE item.row_id IS NULL"
     )
-    db.write_many("DELETE FROM words WHERE rowid = ?", stale)
-    db.write_many("DELETE FROM indexed WHERE n = ?", stale)
+    db.write_many("DELETE FROM mail_fts WHERE rowid = ?", stale)
+    db.write_many("DELETE FROM indexed_item WHERE row_id = ?", stale)
 
 
 def _extract_item_text(data: bytes) -> str:

@@ -60,15 +60,14 @@ class LastingStore:
         """
         sources = ", ".join(f"?{index + 2}" for index in range(len(linked_clusters)))
         rows = self._db.read(
-            f"SELECT item.n, length(item.data), {_RANK_SQL}, own_page.n FROM item"
-            " LEFT JOIN node ON node.id = item.id"
-            " LEFT JOIN own_page ON own_page.epoch = item.epoch AND own_page.audience = 'all'"
-            " AND own_page.seq = item.seq"
-            " WHERE item.mine = 1 AND item.audience = 'all' AND item.state = 'paged'"
-            f" AND (item.kind = 'erasure' OR {LASTING_NODE_SQL} OR (item.kind = 'relay' AND EXISTS"
-            " (SELECT 1 FROM carried JOIN node ON node.id = carried.id"
-            f" WHERE carried.relay = item.id AND source IN ({sources}) AND {LASTING_NODE_SQL})))"
-            " ORDER BY 3, item.n DESC",
+            f"SELECT item.row_id, length(item.data), {_RANK_SQL}, outgoing_page.row_id FROM item"
+            " LEFT JOIN node ON node.id = item.id LEFT JOIN outgoing_page"
+            " ON outgoing_page.epoch = item.epoch AND outgoing_page.audience = 'all'"
+            " AND outgoing_page.seq = item.seq WHERE item.is_local = 1 AND item.audience = 'all'"
+            f" AND item.state = 'paged' AND (item.kind = 'erasure' OR {LASTING_NODE_SQL}"
+            " OR (item.kind = 'relay' AND EXISTS (SELECT 1 FROM forwarded_item JOIN node"
+            " ON node.id = forwarded_item.id WHERE forwarded_item.relay = item.id"
+            f" AND source IN ({sources}) AND {LASTING_NODE_SQL}))) ORDER BY 3, item.row_id DESC",
             now_ms,
             *linked_clusters,
         )
@@ -77,8 +76,8 @@ class LastingStore:
     def requeue(self, row_ids: Iterable[int]) -> None:
         """Queue published items for a new page. They keep their ids and cannot be cancelled."""
         self._db.write_many(
-            "UPDATE item SET state = 'waiting', epoch = NULL, seq = NULL, place = NULL"
-            " WHERE n = ? AND state = 'paged'",
+            "UPDATE item SET state = 'waiting', epoch = NULL, seq = NULL, position = NULL"
+            " WHERE row_id = ? AND state = 'paged'",
             [(row_id,) for row_id in row_ids],
         )
 
@@ -93,7 +92,7 @@ class LastingStore:
             item_id: The item's id.
             key: The key that signed that page.
         """
-        self._db.write("UPDATE item SET place = NULL WHERE id = ?", item_id)
+        self._db.write("UPDATE item SET position = NULL WHERE id = ?", item_id)
         self._db.write("INSERT OR IGNORE INTO recovered_item VALUES (?, ?)", item_id, key)
 
     def discard_recovered(self, key: str, now_ms: int) -> int:

@@ -56,9 +56,9 @@ class MessageEventStore:
         """
         self._db.write(
             "INSERT OR REPLACE INTO message_event"
-            " SELECT id, ?, coalesce((SELECT name FROM agent_session WHERE n = ?), ''), ?, ?,"
+            " SELECT id, ?, coalesce((SELECT name FROM agent_session WHERE id = ?), ''), ?, ?,"
             " CASE WHEN audience NOT IN ('all', author) THEN author END,"
-            " audience NOT IN ('all', author) FROM item WHERE id = ? AND mine = 0",
+            " audience NOT IN ('all', author) FROM item WHERE id = ? AND is_local = 0",
             event,
             session_id,
             reason,
@@ -71,7 +71,7 @@ class MessageEventStore:
         for row_id in row_ids:
             row = self._db.read_one(
                 "SELECT id, shown_to FROM item JOIN agent_inbox ON agent_inbox.item = id"
-                " WHERE n = ? AND read_at IS NULL"
+                " WHERE row_id = ? AND read_at IS NULL"
                 " AND EXISTS (SELECT 1 FROM message_event WHERE message_event.item = id)",
                 row_id,
             )
@@ -90,7 +90,7 @@ class MessageEventStore:
         """Return the id and kind of an author's messages with the latest events, newest first."""
         rows = self._db.read(
             "SELECT id, kind FROM message_event CROSS JOIN item ON id = message_event.item"
-            " WHERE report_to = ? GROUP BY id ORDER BY max(at) DESC, n DESC LIMIT ?",
+            " WHERE report_to = ? GROUP BY id ORDER BY max(at) DESC, row_id DESC LIMIT ?",
             author,
             max_items,
         )
@@ -116,7 +116,7 @@ class MessageEventStore:
     def get_sent_time(self, item_id: str, recipient: str) -> int | None:
         """Return when a message was written, or None unless the local peer sent it to this peer."""
         row = self._db.read_one(
-            "SELECT stored_at FROM item WHERE id = ? AND mine = 1 AND audience = ?",
+            "SELECT stored_at FROM item WHERE id = ? AND is_local = 1 AND audience = ?",
             item_id,
             recipient,
         )

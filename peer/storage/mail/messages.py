@@ -36,8 +36,8 @@ class StoredMessage:
         processed_at: When it was processed here or, for an old outgoing item, acknowledged.
         read_at: When the user read it.
         seq: The sequence number of its page.
-        placed_at: When its outgoing page was written to the shared folder.
-        covered_at: When its outgoing page was acknowledged.
+        delivered_at: When its outgoing page was written to the shared folder.
+        acknowledged_at: When its outgoing page was acknowledged.
         refused: The rule under which the recipient rejected that page.
         key: The key that signed a received item; None for a local one.
         page_processed_at: When the recipient reported having processed that page.
@@ -61,8 +61,8 @@ class StoredMessage:
     processed_at: int | None
     read_at: int | None
     seq: int | None
-    placed_at: int | None
-    covered_at: int | None
+    delivered_at: int | None
+    acknowledged_at: int | None
     refused: str | None
     key: str | None
     page_processed_at: int | None
@@ -81,33 +81,34 @@ class StoredMessage:
 
 
 _MESSAGE_COLUMNS = (
-    "item.n, item.id, item.mine, item.author, item.audience, item.kind, item.thread, item.auto,"
-    " item.depth, item.understood, item.data, item.state, item.stored_at, item.processed_at,"
-    " item.read_at, item.seq, own_page.placed_at, own_page.covered_at, own_page.refused,"
-    " stream.key, own_page.processed_at, item.expired_at, item.cancelled_at"
-    " FROM item LEFT JOIN own_page ON item.mine = 1 AND own_page.epoch = item.epoch"
-    " AND own_page.audience = item.audience AND own_page.seq = item.seq"
-    " LEFT JOIN stream ON stream.n = item.stream"
+    "item.row_id, item.id, item.is_local, item.author, item.audience, item.kind, item.thread,"
+    " item.auto, item.depth, item.understood, item.data, item.state, item.stored_at,"
+    " item.processed_at, item.read_at, item.seq, outgoing_page.delivered_at,"
+    " outgoing_page.acknowledged_at, outgoing_page.refused, incoming_stream.key,"
+    " outgoing_page.processed_at, item.expired_at, item.cancelled_at FROM item"
+    " LEFT JOIN outgoing_page ON item.is_local = 1 AND outgoing_page.epoch = item.epoch"
+    " AND outgoing_page.audience = item.audience AND outgoing_page.seq = item.seq"
+    " LEFT JOIN incoming_stream ON incoming_stream.row_id = item.stream_row_id"
 )
 # An item from another cluster is inside a relay in its bridge's feed, and counts as published.
 _FORWARDED_COLUMNS = (
     "0, node.id, 0, node.author, node.audience, node.kind, node.id, 0, 0, 1, node.data,"
-    " 'processed', relay.stored_at, relay.processed_at, NULL, NULL, NULL, NULL, NULL, carried.key,"
-    " NULL, NULL, NULL FROM carried JOIN node ON node.id = carried.id"
-    " JOIN item AS relay ON relay.id = carried.relay"
+    " 'processed', relay.stored_at, relay.processed_at, NULL, NULL, NULL, NULL, NULL,"
+    " forwarded_item.key, NULL, NULL, NULL FROM forwarded_item JOIN node"
+    " ON node.id = forwarded_item.id JOIN item AS relay ON relay.id = forwarded_item.relay"
 )
 # The inbox holds direct messages and manual broadcasts. Escalations appear only in a steward's
 # mailbox, and only the latest per topic. Mentoring messages are shown by `peer mentor`, and shared
 # knowledge by `peer knowledge search`.
 IN_INBOX_SQL = (
-    "item.mine = 0 AND (item.audience <> 'all'"
+    "item.is_local = 0 AND (item.audience <> 'all'"
     " OR (item.auto = 0 AND item.kind IN ('note', 'question', 'alert')))"
-    " AND item.kind NOT IN ('mentoring', 'relay', 'task', 'step') AND item.kind NOT LIKE 'task-%'"
+    " AND item.kind NOT IN ('mentoring', 'relay', 'task') AND item.kind NOT LIKE 'task-%'"
     " AND (item.kind NOT IN ('escalation', 'request', 'digest')"
     " OR item.id IN (SELECT item FROM received_escalation))"
 )
 _PUBLISHED = (
-    "item.audience = 'all' AND item.state NOT IN ('asked', 'dropped') AND item.kind <> 'relay'"
+    "item.audience = 'all' AND item.state NOT IN ('held', 'dropped') AND item.kind <> 'relay'"
 )
 
 
@@ -115,7 +116,7 @@ def _build_inbox_condition(include_read: bool, row_ids: list[int] | None) -> str
     condition = IN_INBOX_SQL if include_read else f"{IN_INBOX_SQL} AND item.read_at IS NULL"
     if row_ids is None:
         return condition
-    return f"{condition} AND item.n IN ({', '.join(f'{row_id:d}' for row_id in row_ids)})"
+    return f"{condition} AND item.row_id IN ({', '.join(f'{row_id:d}' for row_id in row_ids)})"
 
 
 class MessageStore:
@@ -135,11 +136,13 @@ class MessageStore:
             row_ids: If given, consider only these items.
         """
         where = _build_inbox_condition(include_read, row_ids)
-        return self._select_visible(f"{where} ORDER BY item.n DESC LIMIT ?", limit)[::-1]
+        return self._select_visible(f"{where} ORDER BY item.row_id DESC LIMIT ?", limit)[::-1]
 
     def list_inbox_ids(self) -> list[tuple[int, str]]:
         """Return the row id and id of every message in the inbox. Do not modify the result."""
-        return self._db.read_cached(f"SELECT n, id FROM item WHERE {IN_INBOX_SQL} ORDER BY n")
+        return self._db.read_cached(
+            f"SELECT row_id, id FROM item WHERE {IN_INBOX_SQL} ORDER BY row_id"
+        )
 
     def list_unanswered(self, read_since_ms: int, max_items: int) -> list[StoredMessage]:
         """Return other peers' direct questions that have no later reply, newest first.
@@ -151,43 +154,45 @@ class MessageStore:
             max_items: The maximum number of messages.
         """
         return self._select_visible(
-            "item.mine = 0 AND item.auto = 0 AND item.audience <> 'all'"
+            "item.is_local = 0 AND item.auto = 0 AND item.audience <> 'all'"
             " AND item.kind IN ('question', 'encrypted') AND item.author <> item.audience"
             " AND (item.read_at IS NULL OR item.read_at >= ?) AND NOT EXISTS"
             " (SELECT 1 FROM item AS reply WHERE reply.thread = item.thread"
-            " AND reply.thread <> reply.id AND reply.n > item.n AND reply.mine = 1"
+            " AND reply.thread <> reply.id AND reply.row_id > item.row_id AND reply.is_local = 1"
             " AND reply.state <> 'cancelled' AND (reply.auto = 0 OR reply.kind = 'answer'))"
-            " ORDER BY item.n DESC LIMIT ?",
+            " ORDER BY item.row_id DESC LIMIT ?",
             read_since_ms,
             max_items,
         )
 
     def list_recently_published(self, max_items: int, window: int) -> list[StoredMessage]:
         """Return up to `max_items` published items among the last `window` stored, newest first."""
-        where = f"{_PUBLISHED} AND item.n > (SELECT max(n) FROM item) - ?"
-        return self._select_visible(f"{where} ORDER BY item.n DESC LIMIT ?", window, max_items)
+        where = f"{_PUBLISHED} AND item.row_id > (SELECT max(row_id) FROM item) - ?"
+        return self._select_visible(f"{where} ORDER BY item.row_id DESC LIMIT ?", window, max_items)
 
     def list_published(self, author: str | None, max_items: int) -> list[StoredMessage]:
         """Return the items published by an author, or by anyone if it is None, newest first."""
         if author is None:
-            return self._select_visible(f"{_PUBLISHED} ORDER BY item.n DESC LIMIT ?", max_items)
+            return self._select_visible(
+                f"{_PUBLISHED} ORDER BY item.row_id DESC LIMIT ?", max_items
+            )
         return self._select_visible(
-            f"{_PUBLISHED} AND item.author = ? ORDER BY item.n DESC LIMIT ?", author, max_items
+            f"{_PUBLISHED} AND item.author = ? ORDER BY item.row_id DESC LIMIT ?", author, max_items
         )
 
     def list_sent(self, max_items: int) -> list[StoredMessage]:
         """Return the direct messages that the user sent, without automatic ones, newest first."""
         return self._select_visible(
-            "item.mine = 1 AND item.auto = 0 AND item.audience <> 'all' ORDER BY item.n DESC"
-            " LIMIT ?",
+            "item.is_local = 1 AND item.auto = 0 AND item.audience <> 'all'"
+            " ORDER BY item.row_id DESC LIMIT ?",
             max_items,
         )
 
     def list_latest(self, max_items: int, before: int | None = None) -> list[StoredMessage]:
         """Return inbox and sent messages together, newest first, optionally before a row id."""
         return self._select_visible(
-            f"(({IN_INBOX_SQL}) OR (item.mine = 1 AND item.auto = 0 AND item.audience <> 'all'))"
-            " AND item.n < ? ORDER BY item.n DESC LIMIT ?",
+            f"(({IN_INBOX_SQL}) OR (item.is_local = 1 AND item.auto = 0"
+            " AND item.audience <> 'all')) AND item.row_id < ? ORDER BY item.row_id DESC LIMIT ?",
             2**62 if before is None else before,
             max_items,
         )
@@ -230,16 +235,16 @@ class MessageStore:
         placeholders = ", ".join("?" * len(row_ids))
         messages = {
             message.row_id: message
-            for message in self._select_visible(f"item.n IN ({placeholders})", *row_ids)
+            for message in self._select_visible(f"item.row_id IN ({placeholders})", *row_ids)
         }
         return [messages[row_id] for row_id in row_ids if row_id in messages]
 
     def list_unacknowledged(self) -> list[StoredMessage]:
         """Return the outgoing messages that have no receipt or have expired, oldest first."""
         return self._select_visible(
-            "item.mine = 1 AND item.audience NOT IN ('all', item.author)"
-            " AND (item.state NOT IN ('paged', 'dropped')"
-            " OR (own_page.n IS NOT NULL AND own_page.covered_at IS NULL)) ORDER BY item.n"
+            "item.is_local = 1 AND item.audience NOT IN ('all', item.author)"
+            " AND (item.state NOT IN ('paged', 'dropped') OR (outgoing_page.row_id IS NOT NULL"
+            " AND outgoing_page.acknowledged_at IS NULL)) ORDER BY item.row_id"
         )
 
     def count_inbox(self, *, include_read: bool = False, row_ids: list[int] | None = None) -> int:
@@ -283,7 +288,10 @@ class MessageStore:
         return matches[0]
 
     def _select_forwarded(self, first: str, last: str, exclude: set[str]) -> list[StoredMessage]:
-        where = "carried.id BETWEEN ? AND ? GROUP BY carried.id ORDER BY carried.id LIMIT 3"
+        where = (
+            "forwarded_item.id BETWEEN ? AND ? GROUP BY forwarded_item.id"
+            " ORDER BY forwarded_item.id LIMIT 3"
+        )
         rows = self._db.read(f"SELECT {_FORWARDED_COLUMNS} WHERE {where}", first, last)
         return [
             message
@@ -295,7 +303,7 @@ class MessageStore:
         """Return those of `ids` that await approval or were denied, cancelled or erased."""
         rows = self._db.read(
             "SELECT id FROM item WHERE id IN (SELECT value FROM json_each(?))"
-            " AND +state IN ('asked', 'dropped', 'cancelled', 'erased')",
+            " AND +state IN ('held', 'dropped', 'cancelled', 'erased')",
             canonical.encode(sorted(ids)).decode(),
         )
         return {row[0] for row in rows}
@@ -304,7 +312,7 @@ class MessageStore:
         """Mark messages as read. Must be called inside a transaction."""
         MessageEventStore(self._db).add_reads(row_ids, now_ms)
         self._db.write_many(
-            "UPDATE item SET read_at = ? WHERE n = ? AND read_at IS NULL",
+            "UPDATE item SET read_at = ? WHERE row_id = ? AND read_at IS NULL",
             [(now_ms, row_id) for row_id in row_ids],
         )
 

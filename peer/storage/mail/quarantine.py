@@ -23,8 +23,8 @@ class QuarantineEntry(NamedTuple):
         size: Its original size in bytes.
         data: Its content, which may be truncated or empty.
         item: The item's id, if a stored item failed during processing.
-        timestamp_ms: The wall-clock time at which it was quarantined.
-        times: How often the same bytes appeared at the same path.
+        at: The wall-clock time at which it was quarantined.
+        occurrences: How often the same bytes appeared at the same path.
     """
 
     row_id: int
@@ -35,8 +35,8 @@ class QuarantineEntry(NamedTuple):
     size: int
     data: bytes
     item: str | None
-    timestamp_ms: int
-    times: int
+    at: int
+    occurrences: int
 
 
 MAX_ENTRIES = 10_000
@@ -61,9 +61,9 @@ TRUST_DEPENDENT_RULES = (
 # A non-member can claim any name, so all non-members count as one author.
 _BY_AUTHOR = (
     "PARTITION BY CASE WHEN substr(author, 1, instr(author, '@') - 1)"
-    " IN (SELECT name FROM neighbour) THEN author END ORDER BY n DESC"
+    " IN (SELECT name FROM neighbour) THEN author END ORDER BY row_id DESC"
 )
-_COLUMNS = "n, file, author, rule, reason, size, data, item, at, times"
+_COLUMNS = "row_id, file, author, rule, reason, size, data, item, at, occurrences"
 
 
 def to_rule_violation(error: ShareError) -> RuleError | None:
@@ -76,7 +76,7 @@ def to_rule_violation(error: ShareError) -> RuleError | None:
 class QuarantineStore:
     """Quarantined files, and files that may be incomplete and await a second read.
 
-    Uses the tables `quarantine` and `unripe`. Writes require a transaction.
+    Uses the tables `quarantine` and `incomplete_file`. Writes require a transaction.
 
     Attributes:
         needs_trim: Whether either table may have grown since the last `trim`.
@@ -131,7 +131,8 @@ class QuarantineStore:
         """
         key = (file, hashlib.sha256(data).hexdigest(), error.rule)
         is_repeat = self._db.write(
-            "UPDATE quarantine SET times = times + 1 WHERE file = ? AND digest = ? AND rule = ?",
+            "UPDATE quarantine SET occurrences = occurrences + 1 WHERE file = ? AND digest = ?"
+            " AND rule = ?",
             *key,
         )
         if is_repeat:
@@ -148,7 +149,7 @@ class QuarantineStore:
             item,
             now_ms,
         )
-        self._db.write("DELETE FROM unripe WHERE file = ?", file)
+        self._db.write("DELETE FROM incomplete_file WHERE file = ?", file)
         self.needs_trim = True
         self._added += 1
         if self._added % TRIM_INTERVAL == 0:
@@ -183,7 +184,7 @@ class QuarantineStore:
         for folder in folders:
             rows = self._db.read_cached(
                 "SELECT file FROM quarantine WHERE file > ?1 AND file < ?2"
-                " UNION SELECT file FROM unripe WHERE file > ?1 AND file < ?2",
+                " UNION SELECT file FROM incomplete_file WHERE file > ?1 AND file < ?2",
                 f"{folder}/",
                 f"{folder}0",
             )
@@ -203,10 +204,12 @@ class QuarantineStore:
             tick: The current tick number.
         """
         digest = hashlib.sha256(data).hexdigest()
-        row = self._db.read_one("SELECT digest, tick FROM unripe WHERE file = ?", file)
+        row = self._db.read_one("SELECT digest, tick FROM incomplete_file WHERE file = ?", file)
         if row is not None and row[0] == digest:
             return bool(row[1] < tick)
-        self._db.write("INSERT OR REPLACE INTO unripe VALUES (?, ?, ?)", file, digest, tick)
+        self._db.write(
+            "INSERT OR REPLACE INTO incomplete_file VALUES (?, ?, ?)", file, digest, tick
+        )
         self.needs_trim = True
         return False
 
@@ -214,17 +217,17 @@ class QuarantineStore:
         """Return all quarantine entries, oldest first."""
         return [
             QuarantineEntry(*row)
-            for row in self._db.read(f"SELECT {_COLUMNS} FROM quarantine ORDER BY n")
+            for row in self._db.read(f"SELECT {_COLUMNS} FROM quarantine ORDER BY row_id")
         ]
 
     def get(self, row_id: int) -> QuarantineEntry | None:
         """Return the quarantine entry with this number, or None."""
-        row = self._db.read_one(f"SELECT {_COLUMNS} FROM quarantine WHERE n = ?", row_id)
+        row = self._db.read_one(f"SELECT {_COLUMNS} FROM quarantine WHERE row_id = ?", row_id)
         return None if row is None else QuarantineEntry(*row)
 
     def delete(self, row_id: int) -> None:
         """Delete a quarantine entry."""
-        self._db.write("DELETE FROM quarantine WHERE n = ?", row_id)
+        self._db.write("DELETE FROM quarantine WHERE row_id = ?", row_id)
 
     def trim(self, tick: int) -> None:
         """Enforce the size limits, dropping old contents before old entries.
@@ -232,27 +235,29 @@ class QuarantineStore:
         The author with the most entries loses them first, so a flood never evicts the entries of a
         quieter author. Entries for stored items are kept.
         """
-        self._db.write("DELETE FROM unripe WHERE tick < ?", tick - INCOMPLETE_RETENTION_TICKS)
         self._db.write(
-            "DELETE FROM unripe WHERE file IN"  # Ordering by digest favours no file name.
-            " (SELECT file FROM unripe ORDER BY tick DESC, digest LIMIT -1 OFFSET ?)",
+            "DELETE FROM incomplete_file WHERE tick < ?", tick - INCOMPLETE_RETENTION_TICKS
+        )
+        self._db.write(
+            "DELETE FROM incomplete_file WHERE file IN"  # Ordering by digest favours no file name.
+            " (SELECT file FROM incomplete_file ORDER BY tick DESC, digest LIMIT -1 OFFSET ?)",
             MAX_INCOMPLETE_FILES,
         )
         self._trim_entries()
-        self.needs_trim = bool(self._db.read_one("SELECT 1 FROM unripe LIMIT 1"))
+        self.needs_trim = bool(self._db.read_one("SELECT 1 FROM incomplete_file LIMIT 1"))
 
     def _trim_entries(self) -> None:
         self._db.write(
-            "DELETE FROM quarantine WHERE n IN (SELECT n FROM"
-            f" (SELECT n, row_number() OVER ({_BY_AUTHOR}) AS place FROM quarantine"
-            " WHERE item IS NULL) ORDER BY place, n DESC LIMIT -1 OFFSET ?)",
+            "DELETE FROM quarantine WHERE row_id IN (SELECT row_id FROM"
+            f" (SELECT row_id, row_number() OVER ({_BY_AUTHOR}) AS position FROM quarantine"
+            " WHERE item IS NULL) ORDER BY position, row_id DESC LIMIT -1 OFFSET ?)",
             MAX_ENTRIES,
         )
         self._db.write(
-            "UPDATE quarantine SET data = x'' WHERE length(data) > 0 AND n IN (SELECT n FROM"
-            " (SELECT n, sum(size) OVER (ORDER BY share, n DESC) AS total FROM"
-            f" (SELECT n, length(data) AS size, sum(length(data)) OVER ({_BY_AUTHOR}) AS share"
-            " FROM quarantine)) WHERE total > ?)",
+            "UPDATE quarantine SET data = x'' WHERE length(data) > 0 AND row_id IN (SELECT row_id"
+            " FROM (SELECT row_id, sum(size) OVER (ORDER BY share, row_id DESC) AS total FROM"
+            f" (SELECT row_id, length(data) AS size, sum(length(data)) OVER ({_BY_AUTHOR}) AS"
+            " share FROM quarantine)) WHERE total > ?)",
             MAX_STORED_BYTES,
         )
 

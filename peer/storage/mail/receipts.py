@@ -24,7 +24,7 @@ _RESEND_MS = RESEND_DAYS * DAY_MS
 class ReceiptStore:
     """Received receipts, and the acknowledgement state of outgoing pages.
 
-    Uses the tables `receipt` and `own_page`. Writes require a transaction.
+    Uses the tables `incoming_receipt` and `outgoing_page`. Writes require a transaction.
     """
 
     def __init__(self, db: Database) -> None:
@@ -37,9 +37,9 @@ class ReceiptStore:
         """
         return bool(
             self._db.write(
-                "INSERT INTO receipt VALUES (?, ?, ?, ?, ?, 0) ON CONFLICT (reader, epoch)"
-                " DO UPDATE SET n = excluded.n, data = excluded.data, at = excluded.at"
-                " WHERE excluded.n > n",
+                "INSERT INTO incoming_receipt VALUES (?, ?, ?, ?, ?, 0)"
+                " ON CONFLICT (reader, epoch) DO UPDATE SET seq = excluded.seq,"
+                " data = excluded.data, stored_at = excluded.stored_at WHERE excluded.seq > seq",
                 receipt.reader,
                 receipt.reader_epoch,
                 receipt.seq,
@@ -51,7 +51,7 @@ class ReceiptStore:
     def list_epochs(self, recipient: str) -> list[str]:
         """Return a recipient's database instances (epochs) seen in its receipts, newest first."""
         rows = self._db.read(
-            "SELECT epoch FROM receipt WHERE reader = ? ORDER BY at DESC", recipient
+            "SELECT epoch FROM incoming_receipt WHERE reader = ? ORDER BY stored_at DESC", recipient
         )
         return [row[0] for row in rows]
 
@@ -60,7 +60,9 @@ class ReceiptStore:
 
         An epoch (one instance of the recipient's database) ends when it is repaired or restored.
         """
-        rows = self._db.read("SELECT data FROM receipt WHERE reader = ? AND over = 0", recipient)
+        rows = self._db.read(
+            "SELECT data FROM incoming_receipt WHERE reader = ? AND epoch_ended = 0", recipient
+        )
         return [row[0] for row in rows]
 
     def end_epochs(self, recipient: str, epochs: tuple[str, ...]) -> None:
@@ -69,14 +71,16 @@ class ReceiptStore:
         `epochs` are the ids of its earlier database instances.
         """
         self._db.write_many(
-            "UPDATE receipt SET over = 1 WHERE reader = ? AND epoch = ?",
+            "UPDATE incoming_receipt SET epoch_ended = 1 WHERE reader = ? AND epoch = ?",
             [(recipient, epoch) for epoch in epochs],
         )
 
     def reopen_all(self, recipient: str, age_ms: int) -> None:
         """Mark all pages to a recipient as unacknowledged, because it may have lost its home."""
         rows = self._db.read(
-            "SELECT n FROM own_page WHERE audience = ? AND covered_at <> ?", recipient, WITHDRAWN
+            "SELECT row_id FROM outgoing_page WHERE audience = ? AND acknowledged_at <> ?",
+            recipient,
+            WITHDRAWN,
         )
         self._reopen_pages([row[0] for row in rows], age_ms)
 
@@ -99,8 +103,8 @@ class ReceiptStore:
         covered = 0
         for stream in streams:
             rows = self._db.read(  # The + makes SQLite use the index of open pages.
-                "SELECT n, seq FROM own_page WHERE audience = ? AND covered_at IS NULL"
-                " AND +epoch = ?",
+                "SELECT row_id, seq FROM outgoing_page WHERE audience = ?"
+                " AND acknowledged_at IS NULL AND +epoch = ?",
                 receipt.reader,
                 stream.epoch,
             )
@@ -108,8 +112,8 @@ class ReceiptStore:
             covered += len(acknowledged)
             # A page that is no longer covered was lost with the recipient's home.
             previously_acknowledged = self._db.read(
-                "SELECT n, seq FROM own_page WHERE epoch = ? AND audience = ? AND seq > ?"
-                " AND covered_at > ?",
+                "SELECT row_id, seq FROM outgoing_page WHERE epoch = ? AND audience = ? AND seq > ?"
+                " AND acknowledged_at > ?",
                 stream.epoch,
                 receipt.reader,
                 stream.received,
@@ -120,21 +124,21 @@ class ReceiptStore:
                 age_ms,
             )
             self._db.write_many(
-                "UPDATE own_page SET covered_at = ? WHERE n = ?",
+                "UPDATE outgoing_page SET acknowledged_at = ? WHERE row_id = ?",
                 [(now_ms, row_id) for row_id in acknowledged],
             )
             self._db.write_many(
-                "UPDATE own_page SET placed_at = NULL WHERE epoch = ? AND seq = ?"
-                " AND audience = ? AND covered_at IS NULL",
+                "UPDATE outgoing_page SET delivered_at = NULL WHERE epoch = ? AND seq = ?"
+                " AND audience = ? AND acknowledged_at IS NULL",
                 [(stream.epoch, seq, stream.audience) for seq in stream.damaged],
             )
             self._db.write_many(
-                "UPDATE own_page SET processed_at = ? WHERE epoch = ? AND audience = ? AND seq <= ?"
-                " AND processed_at IS NULL AND covered_at IS NOT NULL",
+                "UPDATE outgoing_page SET processed_at = ? WHERE epoch = ? AND audience = ?"
+                " AND seq <= ? AND processed_at IS NULL AND acknowledged_at IS NOT NULL",
                 [(now_ms, stream.epoch, receipt.reader, stream.processed)],
             )
             self._db.write_many(
-                "UPDATE own_page SET refused = ? WHERE epoch = ? AND audience = ? AND seq = ?",
+                "UPDATE outgoing_page SET refused = ? WHERE epoch = ? AND audience = ? AND seq = ?",
                 [
                     (refusal.rule, stream.epoch, receipt.reader, refusal.seq)
                     for refusal in stream.refused
@@ -153,15 +157,17 @@ class ReceiptStore:
         from soma_protocol.peer_documents import Receipt
 
         proven: dict[str, int] = {}
-        for recipient, data in self._db.read("SELECT reader, data FROM receipt WHERE over = 0"):
+        for recipient, data in self._db.read(
+            "SELECT reader, data FROM incoming_receipt WHERE epoch_ended = 0"
+        ):
             for entry in wire.trusted(Receipt, canonical.decode(data)).streams:
                 if (entry.epoch, entry.audience) == (epoch, recipient):
                     head = self._get_page_digest(epoch, recipient, entry.received)
                     if head == entry.head:
                         proven[recipient] = max(proven.get(recipient, 0), entry.received)
         rows = self._db.read(
-            "SELECT n, audience, seq FROM own_page"
-            " WHERE epoch = ? AND audience <> 'all' AND covered_at > ?",
+            "SELECT row_id, audience, seq FROM outgoing_page"
+            " WHERE epoch = ? AND audience <> 'all' AND acknowledged_at > ?",
             epoch,
             WITHDRAWN,
         )
@@ -171,7 +177,7 @@ class ReceiptStore:
 
     def _get_page_digest(self, epoch: str, recipient: str, seq: int) -> str | None:
         row = self._db.read_one(
-            "SELECT digest FROM own_page WHERE epoch = ? AND audience = ? AND seq = ?",
+            "SELECT digest FROM outgoing_page WHERE epoch = ? AND audience = ? AND seq = ?",
             epoch,
             recipient,
             seq,
@@ -182,10 +188,13 @@ class ReceiptStore:
         """Mark pages as unacknowledged, and extend their deadlines."""
         rows = [(age_ms + _RESEND_MS, row_id) for row_id in row_ids]
         self._db.write_many(
-            "UPDATE own_page SET covered_at = NULL, due_ms = max(due_ms, ?) WHERE n = ?", rows
+            "UPDATE outgoing_page SET acknowledged_at = NULL, due_ms = max(due_ms, ?)"
+            " WHERE row_id = ?",
+            rows,
         )
         self._db.write_many(
-            "UPDATE item SET due_ms = max(due_ms, ?) WHERE due_ms IS NOT NULL AND mine = 1 AND"
-            " (epoch, audience, seq) = (SELECT epoch, audience, seq FROM own_page WHERE n = ?)",
+            "UPDATE item SET due_ms = max(due_ms, ?) WHERE due_ms IS NOT NULL AND is_local = 1"
+            " AND (epoch, audience, seq) = (SELECT epoch, audience, seq FROM outgoing_page"
+            " WHERE row_id = ?)",
             rows,
         )

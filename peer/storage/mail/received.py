@@ -35,7 +35,7 @@ class IncomingStream:
         frozen: The id of the rule whose violation stopped the stream, if any.
         ended_day: The home's age in days, counted from 1, when the epoch ended; 0 if it has not.
         first_kept_seq: Pages below this number were received and have since been pruned.
-        announced: The sequence number of a feed's latest page, according to heartbeats.
+        announced_seq: The sequence number of a feed's latest page, according to heartbeats.
         announced_hash: The digest of that page.
     """
 
@@ -50,7 +50,7 @@ class IncomingStream:
     frozen: str | None
     ended_day: int
     first_kept_seq: int
-    announced: int
+    announced_seq: int
     announced_hash: str | None
 
 
@@ -90,16 +90,16 @@ class UnprocessedItem:
 _ADVANCE_BATCH = 32
 _WHERE_STREAM = "WHERE author = ? AND key = ? AND epoch = ? AND audience = ?"
 _STREAM_COLUMNS = (
-    "n, author, key, epoch, audience, received, head, floor, frozen, over, kept,"
-    " announced, announced_hash"
+    "row_id, author, key, epoch, audience, received, head, floor, frozen, ended_day,"
+    " first_kept_seq, announced_seq, announced_hash"
 )
 
 
 class ReceivedStore:
     """Received pages and items, their numbered sequences (streams), and the receipts owed.
 
-    Uses the tables `stream`, `page`, `item`, `damage` and `own_receipt`. Writes require a
-    transaction.
+    Uses the tables `incoming_stream`, `incoming_page`, `item`, `damaged_page` and
+    `outgoing_receipt`. Writes require a transaction.
     """
 
     def __init__(self, db: Database) -> None:
@@ -107,7 +107,9 @@ class ReceivedStore:
 
     def get_stream(self, stream: Stream) -> IncomingStream | None:
         """Return how far an author's sequence of pages (stream) was received, or None."""
-        row = self._db.read_one(f"SELECT {_STREAM_COLUMNS} FROM stream {_WHERE_STREAM}", *stream)
+        row = self._db.read_one(
+            f"SELECT {_STREAM_COLUMNS} FROM incoming_stream {_WHERE_STREAM}", *stream
+        )
         return None if row is None else IncomingStream(*row)
 
     def ensure_stream(self, stream: Stream, *, epoch_ended: bool) -> IncomingStream:
@@ -115,7 +117,8 @@ class ReceivedStore:
         state = self.get_stream(stream)
         if state is None:
             self._db.write(
-                "INSERT INTO stream (author, key, epoch, audience, over) VALUES (?, ?, ?, ?, ?)",
+                "INSERT INTO incoming_stream (author, key, epoch, audience, ended_day)"
+                " VALUES (?, ?, ?, ?, ?)",
                 *stream,
                 epoch_ended,
             )
@@ -126,8 +129,8 @@ class ReceivedStore:
     def list_streams(self, author: str, audience: str) -> list[IncomingStream]:
         """Return an author's sequences of pages (streams) to a recipient or `all`, newest first."""
         rows = self._db.read(
-            f"SELECT {_STREAM_COLUMNS} FROM stream WHERE author = ? AND audience = ? ORDER BY n "
-            "DESC",
+            f"SELECT {_STREAM_COLUMNS} FROM incoming_stream WHERE author = ? AND audience = ?"
+            " ORDER BY row_id DESC",
             author,
             audience,
         )
@@ -147,16 +150,17 @@ class ReceivedStore:
             return set()
         seqs = [seq for _, seq in names]
         rows = self._db.read(
-            "SELECT substr(epoch, 1, 8), seq FROM stream JOIN page ON stream.n = page.stream"
-            " WHERE author = ? AND audience = ? AND seq BETWEEN ? AND ?",
+            "SELECT substr(epoch, 1, 8), seq FROM incoming_stream JOIN incoming_page"
+            " ON incoming_stream.row_id = incoming_page.stream_row_id WHERE author = ?"
+            " AND audience = ? AND seq BETWEEN ? AND ?",
             author,
             audience,
             min(seqs),
             max(seqs),
         )
         stream_rows = self._db.read(
-            "SELECT substr(epoch, 1, 8), kept FROM stream"
-            " WHERE author = ? AND audience = ? AND kept > 1",
+            "SELECT substr(epoch, 1, 8), first_kept_seq FROM incoming_stream"
+            " WHERE author = ? AND audience = ? AND first_kept_seq > 1",
             author,
             audience,
         )
@@ -179,8 +183,9 @@ class ReceivedStore:
             signed_header: The header to compare with.
         """
         row = self._db.read_one(
-            f"SELECT bare FROM stream JOIN page ON page.stream = stream.n {_WHERE_STREAM}"
-            " AND frozen IS NULL AND seq = ? AND bare <> ?",
+            "SELECT signed_header FROM incoming_stream JOIN incoming_page"
+            f" ON incoming_page.stream_row_id = incoming_stream.row_id {_WHERE_STREAM}"
+            " AND frozen IS NULL AND seq = ? AND signed_header <> ?",
             *stream,
             seq,
             signed_header,
@@ -190,8 +195,8 @@ class ReceivedStore:
     def get_adjacent_pages(self, stream_id: int, seq: int) -> dict[int, StoredPage]:
         """Return the stored pages at `seq - 1`, `seq` and `seq + 1`, by sequence number."""
         rows = self._db.read(
-            "SELECT seq, digest, prev, bare, refused FROM page"
-            " WHERE stream = ? AND seq BETWEEN ? AND ?",
+            "SELECT seq, digest, prev, signed_header, refused FROM incoming_page"
+            " WHERE stream_row_id = ? AND seq BETWEEN ? AND ?",
             stream_id,
             seq - 1,
             seq + 1,
@@ -207,7 +212,8 @@ class ReceivedStore:
         """
         feeds: dict[str, list[int]] = {}
         for author, stream_id in self._db.read(
-            "SELECT author, n FROM stream WHERE audience = 'all' AND NOT over ORDER BY author, n"
+            "SELECT author, row_id FROM incoming_stream WHERE audience = 'all' AND NOT ended_day"
+            " ORDER BY author, row_id"
         ):
             feeds.setdefault(author, []).append(stream_id)
         if not feeds:
@@ -215,8 +221,8 @@ class ReceivedStore:
         rest, index = divmod(seed, len(feeds))
         streams = list(feeds.values())[index]
         row = self._db.read_one(
-            "SELECT bare FROM page WHERE stream = ? AND length(bare) <= ?"
-            " ORDER BY seq DESC LIMIT 1",
+            "SELECT signed_header FROM incoming_page WHERE stream_row_id = ?"
+            " AND length(signed_header) <= ? ORDER BY seq DESC LIMIT 1",
             streams[rest % len(streams)],
             max_bytes,
         )
@@ -232,9 +238,10 @@ class ReceivedStore:
             missing, and the highest stored or announced one.
         """
         rows = self._db.read_cached(
-            "SELECT author, substr(epoch, 1, 8), received, max(announced, received,"
-            " coalesce((SELECT max(seq) FROM page WHERE page.stream = stream.n), 0))"
-            " FROM stream WHERE audience = ? AND frozen IS NULL",
+            "SELECT author, substr(epoch, 1, 8), received, max(announced_seq, received,"
+            " coalesce((SELECT max(seq) FROM incoming_page"
+            " WHERE incoming_page.stream_row_id = incoming_stream.row_id), 0))"
+            " FROM incoming_stream WHERE audience = ? AND frozen IS NULL",
             audience,
         )
         return [(author, epoch8, low, high) for author, epoch8, low, high in rows]
@@ -257,7 +264,7 @@ class ReceivedStore:
             refused: The id of the rule under which the page is rejected, or None.
         """
         self._db.write(
-            "INSERT INTO page VALUES (?, ?, ?, ?, ?, ?)",
+            "INSERT INTO incoming_page VALUES (?, ?, ?, ?, ?, ?)",
             stream.row_id,
             header.seq,
             digest,
@@ -314,21 +321,23 @@ class ReceivedStore:
             )
         ]
         stored_count = self._db.write_many(
-            "INSERT INTO item (n, id, mine, author, audience, kind, thread, auto, depth,"
-            " understood, data, epoch, stream, seq, place, state, stored_at, processed_at,"
+            "INSERT INTO item (row_id, id, is_local, author, audience, kind, thread, auto, depth,"
+            " understood, data, epoch, stream_row_id, seq, position, state, stored_at,"
+            " processed_at,"
             " priority)"
             " VALUES (?, ?, 0, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
             # An item that is stuck behind a gap moves to the page in which it was resent.
-            " ON CONFLICT (id) DO UPDATE SET epoch = excluded.epoch, stream = excluded.stream,"
-            " seq = excluded.seq, place = excluded.place, state = excluded.state,"
+            " ON CONFLICT (id) DO UPDATE SET epoch = excluded.epoch,"
+            " stream_row_id = excluded.stream_row_id,"
+            " seq = excluded.seq, position = excluded.position, state = excluded.state,"
             " processed_at = excluded.processed_at WHERE state = 'new'",
             rows,
         )
         if stream.audience == "all" and stored_count < len(rows):
             # A republished item is now vouched for by this page's key, not by a revoked one.
             self._db.write_many(
-                "UPDATE item SET epoch = ?, stream = ?, seq = ?, place = ? WHERE id = ?"
-                " AND mine = 0 AND audience = 'all' AND state = 'processed'",
+                "UPDATE item SET epoch = ?, stream_row_id = ?, seq = ?, position = ? WHERE id = ?"
+                " AND is_local = 0 AND audience = 'all' AND state = 'processed'",
                 [(stream.epoch, stream.row_id, seq, position, item.id) for position, item in items],
             )
         return stored_count
@@ -346,8 +355,8 @@ class ReceivedStore:
         """
         head = item.head
         self._db.write(
-            "INSERT OR IGNORE INTO item (n, id, mine, author, audience, kind, thread, auto, depth,"
-            " understood, data, state, stored_at, processed_at, priority)"
+            "INSERT OR IGNORE INTO item (row_id, id, is_local, author, audience, kind, thread,"
+            " auto, depth, understood, data, state, stored_at, processed_at, priority)"
             f" VALUES ({NEXT_ITEM_ID_SQL}, ?, 0, ?, ?, ?, ?, ?, ?, 1, ?, ?, ?, ?, ?)",
             item.id,
             head.author,
@@ -376,7 +385,8 @@ class ReceivedStore:
         while previous < received:  # Read in batches, because 100,000 pages may follow a gap.
             previous = received
             rows = self._db.read(
-                "SELECT seq, digest FROM page WHERE stream = ? AND seq >= ? ORDER BY seq LIMIT ?",
+                "SELECT seq, digest FROM incoming_page WHERE stream_row_id = ? AND seq >= ?"
+                " ORDER BY seq LIMIT ?",
                 stream.row_id,
                 max(received, 1),
                 _ADVANCE_BATCH,
@@ -389,7 +399,7 @@ class ReceivedStore:
             if len(rows) < _ADVANCE_BATCH:
                 break
         self._db.write(
-            "UPDATE stream SET received = ?, head = ?, floor = ? WHERE n = ?",
+            "UPDATE incoming_stream SET received = ?, head = ?, floor = ? WHERE row_id = ?",
             received,
             head,
             floor,
@@ -410,13 +420,18 @@ class ReceivedStore:
             rule: The id of the rule that it breaks.
         """
         self._db.write(
-            "UPDATE page SET refused = ? WHERE stream = ? AND seq = ?", rule, stream_id, seq
+            "UPDATE incoming_page SET refused = ? WHERE stream_row_id = ? AND seq = ?",
+            rule,
+            stream_id,
+            seq,
         )
 
     def freeze(self, stream_id: int, rule: str) -> None:
         """Stop accepting an author's sequence of pages (stream) because it broke a rule."""
         self._db.write(
-            "UPDATE stream SET frozen = ? WHERE n = ? AND frozen IS NULL", rule, stream_id
+            "UPDATE incoming_stream SET frozen = ? WHERE row_id = ? AND frozen IS NULL",
+            rule,
+            stream_id,
         )
 
     def get_announced_head(self, feed: Stream) -> tuple[int, str | None, int]:
@@ -425,7 +440,8 @@ class ReceivedStore:
         `seq` is 0 if none was announced. `floor` is the lowest sequence number still available.
         """
         row = self._db.read_one(
-            f"SELECT announced, announced_hash, floor FROM stream {_WHERE_STREAM}", *feed
+            f"SELECT announced_seq, announced_hash, floor FROM incoming_stream {_WHERE_STREAM}",
+            *feed,
         )
         return row or (0, None, 1)
 
@@ -438,7 +454,8 @@ class ReceivedStore:
             digest: The page's digest.
         """
         self._db.write(
-            "UPDATE stream SET announced = ?, announced_hash = ? WHERE n = ? AND announced < ?",
+            "UPDATE incoming_stream SET announced_seq = ?, announced_hash = ? WHERE row_id = ?"
+            " AND announced_seq < ?",
             seq,
             digest,
             stream.row_id,
@@ -451,15 +468,15 @@ class ReceivedStore:
         The keys are (author, epoch), because each instance of an author's database counts from 1.
         """
         rows = self._db.read_cached(
-            "SELECT author, epoch, received FROM stream WHERE audience = 'all'"
+            "SELECT author, epoch, received FROM incoming_stream WHERE audience = 'all'"
         )
         return {(row[0], row[1]): row[2] for row in rows}
 
     def list_feeds_ahead(self) -> list[str]:
         """Return the sorted authors that announced published pages that have not been received."""
         rows = self._db.read_cached(
-            "SELECT DISTINCT author FROM stream WHERE audience = 'all' AND announced > received"
-            " AND frozen IS NULL ORDER BY author"
+            "SELECT DISTINCT author FROM incoming_stream WHERE audience = 'all'"
+            " AND announced_seq > received AND frozen IS NULL ORDER BY author"
         )
         return [row[0] for row in rows]
 
@@ -474,7 +491,8 @@ class ReceivedStore:
             day: The home's age in days.
         """
         self._db.write_many(
-            "UPDATE stream SET over = ? WHERE author = ? AND epoch = ? AND over = 0",
+            "UPDATE incoming_stream SET ended_day = ? WHERE author = ? AND epoch = ?"
+            " AND ended_day = 0",
             [(day + 1, author, epoch) for epoch in epochs],
         )
 
@@ -485,10 +503,10 @@ class ReceivedStore:
             Tuples of the stream's row id, its author, a priority and the number of items.
         """
         rows = self._db.read_cached(
-            "SELECT item.stream, stream.author, item.priority, count(*)"
-            " FROM item JOIN stream ON item.stream = stream.n"
-            " WHERE item.state = 'new' AND (item.seq <= stream.received OR stream.over)"
-            " GROUP BY item.stream, item.priority"
+            "SELECT item.stream_row_id, incoming_stream.author, item.priority, count(*) FROM item"
+            " JOIN incoming_stream ON item.stream_row_id = incoming_stream.row_id"
+            " WHERE item.state = 'new' AND (item.seq <= incoming_stream.received"
+            " OR incoming_stream.ended_day) GROUP BY item.stream_row_id, item.priority"
         )
         return [(stream, author, priority, count) for stream, author, priority, count in rows]
 
@@ -505,12 +523,12 @@ class ReceivedStore:
             max_items: The maximum number of items.
         """
         rows = self._db.read(
-            "SELECT item.n, item.id, item.author, item.audience, item.kind, item.data,"
-            " item.understood, item.seq, item.place, item.priority"
-            " FROM item JOIN stream ON item.stream = stream.n"
-            " WHERE item.state = 'new' AND item.stream = ? AND (item.seq, item.place) > (?, ?)"
-            " AND (item.seq <= stream.received OR stream.over)"
-            " ORDER BY item.seq, item.place LIMIT ?",
+            "SELECT item.row_id, item.id, item.author, item.audience, item.kind, item.data,"
+            " item.understood, item.seq, item.position, item.priority FROM item"
+            " JOIN incoming_stream ON item.stream_row_id = incoming_stream.row_id"
+            " WHERE item.state = 'new' AND item.stream_row_id = ?"
+            " AND (item.seq, item.position) > (?, ?) AND (item.seq <= incoming_stream.received"
+            " OR incoming_stream.ended_day) ORDER BY item.seq, item.position LIMIT ?",
             stream_id,
             *after,
             max_items,
@@ -526,7 +544,7 @@ class ReceivedStore:
     def get_question(self, item_id: str) -> bytes | None:
         """Return the encoded question with this id from another peer, or None."""
         row = self._db.read_one(
-            "SELECT data FROM item WHERE id = ? AND mine = 0 AND kind = 'question'"
+            "SELECT data FROM item WHERE id = ? AND is_local = 0 AND kind = 'question'"
             " AND understood = 1 AND state <> 'erased'",
             item_id,
         )
@@ -537,11 +555,11 @@ class ReceivedStore:
 
         Args:
             row_ids: The items' row ids.
-            state: `processed`, or `set-aside` for quarantined items.
+            state: `processed`, or `quarantined` for quarantined items.
             now_ms: The wall-clock time.
         """
         self._db.write_many(
-            "UPDATE item SET state = ?, processed_at = ? WHERE n = ?",
+            "UPDATE item SET state = ?, processed_at = ? WHERE row_id = ?",
             [(state, now_ms, row_id) for row_id in row_ids],
         )
 
@@ -549,22 +567,24 @@ class ReceivedStore:
         """Queue a quarantined item for processing again, and return whether it existed."""
         return bool(
             self._db.write(
-                "UPDATE item SET state = 'new', tries = 0, processed_at = NULL"
-                " WHERE id = ? AND mine = 0 AND state = 'set-aside'",
+                "UPDATE item SET state = 'new', failed_attempts = 0, processed_at = NULL"
+                " WHERE id = ? AND is_local = 0 AND state = 'quarantined'",
                 item_id,
             )
         )
 
     def record_failure(self, row_id: int) -> int:
         """Count a failed attempt to process an item, and return the total so far."""
-        self._db.write("UPDATE item SET tries = tries + 1 WHERE n = ?", row_id)
-        row = self._db.read_one("SELECT tries FROM item WHERE n = ?", row_id)
+        self._db.write(
+            "UPDATE item SET failed_attempts = failed_attempts + 1 WHERE row_id = ?", row_id
+        )
+        row = self._db.read_one("SELECT failed_attempts FROM item WHERE row_id = ?", row_id)
         return 0 if row is None else int(row[0])
 
     def get_processed_seq(self, stream: IncomingStream) -> int:
         """Return the page number up to which a sequence of pages (stream) is fully processed."""
         row = self._db.read_one(
-            "SELECT min(seq) FROM item WHERE state = 'new' AND stream = ?", stream.row_id
+            "SELECT min(seq) FROM item WHERE state = 'new' AND stream_row_id = ?", stream.row_id
         )
         first_unprocessed = None if row is None else row[0]
         return (
@@ -576,7 +596,7 @@ class ReceivedStore:
     def list_seqs_after_gap(self, stream: IncomingStream) -> list[int]:
         """Return the sorted numbers of an author's pages that are stored beyond a missing page."""
         rows = self._db.read(
-            "SELECT seq FROM page WHERE stream = ? AND seq > ? ORDER BY seq",
+            "SELECT seq FROM incoming_page WHERE stream_row_id = ? AND seq > ? ORDER BY seq",
             stream.row_id,
             stream.received,
         )
@@ -585,7 +605,7 @@ class ReceivedStore:
     def list_refused_pages(self, stream: IncomingStream, limit: int) -> list[tuple[int, str]]:
         """Return (seq, rule) for an author's last `limit` rejected pages in `stream`, in order."""
         rows = self._db.read(
-            "SELECT seq, refused FROM page WHERE stream = ? AND refused IS NOT NULL"
+            "SELECT seq, refused FROM incoming_page WHERE stream_row_id = ? AND refused IS NOT NULL"
             " ORDER BY seq DESC LIMIT ?",
             stream.row_id,
             limit,
@@ -607,9 +627,11 @@ class ReceivedStore:
         """
         key = (author, epoch8, audience, seq)
         if damaged:
-            return bool(self._db.write("INSERT OR IGNORE INTO damage VALUES (?, ?, ?, ?)", *key))
-        condition = "author = ? AND epoch8 = ? AND audience = ? AND seq = ?"
-        return bool(self._db.write(f"DELETE FROM damage WHERE {condition}", *key))
+            return bool(
+                self._db.write("INSERT OR IGNORE INTO damaged_page VALUES (?, ?, ?, ?)", *key)
+            )
+        condition = "author = ? AND epoch_prefix = ? AND audience = ? AND seq = ?"
+        return bool(self._db.write(f"DELETE FROM damaged_page WHERE {condition}", *key))
 
     def list_damaged(self, author: str) -> list[tuple[str, str, int]]:
         """Return the pages of an author that were unreadable in the shared folder.
@@ -617,7 +639,9 @@ class ReceivedStore:
         Each is (epoch prefix, audience, seq), which identifies the page's file.
         """
         rows = self._db.read_cached(
-            "SELECT epoch8, audience, seq FROM damage WHERE author = ? ORDER BY 1, 2, 3", author
+            "SELECT epoch_prefix, audience, seq FROM damaged_page WHERE author = ?"
+            " ORDER BY 1, 2, 3",
+            author,
         )
         return [(row[0], row[1], row[2]) for row in rows]
 
@@ -630,7 +654,8 @@ class ReceivedStore:
             keep: The (epoch prefix, sequence number) pairs whose records are kept.
         """
         self._db.write_many(
-            "DELETE FROM damage WHERE author = ? AND epoch8 = ? AND audience = ? AND seq = ?",
+            "DELETE FROM damaged_page WHERE author = ? AND epoch_prefix = ? AND audience = ?"
+            " AND seq = ?",
             [
                 (author, epoch8, audience, seq)
                 for epoch8, page_audience, seq in self.list_damaged(author)
@@ -641,8 +666,8 @@ class ReceivedStore:
     def schedule_receipt(self, author: str) -> None:
         """Mark the receipt for an author as needing to be written."""
         self._db.write(
-            "INSERT INTO own_receipt (author, due) VALUES (?, 1) ON CONFLICT (author)"
-            " DO UPDATE SET due = 1",
+            "INSERT INTO outgoing_receipt (author, is_due) VALUES (?, 1) ON CONFLICT (author)"
+            " DO UPDATE SET is_due = 1",
             author,
         )
 
@@ -650,17 +675,19 @@ class ReceivedStore:
         """Return the sorted addresses of the authors whose receipt needs to be written."""
         return [
             row[0]
-            for row in self._db.read_cached("SELECT author FROM own_receipt WHERE due ORDER BY 1")
+            for row in self._db.read_cached(
+                "SELECT author FROM outgoing_receipt WHERE is_due ORDER BY 1"
+            )
         ]
 
     def get_receipt_number(self, author: str) -> int:
         """Return the number of the latest receipt for an author, or 0 if there is none."""
-        row = self._db.read_one("SELECT n FROM own_receipt WHERE author = ?", author)
+        row = self._db.read_one("SELECT seq FROM outgoing_receipt WHERE author = ?", author)
         return 0 if row is None else int(row[0])
 
     def allocate_receipt_number(self, author: str) -> int:
         """Increment and return the number of the receipt for an author."""
-        self._db.write("UPDATE own_receipt SET n = n + 1 WHERE author = ?", author)
+        self._db.write("UPDATE outgoing_receipt SET seq = seq + 1 WHERE author = ?", author)
         return self.get_receipt_number(author)
 
     def mark_receipt_written(self, author: str, number: int, digest: bytes) -> None:
@@ -672,7 +699,8 @@ class ReceivedStore:
             digest: The digest of the published file.
         """
         self._db.write(
-            "UPDATE own_receipt SET due = 0, placed = ? WHERE author = ? AND n = ?",
+            "UPDATE outgoing_receipt SET is_due = 0, published_digest = ? WHERE author = ?"
+            " AND seq = ?",
             digest,
             author,
             number,
@@ -680,5 +708,7 @@ class ReceivedStore:
 
     def get_receipt_digest(self, author: str) -> bytes | None:
         """Return the digest of the latest receipt published for an author, or None."""
-        row = self._db.read_one("SELECT placed FROM own_receipt WHERE author = ?", author)
+        row = self._db.read_one(
+            "SELECT published_digest FROM outgoing_receipt WHERE author = ?", author
+        )
         return None if row is None else row[0]

@@ -19,10 +19,10 @@ from peer.storage.mail.sent import WITHDRAWN
 
 
 class AgeCutoff(NamedTuple):
-    """The highest row ids of `item` and `own_page` on some day; rows up to them are that old."""
+    """The highest row ids of items and pages on some day; rows up to them are that old."""
 
-    item: int
-    page: int
+    item_row_id: int
+    page_row_id: int
 
 
 class PageRef(NamedTuple):
@@ -53,14 +53,17 @@ class RetentionStore:
     def record_day(self, day: int, days_kept: int) -> None:
         """Record the current row ids as the cutoff for `day`, keeping `days_kept` older cutoffs."""
         self._db.write(
-            f"INSERT OR IGNORE INTO age SELECT ?, {NEXT_ITEM_ID_SQL} - 1, {NEXT_PAGE_ID_SQL} - 1",
+            f"INSERT OR IGNORE INTO age_cutoff SELECT ?, {NEXT_ITEM_ID_SQL} - 1,"
+            f" {NEXT_PAGE_ID_SQL} - 1",
             day,
         )
-        self._db.write("DELETE FROM age WHERE day < ?", day - days_kept)
+        self._db.write("DELETE FROM age_cutoff WHERE day < ?", day - days_kept)
 
     def get_cutoff(self, day: int) -> AgeCutoff:
         """Return the highest row ids that existed when the home was `day` days old."""
-        row = self._db.read_one("SELECT item, page FROM age WHERE day <= ? ORDER BY day DESC", day)
+        row = self._db.read_one(
+            "SELECT item_row_id, page_row_id FROM age_cutoff WHERE day <= ? ORDER BY day DESC", day
+        )
         return EMPTY_CUTOFF if row is None else AgeCutoff(*row)
 
     # Outgoing pages.
@@ -68,10 +71,9 @@ class RetentionStore:
     def list_overdue_pages(self, cutoff: AgeCutoff) -> list[PageRef]:
         """Return the unacknowledged direct pages older than a cutoff that have no deadline."""
         rows = self._db.read(
-            "SELECT n, epoch, audience, seq FROM own_page"
-            " WHERE n <= ? AND covered_at IS NULL AND audience <> 'all' AND due_ms IS NULL"
-            " ORDER BY n",
-            cutoff.page,
+            "SELECT row_id, epoch, audience, seq FROM outgoing_page WHERE row_id <= ?"
+            " AND acknowledged_at IS NULL AND audience <> 'all' AND due_ms IS NULL ORDER BY row_id",
+            cutoff.page_row_id,
         )
         return [PageRef(*row) for row in rows]
 
@@ -81,9 +83,9 @@ class RetentionStore:
         Their files may still be in the shared folder.
         """
         rows = self._db.read(
-            "SELECT n, epoch, audience, seq FROM own_page"
-            " WHERE n <= ? AND covered_at = ? AND audience <> 'all' ORDER BY n",
-            cutoff.page,
+            "SELECT row_id, epoch, audience, seq FROM outgoing_page"
+            " WHERE row_id <= ? AND acknowledged_at = ? AND audience <> 'all' ORDER BY row_id",
+            cutoff.page_row_id,
             WITHDRAWN,
         )
         return [PageRef(*row) for row in rows]
@@ -97,13 +99,13 @@ class RetentionStore:
             The number of expired messages, by recipient.
         """
         in_old_page = (
-            "EXISTS (SELECT 1 FROM own_page WHERE covered_at IS NULL AND n <= ?2"
-            " AND own_page.due_ms IS NULL"
+            "EXISTS (SELECT 1 FROM outgoing_page WHERE acknowledged_at IS NULL AND row_id <= ?2"
+            " AND outgoing_page.due_ms IS NULL"
             " AND (epoch, audience, seq) = (item.epoch, item.audience, item.seq))"
         )
         condition = (
-            "mine = 1 AND audience <> 'all'"
-            " AND ((state = 'waiting' AND place IS NOT NULL AND n <= ?1 AND due_ms IS NULL)"
+            "is_local = 1 AND audience <> 'all'"
+            " AND ((state = 'waiting' AND position IS NOT NULL AND row_id <= ?1 AND due_ms IS NULL)"
             f" OR (state = 'paged' AND {in_old_page}))"
         )
         counts = self._db.read(
@@ -128,16 +130,16 @@ class RetentionStore:
             due_before_ms: A page with its own deadline must have been due by this home age.
         """
         self._db.write(
-            "UPDATE item SET processed_at = (SELECT covered_at FROM own_page WHERE"
+            "UPDATE item SET processed_at = (SELECT acknowledged_at FROM outgoing_page WHERE"
             " (epoch, audience, seq) = (item.epoch, item.audience, item.seq))"
-            " WHERE n <= ? AND mine = 1 AND state = 'paged' AND processed_at IS NULL"
+            " WHERE row_id <= ? AND is_local = 1 AND state = 'paged' AND processed_at IS NULL"
             " AND audience <> 'all'",
-            cutoff.item,
+            cutoff.item_row_id,
         )
         rows = self._db.read(
-            "SELECT n FROM own_page WHERE n <= ? AND covered_at IS NOT NULL AND audience <> 'all'"
-            " AND (due_ms IS NULL OR due_ms <= ?)",
-            cutoff.page,
+            "SELECT row_id FROM outgoing_page WHERE row_id <= ? AND acknowledged_at IS NOT NULL"
+            " AND audience <> 'all' AND (due_ms IS NULL OR due_ms <= ?)",
+            cutoff.page_row_id,
             due_before_ms,
         )
         return [row[0] for row in rows]
@@ -154,11 +156,12 @@ class RetentionStore:
             epoch: The current local epoch.
         """
         condition = (
-            "audience = ?1 AND covered_at IS NULL AND (n <= ?2 OR seq < (SELECT floor FROM"
-            " own_stream AS stream WHERE stream.epoch = own_page.epoch AND stream.audience = ?1))"
+            "audience = ?1 AND acknowledged_at IS NULL AND (row_id <= ?2 OR seq < (SELECT floor"
+            " FROM outgoing_stream AS stream WHERE stream.epoch = outgoing_page.epoch"
+            " AND stream.audience = ?1))"
         )
         rows = self._db.read(
-            f"SELECT n, epoch, audience, seq FROM own_page WHERE {condition}",
+            f"SELECT row_id, epoch, audience, seq FROM outgoing_page WHERE {condition}",
             recipient,
             max_page_id,
         )
@@ -166,15 +169,15 @@ class RetentionStore:
         if not pages:
             return
         self._db.write(
-            "UPDATE item SET state = 'waiting', epoch = NULL, seq = NULL, place = NULL"
-            " WHERE mine = 1 AND state = 'paged' AND audience = ?1 AND EXISTS"
-            " (SELECT 1 FROM own_page"
+            "UPDATE item SET state = 'waiting', epoch = NULL, seq = NULL, position = NULL"
+            " WHERE is_local = 1 AND state = 'paged' AND audience = ?1 AND EXISTS"
+            " (SELECT 1 FROM outgoing_page"
             f" WHERE epoch = item.epoch AND seq = item.seq AND {condition})",
             recipient,
             max_page_id,
         )
         self._db.write_many(
-            "UPDATE own_page SET covered_at = ? WHERE n = ?",
+            "UPDATE outgoing_page SET acknowledged_at = ? WHERE row_id = ?",
             [(WITHDRAWN, page.row_id) for page in pages],
         )
         self.skip_pages(pages, epoch)
@@ -182,11 +185,11 @@ class RetentionStore:
     def list_expired_feed_pages(self, cutoff: AgeCutoff, max_pages: int) -> list[PageRef]:
         """Return published pages older than a cutoff or beyond `max_pages`, except the newest."""
         rows = self._db.read(
-            "SELECT n, epoch, audience, seq FROM own_page WHERE audience = 'all'"
-            " AND n < (SELECT max(n) FROM own_page WHERE audience = 'all')"
-            " AND (n <= ? OR n NOT IN"
-            " (SELECT n FROM own_page WHERE audience = 'all' ORDER BY n DESC LIMIT ?)) ORDER BY n",
-            cutoff.page,
+            "SELECT row_id, epoch, audience, seq FROM outgoing_page WHERE audience = 'all'"
+            " AND row_id < (SELECT max(row_id) FROM outgoing_page WHERE audience = 'all')"
+            " AND (row_id <= ? OR row_id NOT IN (SELECT row_id FROM outgoing_page"
+            " WHERE audience = 'all' ORDER BY row_id DESC LIMIT ?)) ORDER BY row_id",
+            cutoff.page_row_id,
             max_pages,
         )
         return [PageRef(*row) for row in rows]
@@ -194,21 +197,22 @@ class RetentionStore:
     def list_feed_pages(self, epoch: str) -> list[PageRef]:
         """Return the pages published by one local database instance (epoch), oldest first."""
         rows = self._db.read(
-            "SELECT n, epoch, audience, seq FROM own_page WHERE audience = 'all' AND epoch = ?"
-            " ORDER BY n",
+            "SELECT row_id, epoch, audience, seq FROM outgoing_page WHERE audience = 'all'"
+            " AND epoch = ? ORDER BY row_id",
             epoch,
         )
         return [PageRef(*row) for row in rows]
 
     def delete_pages(self, row_ids: list[int]) -> None:
         """Delete outgoing pages, and raise the lowest page number still available (the floor)."""
-        for table in ("own_page", "own_page_data"):
+        for table in ("outgoing_page", "outgoing_page_data"):
             self._db.write_many(
-                f"DELETE FROM {table} WHERE n = ?", [(row_id,) for row_id in row_ids]
+                f"DELETE FROM {table} WHERE row_id = ?", [(row_id,) for row_id in row_ids]
             )
         self._db.write(
-            "UPDATE own_stream SET floor = max(floor, coalesce((SELECT min(seq) FROM own_page WHERE"
-            " (own_page.epoch, own_page.audience) = (own_stream.epoch, own_stream.audience)),"
+            "UPDATE outgoing_stream SET floor = max(floor, coalesce((SELECT min(seq)"
+            " FROM outgoing_page WHERE (outgoing_page.epoch,"
+            " outgoing_page.audience) = (outgoing_stream.epoch, outgoing_stream.audience)),"
             " seq + 1))"
         )
 
@@ -220,8 +224,9 @@ class RetentionStore:
         floor must be announced.
         """
         self._db.write_many(
-            "UPDATE own_stream SET gone = max(gone, ?1),"
-            " owes = owes OR (epoch = ?2 AND seq > ?1) WHERE epoch = ?3 AND audience = ?4",
+            "UPDATE outgoing_stream SET last_expired_seq = max(last_expired_seq, ?1),"
+            " must_announce_floor = must_announce_floor OR (epoch = ?2 AND seq > ?1)"
+            " WHERE epoch = ?3 AND audience = ?4",
             [(page.seq, epoch, page.epoch, page.audience) for page in pages],
         )
         self.raise_floors(epoch)
@@ -232,7 +237,11 @@ class RetentionStore:
         That is done by raising the floor, which is the lowest page number still available;
         recipients stop waiting for pages below it.
         """
-        return bool(self._db.read_cached("SELECT 1 FROM own_stream WHERE gone >= floor LIMIT 1"))
+        return bool(
+            self._db.read_cached(
+                "SELECT 1 FROM outgoing_stream WHERE last_expired_seq >= floor LIMIT 1"
+            )
+        )
 
     def raise_floors(self, epoch: str) -> None:
         """Raise the lowest page number still available to each audience (floor) past skipped pages.
@@ -241,14 +250,16 @@ class RetentionStore:
         later pages above it must be announced.
         """
         floor = (
-            "min(gone + 1, coalesce((SELECT min(seq) FROM own_page WHERE covered_at IS NULL AND"
-            " (own_page.epoch, own_page.audience) = (own_stream.epoch, own_stream.audience)),"
+            "min(last_expired_seq + 1, coalesce((SELECT min(seq) FROM outgoing_page"
+            " WHERE acknowledged_at IS NULL AND (outgoing_page.epoch,"
+            " outgoing_page.audience) = (outgoing_stream.epoch, outgoing_stream.audience)),"
             " seq + 1))"
         )
         self._db.write(
-            f"UPDATE own_stream SET floor = {floor},"
-            " owes = owes OR (epoch = ? AND seq > gone AND told <= gone)"
-            f" WHERE gone >= floor AND {floor} > floor",
+            f"UPDATE outgoing_stream SET floor = {floor},"
+            " must_announce_floor = must_announce_floor OR (epoch = ? AND seq > last_expired_seq"
+            " AND announced_floor <= last_expired_seq) WHERE last_expired_seq >= floor"
+            f" AND {floor} > floor",
             epoch,
         )
 
@@ -263,21 +274,24 @@ class RetentionStore:
                 pages.
         """
         self._db.write(
-            "UPDATE stream SET announced = received WHERE audience = 'all'"
-            " AND over BETWEEN 1 AND ? AND announced > received",
+            "UPDATE incoming_stream SET announced_seq = received WHERE audience = 'all'"
+            " AND ended_day BETWEEN 1 AND ? AND announced_seq > received",
             ended_day,
         )
         shortened = self._db.write(
-            "UPDATE stream SET kept = received - ?1 + 1 WHERE received - kept >= ?1 * 5 / 4",
+            "UPDATE incoming_stream SET first_kept_seq = received - ?1 + 1"
+            " WHERE received - first_kept_seq >= ?1 * 5 / 4",
             max_pages,
         )
         if shortened:
             self._db.write(
-                "DELETE FROM page WHERE seq < (SELECT kept FROM stream WHERE n = page.stream)"
+                "DELETE FROM incoming_page WHERE seq < (SELECT first_kept_seq FROM incoming_stream"
+                " WHERE row_id = incoming_page.stream_row_id)"
                 # A bridge needs the header to forward an insight, possibly weeks later.
-                " AND (stream, seq) NOT IN (SELECT stream, seq FROM item WHERE audience = 'all'"
+                " AND (stream_row_id, seq) NOT IN (SELECT stream_row_id, seq FROM item"
+                " WHERE audience = 'all'"
                 " AND kind IN ('insight', 'endorsement', 'dispute', 'retraction')"
-                " AND stream IS NOT NULL)"
+                " AND stream_row_id IS NOT NULL)"
             )
 
     def prune_items(self, cutoff: AgeCutoff) -> int:
@@ -286,15 +300,15 @@ class RetentionStore:
         Lasting items are kept. Prune the knowledge graph first.
         """
         condition = (
-            "n <= ? AND state IN ('paged', 'expired', 'cancelled', 'dropped', 'processed',"
-            f" 'set-aside', 'erased', 'internal') AND NOT {LASTING_ITEM_SQL}"
+            "row_id <= ? AND state IN ('paged', 'expired', 'cancelled', 'dropped', 'processed',"
+            f" 'quarantined', 'erased', 'internal') AND NOT {LASTING_ITEM_SQL}"
         )
         row = self._db.read_one(
             f"SELECT count(*) FROM item WHERE {condition} AND {IN_INBOX_SQL} AND read_at IS NULL"
             " AND audience <> 'all'",
-            cutoff.item,
+            cutoff.item_row_id,
         )
-        self._db.write(f"DELETE FROM item WHERE {condition}", cutoff.item)
+        self._db.write(f"DELETE FROM item WHERE {condition}", cutoff.item_row_id)
         return 0 if row is None else int(row[0])
 
     def cancel_item(self, item_id: str, now_ms: int) -> bool:
@@ -309,8 +323,8 @@ class RetentionStore:
         from peer.storage.mail import index as mail_index
 
         row = self._db.read_one(
-            "SELECT n, data FROM item WHERE id = ? AND mine = 1"
-            " AND state IN ('asked', 'waiting', 'expired')",
+            "SELECT row_id, data FROM item WHERE id = ? AND is_local = 1"
+            " AND state IN ('held', 'waiting', 'expired')",
             item_id,
         )
         if row is None:
@@ -318,12 +332,12 @@ class RetentionStore:
         row_id, data = row
         self._db.write(
             "UPDATE item SET state = 'cancelled', cancelled_at = ?, data = ?, understood = 0,"
-            " epoch = NULL, seq = NULL, place = NULL WHERE n = ?",
+            " epoch = NULL, seq = NULL, position = NULL WHERE row_id = ?",
             now_ms,
             strip_content(data),
             row_id,
         )
-        self._db.write("DELETE FROM encrypted WHERE item = ?", item_id)
+        self._db.write("DELETE FROM sent_plaintext WHERE item = ?", item_id)
         mail_index.remove_from_index(self._db, row_id)
         graph.remove_node(self._db, item_id)
         return True
@@ -334,31 +348,32 @@ class RetentionStore:
         Args:
             tick: Records of possibly incomplete files from before this tick are deleted.
         """
-        for table in ("ask", "ask_told", "received_escalation"):
+        for table in ("approval_request", "approval_recipient", "received_escalation"):
             self._db.write(f"DELETE FROM {table} WHERE item NOT IN (SELECT id FROM item)")
         self._db.write("DELETE FROM recovered_item WHERE id NOT IN (SELECT id FROM item)")
         self._db.write("DELETE FROM proposal WHERE id NOT IN (SELECT id FROM item)")
         self._db.write("DELETE FROM ballot WHERE item NOT IN (SELECT id FROM item)")
         self._db.write(
-            "DELETE FROM certificate WHERE NOT taken AND item NOT IN (SELECT id FROM item)"
+            "DELETE FROM certificate WHERE NOT verified AND item NOT IN (SELECT id FROM item)"
         )
-        self._db.write("DELETE FROM unripe WHERE tick < ?", tick)
+        self._db.write("DELETE FROM incomplete_file WHERE tick < ?", tick)
         self._db.write(
-            "DELETE FROM receipt WHERE (SELECT count(*) FROM receipt AS newer"
-            " WHERE newer.reader = receipt.reader AND newer.at > receipt.at) >= ?",
+            "DELETE FROM incoming_receipt WHERE (SELECT count(*) FROM incoming_receipt AS newer"
+            " WHERE newer.reader = incoming_receipt.reader"
+            " AND newer.stored_at > incoming_receipt.stored_at) >= ?",
             MAX_EPOCHS_PER_PEER,
         )
         # Keep only an author's newest streams among those that never delivered a page.
         self._db.write(
-            "DELETE FROM stream WHERE received = 0 AND frozen IS NULL"
-            " AND n NOT IN (SELECT stream FROM page)"
-            " AND n NOT IN (SELECT stream FROM item WHERE stream IS NOT NULL)"
-            " AND (SELECT count(*) FROM stream AS newer WHERE newer.author = stream.author"
-            " AND newer.n > stream.n) >= ?",
+            "DELETE FROM incoming_stream WHERE received = 0 AND frozen IS NULL AND row_id NOT IN"
+            " (SELECT stream_row_id FROM incoming_page) AND row_id NOT IN (SELECT stream_row_id"
+            " FROM item WHERE stream_row_id IS NOT NULL) AND (SELECT count(*)"
+            " FROM incoming_stream AS newer WHERE newer.author = incoming_stream.author"
+            " AND newer.row_id > incoming_stream.row_id) >= ?",
             MAX_EPOCHS_PER_PEER,
         )
         self._db.write(
-            "DELETE FROM damage WHERE author IN"
-            " (SELECT author FROM damage GROUP BY author HAVING count(*) > ?)",
+            "DELETE FROM damaged_page WHERE author IN"
+            " (SELECT author FROM damaged_page GROUP BY author HAVING count(*) > ?)",
             MAX_DAMAGED_PER_AUTHOR,
         )

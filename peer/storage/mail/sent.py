@@ -32,7 +32,7 @@ class OutgoingStream(NamedTuple):
         audience: The recipient's full address, or `all` for the feed.
         seq: The sequence number of the latest page, or 0.
         digest: The digest of that page.
-        stopped: The reason why no more pages may be built, if any.
+        stop_reason: The reason why no more pages may be built, if any.
         floor: The lowest sequence number that is still available.
         announced_floor: The floor stated in the latest page.
         must_announce_floor: Whether the recipient may be waiting for pages that have expired.
@@ -44,7 +44,7 @@ class OutgoingStream(NamedTuple):
     audience: str
     seq: int
     digest: str | None
-    stopped: str | None
+    stop_reason: str | None
     floor: int
     announced_floor: int
     must_announce_floor: bool
@@ -53,7 +53,7 @@ class OutgoingStream(NamedTuple):
 
 
 class SentPage(NamedTuple):
-    """A signed outgoing page. `placed_at` is when it was written, or None if that is pending."""
+    """A signed outgoing page. `delivered_at` is when it was written, or None if that is pending."""
 
     row_id: int
     epoch: str
@@ -61,14 +61,14 @@ class SentPage(NamedTuple):
     seq: int
     digest: str
     data: bytes
-    placed_at: int | None
+    delivered_at: int | None
 
 
-WITHDRAWN = 0  # The `covered_at` of a page whose items were moved to another page.
-_STREAM_TABLES = ("own_stream", "own_page", "item")
+WITHDRAWN = 0  # The `acknowledged_at` of a page whose items were moved to another page.
+_STREAM_TABLES = ("outgoing_stream", "outgoing_page", "item")
 _SELECT_PAGES = (
-    "SELECT n, epoch, audience, seq, digest, data, placed_at"
-    " FROM own_page JOIN own_page_data USING (n)"
+    "SELECT row_id, epoch, audience, seq, digest, data, delivered_at"
+    " FROM outgoing_page JOIN outgoing_page_data USING (row_id)"
 )
 
 
@@ -99,15 +99,15 @@ class SentStore:
             now_ms: The wall-clock time.
             page: The page that contains them, or None if they have none yet.
             due_ms: The home's age at which they expire, or None for the default.
-            state: The state of items without a page: `waiting`, or `asked` if they need approval.
+            state: The state of items without a page: `waiting`, or `held` if they need approval.
         """
         if not items:
             return
         location = (None, None, state) if page is None else (page.epoch, page.seq, "paged")
         first_row_id = self._db.get_next_row_id(NEXT_ITEM_ID_SQL)
         self._db.write_many(
-            "INSERT INTO item (n, id, mine, author, audience, kind, thread, auto, depth,"
-            " understood, data, epoch, seq, state, place, stored_at, priority, due_ms)"
+            "INSERT INTO item (row_id, id, is_local, author, audience, kind, thread, auto, depth,"
+            " understood, data, epoch, seq, state, position, stored_at, priority, due_ms)"
             " VALUES (?, ?, 1, ?, ?, ?, ?, ?, ?, 1, ?, ?, ?, ?, ?, ?, ?, ?)",
             [
                 (
@@ -133,7 +133,7 @@ class SentStore:
     def assign_to_page(self, page: SentPage, row_ids: list[int]) -> None:
         """Record that waiting items are now in a page, in the given order."""
         self._db.write_many(
-            "UPDATE item SET state = 'paged', epoch = ?, seq = ?, place = ? WHERE n = ?",
+            "UPDATE item SET state = 'paged', epoch = ?, seq = ?, position = ? WHERE row_id = ?",
             [(page.epoch, page.seq, position, row_id) for position, row_id in enumerate(row_ids)],
         )
 
@@ -145,8 +145,8 @@ class SentStore:
         # Without INDEXED BY, SQLite recompiles this for every value of `since_ms`.
         row = self._db.read_one(
             "SELECT count(*) FROM item INDEXED BY item_auto"
-            " WHERE audience = ? AND stored_at > ? AND mine = 1"
-            " AND auto = 1 AND kind NOT IN ('relay', 'task', 'step') AND kind NOT LIKE 'task-%'",
+            " WHERE audience = ? AND stored_at > ? AND is_local = 1"
+            " AND auto = 1 AND kind NOT IN ('relay', 'task') AND kind NOT LIKE 'task-%'",
             audience,
             since_ms,
         )
@@ -155,13 +155,14 @@ class SentStore:
     def is_local(self, item_id: str) -> bool:
         """Return whether the local peer wrote an item."""
         return (
-            self._db.read_one("SELECT 1 FROM item WHERE id = ? AND mine = 1", item_id) is not None
+            self._db.read_one("SELECT 1 FROM item WHERE id = ? AND is_local = 1", item_id)
+            is not None
         )
 
     def get_automatic_question(self, item_id: str, audience: str) -> bytes | None:
         """Return the encoded question that a local handler sent to an audience, or None."""
         row = self._db.read_one(
-            "SELECT data FROM item WHERE id = ? AND audience = ? AND mine = 1 AND auto = 1"
+            "SELECT data FROM item WHERE id = ? AND audience = ? AND is_local = 1 AND auto = 1"
             " AND kind = 'question'",
             item_id,
             audience,
@@ -171,8 +172,8 @@ class SentStore:
     def count_automatic_questions(self, thread: str) -> int:
         """Count the questions that local handlers sent in a thread, including encrypted items."""
         row = self._db.read_one(
-            "SELECT count(*) FROM item WHERE thread = ? AND thread <> id AND mine = 1 AND auto = 1"
-            " AND kind IN ('question', 'encrypted')",
+            "SELECT count(*) FROM item WHERE thread = ? AND thread <> id AND is_local = 1"
+            " AND auto = 1 AND kind IN ('question', 'encrypted')",
             thread,
         )
         return 0 if row is None else int(row[0])
@@ -184,17 +185,17 @@ class SentStore:
         number still available; recipients stop waiting for pages below it.
         """
         rows = self._db.read_cached(
-            "SELECT audience FROM item WHERE state = 'waiting' UNION"
-            " SELECT audience FROM own_page WHERE covered_at IS NULL AND audience <> 'all'"
-            " UNION SELECT audience FROM own_stream WHERE owes ORDER BY 1"
+            "SELECT audience FROM item WHERE state = 'waiting' UNION SELECT audience"
+            " FROM outgoing_page WHERE acknowledged_at IS NULL AND audience <> 'all'"
+            " UNION SELECT audience FROM outgoing_stream WHERE must_announce_floor ORDER BY 1"
         )
         return [row[0] for row in rows]
 
     def list_waiting(self, audience: str, max_items: int) -> list[WaitingItem]:
         """Return the oldest items for a recipient (or `all`) that are not in a page yet."""
         rows = self._db.read(
-            "SELECT n, data, due_ms FROM item WHERE audience = ? AND state = 'waiting'"
-            " ORDER BY n LIMIT ?",
+            "SELECT row_id, data, due_ms FROM item WHERE audience = ? AND state = 'waiting'"
+            " ORDER BY row_id LIMIT ?",
             audience,
             max_items,
         )
@@ -208,10 +209,11 @@ class SentStore:
             if is_same_stream and stamp == self._db.get_change_stamp(*_STREAM_TABLES):
                 return cached
         rows = self._db.read_cached(
-            "SELECT own_stream.seq, own_stream.digest, own_stream.stopped, floor, told, owes,"
-            " (SELECT count(*) FROM own_page WHERE audience = ?1 AND covered_at IS NULL),"
-            " EXISTS (SELECT 1 FROM item WHERE audience = ?1 AND state = 'waiting')"
-            " FROM (SELECT 1) LEFT JOIN own_stream ON epoch = ?2 AND own_stream.audience = ?1",
+            "SELECT outgoing_stream.seq, outgoing_stream.digest, outgoing_stream.stop_reason,"
+            " floor, announced_floor, must_announce_floor, (SELECT count(*) FROM outgoing_page"
+            " WHERE audience = ?1 AND acknowledged_at IS NULL), EXISTS (SELECT 1 FROM item"
+            " WHERE audience = ?1 AND state = 'waiting') FROM (SELECT 1) LEFT JOIN outgoing_stream"
+            " ON epoch = ?2 AND outgoing_stream.audience = ?1",
             audience,
             epoch,
         )
@@ -239,7 +241,7 @@ class SentStore:
     def get_last_seq(self, epoch: str, audience: str) -> int:
         """Return the sequence number of the latest page built for a recipient or `all`, or 0."""
         rows = self._db.read_cached(
-            "SELECT seq FROM own_stream WHERE epoch = ? AND audience = ?", epoch, audience
+            "SELECT seq FROM outgoing_stream WHERE epoch = ? AND audience = ?", epoch, audience
         )
         return int(rows[0][0]) if rows else 0
 
@@ -250,9 +252,9 @@ class SentStore:
         sequence number still available.
         """
         rows = self._db.read_cached(
-            "SELECT epoch, own_page.seq, own_page.digest, floor FROM own_page"
-            " JOIN own_stream USING (epoch, audience) WHERE audience = 'all'"
-            " AND covered_at IS NULL ORDER BY n DESC LIMIT 1"
+            "SELECT epoch, outgoing_page.seq, outgoing_page.digest, floor FROM outgoing_page"
+            " JOIN outgoing_stream USING (epoch, audience) WHERE audience = 'all'"
+            " AND acknowledged_at IS NULL ORDER BY row_id DESC LIMIT 1"
         )
         return tuple(rows[0]) if rows else None
 
@@ -265,8 +267,8 @@ class SentStore:
             seq: Its sequence number.
         """
         row = self._db.read_one(
-            "SELECT covered_at FROM own_page WHERE substr(epoch, 1, 8) = ? AND audience = ?"
-            " AND seq = ?",
+            "SELECT acknowledged_at FROM outgoing_page WHERE substr(epoch, 1, 8) = ?"
+            " AND audience = ? AND seq = ?",
             epoch8,
             audience,
             seq,
@@ -288,10 +290,12 @@ class SentStore:
             data: The signed page.
         """
         self._db.write(
-            "INSERT INTO own_stream (epoch, audience, seq, digest, told) VALUES (?, ?, ?, ?, ?)"
-            " ON CONFLICT (epoch, audience)"
-            " DO UPDATE SET seq = excluded.seq, digest = excluded.digest, told = excluded.told,"
-            " owes = owes AND gone >= excluded.told",
+            "INSERT INTO outgoing_stream (epoch, audience, seq, digest, announced_floor)"
+            " VALUES (?, ?, ?, ?, ?) ON CONFLICT (epoch, audience) DO UPDATE"
+            " SET seq = excluded.seq, digest = excluded.digest,"
+            " announced_floor = excluded.announced_floor,"
+            " must_announce_floor = must_announce_floor AND last_expired_seq >="
+            " excluded.announced_floor",
             stream.epoch,
             stream.audience,
             header.seq,
@@ -299,8 +303,8 @@ class SentStore:
             header.floor,
         )
         row_id = self._db.insert(
-            "INSERT INTO own_page (n, epoch, audience, seq, digest, formed_at, placed_at)"
-            f" VALUES ({NEXT_PAGE_ID_SQL}, ?, ?, ?, ?, ?, ?)",
+            "INSERT INTO outgoing_page (row_id, epoch, audience, seq, digest, built_at,"
+            f" delivered_at) VALUES ({NEXT_PAGE_ID_SQL}, ?, ?, ?, ?, ?, ?)",
             stream.epoch,
             stream.audience,
             header.seq,
@@ -308,7 +312,7 @@ class SentStore:
             header.at,
             header.at,
         )
-        self._db.insert("INSERT INTO own_page_data VALUES (?, ?)", row_id, data)
+        self._db.insert("INSERT INTO outgoing_page_data VALUES (?, ?)", row_id, data)
         return SentPage(row_id, stream.epoch, stream.audience, header.seq, digest, data, header.at)
 
     def stop_stream(self, epoch: str, audience: str, reason: str) -> None:
@@ -320,8 +324,9 @@ class SentStore:
             reason: The explanation shown to the user.
         """
         self._db.write(
-            "INSERT INTO own_stream (epoch, audience, seq, digest, stopped) VALUES (?, ?, 0, '', ?)"
-            " ON CONFLICT (epoch, audience) DO UPDATE SET stopped = excluded.stopped",
+            "INSERT INTO outgoing_stream (epoch, audience, seq, digest, stop_reason)"
+            " VALUES (?, ?, 0, '', ?) ON CONFLICT (epoch, audience) DO UPDATE"
+            " SET stop_reason = excluded.stop_reason",
             epoch,
             audience,
             reason,
@@ -330,7 +335,7 @@ class SentStore:
     def list_open_pages(self, audience: str) -> list[SentPage]:
         """Return the unacknowledged pages for an audience, oldest first."""
         rows = self._db.read(
-            f"{_SELECT_PAGES} WHERE audience = ? AND covered_at IS NULL ORDER BY n",
+            f"{_SELECT_PAGES} WHERE audience = ? AND acknowledged_at IS NULL ORDER BY row_id",
             audience,
         )
         return [SentPage(*row) for row in rows]
@@ -338,7 +343,8 @@ class SentStore:
     def count_open_pages(self, audience: str) -> int:
         """Count the unacknowledged pages for an audience."""
         row = self._db.read_one(
-            "SELECT count(*) FROM own_page WHERE audience = ? AND covered_at IS NULL", audience
+            "SELECT count(*) FROM outgoing_page WHERE audience = ? AND acknowledged_at IS NULL",
+            audience,
         )
         return 0 if row is None else int(row[0])
 
@@ -358,8 +364,9 @@ class SentStore:
     def get_page_sizes(self, audience: str) -> dict[tuple[str, int], int]:
         """Return each stored page's size in bytes by (epoch, seq), or -1 if it needs writing."""
         rows = self._db.read_cached(
-            "SELECT epoch, seq, CASE WHEN placed_at IS NULL THEN -1 ELSE length(data) END"
-            " FROM own_page JOIN own_page_data USING (n) WHERE audience = ? ORDER BY n",
+            "SELECT epoch, seq, CASE WHEN delivered_at IS NULL THEN -1 ELSE length(data) END"
+            " FROM outgoing_page JOIN outgoing_page_data USING (row_id) WHERE audience = ?"
+            " ORDER BY row_id",
             audience,
         )
         return {(row[0], row[1]): row[2] for row in rows}
@@ -367,28 +374,29 @@ class SentStore:
     def mark_written(self, row_ids: list[int], now_ms: int) -> None:
         """Record that pages were written to the shared folder."""
         self._db.write_many(
-            "UPDATE own_page SET placed_at = ? WHERE n = ?",
+            "UPDATE outgoing_page SET delivered_at = ? WHERE row_id = ?",
             [(now_ms, row_id) for row_id in row_ids],
         )
 
     def mark_pulled(self, row_ids: list[int], now_ms: int) -> None:
         """Record that pages were written to the local outbox, for their recipient to pull."""
         self._db.write_many(
-            "UPDATE own_page SET placed_at = ?, pulled = 1 WHERE n = ?",
+            "UPDATE outgoing_page SET delivered_at = ?, in_outbox = 1 WHERE row_id = ?",
             [(now_ms, row_id) for row_id in row_ids],
         )
 
     def mark_unwritten(self, row_ids: list[int]) -> None:
         """Record that pages did not reach the shared folder."""
         self._db.write_many(
-            "UPDATE own_page SET placed_at = NULL WHERE n = ?", [(row_id,) for row_id in row_ids]
+            "UPDATE outgoing_page SET delivered_at = NULL WHERE row_id = ?",
+            [(row_id,) for row_id in row_ids],
         )
 
     def list_pull_recipients(self) -> list[str]:
         """Return the sorted recipients that have unacknowledged pages in the local outbox."""
         rows = self._db.read_cached(
-            "SELECT DISTINCT audience FROM own_page WHERE covered_at IS NULL AND pulled = 1"
-            " ORDER BY 1"
+            "SELECT DISTINCT audience FROM outgoing_page WHERE acknowledged_at IS NULL"
+            " AND in_outbox = 1 ORDER BY 1"
         )
         return [row[0] for row in rows]
 
@@ -397,7 +405,7 @@ class SentStore:
 
         Such an announcement tells a recipient the lowest page number that is still available.
         """
-        self._db.write("UPDATE own_stream SET owes = 0")
+        self._db.write("UPDATE outgoing_stream SET must_announce_floor = 0")
 
     def requeue_published(self, after: int) -> int:
         """Queue the published items above a row id to be published again, and return how many.
@@ -407,8 +415,8 @@ class SentStore:
         the local one.
         """
         return self._db.write(
-            "UPDATE item SET state = 'waiting', epoch = NULL, seq = NULL, place = NULL"
-            " WHERE mine = 1 AND audience = 'all' AND state = 'paged' AND n > ?",
+            "UPDATE item SET state = 'waiting', epoch = NULL, seq = NULL, position = NULL"
+            " WHERE is_local = 1 AND audience = 'all' AND state = 'paged' AND row_id > ?",
             after,
         )
 
@@ -427,22 +435,26 @@ class SentStore:
         count = 0
         for epoch in epochs:
             pages = self._db.read(
-                "SELECT n, audience, seq FROM own_page WHERE epoch = ?1 AND audience <> 'all'"
-                " AND (audience = ?2 OR ?2 IS NULL)"
-                " AND (covered_at IS NULL OR (refused IS NOT NULL AND covered_at <> ?3))",
+                "SELECT row_id, audience, seq FROM outgoing_page WHERE epoch = ?1"
+                " AND audience <> 'all' AND (audience = ?2 OR ?2 IS NULL)"
+                " AND (acknowledged_at IS NULL OR (refused IS NOT NULL AND acknowledged_at <> ?3))",
                 epoch,
                 audience,
                 WITHDRAWN,
             )
             for row_id, recipient, seq in pages:
                 count += self._db.write(
-                    "UPDATE item SET state = 'waiting', epoch = NULL, seq = NULL, place = NULL"
-                    " WHERE mine = 1 AND epoch = ? AND audience = ? AND seq = ?",
+                    "UPDATE item SET state = 'waiting', epoch = NULL, seq = NULL, position = NULL"
+                    " WHERE is_local = 1 AND epoch = ? AND audience = ? AND seq = ?",
                     epoch,
                     recipient,
                     seq,
                 )
-                self._db.write("UPDATE own_page SET covered_at = ? WHERE n = ?", WITHDRAWN, row_id)
+                self._db.write(
+                    "UPDATE outgoing_page SET acknowledged_at = ? WHERE row_id = ?",
+                    WITHDRAWN,
+                    row_id,
+                )
         return count
 
 
@@ -462,8 +474,8 @@ class UnsentMonitor:
     def has_unsent(self) -> bool:
         """Return whether any item awaits a page, or any page has not been written."""
         row = self._db.read_one(
-            "SELECT EXISTS (SELECT 1 FROM item WHERE state = 'waiting')"
-            " OR EXISTS (SELECT 1 FROM own_page WHERE placed_at IS NULL AND covered_at IS NULL)"
+            "SELECT EXISTS (SELECT 1 FROM item WHERE state = 'waiting') OR EXISTS (SELECT 1"
+            " FROM outgoing_page WHERE delivered_at IS NULL AND acknowledged_at IS NULL)"
         )
         assert row is not None
         return bool(row[0])

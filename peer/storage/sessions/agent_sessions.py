@@ -146,7 +146,7 @@ TASK_CAUSE_SQL = (
     "task.id || ':' || task.attempt"
     " || CASE WHEN task.state IN ('review', 'needs_input') THEN ':' || task.state ELSE '' END"
 )
-_SELECT_SESSIONS = f"SELECT n, {', '.join(AgentSession._fields[1:])} FROM agent_session"
+_SELECT_SESSIONS = f"SELECT id, {', '.join(AgentSession._fields[1:])} FROM agent_session"
 _UNREAD = f"{IN_INBOX_SQL} AND item.read_at IS NULL"
 
 
@@ -168,12 +168,12 @@ class AgentSessionStore:
         """Change the given fields of `AgentSession` for one session."""
         assignments = ", ".join(f"{name} = ?" for name in columns)
         self._db.write(
-            f"UPDATE agent_session SET {assignments} WHERE n = ?", *columns.values(), session_id
+            f"UPDATE agent_session SET {assignments} WHERE id = ?", *columns.values(), session_id
         )
 
     def get(self, session_id: int) -> AgentSession | None:
         """Return a session, whether or not it has ended, or None if it is unknown."""
-        return self._select_newest("n = ?", session_id)
+        return self._select_newest("id = ?", session_id)
 
     def find_by_name(self, name: str) -> AgentSession | None:
         """Return the session that used a name last, whether or not it has ended."""
@@ -184,13 +184,13 @@ class AgentSessionStore:
         return self._select_newest("program = ? AND instance = ?", program, instance)
 
     def _select_newest(self, where: str, *values: object) -> AgentSession | None:
-        order = "ended_at IS NULL DESC, ended_at DESC, n DESC"
+        order = "ended_at IS NULL DESC, ended_at DESC, id DESC"
         row = self._db.read_one(f"{_SELECT_SESSIONS} WHERE {where} ORDER BY {order}", *values)
         return None if row is None else AgentSession(*row)
 
     def list_open(self) -> list[AgentSession]:
         """Return the sessions that are not marked as ended, oldest first. Some may have died."""
-        rows = self._db.read_cached(f"{_SELECT_SESSIONS} WHERE ended_at IS NULL ORDER BY n")
+        rows = self._db.read_cached(f"{_SELECT_SESSIONS} WHERE ended_at IS NULL ORDER BY id")
         return [AgentSession(*row) for row in rows]
 
     # Messages.
@@ -214,15 +214,15 @@ class AgentSessionStore:
 
     def get_sender_id(self, item_id: str) -> int | None:
         """Return the session that sent an item, 0 for another agent, or None for anyone else."""
-        row = self._db.read_one("SELECT session FROM agent_sent WHERE item = ?", item_id)
+        row = self._db.read_one("SELECT session_id FROM agent_sent WHERE item = ?", item_id)
         return None if row is None else int(row[0])
 
     def list_unindexed(self, max_items: int) -> list[int]:
         """Return the row ids of the oldest unread inbox messages that `index_message` lacks."""
         rows = self._db.read_cached(
-            f"SELECT n FROM item WHERE {_UNREAD}"
+            f"SELECT row_id FROM item WHERE {_UNREAD}"
             " AND NOT EXISTS (SELECT 1 FROM agent_inbox WHERE agent_inbox.item = item.id)"
-            " ORDER BY n LIMIT ?",
+            " ORDER BY row_id LIMIT ?",
             max_items,
         )
         return [row[0] for row in rows]
@@ -254,17 +254,17 @@ class AgentSessionStore:
     def list_unread(self) -> list[RoutedMessage]:
         """Return the unread messages whose routing fields are stored, oldest first."""
         rows = self._db.read_cached(
-            "SELECT item.id, item.n, item.author, stream.key, item.audience, item.auto, item.state,"
-            " route.kind, route.re, route.to_session, route.from_session, route.repository,"
-            " route.wake_depth, route.session, route.shown_to, route.reserved_for,"
-            " sender.session, parent.audience, asker.session, asker.is_question, asker.wake_depth"
-            " FROM item CROSS JOIN agent_inbox AS route ON route.item = item.id"
-            " LEFT JOIN stream ON stream.n = item.stream"
-            " LEFT JOIN agent_sent AS sender ON sender.item = item.id"
-            " LEFT JOIN item AS parent ON parent.id = route.re"
-            " AND (parent.mine = 1 OR parent.state = 'internal')"
-            " LEFT JOIN agent_sent AS asker ON asker.item = parent.id"
-            f" WHERE {_UNREAD} ORDER BY item.n"
+            "SELECT item.id, item.row_id, item.author, incoming_stream.key, item.audience,"
+            " item.auto, item.state, route.kind, route.re, route.to_session, route.from_session,"
+            " route.repository, route.wake_depth, route.session_id, route.shown_to,"
+            " route.reserved_for, sender.session_id, parent.audience, asker.session_id,"
+            " asker.is_question, asker.wake_depth FROM item CROSS JOIN agent_inbox AS route"
+            " ON route.item = item.id LEFT JOIN incoming_stream"
+            " ON incoming_stream.row_id = item.stream_row_id LEFT JOIN agent_sent AS sender"
+            " ON sender.item = item.id LEFT JOIN item AS parent ON parent.id = route.re"
+            " AND (parent.is_local = 1 OR parent.state = 'internal')"
+            f" LEFT JOIN agent_sent AS asker ON asker.item = parent.id WHERE {_UNREAD}"
+            " ORDER BY item.row_id"
         )
         return [RoutedMessage(*row) for row in rows]
 
@@ -274,11 +274,11 @@ class AgentSessionStore:
         A message that names another session than the asking one does not count as a reply.
         """
         rows = self._db.read_cached(
-            "SELECT min(item.n) FROM agent_inbox AS route"
+            "SELECT min(item.row_id) FROM agent_inbox AS route"
             " CROSS JOIN agent_sent AS asker ON asker.item = route.re AND asker.is_question"
             " CROSS JOIN item ON item.id = route.item AND item.audience <> 'all'"
             " WHERE route.to_session IS NULL"
-            " OR route.to_session = (SELECT name FROM agent_session WHERE n = asker.session)"
+            " OR route.to_session = (SELECT name FROM agent_session WHERE id = asker.session_id)"
             " GROUP BY route.re, item.author"
         )
         return {row[0] for row in rows}
@@ -286,8 +286,8 @@ class AgentSessionStore:
     def list_read(self, session_id: int) -> list[int]:
         """Return the row ids of the read messages that were assigned to a session or to none."""
         rows = self._db.read(
-            "SELECT n FROM item LEFT JOIN agent_inbox ON agent_inbox.item = item.id"
-            " WHERE mine = 0 AND read_at IS NOT NULL AND coalesce(session, ?1) = ?1",
+            "SELECT row_id FROM item LEFT JOIN agent_inbox ON agent_inbox.item = item.id"
+            " WHERE is_local = 0 AND read_at IS NOT NULL AND coalesce(session_id, ?1) = ?1",
             session_id,
         )
         return [row[0] for row in rows]
@@ -295,7 +295,7 @@ class AgentSessionStore:
     def assign_messages(self, session_ids: Mapping[str, int | None], now_ms: int) -> None:
         """Assign each message, given by item id, to a session or to none."""
         self._db.write_many(
-            "UPDATE agent_inbox SET session = ?, routed_at = ?, shown_to = NULL WHERE item = ?",
+            "UPDATE agent_inbox SET session_id = ?, routed_at = ?, shown_to = NULL WHERE item = ?",
             [(session_id, now_ms, item_id) for item_id, session_id in session_ids.items()],
         )
         events = MessageEventStore(self._db)
@@ -306,7 +306,7 @@ class AgentSessionStore:
     def unassign_unread(self, session_id: int) -> None:
         """Take a session's unread messages away from it."""
         self._db.write(
-            "UPDATE agent_inbox SET session = NULL, shown_to = NULL WHERE session = ?"
+            "UPDATE agent_inbox SET session_id = NULL, shown_to = NULL WHERE session_id = ?"
             " AND EXISTS (SELECT 1 FROM item WHERE id = agent_inbox.item AND read_at IS NULL)",
             session_id,
         )
@@ -314,7 +314,7 @@ class AgentSessionStore:
     def get_assignment(self, item_id: str) -> Assignment | None:
         """Return the session that a message is assigned to, or None."""
         row = self._db.read_one(
-            "SELECT n, name, routed_at FROM agent_inbox JOIN agent_session ON n = session"
+            "SELECT id, name, routed_at FROM agent_inbox JOIN agent_session ON id = session_id"
             " WHERE item = ?",
             item_id,
         )
@@ -323,7 +323,7 @@ class AgentSessionStore:
     def mark_shown(self, item_ids: Iterable[str], session_id: int) -> None:
         """Record that a session was shown some messages, except those of other sessions."""
         self._db.write_many(
-            "UPDATE agent_inbox SET shown_to = ?1 WHERE item = ?2 AND coalesce(session, 0) = ?1",
+            "UPDATE agent_inbox SET shown_to = ?1 WHERE item = ?2 AND coalesce(session_id, 0) = ?1",
             [(session_id, item_id) for item_id in item_ids],
         )
 
@@ -341,8 +341,8 @@ class AgentSessionStore:
     def list_finished_tasks(self) -> list[FinishedTask]:
         """Return the finished tasks that their sessions have not been shown, oldest first."""
         rows = self._db.read_cached(
-            f"SELECT task.id, {TASK_CAUSE_SQL}, agent_task.session, agent_task.wake_depth"
-            " FROM agent_task CROSS JOIN task ON task.id = agent_task.task"
+            f"SELECT task.id, {TASK_CAUSE_SQL}, agent_task.session_id, agent_task.wake_depth"
+            " FROM agent_task CROSS JOIN task ON task.id = agent_task.task_id"
             " WHERE task.state IN ('done', 'failed', 'cancelled', 'review', 'needs_input')"
             f" AND seen_cause IS NOT {TASK_CAUSE_SQL} ORDER BY task.since_ms, task.row_id"
         )
@@ -351,31 +351,31 @@ class AgentSessionStore:
     def assign_tasks(self, session_ids: Mapping[str, int]) -> None:
         """Choose the session that is told about the end of each task, given by its id."""
         self._db.write_many(
-            "UPDATE agent_task SET session = ? WHERE task = ?",
+            "UPDATE agent_task SET session_id = ? WHERE task_id = ?",
             [(session_id, task_id) for task_id, session_id in session_ids.items()],
         )
 
     def mark_tasks_seen(self, tasks: Iterable[FinishedTask]) -> None:
         """Record that sessions were shown the end of their tasks."""
         self._db.write_many(
-            "UPDATE agent_task SET seen_cause = ? WHERE task = ?",
+            "UPDATE agent_task SET seen_cause = ? WHERE task_id = ?",
             [(task.cause, task.id) for task in tasks],
         )
 
     def get_submitter_id(self, task_id: str) -> int | None:
         """Return the session that is told about the end of a task, or None."""
-        row = self._db.read_one("SELECT session FROM agent_task WHERE task = ?", task_id)
+        row = self._db.read_one("SELECT session_id FROM agent_task WHERE task_id = ?", task_id)
         return None if row is None else int(row[0])
 
     def get_task_depth(self, task_id: str) -> int:
         """Return the wake depth of the turn in which a session submitted a task, or else 0."""
-        row = self._db.read_one("SELECT wake_depth FROM agent_task WHERE task = ?", task_id)
+        row = self._db.read_one("SELECT wake_depth FROM agent_task WHERE task_id = ?", task_id)
         return 0 if row is None else int(row[0])
 
     def list_claims(self) -> dict[str, int]:
         """Return the session that took each task, by task id. A task may have ended since."""
         rows = self._db.read_cached(
-            "SELECT task, session FROM agent_claim WHERE task IN (SELECT id FROM task)"
+            "SELECT task_id, session_id FROM agent_claim WHERE task_id IN (SELECT id FROM task)"
         )
         return {row[0]: row[1] for row in rows}
 
@@ -385,7 +385,7 @@ class AgentSessionStore:
 
     def delete_claim(self, task_id: str) -> None:
         """Delete the claim on a task, if there is one."""
-        self._db.write("DELETE FROM agent_claim WHERE task = ?", task_id)
+        self._db.write("DELETE FROM agent_claim WHERE task_id = ?", task_id)
 
     def prune(self, max_ended: int) -> None:
         """Delete the rows about deleted items and tasks, and old sessions that nothing refers to.
@@ -396,15 +396,15 @@ class AgentSessionStore:
         for table in ("agent_sent", "agent_inbox"):
             self._db.write(f"DELETE FROM {table} WHERE item NOT IN (SELECT id FROM item)")
         for table in ("agent_task", "agent_claim"):
-            self._db.write(f"DELETE FROM {table} WHERE task NOT IN (SELECT id FROM task)")
+            self._db.write(f"DELETE FROM {table} WHERE task_id NOT IN (SELECT id FROM task)")
         self._db.write(
             "DELETE FROM agent_session WHERE ended_at IS NOT NULL"
-            " AND n NOT IN (SELECT n FROM agent_session WHERE ended_at IS NOT NULL"
-            " ORDER BY ended_at DESC, n DESC LIMIT ?)"
-            " AND n NOT IN (SELECT session FROM agent_sent)"
-            " AND n NOT IN (SELECT session FROM agent_inbox WHERE session IS NOT NULL)"
-            " AND n NOT IN (SELECT reserved_for FROM agent_inbox WHERE reserved_for IS NOT NULL)"
-            " AND n NOT IN (SELECT session FROM agent_task)"
-            " AND n NOT IN (SELECT session FROM agent_claim)",
+            " AND id NOT IN (SELECT id FROM agent_session WHERE ended_at IS NOT NULL"
+            " ORDER BY ended_at DESC, id DESC LIMIT ?)"
+            " AND id NOT IN (SELECT session_id FROM agent_sent)"
+            " AND id NOT IN (SELECT session_id FROM agent_inbox WHERE session_id IS NOT NULL)"
+            " AND id NOT IN (SELECT reserved_for FROM agent_inbox WHERE reserved_for IS NOT NULL)"
+            " AND id NOT IN (SELECT session_id FROM agent_task)"
+            " AND id NOT IN (SELECT session_id FROM agent_claim)",
             max_ended,
         )

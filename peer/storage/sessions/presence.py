@@ -99,7 +99,7 @@ class PresenceStore:
         """Return the edits that a local session made within a period."""
         rows = self._db.read(
             f"SELECT {_EDIT_COLUMNS} FROM agent_edit"
-            " WHERE session = ? AND edited_at BETWEEN ? AND ?",
+            " WHERE session_id = ? AND edited_at BETWEEN ? AND ?",
             session_id,
             since_ms,
             until_ms,

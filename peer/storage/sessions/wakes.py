@@ -65,10 +65,10 @@ class WakeDecision(NamedTuple):
 
 
 _SELECT_WAKES = (
-    "SELECT n, session, mechanism, wake_depth, sent_at, state, settled_at FROM agent_wake"
+    "SELECT id, session_id, mechanism, wake_depth, sent_at, state, settled_at FROM agent_wake"
 )
 _SELECT_DECISIONS = (
-    "SELECT cause, session, wake, withheld, decided_at, reported FROM agent_wake_cause"
+    "SELECT cause, session_id, wake_id, withheld, decided_at, reported FROM agent_wake_cause"
 )
 
 
@@ -92,7 +92,7 @@ class WakeStore:
             age_ms: The home's age.
         """
         return self._db.insert(
-            "INSERT INTO agent_wake (session, mechanism, wake_depth, sent_at, age_ms)"
+            "INSERT INTO agent_wake (session_id, mechanism, wake_depth, sent_at, age_ms)"
             " VALUES (?, ?, ?, ?, ?)",
             session_id,
             mechanism,
@@ -103,19 +103,19 @@ class WakeStore:
 
     def get(self, wake_id: int) -> StoredWake | None:
         """Return a wake-up, or None if it is unknown."""
-        row = self._db.read_one(f"{_SELECT_WAKES} WHERE n = ?", wake_id)
+        row = self._db.read_one(f"{_SELECT_WAKES} WHERE id = ?", wake_id)
         return None if row is None else StoredWake(*row)
 
     def list_pending(self, session_id: int) -> list[StoredWake]:
         """Return a session's wake-ups that are neither confirmed nor failed, oldest first."""
         rows = self._db.read_cached(
-            f"{_SELECT_WAKES} WHERE session = ? AND state = 'pending' ORDER BY n", session_id
+            f"{_SELECT_WAKES} WHERE session_id = ? AND state = 'pending' ORDER BY id", session_id
         )
         return [StoredWake(*row) for row in rows]
 
     def has_any(self, session_id: int) -> bool:
         """Return whether a notice was ever issued to start a turn of a session."""
-        sql = "SELECT 1 FROM agent_wake WHERE session = ? AND mechanism <> ? LIMIT 1"
+        sql = "SELECT 1 FROM agent_wake WHERE session_id = ? AND mechanism <> ? LIMIT 1"
         return self._db.read_one(sql, session_id, END_OF_TURN) is not None
 
     def settle(self, wake_id: int, state: WakeState, now_ms: int) -> bool:
@@ -124,12 +124,14 @@ class WakeStore:
         if wake is None or wake.state != "pending":
             return False
         self._db.write(
-            "UPDATE agent_wake SET state = ?, settled_at = ? WHERE n = ?", state, now_ms, wake_id
+            "UPDATE agent_wake SET state = ?, settled_at = ? WHERE id = ?", state, now_ms, wake_id
         )
         event = WAKE_FAILED
         if state == "confirmed":
             event = CONTINUED if wake.mechanism == END_OF_TURN else WOKEN
-        for (cause,) in self._db.read("SELECT cause FROM agent_wake_cause WHERE wake = ?", wake_id):
+        for (cause,) in self._db.read(
+            "SELECT cause FROM agent_wake_cause WHERE wake_id = ?", wake_id
+        ):
             self._events.add(cause, event, wake.session_id, now_ms)
         return True
 
@@ -177,8 +179,8 @@ class WakeStore:
     def list_used_causes(self, session_id: int) -> set[str]:
         """Return the causes of a session's wake-ups, except those of failed ones."""
         rows = self._db.read_cached(
-            "SELECT cause FROM agent_wake_cause AS decision JOIN agent_wake ON n = decision.wake"
-            " WHERE decision.session = ? AND state <> 'failed'",
+            "SELECT cause FROM agent_wake_cause AS decision JOIN agent_wake"
+            " ON id = decision.wake_id WHERE decision.session_id = ? AND state <> 'failed'",
             session_id,
         )
         return {row[0] for row in rows}
@@ -186,7 +188,8 @@ class WakeStore:
     def mark_reported(self, session_id: int) -> None:
         """Record that a session's user has been shown the reasons for its withheld wake-ups."""
         self._db.write(
-            "UPDATE agent_wake_cause SET reported = 1 WHERE session = ? AND withheld IS NOT NULL",
+            "UPDATE agent_wake_cause SET reported = 1 WHERE session_id = ?"
+            " AND withheld IS NOT NULL",
             session_id,
         )
 
@@ -198,6 +201,6 @@ class WakeStore:
         )
         self._db.write(
             "DELETE FROM agent_wake WHERE age_ms < ?"
-            " AND n NOT IN (SELECT wake FROM agent_wake_cause WHERE wake IS NOT NULL)",
+            " AND id NOT IN (SELECT wake_id FROM agent_wake_cause WHERE wake_id IS NOT NULL)",
             before_age_ms,
         )

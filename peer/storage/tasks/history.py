@@ -33,7 +33,7 @@ class TaskHistory:
     def set_outcome(self, task: Task, outcome: Outcome) -> None:
         """Decide a task's current attempt. Call it before `apply_event` to replace its default."""
         is_decided = self._db.write(
-            "UPDATE task_attempt SET outcome = ? WHERE task = ? AND attempt = ?"
+            "UPDATE task_attempt SET outcome = ? WHERE task_row_id = ? AND attempt = ?"
             " AND outcome IS NULL",
             outcome,
             task.row_id,
@@ -50,7 +50,10 @@ class TaskHistory:
 
     def list_attempts(self, task: Task) -> list[TaskAttempt]:
         """Return the attempts at a task, oldest first."""
-        sql = "SELECT attempt, worker, outcome FROM task_attempt WHERE task = ? ORDER BY attempt"
+        sql = (
+            "SELECT attempt, worker, outcome FROM task_attempt WHERE task_row_id = ?"
+            " ORDER BY attempt"
+        )
         return [TaskAttempt(*row) for row in self._db.read(sql, task.row_id)]
 
     def set_choice(self, task: Task, attempt: int, reason: str) -> None:
@@ -60,7 +63,7 @@ class TaskHistory:
 
     def get_choices(self, task: Task) -> dict[int, str]:
         """Return the reasons for the choice of a task's workers, by attempt."""
-        sql = "SELECT attempt, reason FROM task_choice WHERE task = ? AND reason <> ''"
+        sql = "SELECT attempt, reason FROM task_choice WHERE task_row_id = ? AND reason <> ''"
         return {row[0]: row[1] for row in self._db.read(sql, task.row_id)}
 
     def add_shown_insights(self, task: Task, prefixes: Iterable[str]) -> None:
@@ -72,17 +75,20 @@ class TaskHistory:
 
     def list_shown_insights(self, task: Task) -> list[str]:
         """Return the id prefixes of the insights that a task's agent has seen."""
-        sql = "SELECT insight FROM task_insight WHERE task = ? ORDER BY insight"
+        sql = "SELECT insight_id FROM task_insight WHERE task_row_id = ? ORDER BY insight_id"
         return [row[0] for row in self._db.read(sql, task.row_id)]
 
     def set_insight_verdict(self, task: Task, prefix: str, verdict: str) -> bool:
         """Store the agent's verdict on an insight, or return False if it has not seen that one."""
-        sql = "UPDATE task_insight SET verdict = ? WHERE task = ? AND insight = ?"
+        sql = "UPDATE task_insight SET verdict = ? WHERE task_row_id = ? AND insight_id = ?"
         return bool(self._db.write(sql, verdict, task.row_id, prefix))
 
     def get_insight_verdicts(self, task: Task) -> dict[str, str]:
         """Return the verdicts of a task's agent, by the id prefix of the insight."""
-        sql = "SELECT insight, verdict FROM task_insight WHERE task = ? AND verdict IS NOT NULL"
+        sql = (
+            "SELECT insight_id, verdict FROM task_insight WHERE task_row_id = ?"
+            " AND verdict IS NOT NULL"
+        )
         return {row[0]: row[1] for row in self._db.read(sql, task.row_id)}
 
     def add_note(

@@ -10,7 +10,7 @@ from peer.storage.database import Database
 # outcome decides. `revision` is negative while a replica waits for a new coordinator.
 _IS_ACCEPTED = (
     "task.state = 'done' AND task.attempt = lesson.attempt AND EXISTS (SELECT 1 FROM task_attempt"
-    " WHERE task_attempt.task = task.row_id AND task_attempt.attempt = task.attempt"
+    " WHERE task_attempt.task_row_id = task.row_id AND task_attempt.attempt = task.attempt"
     " AND task_attempt.worker = '' AND outcome IN ('done', 'landed'))"
 )
 # A landed result passes through `merging` and `needs_input` when its branch is rebuilt.
@@ -18,7 +18,7 @@ _IS_TAKEN_BACK = (
     "task.revision >= 0 AND (task.attempt > lesson.attempt"
     " OR task.state NOT IN ('done', 'merging', 'needs_input'))"
 )
-_COLUMNS = "lesson.task, lesson.attempt, lesson.text, lesson.insight"
+_COLUMNS = "lesson.task_row_id, lesson.attempt, lesson.text, lesson.insight_id"
 
 
 class Lesson(NamedTuple):
@@ -46,8 +46,9 @@ class LessonStore:
     def add(self, task_row_id: int, attempt: int, text: str) -> None:
         """Store an attempt's lesson, unless one has already been published for that attempt."""
         self._db.write(
-            "INSERT INTO lesson (task, attempt, text) VALUES (?, ?, ?) ON CONFLICT (task, attempt)"
-            " DO UPDATE SET text = excluded.text WHERE insight IS NULL",
+            "INSERT INTO lesson (task_row_id, attempt, text) VALUES (?, ?, ?)"
+            " ON CONFLICT (task_row_id, attempt) DO UPDATE SET text = excluded.text"
+            " WHERE insight_id IS NULL",
             task_row_id,
             attempt,
             text,
@@ -55,46 +56,49 @@ class LessonStore:
 
     def find_text(self, task_row_id: int, attempt: int) -> str:
         """Return the lesson of an attempt, or "" if it has none."""
-        sql = "SELECT text FROM lesson WHERE task = ? AND attempt = ?"
+        sql = "SELECT text FROM lesson WHERE task_row_id = ? AND attempt = ?"
         row = self._db.read_one(sql, task_row_id, attempt)
         return "" if row is None else str(row[0])
 
     def list_due(self) -> list[Lesson]:
         """Return the published lessons to retract, followed by the unpublished ones to publish."""
         rows = self._db.read(
-            f"SELECT {_COLUMNS} FROM lesson CROSS JOIN task ON task.row_id = lesson.task"
-            f" WHERE CASE WHEN insight IS NULL THEN {_IS_ACCEPTED} ELSE {_IS_TAKEN_BACK} END"
-            " ORDER BY insight IS NULL, lesson.task"
+            f"SELECT {_COLUMNS} FROM lesson CROSS JOIN task ON task.row_id = lesson.task_row_id"
+            f" WHERE CASE WHEN insight_id IS NULL THEN {_IS_ACCEPTED} ELSE {_IS_TAKEN_BACK} END"
+            " ORDER BY insight_id IS NULL, lesson.task_row_id"
         )
         return [Lesson(*row) for row in rows]
 
     def find_insight(self, digest: str) -> str | None:
         """Return the id of a published lesson with this digest of its text and scope, or None."""
-        row = self._db.read_one("SELECT insight FROM lesson WHERE digest = ?", digest)
+        row = self._db.read_one("SELECT insight_id FROM lesson WHERE digest = ?", digest)
         return None if row is None else str(row[0])
 
     def mark_published(self, lesson: Lesson, insight_id: str, digest: str) -> None:
         """Record the insight that states a lesson. Equal lessons share one insight."""
-        sql = "UPDATE lesson SET insight = ?, digest = ? WHERE task = ? AND attempt = ?"
+        sql = "UPDATE lesson SET insight_id = ?, digest = ? WHERE task_row_id = ? AND attempt = ?"
         self._db.write(sql, insight_id, digest, lesson.task_row_id, lesson.attempt)
 
     def count_uses(self, insight_id: str) -> int:
         """Return the number of lessons that an insight states."""
-        return int(self._db.read("SELECT count(*) FROM lesson WHERE insight = ?", insight_id)[0][0])
+        return int(
+            self._db.read("SELECT count(*) FROM lesson WHERE insight_id = ?", insight_id)[0][0]
+        )
 
     def find_endorsed_insights(self, topic: str) -> dict[str, str]:
         """Return the authors, by id, of all peers' endorsed lessons with a topic and no squad."""
         rows = self._db.read(
-            "SELECT node.id, node.author FROM about JOIN node ON node.n = about.node"
-            " WHERE about.topic = ? AND node.kind = 'insight'"
-            " AND EXISTS (SELECT 1 FROM edge WHERE target = node.id AND link = 'supports')"
-            " AND json_extract(CAST(node.data AS TEXT), '$.body.task') IS NOT NULL"
-            " AND json_extract(CAST(node.data AS TEXT), '$.body.squad') IS NULL",
+            "SELECT node.id, node.author FROM node_topic JOIN node"
+            " ON node.row_id = node_topic.node_row_id WHERE node_topic.topic = ?"
+            " AND node.kind = 'insight' AND EXISTS (SELECT 1 FROM edge WHERE target = node.id"
+            " AND link = 'supports') AND json_extract(CAST(node.data AS TEXT),"
+            " '$.body.task') IS NOT NULL AND json_extract(CAST(node.data AS TEXT),"
+            " '$.body.squad') IS NULL",
             topic,
         )
         return dict(rows)
 
     def delete(self, lesson: Lesson) -> None:
         """Delete a lesson."""
-        sql = "DELETE FROM lesson WHERE task = ? AND attempt = ?"
+        sql = "DELETE FROM lesson WHERE task_row_id = ? AND attempt = ?"
         self._db.write(sql, lesson.task_row_id, lesson.attempt)

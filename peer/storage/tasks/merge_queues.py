@@ -75,7 +75,7 @@ class MergeQueueStore:
         """Have a worker bring a queue's branch in the user's repository up to date."""
         self._db.write(
             "INSERT INTO merge_queue_change (queue) VALUES (?)"
-            " ON CONFLICT (queue) DO UPDATE SET changes = changes + 1",
+            " ON CONFLICT (queue) DO UPDATE SET change_count = change_count + 1",
             queue_id,
         )
 
@@ -86,11 +86,11 @@ class MergeQueueStore:
             The number of changes, by queue id.
         """
         # The query cache does not notice the writes of a trigger.
-        return dict(self._db.read("SELECT queue, changes FROM merge_queue_change"))
+        return dict(self._db.read("SELECT queue, change_count FROM merge_queue_change"))
 
     def clear_changes(self, queue_id: str, changes: int) -> None:
         """Record that a number of changes has been handled, unless there are more by now."""
-        sql = "DELETE FROM merge_queue_change WHERE queue = ? AND changes = ?"
+        sql = "DELETE FROM merge_queue_change WHERE queue = ? AND change_count = ?"
         self._db.write(sql, queue_id, changes)
 
     def set_origin(self, state: MergeQueueState) -> None:

@@ -25,13 +25,13 @@ RESULT: Final = "result"
 FAILURE: Final = "failure"
 DECISION: Final = "decision"
 RECORD_KINDS: Final = (RESULT, FAILURE, DECISION)
-INDEX_TABLE: Final = "private_words"
+INDEX_TABLE: Final = "private_record_fts"
 MAX_RECORDS_PER_KIND = 2_000  # The oldest are deleted.
 _MAX_REQUEST_CHARS = 1_000
 _MAX_OUTCOME_CHARS = 16_000
 _STATES_WITH_RESULT = ("merging", "reviewing", "review", "done")
 _STATES_WITHOUT_RESULT = ("open", "running", "failed", "cancelled")
-_COLUMNS = "n, task, kind, request, outcome, worker, labels, at"
+_COLUMNS = "row_id, task_id, kind, request, outcome, worker, labels, at"
 
 
 class PrivateRecord(NamedTuple):
@@ -45,7 +45,7 @@ class PrivateRecord(NamedTuple):
         outcome: The result with its lesson, the reason for the failure, or the decision.
         worker: The full address of the peer that produced the outcome, or "" for the local peer.
         labels_json: The task's labels, as a JSON list.
-        timestamp_ms: The time at which the outcome was recorded.
+        at: The time at which the outcome was recorded.
     """
 
     row_id: int
@@ -55,7 +55,7 @@ class PrivateRecord(NamedTuple):
     outcome: str
     worker: str
     labels_json: str
-    timestamp_ms: int
+    at: int
 
 
 class PrivateRecordStore:
@@ -69,7 +69,7 @@ class PrivateRecordStore:
         if after.state in _STATES_WITH_RESULT and after.result:
             self.add_result(after, after.result, after.result_metadata, now_ms)
         elif after.state in _STATES_WITHOUT_RESULT:
-            self._delete("task = ? AND kind = ?", after.id, RESULT)
+            self._delete("task_id = ? AND kind = ?", after.id, RESULT)
         has_failed = after.state == "failed" or after.failed_attempts > before.failed_attempts
         is_bystander = after.is_foreign and after.is_replica
         if has_failed and after.attempt and not is_bystander:
@@ -93,12 +93,12 @@ class PrivateRecordStore:
         if len(outcome) > _MAX_OUTCOME_CHARS:
             half = _MAX_OUTCOME_CHARS // 2
             outcome = f"{outcome[:half]}\n…\n{outcome[-half:]}"
-        self._delete("task = ? AND kind = ?", task.id, kind)
+        self._delete("task_id = ? AND kind = ?", task.id, kind)
         # A recurring task or an idle brain repeats itself.
         self._delete("kind = ? AND request = ? AND outcome = ?", kind, request, outcome)
         self._db.write(
-            "INSERT INTO private_record (task, kind, cause, worker, labels, at, request, outcome)"
-            " VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
+            "INSERT INTO private_record (task_id, kind, cause, worker, labels, at, request,"
+            " outcome) VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
             task.id,
             kind,
             task.origin.question_id or task.cause,
@@ -109,7 +109,8 @@ class PrivateRecordStore:
             outcome,
         )
         self._delete(
-            "n IN (SELECT n FROM private_record WHERE kind = ? ORDER BY n DESC LIMIT -1 OFFSET ?)",
+            "row_id IN (SELECT row_id FROM private_record WHERE kind = ? ORDER BY row_id DESC"
+            " LIMIT -1 OFFSET ?)",
             kind,
             MAX_RECORDS_PER_KIND,
         )
@@ -120,7 +121,7 @@ class PrivateRecordStore:
         The records with the most words come first, and BM25 breaks ties. Without words, all records
         are returned, newest first.
         """
-        newest_first = self._db.read("SELECT n FROM private_record ORDER BY n DESC")
+        newest_first = self._db.read("SELECT row_id FROM private_record ORDER BY row_id DESC")
         if not newest_first or not words:
             return [(row_id, []) for (row_id,) in newest_first]
         self._update_index()
@@ -136,13 +137,13 @@ class PrivateRecordStore:
 
     def find(self, row_id: int) -> PrivateRecord | None:
         """Return a record, or None if it has been deleted."""
-        row = self._db.read_one(f"SELECT {_COLUMNS} FROM private_record WHERE n = ?", row_id)
+        row = self._db.read_one(f"SELECT {_COLUMNS} FROM private_record WHERE row_id = ?", row_id)
         return None if row is None else PrivateRecord(*row)
 
     def _update_index(self) -> None:
         unindexed = (
-            "SELECT n, request || ' ' || outcome || ' ' || labels FROM private_record"
-            f" WHERE n > (SELECT coalesce(max(id), 0) FROM {INDEX_TABLE}_docsize)"
+            "SELECT row_id, request || ' ' || outcome || ' ' || labels FROM private_record"
+            f" WHERE row_id > (SELECT coalesce(max(id), 0) FROM {INDEX_TABLE}_docsize)"
         )
         if self._has_index() and self._db.read_one(unindexed) is None:
             return
@@ -162,9 +163,9 @@ class PrivateRecordStore:
         self._delete("cause = ?", item_id)
 
     def _delete(self, condition: str, *values: object) -> None:
-        row_ids = self._db.read(f"SELECT n FROM private_record WHERE {condition}", *values)
+        row_ids = self._db.read(f"SELECT row_id FROM private_record WHERE {condition}", *values)
         if row_ids:
-            self._db.write_many("DELETE FROM private_record WHERE n = ?", row_ids)
+            self._db.write_many("DELETE FROM private_record WHERE row_id = ?", row_ids)
             if self._has_index():
                 self._db.write_many(f"DELETE FROM {INDEX_TABLE} WHERE rowid = ?", row_ids)
 

@@ -75,11 +75,11 @@ class TaskResultStore:
             return
         today = KeyValueStore(self._db).age_days
         self._db.write(
-            "INSERT INTO task_result (task, attempt, worker, outcome, labels, keywords, day, key)"
-            " VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7,"
-            " (SELECT key FROM stream WHERE author = ?3 ORDER BY n DESC LIMIT 1))"
-            " ON CONFLICT (task, attempt, worker) DO UPDATE"
-            f" SET outcome = excluded.outcome WHERE outcome IN {ACCEPTED_OUTCOMES}",
+            "INSERT INTO task_result (task_id, attempt, worker, outcome, labels, keywords, day,"
+            " key) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, (SELECT key FROM incoming_stream"
+            " WHERE author = ?3 ORDER BY row_id DESC LIMIT 1))"
+            " ON CONFLICT (task_id, attempt, worker) DO UPDATE SET outcome = excluded.outcome"
+            f" WHERE outcome IN {ACCEPTED_OUTCOMES}",
             task.id,
             attempt,
             worker,
@@ -89,8 +89,8 @@ class TaskResultStore:
             today,
         )
         self._db.write(
-            "DELETE FROM task_result WHERE day < ? OR n IN"
-            " (SELECT n FROM task_result WHERE worker = ? ORDER BY n DESC LIMIT -1 OFFSET ?)",
+            "DELETE FROM task_result WHERE day < ? OR row_id IN (SELECT row_id FROM task_result"
+            " WHERE worker = ? ORDER BY row_id DESC LIMIT -1 OFFSET ?)",
             today - MAX_AGE_DAYS,
             worker,
             MAX_RESULTS_PER_WORKER,
@@ -99,7 +99,8 @@ class TaskResultStore:
     def list_all(self) -> list[TaskResult]:
         """Return all results, oldest first."""
         rows = self._db.read_cached(
-            "SELECT task, worker, key, outcome, labels, keywords, day FROM task_result ORDER BY n"
+            "SELECT task_id, worker, key, outcome, labels, keywords, day FROM task_result"
+            " ORDER BY row_id"
         )
         return [
             TaskResult(

@@ -885,12 +885,12 @@ class TaskStore(TaskHistory):
         for sql in (
             "DELETE FROM task_dependency WHERE dependency_row_id = ?1 OR task_row_id = ?1",
             "DELETE FROM task_note WHERE task_row_id = ?",
-            "DELETE FROM task_attempt WHERE task = ?",
-            "DELETE FROM task_choice WHERE task = ?",
-            "DELETE FROM task_insight WHERE task = ?",
-            "DELETE FROM lesson WHERE task = ?",
+            "DELETE FROM task_attempt WHERE task_row_id = ?",
+            "DELETE FROM task_choice WHERE task_row_id = ?",
+            "DELETE FROM task_insight WHERE task_row_id = ?",
+            "DELETE FROM lesson WHERE task_row_id = ?",
             "DELETE FROM task_reservation WHERE task_row_id = ?",
-            "DELETE FROM task_subscriber WHERE task = ?",
+            "DELETE FROM task_subscriber WHERE task_row_id = ?",
             # A new task may get the same row id.
             "UPDATE agent_run SET task_row_id = 0 WHERE task_row_id = ?",
             "DELETE FROM task WHERE row_id = ?",

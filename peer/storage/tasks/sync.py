@@ -35,7 +35,7 @@ class TaskSyncStore:
 
     def list_subscribers(self, row_id: int) -> list[str]:
         """Return the addresses of a task's subscribers."""
-        sql = "SELECT address FROM task_subscriber WHERE task = ? ORDER BY address"
+        sql = "SELECT address FROM task_subscriber WHERE task_row_id = ? ORDER BY address"
         return [row[0] for row in self._db.read_cached(sql, row_id)]
 
     def list_unsent_records(self) -> list[Unsent]:
@@ -52,7 +52,7 @@ class TaskSyncStore:
     def _list_unsent(self, condition: str) -> list[Unsent]:
         rows = self._db.read_cached(
             "SELECT row_id, address FROM task_subscriber CROSS"
-            " JOIN task ON row_id = task_subscriber.task"
+            " JOIN task ON row_id = task_subscriber.task_row_id"
             f" WHERE {condition} ORDER BY row_id, address"
         )
         return [Unsent(*row) for row in rows]

@@ -154,13 +154,13 @@ class TransferStore:
                 row_id,
             )
             for row_id, item, sender, purpose, channel, task, term, attempt, base, attachments in (
-                self._db.read("SELECT * FROM transfer_pending ORDER BY n")
+                self._db.read("SELECT * FROM transfer_pending ORDER BY row_id")
             )
         ]
 
     def delete_pending(self, transfer: PendingTransfer) -> bool:
         """Remove a message from the queue. Return whether no other task needs its attachments."""
-        self._db.write("DELETE FROM transfer_pending WHERE n = ?", transfer.row_id)
+        self._db.write("DELETE FROM transfer_pending WHERE row_id = ?", transfer.row_id)
         return not self._db.read_one("SELECT 1 FROM transfer_pending WHERE item = ?", transfer.item)
 
     def flag_commits(self, channel: Channel, commits: Iterable[str], flag: CommitFlag) -> None:
@@ -172,16 +172,16 @@ class TransferStore:
             flag: `sent` by the local peer, `confirmed` to be at the other peer, or `verified` as a
                 change that the local peer may merge.
         """
-        sql = "SELECT coalesce(max(used), 0) + 1 FROM transfer_commit WHERE channel = ?"
+        sql = "SELECT coalesce(max(last_use), 0) + 1 FROM transfer_commit WHERE channel = ?"
         used = self._db.read(sql, channel.key)[0][0]
         self._db.write_many(
-            f"INSERT INTO transfer_commit (channel, hash, {flag}, used) VALUES (?, ?, 1, ?)"
-            f" ON CONFLICT DO UPDATE SET {flag} = 1, used = excluded.used",
+            f"INSERT INTO transfer_commit (channel, hash, {flag}, last_use) VALUES (?, ?, 1, ?)"
+            f" ON CONFLICT DO UPDATE SET {flag} = 1, last_use = excluded.last_use",
             [(channel.key, commit, used) for commit in commits],
         )
         self._db.write(
             "DELETE FROM transfer_commit WHERE channel = ?1 AND hash IN (SELECT hash FROM"
-            " transfer_commit WHERE channel = ?1 ORDER BY used DESC LIMIT -1 OFFSET ?2)",
+            " transfer_commit WHERE channel = ?1 ORDER BY last_use DESC LIMIT -1 OFFSET ?2)",
             channel.key,
             MAX_SHARED_COMMITS,
         )
@@ -206,15 +206,18 @@ class TransferStore:
             bundle.is_reusable,
         )
         self._db.write(
-            "DELETE FROM transfer_bundle WHERE n IN (SELECT n FROM transfer_bundle"
-            " WHERE channel = ? AND NOT reusable ORDER BY n DESC LIMIT -1 OFFSET ?)",
+            "DELETE FROM transfer_bundle WHERE row_id IN (SELECT row_id FROM transfer_bundle"
+            " WHERE channel = ? AND NOT is_reusable ORDER BY row_id DESC LIMIT -1 OFFSET ?)",
             channel.key,
             _MAX_SMALL_BUNDLES,
         )
 
     def list_bundles(self, channel: Channel) -> list[SentBundle]:
         """Return the unconfirmed bundles for a peer, oldest first."""
-        sql = "SELECT heads, parts, reusable, n FROM transfer_bundle WHERE channel = ? ORDER BY n"
+        sql = (
+            "SELECT heads, parts, is_reusable, row_id FROM transfer_bundle WHERE channel = ?"
+            " ORDER BY row_id"
+        )
         return [
             SentBundle(tuple(heads.split()), _load_attachments(parts), bool(reusable), row_id)
             for heads, parts, reusable, row_id in self._db.read(sql, channel.key)
@@ -222,16 +225,16 @@ class TransferStore:
 
     def delete_bundle(self, bundle: SentBundle) -> None:
         """Stop tracking a bundle."""
-        self._db.write("DELETE FROM transfer_bundle WHERE n = ?", bundle.row_id)
+        self._db.write("DELETE FROM transfer_bundle WHERE row_id = ?", bundle.row_id)
 
     def is_acknowledged(self, address: str, attachment: Attachment) -> bool:
         """Return whether a peer has acknowledged a message with this attachment."""
         row = self._db.read_one(
-            "SELECT 1 FROM attachment JOIN item ON item.id = attachment.item JOIN own_page"
-            " ON (own_page.epoch, own_page.audience, own_page.seq)"
+            "SELECT 1 FROM attachment JOIN item ON item.id = attachment.item JOIN outgoing_page"
+            " ON (outgoing_page.epoch, outgoing_page.audience, outgoing_page.seq)"
             " = (item.epoch, item.audience, item.seq)"
-            " WHERE sha256 = ? AND item.mine = 1 AND item.audience = ?"
-            " AND covered_at IS NOT NULL AND refused IS NULL AND expired_at IS NULL",
+            " WHERE sha256 = ? AND item.is_local = 1 AND item.audience = ?"
+            " AND acknowledged_at IS NOT NULL AND refused IS NULL AND expired_at IS NULL",
             attachment.sha256,
             address,
         )
@@ -268,7 +271,7 @@ class TransferStore:
 
     def find_error(self, subject: str) -> TransferError | None:
         """Return the latest refusal for a task's ID or a channel's key, or None."""
-        sql = "SELECT attempt, reason, fixable FROM transfer_error WHERE subject = ?"
+        sql = "SELECT attempt, reason, is_fixable FROM transfer_error WHERE subject = ?"
         row = self._db.read_one(sql, subject)
         return None if row is None else TransferError(row[0], row[1], bool(row[2]))
 

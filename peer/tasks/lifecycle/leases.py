@@ -38,7 +38,7 @@ def lease_duration_ms(peer: LocalPeer, neighbour: Neighbour | None, name: str = 
         return _CROSS_CLUSTER_LEASE_MS
     # The announced interval is capped because the worker could lie.
     interval_ms = max(
-        peer.next_tick_ms, min(neighbour.next_ms, _CROSS_CLUSTER_LEASE_MS) if neighbour else 0
+        peer.next_tick_ms, min(neighbour.next_tick_ms, _CROSS_CLUSTER_LEASE_MS) if neighbour else 0
     )
     return max(MIN_LEASE_MS, HEARTBEATS_PER_LEASE * interval_ms)
 

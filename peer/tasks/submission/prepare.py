@@ -324,7 +324,7 @@ def _has_unsent_messages_for(peer: LocalPeer, name: str) -> bool:
     return bool(
         any(recipient == address for _, recipient in peer.home.task_sync.list_unsent_submissions())
         or peer.home.sent.list_waiting(address, 1)
-        or any(page.placed_at is None for page in peer.home.sent.list_open_pages(address))
+        or any(page.delivered_at is None for page in peer.home.sent.list_open_pages(address))
     )
 
 

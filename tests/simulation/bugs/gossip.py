@@ -68,7 +68,7 @@ BUGS = (
                 "if stored.digest == page.digest:\n",
                 "if stored.digest == page.digest:\n"
                 "            if header.network != peer.identity.network:\n"
-                "                sql = \"UPDATE item SET state = 'new' WHERE stream = ?\"\n"
+                "                sql = \"UPDATE item SET state = 'new' WHERE stream_row_id = ?\"\n"
                 "                peer.home.db.write(sql, stream.row_id)\n",
             ),
         ),

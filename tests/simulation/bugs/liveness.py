@@ -11,7 +11,7 @@ BUGS = (
         (
             Edit(
                 "peer.delivery.read_heartbeats:measure_heartbeat_age_ms",
-                "same_boot = now.boot_id == neighbour.seen_boot",
+                "same_boot = now.boot_id == neighbour.seen_boot_id",
                 "same_boot = False",
             ),
             Edit(

@@ -103,7 +103,7 @@ BUGS = (
             Edit(
                 "peer.storage.mail.received:ReceivedStore.list_ready_items",
                 "item.state = 'new'",
-                "item.state = 'new' AND item.place < 1",
+                "item.state = 'new' AND item.position < 1",
             ),
         ),
     ),

@@ -127,8 +127,8 @@ BUGS = (
         (
             Edit(
                 "peer.storage.mail.received:ReceivedStore.mark_receipt_written",
-                "SET due = 0",
-                "SET due = 1",
+                "SET is_due = 0",
+                "SET is_due = 1",
             ),
         ),
     ),
@@ -138,8 +138,8 @@ BUGS = (
         (
             Edit(
                 "peer.storage.mail.received:ReceivedStore.list_feeds_ahead",
-                'announced > received"',
-                'announced > received + 1"',
+                'announced_seq > received"',
+                'announced_seq > received + 1"',
             ),
         ),
     ),
@@ -236,8 +236,8 @@ BUGS = (
         (
             Edit(
                 "peer.delivery.store_pages:_check_hash_chain",
-                "seq == stream.announced and",
-                "seq == -stream.announced and",
+                "seq == stream.announced_seq and",
+                "seq == -stream.announced_seq and",
             ),
         ),
         scenario="clones",

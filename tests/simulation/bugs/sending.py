@@ -155,8 +155,8 @@ BUGS = (
         (
             Edit(
                 "peer.storage.mail.receipts:ReceiptStore.acknowledge_pages",
-                '                " AND +epoch = ?",\n',
-                "                \" AND ? <> ''\",\n",
+                "+epoch = ?",
+                "? <> ''",
             ),
         ),
     ),

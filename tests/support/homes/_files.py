@@ -10,15 +10,15 @@ from pathlib import Path
 from tests.support.homes._base import _read_rows
 
 _CRASH_LOG_SCHEMA = """
-CREATE TABLE IF NOT EXISTS crash_log (n INTEGER PRIMARY KEY, id TEXT, data BLOB);
+CREATE TABLE IF NOT EXISTS crash_log (row_id INTEGER PRIMARY KEY, id TEXT, data BLOB);
 CREATE TRIGGER IF NOT EXISTS crash_processed AFTER UPDATE OF state ON item
-WHEN NEW.state = 'processed' AND OLD.state <> 'processed' AND NEW.mine = 0
+WHEN NEW.state = 'processed' AND OLD.state <> 'processed' AND NEW.is_local = 0
 BEGIN INSERT INTO crash_log (id, data) VALUES (NEW.id, NEW.data); END;
 CREATE TRIGGER IF NOT EXISTS crash_received AFTER INSERT ON item
-WHEN NEW.state = 'processed' AND NEW.mine = 0
+WHEN NEW.state = 'processed' AND NEW.is_local = 0
 BEGIN INSERT INTO crash_log (id, data) VALUES (NEW.id, NEW.data); END;
 CREATE TABLE IF NOT EXISTS crash_mine (id TEXT PRIMARY KEY, data BLOB);
-CREATE TRIGGER IF NOT EXISTS crash_wrote AFTER INSERT ON item WHEN NEW.mine = 1
+CREATE TRIGGER IF NOT EXISTS crash_wrote AFTER INSERT ON item WHEN NEW.is_local = 1
 BEGIN INSERT OR IGNORE INTO crash_mine VALUES (NEW.id, NEW.data); END;
 """
 
@@ -69,20 +69,22 @@ def corrupt_btree(file: Path, tree: str = "item_reply", byte: bytes = b"\xa5") -
 def expire_all(file: Path) -> None:
     """Mark all outgoing items as expired, without opening a problem."""
     with open_database(file) as database:
-        database.execute("UPDATE item SET state = 'expired' WHERE mine = 1")
-        database.execute("UPDATE own_page SET covered_at = 1")
+        database.execute("UPDATE item SET state = 'expired' WHERE is_local = 1")
+        database.execute("UPDATE outgoing_page SET acknowledged_at = 1")
 
 
 def corrupt_item_text(file: Path, row_id: int) -> None:
     """Put invalid UTF-8 into a text column of an item."""
     with open_database(file) as database:
-        database.execute("UPDATE item SET kind = CAST(x'ff' AS TEXT) WHERE n = ?", [row_id])
+        database.execute("UPDATE item SET kind = CAST(x'ff' AS TEXT) WHERE row_id = ?", [row_id])
 
 
 def backdate_last_tick(file: Path, offset_ms: int) -> None:
     """Move the start time of the last tick into the past."""
     with open_database(file) as database:
-        database.execute("UPDATE self SET value = value - ? WHERE name = 'tick_began'", [offset_ms])
+        database.execute(
+            "UPDATE key_value SET value = value - ? WHERE name = 'tick_began'", [offset_ms]
+        )
 
 
 def forge_charter(file: Path, old: str, new: str) -> None:

@@ -69,7 +69,7 @@ def list_nodes_on_topic(owner: HomeOwner, topic: str, limit: int = 9) -> list[Kn
 
 def count_indexed_matches(owner: ReadableHome, *words: str) -> int:
     """Count the indexed nodes that contain any of these words."""
-    sql = "SELECT count(*) FROM known_words WHERE known_words MATCH ?"
+    sql = "SELECT count(*) FROM knowledge_fts WHERE knowledge_fts MATCH ?"
     [[count]] = _read_rows(owner, sql, " OR ".join(words))
     return int(count)
 
@@ -89,7 +89,7 @@ def find_most_endorsed_match(owner: HomeOwner, text: str) -> KnowledgeNode:
 def age_knowledge(owner: HomeOwner, days: int) -> None:
     """Make all knowledge nodes older by some days."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).db.write("UPDATE node SET seen = seen - ?", days)
+        _get_home(owner).db.write("UPDATE node SET received_day = received_day - ?", days)
 
 
 def list_ballots(owner: ReadableHome) -> list[tuple[str, str]]:

@@ -14,15 +14,15 @@ from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_
 class ItemRow(NamedTuple):
     """A row of the table `item`, in any state. The fields are its column names."""
 
-    n: int
+    row_id: int
     id: str
-    mine: int
+    is_local: int
     author: str
     audience: str
     kind: str
     auto: int
     state: str
-    tries: int
+    failed_attempts: int
     processed_at: int | None
     due_ms: int | None
     data: bytes
@@ -36,7 +36,7 @@ class ItemRow(NamedTuple):
     @property
     def processed(self) -> bool:
         """Whether the item was received and processed."""
-        return not self.mine and self.state == "processed"
+        return not self.is_local and self.state == "processed"
 
     @property
     def is_waiting(self) -> bool:
@@ -46,13 +46,13 @@ class ItemRow(NamedTuple):
 
 def list_written(owner: ReadableHome, *kinds: str) -> list[ItemRow]:
     """Return the outgoing items, optionally only of some kinds, oldest first."""
-    entries = _read_records(owner, ItemRow, "item", "WHERE mine = 1 ORDER BY n")
+    entries = _read_records(owner, ItemRow, "item", "WHERE is_local = 1 ORDER BY row_id")
     return [entry for entry in entries if not kinds or entry.kind in kinds]
 
 
 def list_received(owner: ReadableHome, *kinds: str) -> list[ItemRow]:
     """Return the received items, optionally only of some kinds, oldest first."""
-    entries = _read_records(owner, ItemRow, "item", "WHERE mine = 0 ORDER BY n")
+    entries = _read_records(owner, ItemRow, "item", "WHERE is_local = 0 ORDER BY row_id")
     return [entry for entry in entries if not kinds or entry.kind in kinds]
 
 
@@ -109,7 +109,7 @@ def count_waiting(owner: HomeOwner, audience: str) -> int:
 
 def list_received_files(owner: ReadableHome) -> list[tuple[str, int]]:
     """Return the (hash, size) of every received attachment."""
-    return _read_rows(owner, "SELECT sha256, size FROM attachment WHERE mine = 0")
+    return _read_rows(owner, "SELECT sha256, size FROM attachment WHERE is_local = 0")
 
 
 def queue_items(owner: HomeOwner, items: Sequence[Item], audience: str, now_ms: int = 0) -> None:
@@ -149,7 +149,7 @@ def make_overdue(owner: HomeOwner, item_id: str) -> None:
     with db.atomic():
         db.write("UPDATE item SET due_ms = 1 WHERE id = ?", item_id)
         db.write(
-            "UPDATE own_page SET due_ms = 1 WHERE (epoch, audience, seq)"
+            "UPDATE outgoing_page SET due_ms = 1 WHERE (epoch, audience, seq)"
             " = (SELECT epoch, audience, seq FROM item WHERE id = ?)",
             item_id,
         )
@@ -194,4 +194,4 @@ def requeue_quarantined(owner: HomeOwner, item_id: str) -> bool:
 
 def is_marked_written(owner: HomeOwner, item_id: str) -> bool:
     """Return whether the home records a sent item's page as written to the shared folder."""
-    return _get_home(owner).messages.get(item_id).placed_at is not None
+    return _get_home(owner).messages.get(item_id).delivered_at is not None

@@ -11,54 +11,59 @@ from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_
 class SentPageRow(NamedTuple):
     """An outgoing page."""
 
-    n: int
+    row_id: int
     epoch: str
     audience: str
     seq: int
     digest: str
     data: bytes
-    covered_at: int | None
+    acknowledged_at: int | None
     refused: str | None
 
     @property
     def is_open(self) -> bool:
         """Whether the page is a direct one that has not been acknowledged."""
-        return self.covered_at is None and self.audience != "all"
+        return self.acknowledged_at is None and self.audience != "all"
 
 
 class StreamRow(NamedTuple):
     """An incoming stream."""
 
-    n: int
+    row_id: int
     author: str
     epoch: str
     audience: str
     frozen: str | None
-    announced: int
+    announced_seq: int
     announced_hash: str | None
 
 
 class ReceivedPageRow(NamedTuple):
-    """A received page. `stream` is the row id of its `StreamRow`."""
+    """A received page. `stream_row_id` is the row id of its `StreamRow`."""
 
-    stream: int
+    stream_row_id: int
     seq: int
     digest: str
     refused: str | None
 
 
 class ReceiptRow(NamedTuple):
-    """The latest receipt from one epoch of a recipient. `over` is 1 if that epoch has ended."""
+    """The latest receipt from one epoch of a recipient."""
 
     reader: str
-    n: int
+    seq: int
     data: bytes
-    over: int
+    epoch_ended: int
 
 
 def list_pages(owner: ReadableHome, audience: str | None = None) -> list[SentPageRow]:
     """Return the outgoing pages, optionally for one audience, oldest first."""
-    pages = _read_records(owner, SentPageRow, "own_page", "JOIN own_page_data USING (n) ORDER BY n")
+    pages = _read_records(
+        owner,
+        SentPageRow,
+        "outgoing_page",
+        "JOIN outgoing_page_data USING (row_id) ORDER BY row_id",
+    )
     return [page for page in pages if audience in (None, page.audience)]
 
 
@@ -77,17 +82,17 @@ def list_stream_seqs(owner: ReadableHome) -> list[list[int]]:
 
 def list_streams(owner: ReadableHome) -> list[StreamRow]:
     """Return the incoming streams."""
-    return _read_records(owner, StreamRow, "stream", "ORDER BY n")
+    return _read_records(owner, StreamRow, "incoming_stream", "ORDER BY row_id")
 
 
 def list_received_pages(owner: ReadableHome) -> list[ReceivedPageRow]:
     """Return the received pages."""
-    return _read_records(owner, ReceivedPageRow, "page", "ORDER BY stream, seq")
+    return _read_records(owner, ReceivedPageRow, "incoming_page", "ORDER BY stream_row_id, seq")
 
 
 def list_receipts(owner: ReadableHome) -> list[ReceiptRow]:
     """Return the stored receipts from recipients."""
-    return _read_records(owner, ReceiptRow, "receipt", "ORDER BY reader, epoch")
+    return _read_records(owner, ReceiptRow, "incoming_receipt", "ORDER BY reader, epoch")
 
 
 def list_stopped_streams(owner: ReadableHome) -> list[str]:
@@ -95,7 +100,7 @@ def list_stopped_streams(owner: ReadableHome) -> list[str]:
     return [
         audience
         for (audience,) in _read_rows(
-            owner, "SELECT audience FROM own_stream WHERE stopped NOT NULL"
+            owner, "SELECT audience FROM outgoing_stream WHERE stop_reason NOT NULL"
         )
     ]
 
@@ -104,20 +109,22 @@ def delete_received_pages(owner: HomeOwner) -> None:
     """Delete all received pages and reset their streams."""
     db = _get_home(owner).db
     with db.atomic():
-        db.write("UPDATE stream SET received = 0, kept = 1, head = NULL")
-        db.write("DELETE FROM page")
+        db.write("UPDATE incoming_stream SET received = 0, first_kept_seq = 1, head = NULL")
+        db.write("DELETE FROM incoming_page")
 
 
 def mark_pages_refused(owner: HomeOwner, rule: str) -> None:
     """Mark all outgoing pages as rejected under a rule, one second after they were built."""
     db = _get_home(owner).db
     with db.atomic():
-        db.write("UPDATE own_page SET covered_at = formed_at + 1000, refused = ?", rule)
+        db.write("UPDATE outgoing_page SET acknowledged_at = built_at + 1000, refused = ?", rule)
 
 
 def list_damaged(owner: ReadableHome) -> list[tuple[str, str, str, int]]:
     """Return (author, epoch prefix, audience, seq) for every page found unreadable."""
-    return _read_rows(owner, "SELECT author, epoch8, audience, seq FROM damage ORDER BY 1, 2, 3, 4")
+    return _read_rows(
+        owner, "SELECT author, epoch_prefix, audience, seq FROM damaged_page ORDER BY 1, 2, 3, 4"
+    )
 
 
 def has_published(owner: HomeOwner) -> bool:
@@ -161,4 +168,4 @@ def stop_stream(owner: HomeOwner, audience: str, reason: str) -> None:
 def mark_unwritten(owner: HomeOwner, page: SentPageRow) -> None:
     """Mark an outgoing page as not yet written to the shared folder."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).sent.mark_unwritten([page.n])
+        _get_home(owner).sent.mark_unwritten([page.row_id])

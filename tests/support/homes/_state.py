@@ -14,7 +14,7 @@ from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_
 class QuarantineRow(NamedTuple):
     """A row of the table `quarantine`. `digest` covers the whole file; `data` may be truncated."""
 
-    n: int
+    row_id: int
     file: str
     digest: str
     author: str | None
@@ -23,15 +23,15 @@ class QuarantineRow(NamedTuple):
     size: int
     data: bytes
     item: str | None
-    times: int
+    occurrences: int
 
 
-class EvidenceRow(NamedTuple):
-    """A proof of misbehaviour by the peer `about` with the key `by`."""
+class MisbehaviourRow(NamedTuple):
+    """A proof of misbehaviour by the peer `offender` with the key `key`."""
 
-    about: str
+    offender: str
     kind: str
-    by: str
+    key: str
     data: bytes
 
 
@@ -62,7 +62,7 @@ def list_key_suffixes(owner: HomeOwner, prefix: str) -> list[str]:
 
 def list_keys(owner: ReadableHome) -> list[str]:
     """Return all keys of the key-value table."""
-    return [name for (name,) in _read_rows(owner, "SELECT name FROM self")]
+    return [name for (name,) in _read_rows(owner, "SELECT name FROM key_value")]
 
 
 def set_value(owner: HomeOwner, name: str, value: str | int | bytes | None) -> None:
@@ -77,7 +77,7 @@ def set_value(owner: HomeOwner, name: str, value: str | int | bytes | None) -> N
 
 def get_pause_reason(owner: ReadableHome) -> str | None:
     """Return the reason why the peer paused itself, or None if it is running."""
-    for (reason,) in _read_rows(owner, "SELECT value FROM self WHERE name = 'paused'"):
+    for (reason,) in _read_rows(owner, "SELECT value FROM key_value WHERE name = 'paused'"):
         return str(reason)
     return None
 
@@ -125,12 +125,14 @@ def resolve_problem(
 
 def list_quarantined(owner: ReadableHome) -> list[QuarantineRow]:
     """Return the quarantine entries, oldest first."""
-    return _read_records(owner, QuarantineRow, "quarantine", "ORDER BY n")
+    return _read_records(owner, QuarantineRow, "quarantine", "ORDER BY row_id")
 
 
-def list_proofs(owner: ReadableHome, kind: str | None = None) -> list[EvidenceRow]:
+def list_proofs(owner: ReadableHome, kind: str | None = None) -> list[MisbehaviourRow]:
     """Return the proofs of misbehaviour, optionally of one kind."""
-    proofs = _read_records(owner, EvidenceRow, "evidence", "ORDER BY at, about, kind, by")
+    proofs = _read_records(
+        owner, MisbehaviourRow, "misbehaviour", "ORDER BY stored_at, offender, kind, key"
+    )
     return [proof for proof in proofs if kind in (None, proof.kind)]
 
 
@@ -174,7 +176,7 @@ def quarantine_file(owner: HomeOwner, file: str, data: bytes, rule: RuleError, a
 
 def list_incomplete_files(owner: ReadableHome) -> list[str]:
     """Return the paths of the unparsable files that await a second read."""
-    return [file for (file,) in _read_rows(owner, "SELECT file FROM unripe")]
+    return [file for (file,) in _read_rows(owner, "SELECT file FROM incomplete_file")]
 
 
 def set_wake_depth(owner: HomeOwner, session_id: int, wake_depth: int) -> None:

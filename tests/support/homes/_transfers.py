@@ -45,7 +45,7 @@ def store_replica(
 
 def count_received_attachments(peer: LocalPeer) -> int:
     """Return the number of received attachments that have not been released."""
-    return int(peer.home.db.read("SELECT count(*) FROM attachment WHERE mine = 0")[0][0])
+    return int(peer.home.db.read("SELECT count(*) FROM attachment WHERE is_local = 0")[0][0])
 
 
 def set_replica_state(peer: LocalPeer, task: Task, state: State) -> None:

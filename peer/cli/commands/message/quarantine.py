@@ -107,9 +107,9 @@ def _entry_to_json(entry: QuarantineEntry, local_address: str) -> dict[str, Any]
         "author": entry.author,
         "rule": entry.rule,
         "reason": entry.reason,
-        "at": format_timestamp(entry.timestamp_ms),
+        "at": format_timestamp(entry.at),
         "size": entry.size,
-        "times": entry.times,
+        "occurrences": entry.occurrences,
         "item": entry.item,
         "claimed_author": quarantine.get_claimed_author(entry),
         "content_summary": quarantine.describe_content(entry),
@@ -128,7 +128,7 @@ def _format_entries(rows: list[dict[str, Any]]) -> Iterator[str]:
 
 def _format_entry(row: dict[str, Any]) -> Iterator[str]:
     """Yield one entry's file, violated rule, origin and remedy."""
-    repeats = f", {row['times']} times" if row["times"] > 1 else ""
+    repeats = f", {row['occurrences']} times" if row["occurrences"] > 1 else ""
     yield f"{output.bold(str(row['id']))}  {output.sanitize_line(row['file'])}"
     yield f"   {row['rule']}: {output.sanitize_line(row['reason'])}"
     author = output.sanitize_line(row["claimed_author"])
