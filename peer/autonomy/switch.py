@@ -16,12 +16,12 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.git.user_repository import UserRepository
 from peer.storage.tasks.rows import Task
-from peer.tasks.budgets import daily, limits
+from peer.tasks.budgets import limits
+from peer.tasks.budgets.portions import set_local_portion
 from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.methods import uses_agent
 from soma_protocol.errors import HumanNeededError, UsageError
-from soma_protocol.records import replace
 
 _TURNED_OFF = "autonomy was turned off"
 
@@ -84,18 +84,18 @@ def disable_autonomy(peer: LocalPeer) -> list[Task]:
     return [store.get_by_row_id(task.row_id) for task in stopped]
 
 
-def admit_autonomous_task(peer: LocalPeer, task: Task) -> Task | None:
+def admit_autonomous_task(peer: LocalPeer, task: Task) -> bool:
     """Reserve a portion of the daily budget for a task that a worker has just claimed.
 
     Returns:
-        The task with its portion, or None if it must not run now. It has then been postponed until
+        False if the task must not run now. It has then been postponed until
         there is money, or ended because it is no longer needed or has cost too much.
     """
     if not uses_agent(peer, task.method):
-        return task
+        return True
     with peer.home.transaction():
         if task.origin.proposal_id and not votes.admit_vote_task(peer, task):
-            return None
+            return False
         unfunded = task._replace(state="open")
         if budget := limits.find_exhausted_budget(peer, unfunded):
             if budget.refills:
@@ -105,9 +105,7 @@ def admit_autonomous_task(peer: LocalPeer, task: Task) -> Task | None:
                 )
             else:
                 transitions.fail_attempt(peer, task, budget.exhausted_reason, is_permanent=True)
-            return None
+            return False
         _, portion = limits.compute_portion(peer, unfunded)
-        limit = daily.sum_run_cost(peer, task) + portion
-        options = replace(task.options, portion=limit)
-        peer.home.tasks.update(task.row_id, options=options)
-    return task._replace(options=options)
+        set_local_portion(peer, task, (0, portion))
+    return True

@@ -216,7 +216,9 @@ def _salvage_rows(damaged: str, rescued: str) -> int:
         copied = sum(_copy_table(old, fresh, table) for (table,) in tables)
         # Queries on a task's JSON would fail on such a row.
         return copied - fresh.write(
-            "DELETE FROM task WHERE NOT (json_valid(options) AND json_valid(result_metadata))"
+            "DELETE FROM task WHERE NOT (json_valid(options) AND json_valid(origin)"
+            " AND json_valid(result_metadata) AND json_valid(code)"
+            " AND json_valid(pending_commands))"
         )
 
 

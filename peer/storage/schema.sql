@@ -611,7 +611,7 @@ CREATE INDEX forward_queue_due ON forward_queue (source, due_ms);
 
 -- === Tasks =======================================================================================
 
--- The task queue. Up to `pending_commands`, the columns are the fields of `rows.Task`, which
+-- The task queue. Up to `lease_ms`, the columns are the fields of `rows.Task`, which
 -- describes them. Records are stored as JSON. The row of a task's coordinator is authoritative;
 -- every other row is a replica of the highest (`term`, `revision`) seen.
 CREATE TABLE task (
@@ -650,6 +650,7 @@ CREATE TABLE task (
     code               TEXT NOT NULL DEFAULT '{}',
     processed_commands INTEGER NOT NULL DEFAULT 0,
     pending_commands   TEXT NOT NULL DEFAULT '[]',
+    lease_ms           INTEGER NOT NULL DEFAULT 0,
     -- The home's age when the task was seen to be finished.
     finished_day       INTEGER,
     -- On the submitter, the state in which the coordinator of a `submitted` task should continue.

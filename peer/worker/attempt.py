@@ -268,7 +268,7 @@ class Attempt:
         if heartbeat_seq not in (0, self._heartbeat_seq):
             self._heartbeat_seq = heartbeat_seq
             self._lease_age_ms = 0
-        lease_ms = self.task.options.lease
+        lease_ms = self.task.lease_ms
         return (
             "no heartbeat could be written to renew the task's lease, so the task may be reassigned"
             if 4 * self._lease_age_ms > 3 * lease_ms > 0

@@ -186,7 +186,7 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") 
         if not permissions.authorize_start(peer, task):
             assign.sync_tasks(peer, [task])
             continue
-        if task.is_autonomous and (task := switch.admit_autonomous_task(peer, task)) is None:
+        if task.is_autonomous and not switch.admit_autonomous_task(peer, task):
             continue
         assignee.report_start(peer, task)
         commit_outcome(peer, task, runner(peer, task))

@@ -65,9 +65,7 @@ class TaskChecker(Checker):
         """Check that the peer runs no cancelled or expired task and made only valid changes."""
         for agent in instance.agents if operation == "work" else ():
             renewed_ms = max(agent.started_ms, self._last_heartbeat_ms.get(instance, 0))
-            if self.world.now_ms - renewed_ms > (
-                agent.attempt.task.options.lease or self.world.now_ms
-            ):
+            if self.world.now_ms - renewed_ms > (agent.attempt.task.lease_ms or self.world.now_ms):
                 self.fail(
                     instance.name,
                     f"wrongly keeps running task {agent.lease_id[:8]} although it cannot renew "

@@ -26,11 +26,15 @@ class StoredAllowance(NamedTuple):
 
 
 class Reservation(NamedTuple):
-    """The tokens and money that another peer may spend on one attempt, and has not reported yet.
+    """The tokens and money that a worker may spend on a task.
+
+    Another peer's reservation covers one attempt, and lasts until that peer reports its usage. The
+    local workers have at most one per task, with term and attempt 0. It limits the total of all
+    local attempts, because their usage is recorded as it occurs.
 
     Attributes:
         task_row_id: The task's row id.
-        worker: That peer's full address.
+        worker: The worker's full address, or `LOCAL_PEER`.
         reserved_at: The time at which the local peer made the reservation or learned of it.
         allowance_row_id: The row id of the allowance that it draws on, if any.
     """
@@ -100,8 +104,19 @@ class AllowanceStore:
         self._db.write("UPDATE agent_run SET allowance_row_id = NULL WHERE row_id = ?", run_id)
 
     def list_reservations(self) -> list[Reservation]:
-        """Return all reservations."""
-        return [Reservation(*row) for row in self._db.read_cached("SELECT * FROM task_reservation")]
+        """Return the reservations of other peers, and those of the tasks that are active here."""
+        rows = self._db.read_cached(
+            "SELECT task_reservation.* FROM task_reservation CROSS JOIN task"
+            " ON task.row_id = task_row_id WHERE worker <> '' OR (coordinator = ''"
+            " AND assignee IS NULL AND state NOT IN ('done', 'failed', 'cancelled'))"
+        )
+        return [Reservation(*row) for row in rows]
+
+    def get_local_limit(self, task_row_id: int) -> Amounts:
+        """Return the total that the local attempts at a task may reach. Zero means no limit."""
+        sql = "SELECT tokens, micro_usd FROM task_reservation WHERE task_row_id = ? AND worker = ''"
+        rows = self._db.read_cached(sql, task_row_id)
+        return (rows[0][0], rows[0][1]) if rows else (0, 0)
 
     def reserve(self, reservation: Reservation) -> None:
         """Add a reservation, unless its attempt has one."""

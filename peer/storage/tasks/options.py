@@ -28,10 +28,6 @@ class TaskOptions(SharedOptions):
     every: str = ""
     no_sandbox: bool = False
     terminal: bool = False
-    lease: int = 0
-    tokens: int = 0
-    allowance: int = 0
-    portion: int = 0
 
     @property
     def is_remote(self) -> bool:

@@ -97,6 +97,7 @@ class Task(NamedTuple):
         processed_commands: The number of the submitter's commands that the coordinator has
             processed.
         pending_commands: On the submitter, the later commands, oldest first.
+        lease_ms: On a worker, the duration of the attempt's lease, or 0 if it has none.
     """
 
     row_id: int
@@ -134,6 +135,7 @@ class Task(NamedTuple):
     code: TaskCode
     processed_commands: int
     pending_commands: tuple[PendingCommand, ...]
+    lease_ms: int
 
     @property
     def is_own(self) -> bool:
@@ -244,6 +246,7 @@ class TaskChanges(TypedDict, total=False):
     code: TaskCode
     processed_commands: int
     pending_commands: tuple[PendingCommand, ...]
+    lease_ms: int
     finished_day: None
     resume_state: State
     context_files: dict[str, str]

@@ -1,9 +1,8 @@
 """Account for the daily budget of autonomy.
 
 The budget covers every task that autonomy starts, with its subtasks, on whichever peer it runs. The
-local peer coordinates all of them, so it sees every attempt before that starts. Each attempt gets a
-*portion*, which is reserved until its cost is known; parallel attempts therefore cannot spend the
-same money. A cost counts for 24 hours after its run has ended.
+local peer coordinates all of them, so it sees every attempt before that starts.
+A cost counts for 24 hours after its run has ended.
 
 `limits` combines this budget with the others. All amounts are in millionths of a dollar.
 """
@@ -16,6 +15,7 @@ from peer.core.autonomy import get_daily_budget
 from peer.core.local_peer import LocalPeer
 from peer.governance.trusted_peers import is_trusted_name
 from peer.storage.tasks.rows import Task
+from peer.tasks.budgets.portions import list_portions
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError
 
@@ -45,17 +45,13 @@ class Spending(NamedTuple):
 
 def compute_spending(peer: LocalPeer, *, excluded: Task | None = None) -> Spending:
     """Return how much of the daily budget is in use, without the local portion of `excluded`."""
-    store = peer.home.tasks
     since_ms = peer.clock.wall_ms() - DAY_MS
-    reserved = 0
-    for task in store.list_running():
-        if task.is_autonomous and (excluded is None or task.id != excluded.id):
-            reserved += max(task.options.portion - sum_run_cost(peer, task), 0)
-    for reservation in peer.home.allowances.list_reservations():
-        task = store.get_by_row_id(reservation.task_row_id)
-        is_running = (task.state, task.attempt) == ("running", reservation.attempt)
-        if task.is_autonomous and (is_running or reservation.reserved_at >= since_ms):
-            reserved += reservation.micro_usd
+    reserved = sum(
+        portion.amounts[1]
+        for portion in list_portions(peer)
+        if portion.task.is_autonomous and portion.counts_since(since_ms)
+        if not (portion.is_local and excluded is not None and portion.task.id == excluded.id)
+    )
     return Spending(sum(sum_costs(peer, since_ms).values()), reserved)
 
 
@@ -84,7 +80,8 @@ def compute_available_for_untrusted(peer: LocalPeer, task: Task) -> int:
     costs = sum_costs(peer, peer.clock.wall_ms() - DAY_MS)
     for other in store.list_running():
         if other.is_autonomous and other.id != task.id:
-            costs[other.row_id] = max(costs.get(other.row_id, 0), other.options.portion)
+            _, limit = peer.home.allowances.get_local_limit(other.row_id)
+            costs[other.row_id] = max(costs.get(other.row_id, 0), limit)
     used = sum(
         cost
         for row_id, cost in costs.items()
@@ -120,11 +117,6 @@ def can_pursue_goals(peer: LocalPeer) -> bool:
 def get_usual_portion(peer: LocalPeer) -> int:
     """Return the portion of a task's first attempt, provided that enough is available."""
     return max(get_daily_budget(peer) // _PORTIONS_PER_DAY, _MIN_PORTION)
-
-
-def sum_run_cost(peer: LocalPeer, task: Task) -> int:
-    """Return the cost of a task's own runs. Its subtasks get separate portions."""
-    return sum(run.micro_usd for run in peer.home.tasks.list_runs(task))
 
 
 def estimate_cost(tokens: int, elapsed_ms: int) -> int:

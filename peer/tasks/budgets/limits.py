@@ -7,10 +7,7 @@ Each occurrence of a recurring task gets the full budget. The tasks of a plan sh
 A coordinator cannot see the charter of a task's submitter. It spends from an *allowance* instead,
 which the submitter has reserved there; see `allowances`.
 
-A worker reports its usage only when the attempt ends. Each attempt therefore gets a *portion* of
-the budgets, which is reserved until the report arrives. If no report ever arrives, the portion
-counts as spent. The coordinator's own attempts at another peer's task get portions too.
-
+Each attempt gets a *portion* of the budgets; see `portions`.
 The tasks that autonomy starts also spend from its daily budget; see `daily`.
 The budgets of the whole cluster are not divided into portions; see `cluster`.
 """
@@ -18,18 +15,18 @@ The budgets of the whole cluster are not divided into portions; see `cluster`.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple
 
 from peer.core.autonomy import get_daily_budget
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_usd
 from peer.governance.authorization import get_authorization
-from peer.storage.tasks.allowances import Amounts, Reservation, StoredAllowance
+from peer.storage.tasks.allowances import Amounts, StoredAllowance
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import cluster, daily
-from soma_protocol import HOUR_MS, limits
+from peer.tasks.budgets.portions import Portion, has_local_portion, list_portions, sum_portion_usage
+from soma_protocol import HOUR_MS
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
-from soma_protocol.records import record, replace
+from soma_protocol.records import record
 from soma_protocol.tasks import BUILTIN_METHODS, SETTLED_STATES, SHELL, ReasonCode
 
 MAX_BUDGET_DOLLARS = 1_000_000
@@ -63,15 +60,6 @@ class Budget:
     keeps_last_portion: bool = False
     retry_ms: int = HOUR_MS
     reason_code: ReasonCode = ""
-
-
-class _Portion(NamedTuple):
-    """The unspent portion of an attempt. It `is_running` until that attempt has ended."""
-
-    task: Task
-    amounts: Amounts
-    is_running: bool
-    allowance: int | None
 
 
 def find_exhausted_budget(peer: LocalPeer, task: Task) -> Budget | None:
@@ -138,53 +126,6 @@ def _compute_share(peer: LocalPeer, amount: int) -> int:
     return -(-amount // slots)
 
 
-def reserve_portion(
-    peer: LocalPeer, task: Task, worker: str, attempt: int, portion: Amounts
-) -> None:
-    """Set aside the tokens and money that another peer may spend, inside a transaction.
-
-    Args:
-        peer: The local peer.
-        task: The task, in the term of the attempt.
-        worker: The worker's full address.
-        attempt: The attempt's number.
-        portion: The tokens and money that the worker may spend.
-    """
-    if any(portion):
-        allowance = peer.home.allowances.find(task.submitter, task.coordinator)
-        now_ms = peer.clock.wall_ms()
-        row_id = allowance.row_id if allowance else None
-        peer.home.allowances.reserve(
-            Reservation(task.row_id, task.term, attempt, worker, now_ms, *portion, row_id)
-        )
-
-
-def list_reservations(peer: LocalPeer, task: Task) -> list[Reservation]:
-    """Return the portions of a task's attempts whose usage has not been reported."""
-    reservations = peer.home.allowances.list_reservations()
-    return [reservation for reservation in reservations if reservation.task_row_id == task.row_id]
-
-
-def get_reserved_portion(peer: LocalPeer, task: Task) -> Amounts:
-    """Return the tokens and money that are set aside for a task's current attempt."""
-    for reservation in list_reservations(peer, task):
-        if (reservation.term, reservation.attempt) == (task.term, task.attempt):
-            return reservation.amounts
-    return 0, 0
-
-
-def set_local_portion(peer: LocalPeer, task: Task, portion: Amounts) -> None:
-    """Limit the next local attempt at a task, inside a transaction. Zero means no limit."""
-    pairs = zip(portion, peer.home.tasks.sum_local_usage(task), strict=True)
-    tokens, micro_usd = (
-        min(amount + used, limits.int_abs_max) if amount else 0 for amount, used in pairs
-    )
-    options = peer.home.tasks.get_by_row_id(task.row_id).options
-    limited = replace(options, tokens=tokens, allowance=micro_usd)
-    if limited != options:
-        peer.home.tasks.update(task.row_id, options=limited)
-
-
 def has_spent_local_portion(peer: LocalPeer, task: Task) -> bool:
     """Return whether the local attempt at a task has used up its portion."""
     return any(budget.remaining <= 0 for budget in _list_local_limits(peer, task))
@@ -193,8 +134,8 @@ def has_spent_local_portion(peer: LocalPeer, task: Task) -> bool:
 def passes_on_budget(peer: LocalPeer, parent: Task) -> bool:
     """Return whether a task's subtasks spend from a budget that only the local peer can count."""
     return any(
-        options.budget or options.plan_budget or options.tokens or options.allowance
-        for options in (ancestor.options for ancestor in peer.home.tasks.list_ancestry(parent))
+        task.options.budget or task.options.plan_budget or has_local_portion(peer, task)
+        for task in peer.home.tasks.list_ancestry(parent)
     )
 
 
@@ -260,18 +201,11 @@ def _sum_reserved(peer: LocalPeer, index: int, since_ms: int, exempt_coordinator
             open_ids.add(allowance.row_id)
             if allowance.coordinator != exempt_coordinator:
                 total += max(limit - store.sum_spent(allowance)[index], 0)
-    for reservation in store.list_reservations():
-        task = peer.home.tasks.get_by_row_id(reservation.task_row_id)
-        is_running = task.is_coordinated_here and _is_running(task, reservation)
-        is_counted = is_running or reservation.reserved_at >= since_ms
-        if is_counted and task.is_own and reservation.allowance_row_id not in open_ids:
-            total += reservation.amounts[index]
+    for portion in list_portions(peer):
+        is_counted = portion.task.is_own and not portion.is_local and portion.counts_since(since_ms)
+        if is_counted and portion.allowance_row_id not in open_ids:
+            total += portion.amounts[index]
     return total
-
-
-def _is_running(task: Task, reservation: Reservation) -> bool:
-    is_current = (task.term, task.attempt) == (reservation.term, reservation.attempt)
-    return is_current and task.state == "running"
 
 
 def _list_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
@@ -303,10 +237,11 @@ def _list_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
 
 def _list_autonomy_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
     """Yield the portion of an autonomous task's local attempt, or the limits for a new attempt."""
-    cost = daily.sum_run_cost(peer, task)
-    if task.state == "running" and task.runs_here and task.options.portion:
+    cost = sum_portion_usage(peer, task)[_MONEY]
+    local_limit = peer.home.allowances.get_local_limit(task.row_id)[_MONEY]
+    if task.state == "running" and task.runs_here and local_limit:
         reason = "the attempt used up its portion of the daily budget"
-        yield Budget("money", task.options.portion - cost, reason, refills=True, retry_ms=0)
+        yield Budget("money", local_limit - cost, reason, refills=True, retry_ms=0)
         return
     # Without this limit, a task that never ends would take the budget of every following day.
     limit = get_daily_budget(peer)
@@ -342,13 +277,11 @@ def _describe_task_budget(task: Task, amount: str) -> str:
 
 
 def _list_local_limits(peer: LocalPeer, task: Task) -> list[Budget]:
-    """Return the state of the portion that a local attempt at a task was given."""
-    options = task.options
-    has_portion = options.tokens or options.allowance
-    if not has_portion or not (task.is_replica or task.runs_here):
+    """Return the state of the portion that a coordinator gave to the local attempt."""
+    amounts = peer.home.allowances.get_local_limit(task.row_id)
+    if not any(amounts) or task.is_autonomous or not (task.is_replica or task.runs_here):
         return []
-    amounts = (options.tokens, options.allowance)
-    labels = (f"{options.tokens} tokens", format_dollars(options.allowance))
+    labels = (f"{amounts[0]} tokens", format_dollars(amounts[_MONEY]))
     usage = peer.home.tasks.sum_local_usage(task)
     return [
         Budget(resource, amount - used, _describe_task_budget(task, label), refills=False)
@@ -357,21 +290,7 @@ def _list_local_limits(peer: LocalPeer, task: Task) -> list[Budget]:
     ]
 
 
-def _list_portions(peer: LocalPeer) -> Iterator[_Portion]:
-    """Yield the reserved portions, and the rest of those that local attempts were given."""
-    for reservation in peer.home.allowances.list_reservations():
-        task = peer.home.tasks.get_by_row_id(reservation.task_row_id)
-        is_running = _is_running(task, reservation)
-        yield _Portion(task, reservation.amounts, is_running, reservation.allowance_row_id)
-    for task in peer.home.tasks.list_foreign(peer.address):
-        if task.is_coordinated_here and (local_limits := _list_local_limits(peer, task)):
-            remaining = {budget.resource: max(budget.remaining, 0) for budget in local_limits}
-            amounts = (remaining.get("tokens", 0), remaining.get("money", 0))
-            allowance = peer.home.allowances.find(task.submitter, "")
-            yield _Portion(task, amounts, True, allowance.row_id if allowance else None)
-
-
-def _subtract_portions(unspent: int, portions: Sequence[_Portion], index: int) -> tuple[int, int]:
+def _subtract_portions(unspent: int, portions: Sequence[Portion], index: int) -> tuple[int, int]:
     """Return the free and the reserved part of an amount. Unreported portions count as spent."""
     reserved = sum(portion.amounts[index] for portion in portions if portion.is_running)
     return unspent - sum(portion.amounts[index] for portion in portions), reserved
@@ -391,8 +310,9 @@ def _compute_plan_budget(peer: LocalPeer, task: Task) -> Budget:
     spent = sum(_sum_cost(peer, member) for member in members.values())
     portions = [
         portion
-        for portion in _list_portions(peer)
+        for portion in list_portions(peer)
         if portion.task.id in members or portion.task.cause in members
+        if portion.task.is_foreign or not portion.is_local
     ]
     remaining, reserved = _subtract_portions(amount - spent, portions, _MONEY)
     refills = reserved > 0 and remaining + reserved > 0
@@ -414,7 +334,9 @@ def _list_allowance_budgets(
         if limit is None:
             continue
         unspent = limit - peer.home.allowances.sum_spent(allowance)[index]
-        portions = [each for each in _list_portions(peer) if each.allowance == allowance.row_id]
+        portions = [
+            each for each in list_portions(peer) if each.allowance_row_id == allowance.row_id
+        ]
         remaining, reserved = _subtract_portions(unspent, portions, index)
         # The submitter tops up an empty allowance by itself once its charter's budget recovers.
         refills = not limit or (reserved > 0 and remaining + reserved > 0)

@@ -32,9 +32,8 @@ from peer.tasks.budgets.limits import (
     find_exhausted_budget,
     is_fully_reserved,
     list_charter_budgets,
-    reserve_portion,
-    set_local_portion,
 )
+from peer.tasks.budgets.portions import reserve_portion, set_local_portion
 from peer.tasks.dispatch import assignee, engine_offers
 from peer.tasks.lifecycle import leases, merge_state, reviews, updates
 from peer.tasks.lifecycle.leases import get_advertised_capacity

@@ -13,7 +13,7 @@ from peer.core.validation import validate_topics
 from peer.governance.answering import has_answering_agent
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks.rows import LOCAL_WORKERS, ResultMetadata, Task
-from peer.tasks.budgets.limits import set_local_portion
+from peer.tasks.budgets.portions import has_local_portion, set_local_portion
 from peer.tasks.dispatch.announcements import tally_results
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.leases import is_lost_epoch
@@ -94,11 +94,10 @@ def _wait_for_access(peer: LocalPeer, task: Task, blocker: network_access.Access
 def _apply_terms(peer: LocalPeer, task: Task, assignment: Assignment) -> None:
     """Store an attempt's lease, limits and context. The limits also cover earlier local usage."""
     home = peer.home
-    options = replace(task.options, lease=assignment.lease_ms)
     check = task.result_metadata.check
     home.tasks.update(
         task.row_id,
-        options=options,
+        lease_ms=assignment.lease_ms,
         result=None,
         result_metadata=ResultMetadata(check=check),
         context_files=assignment.context_files,
@@ -127,8 +126,8 @@ def report_stopped_attempt(peer: LocalPeer, task: Task) -> None:
 
     This frees the rest of the attempt's portion of the budgets.
     """
-    has_allowance = task.options.allowance or task.options.tokens
-    if holds_attempt(peer, task) and (has_allowance or any(peer.home.tasks.sum_local_usage(task))):
+    has_portion = has_local_portion(peer, task)
+    if holds_attempt(peer, task) and (has_portion or any(peer.home.tasks.sum_local_usage(task))):
         report_to_coordinator(peer, task, "decline")
 
 

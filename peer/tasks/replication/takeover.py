@@ -15,6 +15,7 @@ from peer.governance.authorization import get_authorization
 from peer.governance.squads import list_squad_members
 from peer.mail.recipients import resolve_recipient
 from peer.storage.tasks.rows import LOCAL_PEER, LOCAL_WORKERS, Task
+from peer.tasks.budgets.portions import set_local_portion
 from peer.tasks.dispatch import assign
 from peer.tasks.dispatch.engine_offers import can_coordinate
 from peer.tasks.lifecycle import leases, merge_state, reviews, updates
@@ -159,9 +160,9 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
         recipients += _announce_term(peer, task, new, term)
         peer.home.tasks.update(row_id, term=term, slot=None, awaiting_approval=False, revision=0)
         review_cost = reviews.sum_review_cost(peer, task, new)
-        options = replace(task.options, lease=0, tokens=0, allowance=0)
+        set_local_portion(peer, task, (0, 0))
         peer.home.tasks.update(
-            row_id, options=options, origin=replace(task.origin, review_cost=review_cost)
+            row_id, lease_ms=0, origin=replace(task.origin, review_cost=review_cost)
         )
         if state == "waiting":
             peer.home.tasks.update(row_id, result=None, question=None, not_before_ms=0, reason="")

@@ -17,7 +17,7 @@ from peer.core.text import one_line
 from peer.governance.authorization import get_authorization
 from peer.mail.encryption import find_encryption_key
 from peer.storage.tasks.rows import Task
-from peer.tasks.budgets.limits import get_reserved_portion
+from peer.tasks.budgets.portions import get_reserved_portion
 from peer.tasks.lifecycle import leases, transitions, updates
 from peer.tasks.lifecycle.context_files import collect_context_files
 from peer.tasks.transfer import artifacts, records

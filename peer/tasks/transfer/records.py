@@ -14,6 +14,7 @@ from peer.core.text import one_line
 from peer.mail.save_attachments import sanitize_filename
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import UNASSIGNED, ResultMetadata, Task, TaskAttempt, TaskChanges
+from peer.tasks.budgets.portions import set_local_portion
 from peer.tasks.lifecycle.updates import truncate_for_message
 from peer.tasks.transfer import usage
 from peer.tasks.workspace.repositories import name_queue
@@ -245,7 +246,9 @@ def adopt_definition(peer: LocalPeer, task: Task, record: TaskRecord, sender: st
         options=_load_options(peer, record),
         origin=project(TaskOrigin, record.origin),
         plan=derive_plan_id(record, sender),
+        lease_ms=0,
     )
+    set_local_portion(peer, task, (0, 0))
     peer.home.tasks.delete_undelivered_notes(task)
 
 

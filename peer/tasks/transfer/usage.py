@@ -14,6 +14,7 @@ from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.allowances import Amounts
 from peer.storage.tasks.rows import MAX_USAGE, AgentRun, Task
 from peer.tasks.budgets import limits
+from peer.tasks.budgets.portions import has_local_portion, list_reservations, reserve_portion
 from peer.tasks.lifecycle import updates
 from soma_protocol.task_messages import MAX_RECORD_USAGE, TaskEvent, UsageRecord
 
@@ -35,7 +36,7 @@ def list_usage_records(peer: LocalPeer, task: Task) -> tuple[UsageRecord, ...]:
         by_attempt[peer.address, max(attempts, default=0)] = local_usage
     portions = {
         (reservation.worker, reservation.attempt): reservation.amounts
-        for reservation in limits.list_reservations(peer, task)
+        for reservation in list_reservations(peer, task)
         if reservation.term == task.term
     }
     return tuple(
@@ -123,7 +124,7 @@ def release_portions(peer: LocalPeer, task: Task, worker: str, term: int, attemp
         The portion of that attempt, or (0, 0) if none was reserved.
     """
     portion = (0, 0)
-    for reservation in limits.list_reservations(peer, task):
+    for reservation in list_reservations(peer, task):
         position = (reservation.term, reservation.attempt)
         if reservation.worker == worker and position <= (term, attempt):
             peer.home.allowances.release(reservation)
@@ -158,18 +159,17 @@ def import_usage(peer: LocalPeer, task: Task, entries: Sequence[UsageRecord]) ->
     if task.is_coordinated_here:
         return
     reserved = {entry.attempt for entry in others if any(entry.reserved)}
-    for reservation in limits.list_reservations(peer, task):
+    for reservation in list_reservations(peer, task):
         if reservation.term == task.term and reservation.attempt not in reserved:
             peer.home.allowances.release(reservation)
     for entry in others:
-        limits.reserve_portion(peer, task, entry.worker, entry.attempt, entry.reserved)
+        reserve_portion(peer, task, entry.worker, entry.attempt, entry.reserved)
 
 
 def send_late_usage(peer: LocalPeer, task: Task, term: int) -> None:
     """Tell a task's submitter about usage in an ended term, which no record will carry."""
     entries = list_usage_records(peer, task)
-    has_portion = task.options.tokens or task.options.allowance
-    if has_portion or any(entry.tokens or entry.micro_usd for entry in entries):
+    if has_local_portion(peer, task) or any(entry.tokens or entry.micro_usd for entry in entries):
         event = TaskEvent(
             task=task.id, term=term, attempt=task.attempt, action="usage", usage=entries
         )
