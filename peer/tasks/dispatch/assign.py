@@ -237,7 +237,7 @@ def can_assign_to(peer: LocalPeer, to: str) -> bool:
     A peer that needs approval is excluded because the assignment would time out during the wait.
     """
     verdict = (
-        "free_slots"
+        "allowed"
         if to == peer.name
         else evaluate_policy(peer, [TaskSubmission.kind], peer.full_address(to)).verdict
     )
