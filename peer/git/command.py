@@ -92,6 +92,7 @@ class Git:
     def __init__(self, directory: str, environment: Mapping[str, str]) -> None:
         self._directory = directory
         self._environment = dict(environment)
+        self._config_listing: str | None = None
 
     @classmethod
     def isolated(cls, directory: str, **variables: str) -> Git:
@@ -116,8 +117,24 @@ class Git:
         Nor does it run other programs that a repository configures.
         """
         probe = cls(directory, _build_environment(os.environ, _SETTINGS) | variables)
-        overrides = _override_programs(probe.run("config", "--list", "--show-scope", "-z"))
-        return cls(directory, _build_environment(os.environ, _SETTINGS | overrides) | variables)
+        listing = probe.run("config", "--list", "--show-scope", "-z")
+        settings = _SETTINGS | _override_programs(listing)
+        git = cls(directory, _build_environment(os.environ, settings) | variables)
+        git._config_listing = listing.lower()
+        return git
+
+    def may_have_setting(self, name_part: str) -> bool:
+        """Return False if no setting had this text in its name when the runner was created.
+
+        Most settings are absent, and this saves starting git to find that out.
+        """
+        return self._config_listing is None or name_part.lower() in self._config_listing
+
+    def read_setting(self, name: str, value_type: str) -> str:
+        """Return a setting as one of git's types, such as `bool` or `path`, or "" if unset."""
+        if not self.may_have_setting(name):
+            return ""
+        return self.query("config", f"--type={value_type}", name)
 
     def run(
         self, *arguments: str, stdin: str | bytes = "", max_status: int = 0, **variables: str

@@ -42,9 +42,7 @@ def read_rules(git: Git, git_directory: str, working_tree: str) -> GitRules:
     """
     global_excludes = _read_global_file(git, "core.excludesFile", "ignore", working_tree)
     info_excludes = _read_file(os.path.join(git_directory, "info", "exclude"))
-    settings = {
-        name: git.query("config", "--type=bool-or-str", name) for name in _LINE_ENDING_SETTINGS
-    }
+    settings = {name: git.read_setting(name, "bool-or-str") for name in _LINE_ENDING_SETTINGS}
     return GitRules(
         excludes=f"{global_excludes}\n{info_excludes}\n",
         global_attributes=_read_global_file(git, "core.attributesFile", "attributes", working_tree),
@@ -89,7 +87,7 @@ def _format_setting(name: str, value: str) -> str:
 
 def _read_global_file(git: Git, setting: str, default_name: str, working_tree: str) -> str:
     config_home = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
-    path = git.query("config", "--type=path", setting)
+    path = git.read_setting(setting, "path")
     if not path:
         return _read_file(os.path.join(config_home, "git", default_name))
     # Git resolves a relative path from the top of the working tree.

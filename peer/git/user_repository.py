@@ -54,11 +54,12 @@ class UserRepository:
         self.path = path
         try:
             self.git = Git.with_user_config(path)
-            self.git_directory = self.git.run(
-                "rev-parse", "--path-format=absolute", "--git-common-dir"
-            )
+            is_inside, self.git_directory = self.git.run(
+                "rev-parse", "--is-inside-work-tree", "--path-format=absolute", "--git-common-dir"
+            ).split("\n", 1)
         except GitError as error:
             raise UsageError(f"{path} is not a usable git repository ({error})") from error
+        self._has_working_tree = is_inside == "true"
         self.head = self.git.resolve_commit("HEAD")
         if not self.head:
             raise UsageError(f"{path} has no commit yet; make the first one")
@@ -74,7 +75,7 @@ class UserRepository:
 
     def find_working_tree(self) -> str | None:
         """Return the top directory of the working tree that contains `path`, if there is one."""
-        if self.git.run("rev-parse", "--is-inside-work-tree") != "true":
+        if not self._has_working_tree:
             return None
         return self.git.run("rev-parse", "--show-toplevel")
 
@@ -111,7 +112,7 @@ class UserRepository:
             changes: The tree and the message of each commit.
         """
         git = self.open_as_user()
-        options = ["-S"] if git.query("config", "--type=bool", "commit.gpgSign") == "true" else []
+        options = ["-S"] if git.read_setting("commit.gpgSign", "bool") == "true" else []
         for tree, message in changes:
             parent = git.run("commit-tree", tree, "-p", parent, *options, stdin=message)
         return parent
@@ -185,6 +186,8 @@ class UserRepository:
 
     def is_partial(self) -> bool:
         """Return whether this is a partial clone, which lacks the files of older commits."""
+        if not any(map(self.git.may_have_setting, (".partialclone", ".promisor"))):
+            return False
         pattern = r"^(extensions\.partialclone|remote\..*\.promisor)$"
         return bool(self.git.query("config", "--get-regexp", pattern))
 
