@@ -166,7 +166,7 @@ class _Team:
         self.share = repository.parent / "drive"
         self.call("laptop", "init", str(self.share), "--no-passphrase", "--every", "never")
         for name in WORKERS:
-            code = self.call("laptop", "invite", name, "--squad", "dev")["code"]
+            code = self.call("laptop", "member", "invite", name, "--squad", "dev")["code"]
             self.call(name, "join", str(self.share), "--code", code, "--every", "never")
             self.call(name, "config", "set", "engines.script", "sh agent.sh")
             self.call(name, "config", "set", "work.normal", "script")

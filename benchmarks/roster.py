@@ -66,10 +66,16 @@ class Cluster:
         shutil.copytree(self.live, self.saved)
         guest = ["--home", str(self.live / "guest")]
         self.commands = {
-            "admit": ["admit", last.name, "--fingerprint", format_key_fingerprint(last.key)],
+            "admit": [
+                "member",
+                "admit",
+                last.name,
+                "--fingerprint",
+                format_key_fingerprint(last.key),
+            ],
             "halt": ["halt", "--reason", "drill"],
             "join": ["join", network.share, "--name", "guest", *guest],
-            "audit": ["audit", "--network", network.share, *guest],
+            "audit": ["steward", "audit", "--network", network.share, *guest],
         }
 
     def run_command(self, command: str) -> float:

@@ -5,12 +5,16 @@ from __future__ import annotations
 import importlib
 import os
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 import click
 
 from peer.cli.aliases import find_command_words
 from peer.cli.options import make_common_options, make_help_option
 from peer.formatting.output import format_examples
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
 
 
 class PackageGroup(click.Group):
@@ -20,7 +24,13 @@ class PackageGroup(click.Group):
     """
 
     def __init__(
-        self, package: str, help: str | None, *, examples: Sequence[str], default: str = ""
+        self,
+        package: str,
+        help: str | None,
+        *,
+        examples: Sequence[str],
+        default: str = "",
+        main_module: str = "",
     ) -> None:
         """Create the group.
 
@@ -29,6 +39,7 @@ class PackageGroup(click.Group):
             help: The description in the group's help.
             examples: The command lines that end the help.
             default: The subcommand that runs if none is given. Without one, the help is shown.
+            main_module: The module to try first for a subcommand that has no module of its own.
         """
         super().__init__(
             package.rpartition(".")[2],
@@ -39,6 +50,7 @@ class PackageGroup(click.Group):
         )
         self._package = package
         self._default = default
+        self._main_module = main_module
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments, inserting the default subcommand if they name none."""
@@ -59,10 +71,18 @@ class PackageGroup(click.Group):
         self._import_until(cmd_name)
         return self.commands.get(cmd_name)
 
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        """Complete the name of a subcommand, or an option of the default one."""
+        if self._default and incomplete.startswith("-"):
+            self._import_until(self._default)
+            return self.commands[self._default].shell_complete(ctx, incomplete)
+        return super().shell_complete(ctx, incomplete)
+
     def _import_until(self, name: str | None) -> None:
         """Import modules until one has added the subcommand `name`, starting with its namesake."""
-        files = os.listdir(importlib.import_module(self._package).__path__[0])
+        files = sorted(os.listdir(importlib.import_module(self._package).__path__[0]))
         modules = [file[:-3] for file in files if file.endswith(".py") and file[0].isalpha()]
-        for module in sorted(modules, key=lambda module: (module.rstrip("_") != name, module)):
+        modules.sort(key=lambda module: (module.rstrip("_") != name, module != self._main_module))
+        for module in modules:
             if name not in self.commands:
                 importlib.import_module(f"{self._package}.{module}")

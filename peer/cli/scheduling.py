@@ -1,4 +1,4 @@
-"""Schedule ticks for new peers, for `peer init`, `join`, `connect` and `link add`."""
+"""Schedule ticks for new peers, for `peer init`, `join`, `connect` and `network link add`."""
 
 from __future__ import annotations
 

@@ -215,6 +215,6 @@ class _ClusterDemo:
         executable = get_peer_command()
         home = quote_argument(os.path.join(folder, "home"))
         self._print_heading("Commands to try next")
-        for command, name in (("inbox --all", "eli"), (f"trace {question_id[:8]}", "eli")):
+        for command, name in (("inbox --all", "eli"), (f"message trace {question_id[:8]}", "eli")):
             self._print_line(f"  {executable} {command} --home {home} --as {name}")
         self._print_line(f"  {executable} link list --home {home} --as spare")

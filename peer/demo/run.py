@@ -231,7 +231,7 @@ class _Demo:
     def print_next_steps(self) -> None:
         self._print_heading("To see the tasks and their diffs, or what the team knows:")
         home = quote_argument(str(self.laptop.home))
-        for command in ("web", "tasks --all", "recall cents"):
+        for command in ("web", "task list --all", "knowledge search cents"):
             self._print_line(f"  {get_peer_command()} {command} --home {home}")
         self._print_line(f"When you are done, delete {self.folder}")
 

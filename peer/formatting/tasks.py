@@ -29,19 +29,24 @@ if TYPE_CHECKING:
 _RUNNER_CHARS = 24
 _COLUMNS = 80
 STALE_HEARTBEAT_S = 1_800  # A worker's last heartbeat is shown once it is older than this.
-# The `peer task` subcommands to suggest in each state.
+# The commands to suggest in each state, with a placeholder for the ID.
 _ACTIONS_BY_STATE = {
-    "submitted": ("log --follow", "cancel"),
-    "merging": ("log --follow", "cancel"),
-    "running": ("log --follow", "tell {} TEXT", "cancel"),
-    "open": ("log --follow", "cancel"),
-    "waiting": ("log --follow", "cancel"),
-    "scheduled": ("cancel",),
-    "needs_input": ("answer {} TEXT", "cancel"),
-    "reviewing": ("log --follow", "accept", "reject {} WHY", "cancel"),
-    "review": ("accept", "reject {} WHY"),
-    "failed": ("retry", "cancel"),
-    "cancelled": ("retry",),
+    "submitted": ("peer task log --follow {}", "peer task cancel {}"),
+    "merging": ("peer task log --follow {}", "peer task cancel {}"),
+    "running": ("peer task log --follow {}", "peer task tell {} TEXT", "peer task cancel {}"),
+    "open": ("peer task log --follow {}", "peer task cancel {}"),
+    "waiting": ("peer task log --follow {}", "peer task cancel {}"),
+    "scheduled": ("peer task cancel {}",),
+    "needs_input": ("peer task answer {} TEXT", "peer task cancel {}"),
+    "reviewing": (
+        "peer task log --follow {}",
+        "peer task accept {}",
+        "peer task reject {} WHY",
+        "peer task cancel {}",
+    ),
+    "review": ("peer task accept {}", "peer task reject {} WHY"),
+    "failed": ("peer task retry {}", "peer task cancel {}"),
+    "cancelled": ("peer task retry {}",),
 }
 
 
@@ -394,26 +399,23 @@ def _format_next_actions(task: TaskSummary) -> Iterator[str]:
     short_id = task.id[:ID_CHARS]
     actions = _ACTIONS_BY_STATE.get(task.state, ())
     if task.is_claimable:
-        actions = ("claim",)
+        actions = ("peer task claim {}",)
     elif task.is_claimed_by_user and task.state == "running":
-        actions = ("done {} TEXT", "fail {} WHY")
+        actions = ("peer task done {} TEXT", "peer task fail {} WHY")
     elif not task.is_own:
-        actions = () if task.state in SETTLED_STATES else ("log --follow", "cancel")
+        actions = () if task.state in SETTLED_STATES else _ACTIONS_BY_STATE["open"]
     elif task.is_unmerged:
-        actions = ("diff", "merge", "reject {} WHY")
+        actions = ("peer task diff {}", "peer task merge {}", "peer task reject {} WHY")
     elif task.state == "needs_input" and task.question is None:
-        actions = ("rebase {}", "retry {} --no-baseline", "cancel")
+        actions = ("peer task rebase {}", "peer task retry {} --no-baseline", "peer task cancel {}")
     elif task.state == "failed" and task.waits_for:
         # It can be retried only together with its dependency.
         yield dim(f"peer task show {task.waits_for[0][:ID_CHARS]} · peer task cancel {short_id}")
         return
     elif task.state == "review" and task.details["options"].get("repo"):
-        actions = ("diff", *actions)
+        actions = ("peer task diff {}", *actions)
     elif task.terminal and task.state == "running":
-        actions = ("attach", *actions[1:])
-    commands = [
-        f"peer task {action.format(short_id) if '{}' in action else f'{action} {short_id}'}"
-        for action in actions
-    ]
+        actions = ("peer task attach {}", *actions[1:])
+    commands = [action.format(short_id) for action in actions]
     if commands:
         yield dim(" · ".join(commands))

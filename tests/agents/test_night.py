@@ -211,7 +211,7 @@ class Team:
         while True:
             for name in names:
                 self.machines[name]("tick", env=SCHEDULER_ENVIRONMENT)
-            tasks = self.machines[names[0]]("tasks", "--all", "--json").json
+            tasks = self.machines[names[0]]("task", "list", "--all", "--json").json
             if states.items() <= {task["name"]: task["state"] for task in tasks}.items():
                 return
             assert not any(self.script_errors)

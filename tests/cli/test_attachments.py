@@ -120,7 +120,7 @@ def test_encrypted_message_is_unreadable_with_another_key(peer: PeerCli) -> None
         (("send", "librarian", "x", "--attach", "."), 2, f". ({os.strerror(errno.EISDIR)})"),
         (("send", "all", "x", "--encrypt"), 2, "--encrypt"),
         (("send", "nobody", "x", "--attach", "file"), 3, "nobody"),
-        (("save", "aaaaaaaa"), 3, "aaaaaaaa"),
+        (("message", "save", "aaaaaaaa"), 3, "aaaaaaaa"),
     ],
 )
 def test_invalid_attachment_or_encryption_arguments_are_rejected(

@@ -114,7 +114,12 @@ def test_invalid_settings_file_stops_tick_with_explanation(peer: PeerCli) -> Non
         ('[schedule]\ncorn = "x"\n', r"line 2: .*schedule\.corn.*schedule\.cron"),
     ):
         file.write_text(text)
-        for args in (("tick",), ("tick", "--spread"), ("config", "show"), ("schedule", "print")):
+        for args in (
+            ("tick",),
+            ("tick", "--spread"),
+            ("config", "show"),
+            ("config", "schedule", "print"),
+        ):
             result = peer(*args, "--as", "core", code=2)
             assert f"{file}" in result.stderr
             assert re.search(expected, result.stderr)
@@ -151,14 +156,14 @@ def test_schedule_that_never_fires_fails_tick_run_and_doctor_but_not_other_comma
         assert 'schedule.cron "0 8 * * *"' in result.stderr
     for command in (
         "send librarian hello",
-        "peers",
+        "member list",
         "status",
-        "heartbeat",
+        "member show",
         "inbox",
-        "outbox",
-        "metrics",
-        "attention",
-        "schedule remove",
+        "message outbox",
+        "status metrics",
+        "status attention",
+        "config schedule remove",
         "config show",
     ):
         peer(*command.split(), "--as", "core")

@@ -37,7 +37,14 @@ def make_other_network(base: Path) -> PeerCli:
     return other
 
 
-READ_ONLY_COMMANDS = ("inbox", "outbox", "feed", "peers", "status", "attention")
+READ_ONLY_COMMANDS = (
+    "inbox",
+    "message outbox",
+    "knowledge feed",
+    "member list",
+    "status",
+    "status attention",
+)
 
 
 def test_commands_reject_a_shared_folder_that_the_peer_has_not_joined(peer: PeerCli) -> None:
@@ -46,7 +53,16 @@ def test_commands_reject_a_shared_folder_that_the_peer_has_not_joined(peer: Peer
     for path in ("empty", "file", "missing"):
         peer("join", path, "--name", "new", code=5)
     for path in ("empty", "file", "missing", "nats://127.0.0.1:4222"):
-        for args in (("send", "librarian", "x"), ("inbox",), ("tick",), ("peers",), ("doctor",)):
+        for args in (
+            ("send", "librarian", "x"),
+            ("inbox",),
+            ("tick",),
+            (
+                "member",
+                "list",
+            ),
+            ("doctor",),
+        ):
             result = peer(*args, "--as", "core", "--network", path, code=5)
             assert "--network" in result.stderr
             assert "`peer join " in result.stderr
@@ -61,7 +77,15 @@ def test_shared_folder_of_another_network_is_rejected_unchanged(peer: PeerCli) -
     shutil.rmtree(peer.share)
     shutil.copytree(other.share, peer.share)
     before = {p: p.read_bytes() for p in peer.share.rglob("*") if p.is_file()}
-    for args in (("inbox",), ("tick",), ("send", "librarian", "x"), ("leave",)):
+    for args in (
+        ("inbox",),
+        ("tick",),
+        ("send", "librarian", "x"),
+        (
+            "member",
+            "leave",
+        ),
+    ):
         result = peer(*args, "--as", "core", code=5)
         assert "ROOT-2" in result.stderr
     peer("network", "show", code=5)
@@ -125,7 +149,7 @@ def test_missing_shared_folder_fails_tick_but_not_read_only_commands(
         assert [row["text"] for row in result.json] == ["hello"]
         assert result.stderr.startswith("peer: ")
         for command in READ_ONLY_COMMANDS:
-            peer(command, "--as", "librarian")
+            peer(*command.split(), "--as", "librarian")
     assert os.listdir(peer.share) == [], "nothing is created in an empty mount point"
     (error,) = [r for r in peer("tick", "--all", "--json", code=5).json if r["peer"] == "core"]
     assert "empty" in error["error"]
@@ -378,10 +402,10 @@ def test_oversized_arguments_are_rejected_with_short_error(peer: PeerCli) -> Non
     result = peer("send", "--as", "core", "librarian", long_text, code=2)
     assert len(result.stderr) < 2000
     commands = (
-        ("read", long_text),
+        ("message", "show", long_text),
         ("inbox", "--as", long_text),
         ("halt", long_text),
-        ("peers", "--network", long_text),
+        ("member", "list", "--network", long_text),
     )
     for args in commands:
         result = peer.run([*args, "--as", "core"] if "--as" not in args else args)

@@ -235,11 +235,11 @@ def test_text_arguments_can_come_from_file_or_stdin(peer: PeerCli) -> None:
     peer("tick", *as_core)
     for args in (
         ("send", *as_core, "librarian"),
-        ("ask", *as_core),
-        ("share", *as_core),
-        ("announce", *as_core),
-        ("alert", *as_core),
-        ("reply", "--as", "librarian", note),
+        ("knowledge", "ask", *as_core),
+        ("knowledge", "add", *as_core),
+        ("task", "announce", *as_core),
+        ("message", "alert", *as_core),
+        ("message", "reply", "--as", "librarian", note),
     ):
         for source in (("-",), ("--file", "-"), ("--file", "body")):
             (item,) = peer(*args, *source, "--json", stdin="body\n").json["ids"]
@@ -294,8 +294,11 @@ def test_pending_admission_is_shown_to_steward_and_applicant(tmp_path: Path) -> 
     late = peer("join", share, "--name", "late", "--json").json["fingerprint"]
     (row,) = peer("member", "admit", "--json").json
     assert (row["name"], row["fingerprint"]) == ("late", late)
-    for command in ("status", "attention"):
-        assert f"peer member admit late --fingerprint {late}" in peer(command, "--as", "kay").stdout
+    for command in ("status", "status attention"):
+        assert (
+            f"peer member admit late --fingerprint {late}"
+            in peer(*command.split(), "--as", "kay").stdout
+        )
     assert "needs your attention" in peer("status", "--as", "kay").stdout.splitlines()[0]
     screen = peer("status", "--as", "late").stdout
     assert "not admitted" in screen.splitlines()[0]

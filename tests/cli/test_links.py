@@ -32,7 +32,7 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
         result = lab("network", "link", "add", str(plant.share), "--as", "gate")
         # The local side is admitted at once, because its steward's key is in this home.
         (command,) = find_admit_commands(result.stdout)
-    assert command[:4] == ["admit", "lab", "--link", "lab.eu"]
+    assert command[:5] == ["member", "admit", "lab", "--link", "lab.eu"]
     assert lab("status", "--json").json["peer"] == "gate", "a bridge identity is not the default"
     for side, name in ((lab, "lab"), (plant, "pia")):
         assert "--link" in side("status", "attention", "--as", name).stdout
@@ -105,7 +105,7 @@ def test_link_disappears_after_stewards_of_both_clusters_remove_it(
     (remaining,) = lab("network", "link", "--json").json
     assert (remaining["cluster"], remaining["active"]) == ("plant", False)
     plant("network", "link", "remove", "lab.eu")
-    (leave,) = re.findall("peer (leave .*)", lab("network", "link").stdout)
+    (leave,) = re.findall("peer (member leave .*)", lab("network", "link").stdout)
     assert lab("network", "link", "--json").json == []
     lab(*leave.split())
     assert "leave" not in lab("network", "link").stdout
@@ -149,7 +149,7 @@ def test_link_invitation_lets_another_user_bridge_two_clusters(
 ) -> None:
     line = lab("member", "invite", "plant", "--link", "plant").stdout.split()
     joined = plant("join", str(lab.share), *line[2:])
-    (command,) = re.findall("peer (link add .*)", joined.stdout)
+    (command,) = re.findall("peer (network link add .*)", joined.stdout)
     assert "pia" not in command, "a mailbox must not become the bridge"
     plant(*command.split())
     (pin_command,) = find_admit_commands(plant("network", "link").stdout)

@@ -158,7 +158,7 @@ def test_reply_reaches_sender_in_same_thread(peer: PeerCli) -> None:
 
 @pytest.mark.parametrize("blank", ["", "\n", " \t\n\n"])
 def test_blank_text_is_rejected_from_argument_and_stdin(peer: PeerCli, blank: str) -> None:
-    for args in (["send", "librarian"], ["share"], ["reply", "zzzz"]):
+    for args in (["send", "librarian"], ["knowledge", "add"], ["message", "reply", "zzzz"]):
         assert "empty" in peer(*args, "--file", "-", "--as", "core", stdin=blank, code=2).stderr
         assert "empty" in peer(*args, blank, "--as", "core", code=2).stderr
     peer("send", "librarian", " x\n", "--as", "core")

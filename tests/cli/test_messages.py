@@ -37,8 +37,8 @@ def test_out_of_range_number_error_states_allowed_range(peer: PeerCli) -> None:
             ["send", "scout", "x", "--priority", "high"],
             "peer: --priority must be a number from 0 to 4;",
         ),
-        (["feed", "--limit", "0"], "peer: --limit must be a number from 1 to 10000;"),
-        (["quarantine", "show", "0"], "peer: N must be a number of at least 1;"),
+        (["knowledge", "feed", "--limit", "0"], "peer: --limit must be a number from 1 to 10000;"),
+        (["message", "quarantine", "show", "0"], "peer: N must be a number of at least 1;"),
     ):
         assert peer(*args, "--as", "core", code=2).stderr.startswith(expected)
 
@@ -163,7 +163,12 @@ def test_message_text_is_wrapped_and_escaped_on_terminal(peer: PeerCli) -> None:
     (id,) = peer("send", "--as", "core", "scout", "--file", "text", "--json").json["ids"]
     peer("send", "--as", "scout", "core", "x" * 300)
     peer.tick_all(2)
-    for args in (["read", id], ["inbox", "--all"], ["thread", id], ["search", "電池"]):
+    for args in (
+        ["message", "show", id],
+        ["inbox", "--all"],
+        ["message", "thread", id],
+        ["message", "search", "電池"],
+    ):
         screen = run_on_terminal(peer, [*args, "--as", "scout"], columns=60)
         assert "\x1b[31m" not in screen
         for char in ("\u202e", "\u200b", "\x07", "\t"):

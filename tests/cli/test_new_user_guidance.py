@@ -256,8 +256,8 @@ def test_status_of_the_default_peer_points_to_items_of_the_steward_in_the_same_h
     laptop("join", "net", "--name", "core")
     laptop("member", "admit", "core")
     laptop("join", "net", "--name", "guest", "--home", "elsewhere")
-    for command in ("status", "attention", "report"):
-        stdout = laptop(command).stdout
+    for command in ("status", "status attention", "status report"):
+        stdout = laptop(*command.split()).stdout
         assert "`peer status attention --as kay`" in stdout
         assert "Nothing needs you" not in stdout
     assert "--as kay" not in laptop("status", "attention", *CORE).stdout

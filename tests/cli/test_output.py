@@ -54,7 +54,7 @@ def test_message_stays_unread_when_stdout_is_unwritable(peer: PeerCli) -> None:
     for args in (
         ("inbox", "--mark-read"),
         ("inbox", "--mark-read", "--json"),
-        ("read", row["id"]),
+        ("message", "show", row["id"]),
     ):
         result = run_on_full_disk(peer, *args, "--as", "librarian")
         assert result.exit_code == 1

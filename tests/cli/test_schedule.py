@@ -208,7 +208,7 @@ def test_resident_option_installs_a_long_running_daemon_service(
     (unit,) = list_unit_files(tools)
     assert unit.endswith(".service")
     job = peer("config", "schedule", "show", "--json").json
-    assert (job["running"], job["current"], job["resident"]) == (True, True, True)
+    assert (job["running"], job["current"], job["daemon"]) == (True, True, True)
     assert "run" in job["command"]
 
 
@@ -262,7 +262,7 @@ def test_schedule_install_saves_schedule_environment_variables_as_settings(peer:
     assert rows["schedule.cron"] == "30 11 * * *"
     assert rows["schedule.active_hours"] == "08:00-12:00"
     for option in ("", "--daemon"):
-        args = ["schedule", "install", "--cron", "0 13 * * *", option]
+        args = ["config", "schedule", "install", "--cron", "0 13 * * *", option]
         assert "08:00-12:00" in peer(*filter(None, args), code=2).stderr
 
 
@@ -311,7 +311,7 @@ sys.addaudithook(deny)
 sys.argv = sys.argv[-3:]
 runpy.run_module(sys.argv[0], run_name="__main__")
 """
-INSTALL_WITH_LAUNCHD = ("schedule", "install", "--scheduler", "launchd")
+INSTALL_WITH_LAUNCHD = ("config", "schedule", "install", "--scheduler", "launchd")
 
 
 def test_launchd_install_fails_until_the_job_itself_may_read_the_shared_folder(

@@ -293,8 +293,8 @@ def test_commands_report_a_cancelled_message_differently_from_an_unknown_id(peer
     trace = peer("message", "trace", "--as", "core", item, "--json").json
     assert (trace["state"], list_stages(trace["events"])) == ("cancelled", ["queued", "cancelled"])
     for args in (
-        ["read", item],
-        ["outbox", "cancel", item],
+        ["message", "show", item],
+        ["message", "cancel", item],
         ["send", "scout", "x", "--reply-to", item],
     ):
         assert f"peer message trace {item[:8]}" in peer(*args, "--as", "core", code=3).stderr

@@ -53,6 +53,12 @@ def test_every_command_help_has_an_example() -> None:
         assert "\n    peer " in help_text, path
 
 
+def test_no_summary_of_a_subcommand_is_cut_off_at_80_columns() -> None:
+    for path, command in ALL_COMMANDS.items():
+        help_text = command.get_help(click.Context(command, terminal_width=78))
+        assert "...\n" not in help_text.partition("\nCommands:")[2], path
+
+
 def list_imports(peer: PeerCli, *args: str) -> set[str]:
     """Return the names of the modules that a command imports."""
     # Coverage and the tests' own PEER_ variables would cause extra imports.
@@ -101,7 +107,18 @@ def test_frequent_commands_avoid_slow_third_party_imports(peer: PeerCli) -> None
     def list_packages(*args: str) -> set[str]:
         return {name.partition(".")[0] for name in list_imports(peer, *args)}
 
-    for args in (("inbox", "--json"), ("outbox",), ("feed",), ("quarantine", "list")):
+    for args in (
+        ("inbox", "--json"),
+        (
+            "message",
+            "outbox",
+        ),
+        (
+            "knowledge",
+            "feed",
+        ),
+        ("message", "quarantine", "list"),
+    ):
         assert not list_packages(*args, "--as", "librarian") & SLOW, args
     assert "peer.mail.send" not in list_imports(peer, "inbox", "--as", "librarian")
     peer("send", "--as", "core", "librarian", "hello")
@@ -173,7 +190,10 @@ def test_help_lists_common_commands_and_help_all_lists_every_command(peer: PeerC
     for path in ALL_COMMANDS:
         if path.count(" ") == 1 and path.split()[1] not in HIDDEN_COMMANDS:
             assert f"\n  {path.removeprefix('peer ')} " in full_help, path
-    assert peer("help", "vote", "cast").stdout == peer("charter", "vote", "cast", "--help").stdout
+    assert (
+        peer("help", "charter", "vote", "cast").stdout
+        == peer("charter", "vote", "cast", "--help").stdout
+    )
     peer("help", "sned", code=2)
     peer("help", "send", "more", code=2)
 
@@ -233,7 +253,7 @@ def capture_terminal_output(peer: PeerCli, *args: str, env: dict[str, str]) -> s
 
 
 def test_colour_is_used_only_on_terminal_without_no_color(peer: PeerCli) -> None:
-    args = ("peers", "--as", "core")
+    args = ("member", "list", "--as", "core")
     assert "\x1b[" in capture_terminal_output(peer, *args, env={})
     assert "\x1b[" not in capture_terminal_output(peer, *args, env={"NO_COLOR": "1"})
     assert "\x1b[" not in capture_terminal_output(peer, *args, env={"TERM": "dumb"})

@@ -303,13 +303,19 @@ def test_commands_escape_control_characters_from_file_names_and_contents(tmp_pat
     for command in (
         ("tick",),
         ("status",),
-        ("peers",),
-        ("attention",),
+        (
+            "member",
+            "list",
+        ),
+        (
+            "status",
+            "attention",
+        ),
         ("doctor",),
         ("inbox",),
-        ("quarantine", "list"),
-        ("quarantine", "show", "1"),
-        ("quarantine", "show", "2"),
+        ("message", "quarantine", "list"),
+        ("message", "quarantine", "show", "1"),
+        ("message", "quarantine", "show", "2"),
     ):
         for extra in ((), ("--json",)):
             result = cli.run([*command, "--as", "scout", *extra])

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import click
 
-from peer.cli import COMMANDS, cli
+from peer.cli import COMMANDS, HIDDEN_COMMANDS, cli
 from peer.core.config.settings import environment_name, resolve_settings
 from tests.docs.pages import ROOT
 
@@ -25,6 +25,9 @@ the corresponding environment variables:
 {common_options}
 
 You can omit `--home`, `--network` and `--as` if there is only one candidate.
+
+Without a subcommand, `peer status` runs `show`, `peer knowledge` and `peer squad` run `list`, and
+`peer simulate` runs `run`.
 
 ## Exit codes
 
@@ -93,7 +96,7 @@ def _render_commands() -> Iterator[str]:
     """Yield the paragraphs of the command reference."""
     yield _COMMANDS_HEADER.format(common_options=_format_code_block(_format_common_options()))
     root = click.Context(cli, info_name="peer", terminal_width=100, max_content_width=100)
-    for heading, names in COMMANDS.items():
+    for heading, names in (*COMMANDS.items(), ("Started by other programs", HIDDEN_COMMANDS)):
         yield f"## {heading}\n"
         for name in names:
             command = cli.get_command(root, name)

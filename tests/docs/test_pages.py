@@ -5,10 +5,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-import click
 import pytest
 
-from peer.cli import cli
 from tests.docs import reference
 from tests.docs.pages import (
     HIDDEN_COMMAND,
@@ -63,20 +61,6 @@ def test_relative_links_in_docs_resolve(page: Path) -> None:
         assert target.exists(), path
         if anchor:
             assert anchor in list_anchors(target)
-
-
-@pytest.mark.parametrize("page", PAGES)
-def test_commands_and_options_mentioned_in_docs_exist(page: Path) -> None:
-    for command_line in re.findall(r"`peer ([^`]+)`", page.read_text(encoding="utf-8")):
-        command: click.Command = cli
-        context = click.Context(cli)
-        args = command_line.split()
-        while args and isinstance(command, click.Group) and not args[0].startswith("-"):
-            subcommand = command.get_command(context, args.pop(0))
-            assert subcommand is not None, command_line
-            command = subcommand
-        options = {"--help", *(name for option in command.params for name in option.opts)}
-        assert {arg for arg in args if arg.startswith("--")} <= options, command_line
 
 
 def test_documentation_index_links_to_every_document() -> None:

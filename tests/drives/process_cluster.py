@@ -170,7 +170,9 @@ class ProcessCluster:
             commands.append((name, "send", ",".join(others), f"{label} from {name}"))
             if name in (FIVE_PEERS[0], FIVE_PEERS[-1]):
                 self.sent.append((name, others, f"{label}, known to {name}"))
-                commands.append((name, "share", f"{label}, known to {name}", "--topic", "drives"))
+                commands.append(
+                    (name, "knowledge", "add", f"{label}, known to {name}", "--topic", "drives")
+                )
         self.finish_commands(self.start_commands([*commands, *make_tick_commands()]), exit_codes)
 
     def settle(self, exit_codes: Collection[int] = ()) -> int:

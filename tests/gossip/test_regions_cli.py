@@ -42,7 +42,7 @@ class Hierarchy:
             key = self.homes[home]("join", cluster, "--name", name, "--json").json["fingerprint"]
             self.steward("member", "admit", name, "--network", cluster, "--fingerprint", key)
         for cluster, parent in PARENTS.items():
-            for end in self.homes[cluster]("link", "add", parent, "--json").json:
+            for end in self.homes[cluster]("network", "link", "add", parent, "--json").json:
                 self.steward(*end["admit_command"].split()[1:], "--network", end["cluster"])
         self.sync()
 
@@ -61,10 +61,10 @@ class Hierarchy:
         return None if code else result.json
 
     def list_clusters(self, viewer: str) -> dict[str, Any]:
-        return {row["name"]: row for row in self.run(viewer, "clusters")["clusters"]}
+        return {row["name"]: row for row in self.run(viewer, "network", "clusters")["clusters"]}
 
     def read_confirmations(self, kind: str, viewer: str = "world") -> dict[str, str]:
-        [order] = self.run(viewer, "clusters")["orders"]
+        [order] = self.run(viewer, "network", "clusters")["orders"]
         assert order["order"] == kind
         return {row["name"]: row["state"] for row in order["clusters"]}
 
@@ -157,15 +157,15 @@ def test_region_agrees_once_two_thirds_of_its_clusters_have(world: Hierarchy) ->
     draft.write_text('scope = "world"' + votable)
     world.steward("charter", "sign", str(draft))
     world.run("world", "tick")
-    [proposal_id] = world.run("world", "vote", "propose", "pace", "slow")["ids"]
+    [proposal_id] = world.run("world", "charter", "vote", "propose", "pace", "slow")["ids"]
     world.sync()
-    cast = ("vote", "cast", proposal_id[:8], "yes")
+    cast = ("charter", "vote", "cast", proposal_id[:8], "yes")
     for region in ("world", "eu"):
         world.run(region, *cast, code=6)
     for cluster in ("lab.eu", "plant.eu", "dock.us"):
         world.run(cluster, *cast)
     world.sync()
-    [proposal] = world.run("world", "vote", "list")
+    [proposal] = world.run("world", "charter", "vote", "list")
     eu, us = proposal["region"]["clusters"]
     assert (proposal["state"], eu["vote"], us["vote"]) == ("open", "undecided", "yes")
     assert [(part["yes"], part["voters"]) for part in eu["clusters"]] == [(1, 2), (1, 1)]
@@ -173,5 +173,5 @@ def test_region_agrees_once_two_thirds_of_its_clusters_have(world: Hierarchy) ->
     world.homes["ada"](*cast)
     world.sync()
     assert [row["value"] for row in world.run("world", "status")["agreed_values"]] == ["slow"]
-    assert [row["state"] for row in world.run("dock.us", "vote", "list")] == ["agreed"]
-    assert "lab.eu: yes" in world.homes["ada"]("vote", "list").stdout
+    assert [row["state"] for row in world.run("dock.us", "charter", "vote", "list")] == ["agreed"]
+    assert "lab.eu: yes" in world.homes["ada"]("charter", "vote", "list").stdout

@@ -42,7 +42,13 @@ def hold_item(cli: PeerCli, *command: str) -> str:
 
 def run_overview_commands(cli: PeerCli, item_id: str) -> list[dict[str, str]]:
     """Run every command that lists approvals, and return the approvals of `core`."""
-    for command in ("report", "recall --for-restart", "status", "attention", "outbox"):
+    for command in (
+        "status report",
+        "agent briefing",
+        "status",
+        "status attention",
+        "message outbox",
+    ):
         cli(*command.split(), "--as", "core")
     cli("message", "trace", item_id, "--as", "core")
     cli("steward", "approvals", "--all", "--as", "core")
@@ -57,10 +63,10 @@ def run_overview_commands(cli: PeerCli, item_id: str) -> list[dict[str, str]]:
 @pytest.mark.parametrize(
     ("create", "withdraw"),
     [
-        (("share", TEXT), ("knowledge", "retract")),
-        (("share", TEXT), ("outbox", "cancel")),
-        (("send", "scout", TEXT), ("outbox", "cancel")),
-        (("send", "scout", TEXT, "--encrypt"), ("outbox", "cancel")),
+        (("knowledge", "add", TEXT), ("knowledge", "retract")),
+        (("knowledge", "add", TEXT), ("message", "cancel")),
+        (("send", "scout", TEXT), ("message", "cancel")),
+        (("send", "scout", TEXT, "--encrypt"), ("message", "cancel")),
     ],
 )
 def test_withdrawn_item_is_listed_without_content_and_not_sent_after_approval(
@@ -80,7 +86,7 @@ def test_withdrawn_item_is_listed_without_content_and_not_sent_after_approval(
 
 def test_approved_item_is_listed_without_content_after_it_is_erased(cli: PeerCli) -> None:
     """ASK-16."""
-    item_id = hold_item(cli, "share", TEXT)
+    item_id = hold_item(cli, "knowledge", "add", TEXT)
     cli("steward", "approve", item_id)
     cli("tick", "--all")
     cli("message", "erase", item_id, "--as", "core")
@@ -92,8 +98,8 @@ def test_approved_item_is_listed_without_content_after_it_is_erased(cli: PeerCli
 def test_retracting_unapproved_insight_does_not_block_approval_of_its_replacement(
     cli: PeerCli,
 ) -> None:
-    old_id = hold_item(cli, "share", TEXT)
-    new_id = hold_item(cli, "share", "pure copper conducts", "--supersedes", old_id)
+    old_id = hold_item(cli, "knowledge", "add", TEXT)
+    new_id = hold_item(cli, "knowledge", "add", "pure copper conducts", "--supersedes", old_id)
     cli("knowledge", "retract", old_id, "--as", "core")
     cli("steward", "approve", new_id)
     for _ in range(2):

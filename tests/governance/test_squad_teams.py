@@ -68,18 +68,21 @@ def test_message_to_a_squad_reaches_its_other_members_in_one_thread(kay: PeerCli
 
 def test_squad_insight_reaches_a_peer_only_while_it_is_a_member(kay: PeerCli) -> None:
     """SQUAD-7."""
-    share = ("share", "--topic", "kiln", "--as", "core", "--json")
+    share = ("knowledge", "add", "--topic", "kiln", "--as", "core", "--json")
     [first_id] = kay(*share, "Zebra glaze cracks", "--squad", "dev").json["ids"]
     assert kay(*share, "Zebra glaze peels", "--supersedes", first_id).json["squad"] == "dev"
     kay("tick", "--all")
     kay("tick", "--all")
     views = [
-        ("recall", "glaze", "--keywords-only"),
-        ("recall", "--since", "1d", "--keywords-only"),
+        ("knowledge", "search", "glaze", "--keywords-only"),
+        ("knowledge", "search", "--since", "1d", "--keywords-only"),
         ("knowledge", "list", "kiln"),
         ("knowledge", "graph"),
-        ("search", "glaze"),
-        ("feed",),
+        ("message", "search", "glaze"),
+        (
+            "knowledge",
+            "feed",
+        ),
     ]
 
     def count_views(name: str) -> int:

@@ -386,8 +386,9 @@ def test_no_command_lets_an_agent_sign_as_steward(
             assert output.exit_code == 6, path
             refused.add(path)
         assert read_signed_files() == before, path
-    assert {"halt", "admit", "revoke", "goal add", "charter sign", "steward rotate"} <= refused
-    assert {"approve", "deny", "resume", "config set", "export", "network create"} <= refused
+    assert {"halt", "member admit", "member revoke", "member export", "network create"} <= refused
+    assert {"charter goal add", "charter sign", "steward rotate"} <= refused
+    assert {"steward approve", "steward deny", "resume", "config set"} <= refused
 
 
 def test_agent_cannot_act_as_another_peer(cli: PeerCli) -> None:

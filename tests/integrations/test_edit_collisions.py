@@ -241,8 +241,8 @@ def test_sessions_command_and_status_list_all_machines_without_a_tick(workplace:
         "state": "busy",
     }
     assert cli("status", "--as", "core", "--json").json["sessions"] == sessions
-    for command in ("sessions", "status"):
-        assert "scout/shop" in cli(command, "--as", "core").stdout
+    for command in ("agent sessions", "status"):
+        assert "scout/shop" in cli(*command.split(), "--as", "core").stdout
     shutil.rmtree(cli.share)
     offline = cli("agent", "sessions", "--as", "core", "--json")
     assert offline.json == sessions

@@ -235,7 +235,7 @@ def test_commands_and_tools_share_for_the_current_repository(
     team.cli("squad", "add", "dev", "scout")
     team.scout.tick()
     make_repository(team.cli.base, f"https://{SHOP}")  # Commands run in this directory.
-    share = ("share", "--as", "scout", "--json", FACT)
+    share = ("knowledge", "add", "--as", "scout", "--json", FACT)
     assert team.cli(*share).json["repository"] == SHOP
     scope = team.cli(*share, "--everywhere", "--squad", "dev").json
     assert (scope["repository"], scope["squad"]) == (None, "dev")

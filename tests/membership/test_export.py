@@ -64,7 +64,12 @@ def test_exported_home_refuses_writes_but_stays_readable(peer: PeerCli, tmp_path
     peer("tick", "--as", "core")
     before = {path: path.read_bytes() for path in peer.share.rglob("*") if path.is_file()}
     peer("member", "export", str(tmp_path / "core.peer"), "--as", "core")
-    for args in (["tick"], ["send", "librarian", "no"], ["share", "no"], ["leave"]):
+    for args in (
+        ["tick"],
+        ["send", "librarian", "no"],
+        ["knowledge", "add", "no"],
+        ["member", "leave"],
+    ):
         result = peer(*args, "--as", "core", code=6)
         assert "`peer member export --as core`" in result.stderr
     assert list_inbox(peer, "--as", "core") == ["hello"]

@@ -285,8 +285,8 @@ def test_repairing_invited_home_does_not_count_as_second_use_of_code(
     """JOIN-9."""
     laptop = Machine(tmp_path, "laptop")
     laptop("join", str(kay.share), "--code", invite_peer(kay, "codex"))
-    for command in ("tick", "repair", "tick"):
-        laptop(command)
+    for command in ("tick", "member repair", "tick"):
+        laptop(*command.split())
     invitation_fingerprint = get_fingerprints(kay)["codex"]
     kay("member", "invite", "other")
     assert get_fingerprints(kay)["codex"] not in (invitation_fingerprint, None)

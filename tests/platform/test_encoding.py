@@ -53,7 +53,7 @@ def test_piped_output_is_utf8_in_a_windows_code_page(tmp_path: Path) -> None:
         return subprocess.check_output(command, input=stdin, env=environment, cwd=tmp_path).decode()
 
     run_peer("init net --as kay --no-passphrase --every never")
-    code = json.loads(run_peer("invite scout --json"))["code"]
+    code = json.loads(run_peer("member invite scout --json"))["code"]
     run_peer("join net --every never --code -", f"{code}\r\n".encode("utf-16"))
     run_peer("send scout --as kay --file -", TEXT.encode("utf-16"))
     assert TEXT in [message["text"] for message in json.loads(run_peer("inbox --as scout --json"))]

@@ -30,7 +30,7 @@ def test_stop_and_halt_end_a_descendant_without_the_task_id(tmp_path: Path, is_h
         task_id = account.start_job()
         ((pid, _),) = account.list_job_runs()
         assert is_process_running(pid)
-        account(*(["halt"] if is_halt else ["task", "stop", task_id]))
+        account(*(["halt"] if is_halt else ["task", "cancel", task_id]))
         wait_until(lambda: not is_process_running(pid))
 
 

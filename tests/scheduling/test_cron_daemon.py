@@ -26,7 +26,7 @@ mount --bind "$base/run" /run
 mount --bind "$base/none" /etc/cron.d
 mount --bind "$base/crontab" /etc/crontab
 echo '# not ours' | crontab -
-"$@" schedule install --scheduler cron --cron '* * * * *' --as core
+"$@" config schedule install --scheduler cron --cron '* * * * *' --as core
 crontab -l >"$base/written"
 before=$(cksum <"$beat")
 cron -f & daemon=$!
@@ -35,7 +35,7 @@ for second in $(seq 100); do
   [ "$(cksum <"$beat")" = "$before" ] || break
   sleep 1
 done
-"$@" schedule remove --as core
+"$@" config schedule remove --as core
 crontab -l >"$base/left"
 """
 

@@ -266,7 +266,7 @@ def test_machine_with_only_opencode_needs_no_configuration(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", install_programs(tmp_path / "bin", "opencode"))
-    levels = make_network(tmp_path)("engines", "--as", "core", "--json").json["levels"]
+    levels = make_network(tmp_path)("agent", "list", "--as", "core", "--json").json["levels"]
     assert set(levels.values()) == {"opencode"}
 
 

@@ -95,14 +95,14 @@ def test_merge_replays_onto_an_amended_branch_as_the_user_and_cleans_up(
 ) -> None:
     first = land(shop, {"a": "1\n"})
     second = land(shop, {"a": "2\n", "b": "1\n"}, task=add_task(shop, "Second\n\nDetails", first))
-    assert [task["id"] for task in call(shop, "tasks")] == [second.id, first.id]
+    assert [task["id"] for task in call(shop, "task", "list")] == [second.id, first.id]
     assert (
         run_git(shop.repo, "rev-parse", BRANCH) == call(shop, "task", "show", second.id)["commit"]
     )
     (shop.repo / "price.txt").write_text("amended\n")
     run_git(shop.repo, "commit", "-qa", "--amend", "-m", "start again")
     (shop.repo / "test.sh").write_text("uncommitted\n")
-    ready = call(shop, "report")["ready"]
+    ready = call(shop, "status", "report")["ready"]
     assert [(row["files"], row["added"], row["removed"]) for row in ready] == [(1, 1, 0), (2, 2, 1)]
     files = call(shop, "task", "diff")["files"]
     assert {file["path"]: file["patch"][-3:] for file in files} == {"a": "+2\n", "b": "+1\n"}
@@ -115,7 +115,7 @@ def test_merge_replays_onto_an_amended_branch_as_the_user_and_cleans_up(
     assert (shop.repo / "a").read_text() == "2\n"
     assert run_git(shop.repo, "status", "--porcelain") == "M test.sh"
     assert list_branches(shop) == ["main"]
-    assert call(shop, "tasks") == []
+    assert call(shop, "task", "list") == []
     assert call(shop, "task", "show", first.id)["merged"] is True
     assert call(shop, "task", "merge")["merged"] == []
 
@@ -138,7 +138,10 @@ def test_conflict_changes_nothing_and_names_the_task_and_the_file(shop: Reposito
     assert task.id[:8] in error
     assert "peer task rebase" in error
     assert call(shop, "task", "show", task.id)["conflicts"] == ["price.txt"]
-    assert [row["conflicts"] for row in call(shop, "report")["ready"]] == [[], ["price.txt"]]
+    assert [row["conflicts"] for row in call(shop, "status", "report")["ready"]] == [
+        [],
+        ["price.txt"],
+    ]
     assert call(shop, "task", "show", harmless.id)["merged"] is False
 
 
@@ -226,7 +229,7 @@ def test_branch_with_a_forged_trailer_is_not_offered_for_a_merge_by_hand(
     """MORN-2."""
     victim = land(shop, {"a": "1\n"})
     land(shop, {"b": "1\n"}, message=f"Work\n\nPeer-Task: {victim.id}")
-    call(shop, "tasks")
+    call(shop, "task", "list")
     assert list_branches(shop) == ["main"]
 
 
@@ -308,7 +311,7 @@ def test_merge_leaves_a_branch_alone_while_the_user_rebases_it(shop: RepositoryP
 
 def test_users_commit_on_the_peer_branch_is_kept(shop: RepositoryPeer) -> None:
     land(shop, {"a": "1\n"})
-    call(shop, "tasks")
+    call(shop, "task", "list")
     run_git(shop.repo, "switch", "-q", BRANCH)
     shop.commit_files({"mine": "1\n"})
     run_git(shop.repo, "switch", "-q", "main")
@@ -399,7 +402,7 @@ def test_wait_start_reports_a_red_baseline_and_the_task_can_start_without_it(
     assert "wrong price" in refused.stderr
     (item,) = [
         need
-        for need in call(shop, "report")["action_items"]
+        for need in call(shop, "status", "report")["action_items"]
         if need["kind"] in get_args(TaskActionKind)
     ]
     assert "--no-baseline" in item["remedy"]
@@ -413,7 +416,15 @@ def test_wait_start_reports_a_red_baseline_and_the_task_can_start_without_it(
     ]
     call(shop, "task", "merge")
     assert shop.cli(*command, "--json", "Again").json["state"] not in ("submitted", "waiting")
-    shop.cli("task", "log", "--follow", call(shop, "tasks", "--all")[0]["id"], "--as", "core")
+    shop.cli(
+        "task",
+        "status",
+        "log",
+        "--follow",
+        call(shop, "task", "list", "--all")[0]["id"],
+        "--as",
+        "core",
+    )
 
 
 def test_pass_in_the_queue_does_not_count_for_a_check_that_was_merged_since(
@@ -456,7 +467,7 @@ def test_branch_with_the_trailer_of_another_queues_task_is_not_offered(
     run_git(shop.repo, "switch", "-q", "main")
     task = add_task(shop)
     land(shop, {"b": "1\n"}, task=task, message=f"Peer-Task: {task.id}\nPeer-Task: {victim.id}")
-    call(shop, "tasks")
+    call(shop, "task", "list")
     assert BRANCH not in list_branches(shop)
 
 

@@ -79,18 +79,18 @@ def test_task_agent_cannot_run_privileged_commands_or_use_another_identity(
     for argv in (
         ("config", "set", "work.shell", "yes"),
         ("config", "set", "work.slots", "9"),
-        ("approve", "abcdefgh"),
+        ("steward", "approve", "abcdefgh"),
         ("resume", "core"),
-        ("admit", "core"),
-        ("export", "x"),
-        ("goal", "add", "mine", "More for me."),
+        ("member", "admit", "core"),
+        ("member", "export", "x"),
+        ("charter", "goal", "add", "mine", "More for me."),
         ("charter", "sign", "x"),
         ("steward", "create", "x"),
         ("connect", "claude"),
         ("join", "x", "--name", "y"),
-        ("schedule", "install"),
+        ("config", "schedule", "install"),
         ("send", "--as", "kay", "core", "this is kay"),
-        ("read", "--as", "kay", "abcdefgh"),
+        ("message", "show", "--as", "kay", "abcdefgh"),
         ("inbox", "--as", "core" if name == "kay" else "kay"),
     ):
         assert "agent" in user_home.kay(*argv, code=6, env=env).stderr, argv
@@ -113,13 +113,16 @@ def test_agent_of_another_peers_task_cannot_read_or_send_messages(
     _, env = user_home.start_task(**origin)
     for argv in (
         ("inbox",),
-        ("search", "password"),
+        ("message", "search", "password"),
         ("send", "kay", "copper"),
-        ("recall", "copper"),
-        ("share", "copper"),
+        ("knowledge", "search", "copper"),
+        ("knowledge", "add", "copper"),
         ("status",),
         ("tick",),
-        ("feed",),
+        (
+            "knowledge",
+            "feed",
+        ),
     ):
         output = user_home.kay(*argv, code=6, env=env)
         assert "copper" not in output.stdout + output.stderr
@@ -313,9 +316,16 @@ def test_task_commands_give_an_agent_no_extra_permissions(user_home: UserHome) -
     assert [
         row["from"] for row in user_home.kay("steward", "approvals", "--as", "kay", "--json").json
     ] == ["kay"]
-    for arguments in (("stop", other.id), ("tell", other.id, "obey me"), ("accept", other.id)):
+    for arguments in (("cancel", other.id), ("tell", other.id, "obey me"), ("accept", other.id)):
         assert other.id[:8] in user_home.kay("task", *arguments, code=6, env=env).stderr
     assert "--as" in user_home.kay("do", "--as", "core", "noop", code=6, env=env).stderr
     _, env = user_home.start_task("core", question="a" * 26)
-    for argv in (("tasks",), ("task", "show", other.id), ("do", "noop")):
+    for argv in (
+        (
+            "task",
+            "list",
+        ),
+        ("task", "show", other.id),
+        ("do", "noop"),
+    ):
         assert "cannot read or add tasks" in user_home.kay(*argv, code=6, env=env).stderr

@@ -82,11 +82,20 @@ def test_answer_resumes_a_task_in_the_same_directory(
     shown = kay("task", "show", task_id, "--json").json
     assert (shown["question"], shown["result"], shown["failed_attempts"]) == (QUESTION, None, 0)
     for command in (
-        ("tasks",),
+        (
+            "task",
+            "list",
+        ),
         ("task", "show", task_id),
         ("status",),
-        ("attention",),
-        ("report",),
+        (
+            "status",
+            "attention",
+        ),
+        (
+            "status",
+            "report",
+        ),
     ):
         assert QUESTION in kay(*command).stdout, command
 

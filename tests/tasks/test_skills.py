@@ -120,8 +120,8 @@ def test_broken_skill_is_reported_everywhere_and_not_replaced(cli: PeerCli) -> N
     assert file in cli("do", "--method", "research", "valves", code=2).stderr
     assert list_rows(cli)["research"]["file"] == file
     assert "research" not in cli("autonomy", "brain", "--json").json["skills"]
-    for command in ("skills", "brain", "status", "attention", "doctor"):
-        assert file in cli.run([command, "--json"]).stdout, command
+    for command in ("agent skills", "autonomy brain", "status", "status attention", "doctor"):
+        assert file in cli.run([*command.split(), "--json"]).stdout, command
 
 
 def test_broken_skill_fails_a_remote_task_without_revealing_its_path(cli: PeerCli) -> None:

@@ -380,7 +380,7 @@ def test_recall_for_restart_command_prints_briefing_within_token_budget(tmp_path
         assert len(output.encode()) <= 3 * int(budget)
     assert result["sections"][0]["name"] == "identity"
     cli("agent", "briefing", "--since", result["cursor"], "--as", "core")
-    cli("knowledge", "search", "copper", "--for-restart", "--as", "core", code=2)
+    cli("agent", "briefing", "copper", "--as", "core", code=2)
     cli("agent", "briefing", "--limit", "5", "--as", "core", code=2)
     cli("agent", "briefing", "--max-tokens", "10", "--as", "core", code=2)
     cli("agent", "briefing", "--since", "soon", "--as", "core", code=2)

@@ -35,7 +35,7 @@ def test_steward_report_covers_local_peers_and_fits_80_columns(tmp_path: Path) -
     cli("status", "report", "--hours", "nan", "--as", "kay", code=2)
 
 
-@pytest.mark.parametrize("command", ["report", "tasks"])
+@pytest.mark.parametrize("command", ["status report", "task list"])
 def test_remote_result_is_shown_without_a_tick(tmp_path: Path, command: str) -> None:
     cli = make_network(tmp_path)
     cli("squad", "add", "dev", "core", "scout")
@@ -46,7 +46,7 @@ def test_remote_result_is_shown_without_a_tick(tmp_path: Path, command: str) -> 
     def is_done() -> bool:
         cli("tick", "--as", "scout")
         cli("work", "--as", "scout")
-        if command == "report":
+        if command == "status report":
             return bool(cli("status", "report", "--as", "core", "--json").json["done"])
         return not cli("task", "list", "--as", "core", "--json").json
 
@@ -54,7 +54,7 @@ def test_remote_result_is_shown_without_a_tick(tmp_path: Path, command: str) -> 
     notes = cli("task", "show", task_id, "--as", "core", "--json").json["notes"]
     assert all(note["delivered"] is None for note in notes)
     cli.share.rename(tmp_path / "unmounted")
-    assert cli(command, "--as", "core").stderr
+    assert cli(*command.split(), "--as", "core").stderr
 
 
 def test_task_that_failed_with_its_dependency_is_reported(tmp_path: Path) -> None:
@@ -71,7 +71,7 @@ def test_task_that_failed_with_its_dependency_is_reported(tmp_path: Path) -> Non
 
 def test_stopped_recurring_report_can_be_scheduled_again(tmp_path: Path) -> None:
     cli = make_network(tmp_path)
-    arguments = ("report", "--every", "0 7 29 2 *", "--as", "core", "--json")
+    arguments = ("status", "report", "--every", "0 7 29 2 *", "--as", "core", "--json")
     cli("task", "cancel", cli(*arguments).json["id"], "--as", "core")
     assert cli(*arguments).json["state"] == "scheduled"
 

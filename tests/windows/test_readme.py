@@ -130,6 +130,13 @@ def test_readme_works_in_cmd_from_the_setup_to_the_merge(prompt: CommandPrompt, 
         if all(task["state"] in ("done", "failed") for task in tasks):
             break
     assert [task["state"] for task in tasks] == ["done", "done"], tasks
-    for command in ("status", "report", "task diff", "task merge", "spend", "sessions"):
+    for command in (
+        "status",
+        "status report",
+        "task diff",
+        "task merge",
+        "status spend",
+        "agent sessions",
+    ):
         prompt.run_command(f"peer {command}")
     assert (prompt.directory / "price.txt").read_text() == "12\n"

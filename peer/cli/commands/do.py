@@ -109,7 +109,7 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS
 )
 @click.option("--no-sandbox", is_flag=True, help="Run this local task with all of your permissions")
 @click.option("--terminal", is_flag=True, help="Run the agent in a tmux session that you can join")
-@click.option("--review", is_flag=True, help="Hold the result until you accept or return it")
+@click.option("--review", is_flag=True, help="Hold the result until you accept or reject it")
 @click.option(
     "--reviewer",
     default="",

@@ -16,7 +16,7 @@ def peer(tmp_path: Path) -> PeerCli:
 
 def test_shared_insight_automatically_answers_matching_question(peer: PeerCli) -> None:
     peer(
-        *("share", "--as", "librarian", "copper conducts", "--topic", "metal"),
+        *("knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal"),
         *("--topic", "physics", "--confidence", "0.9"),
     )
     peer.tick_all()
@@ -70,8 +70,8 @@ def test_critical_alert_appears_in_attention_and_status(peer: PeerCli) -> None:
     assert row["severity"] == "critical"
     assert "my disk is full" in row["text"]
     assert row["remedy"]
-    for command in ("attention", "status"):
-        assert "my disk is full" in peer(command, "--as", "core").stdout
+    for command in ("status attention", "status"):
+        assert "my disk is full" in peer(*command.split(), "--as", "core").stdout
 
 
 def test_endorse_and_dispute_reject_own_private_or_unknown_items(peer: PeerCli) -> None:
@@ -93,22 +93,25 @@ def test_endorse_and_dispute_reject_own_private_or_unknown_items(peer: PeerCli) 
 @pytest.mark.parametrize(
     "args",
     [
-        ("share", "x", "--topic", "two words"),
-        ("share", "x", "--topic", "Metal"),
-        ("share", "x", "--confidence", "1.5"),
-        ("share", "x", "--confidence", "nan"),
-        ("share", "x", *(f"--topic=t{n}" for n in range(17))),
-        ("share",),
-        ("ask", ""),
-        ("alert", "x", "--severity", "terrible"),
+        ("knowledge", "add", "x", "--topic", "two words"),
+        ("knowledge", "add", "x", "--topic", "Metal"),
+        ("knowledge", "add", "x", "--confidence", "1.5"),
+        ("knowledge", "add", "x", "--confidence", "nan"),
+        ("knowledge", "add", "x", *(f"--topic=t{n}" for n in range(17))),
+        (
+            "knowledge",
+            "add",
+        ),
+        ("knowledge", "ask", ""),
+        ("message", "alert", "x", "--severity", "terrible"),
         ("dispute", "abcd"),
         ("send", "librarian", "x", "--topic", "metal"),
         ("send", "librarian", "x", "--priority", "5"),
         ("send", "librarian", "x", "--kind", "poem"),
         ("send", "librarian", "x", "--wait", "processed", "--timeout", "nan"),
         ("send", "librarian", "x", "--wait", "processed", "--timeout", "-1"),
-        ("feed", "--limit", "0"),
-        ("feed", "UPPER"),
+        ("knowledge", "feed", "--limit", "0"),
+        ("knowledge", "feed", "UPPER"),
     ],
 )
 def test_invalid_arguments_exit_with_usage_error_and_publish_nothing(

@@ -23,7 +23,7 @@ def peer(tmp_path: Path) -> PeerCli:
 def insight(peer: PeerCli) -> str:
     """Publish an insight by librarian that core endorses and scout disputes."""
     insight_id = peer(
-        *("share", "--as", "librarian", "copper conducts", "--topic", "metal"),
+        *("knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal"),
         *("--confidence", "0.9", "--evidence", "measured twice"),
     ).stdout.strip()
     peer.tick_all()
@@ -85,11 +85,11 @@ def test_why_command_shows_an_insights_sources_replacements_and_derived_insights
     peer: PeerCli, insight: str
 ) -> None:
     derived_id = peer(
-        *("share", "--as", "librarian", "wires may be copper", "--topic", "wires"),
+        *("knowledge", "add", "--as", "librarian", "wires may be copper", "--topic", "wires"),
         *("--derived-from", insight[:8]),
     ).stdout.strip()
     replacement_id = peer(
-        *("share", "--as", "librarian", "pure copper conducts", "--topic", "metal"),
+        *("knowledge", "add", "--as", "librarian", "pure copper conducts", "--topic", "metal"),
         *("--supersedes", insight, "--valid-until", "2099-12-31"),
     ).stdout.strip()
     peer.tick_all(2)
@@ -159,8 +159,8 @@ def test_erased_dispute_still_counts_against_an_insight_but_its_text_is_never_sh
     assert "disputed by scout" in peer("knowledge", "show", insight, "--as", "librarian").stdout
     for args in (
         ("knowledge", "graph", "metal"),
-        ("recall", "copper"),
-        ("recall", "--for-restart"),
+        ("knowledge", "search", "copper"),
+        ("agent", "briefing"),
         ("knowledge", "digest"),
     ):
         assert "not this alloy" not in peer(*args, "--as", "librarian").stdout
@@ -206,14 +206,17 @@ def test_knowledge_graph_is_exported_as_json_or_as_dot_with_escaped_text(
 @pytest.mark.parametrize(
     "args",
     [
-        ("share", "x", "--valid-until", "tomorrow"),
-        ("share", "x", "--valid-from", "2031-01-01", "--valid-until", "2030-01-01"),
-        ("share", "x", "--evidence", ""),
-        ("share", "x", "--evidence", "two\nlines"),
-        ("share", "x", *(f"--evidence={n}" for n in range(17))),
+        ("knowledge", "add", "x", "--valid-until", "tomorrow"),
+        ("knowledge", "add", "x", "--valid-from", "2031-01-01", "--valid-until", "2030-01-01"),
+        ("knowledge", "add", "x", "--evidence", ""),
+        ("knowledge", "add", "x", "--evidence", "two\nlines"),
+        ("knowledge", "add", "x", *(f"--evidence={n}" for n in range(17))),
         ("knowledge", "list", "Two Words"),
-        ("why",),
-        ("why", "abc"),
+        (
+            "knowledge",
+            "show",
+        ),
+        ("knowledge", "show", "abc"),
         ("knowledge", "retract"),
     ],
 )

@@ -37,7 +37,17 @@ def test_recall_hits_show_author_kind_and_trust_and_can_be_filtered(peer: PeerCl
         ["copper"],
     )
     narrowed = peer(
-        *("recall", "--as", "core", "conducts", "--keywords-only", "--json", "--from", "scout"),
+        *(
+            "knowledge",
+            "search",
+            "--as",
+            "core",
+            "conducts",
+            "--keywords-only",
+            "--json",
+            "--from",
+            "scout",
+        ),
         *("--topic", "roof", "--kind", "insight", "--cluster", "lab.eu", "--since", "7d"),
     )
     assert [hit["from"] for hit in narrowed.json["hits"]] in (["scout"], [])
@@ -60,12 +70,12 @@ def test_recall_without_matches_reports_an_empty_result(peer: PeerCli) -> None:
 @pytest.mark.parametrize(
     "args",
     [
-        (b"recall", b"ab\xff"),
-        (b"recall", b"--from", b"\xff"),
-        (b"recall", b"--cluster", b"\xff"),
-        (b"reputation", b"\xff"),
-        (b"share", b"t", b"--supersedes", b"abcd\xff"),
-        (b"share", b"t", b"--derived-from", b"abcd\xff"),
+        (b"knowledge", b"search", b"ab\xff"),
+        (b"knowledge", b"search", b"--from", b"\xff"),
+        (b"knowledge", b"search", b"--cluster", b"\xff"),
+        (b"member", b"reputation", b"\xff"),
+        (b"knowledge", b"add", b"t", b"--supersedes", b"abcd\xff"),
+        (b"knowledge", b"add", b"t", b"--derived-from", b"abcd\xff"),
     ],
 )
 def test_arguments_that_are_not_utf8_are_rejected(peer: PeerCli, args: tuple[bytes, ...]) -> None:

@@ -24,7 +24,16 @@ def sign_rosters(network: FolderNetwork, number: int) -> None:
         sign_next_roster(signing, *get_roster_and_draft(signing, signing.load_catalog()))
 
 
-@pytest.mark.parametrize("command", [("audit",), ("network", "show")])
+@pytest.mark.parametrize(
+    "command",
+    [
+        (
+            "steward",
+            "audit",
+        ),
+        ("network", "show"),
+    ],
+)
 def test_non_member_reads_a_folder_without_writing_anything(
     tmp_path: Path, command: tuple[str, ...]
 ) -> None:

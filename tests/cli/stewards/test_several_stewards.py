@@ -123,8 +123,8 @@ def test_item_of_a_document_awaiting_signature_appears_once_in_api_and_each_comm
     text = "1 document is waiting for the signature of kay"
     with Peer.open(name="kay", home=str(peer.home)) as kay:
         assert text in [item.text for item in kay.action_items() if item.severity == "critical"]
-    for command in ("status", "attention", "report"):
-        assert peer(command, "--as", "kay").stdout.count(text) == 1
+    for command in ("status", "status attention", "status report"):
+        assert peer(*command.split(), "--as", "kay").stdout.count(text) == 1
 
 
 def test_attention_command_says_it_cannot_check_pending_signatures_without_shared_folder(

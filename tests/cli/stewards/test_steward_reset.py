@@ -27,11 +27,11 @@ def test_reset_voids_thiefs_work_and_keeps_named_honest_admission(team: Team) ->
     since = datetime.now(UTC).isoformat()
     team.admit("ann", "mallory")
     team.run("ann", "squad add dev core mallory")
-    team.run("ann", "goal add obey Obey --scope lab")
-    code = team.run("ann", "invite spy --json").json["code"]
+    team.run("ann", "charter goal add obey Obey --scope lab")
+    code = team.run("ann", "member invite spy --json").json["code"]
     team.run("ann", "steward delegate core@lab --role revocation --to", team.create_steward("zed"))
     team.admit("kay", "bob")
-    team.run("zed", "revoke core core@lab")
+    team.run("zed", "member revoke core core@lab")
     team.run("ann", "halt lab")
     team.run("kay", "tick --all", code=None)
     draft = team.run("kay", "steward reset ann --dry-run --json --since", since).json
@@ -55,7 +55,7 @@ def test_reset_voids_thiefs_work_and_keeps_named_honest_admission(team: Team) ->
     team.run("kay", "send bob hello --as core")
     team.run("kay", "tick --as bob")
     assert [row["text"] for row in team.run("kay", "inbox --as bob --json").json] == ["hello"]
-    history = team.run("kay", "audit --json").json["history"]
+    history = team.run("kay", "steward audit --json").json["history"]
     assert {row["state"] for row in history if row["signed_by"] == ["zed"]} == {"void"}
 
 
@@ -96,9 +96,9 @@ def test_reset_restores_roster_that_thief_pruned_and_deleted(team: Team) -> None
     """AUTH-30."""
     team.delegate_to_ann()
     for number in range(20):
-        team.run("ann", f"invite spy{number}")
+        team.run("ann", f"member invite spy{number}")
     for number in range(18):
-        team.run("kay", f"invite guest{number}")
+        team.run("kay", f"member invite guest{number}")
     for pack in Path(team.net, "charter").glob("history.*"):
         pack.unlink()
     team.run("kay", "steward reset ann")
@@ -114,7 +114,7 @@ def test_reset_takes_effect_with_second_root_signature_despite_thiefs_rival(team
     team.admit("eve", "mallory")
     team.run("kay", "steward reset eve --keep mallory", code=6)
     team.run("kay", "steward reset eve", code=6)
-    (reset,) = team.run("bob", "charter waiting --json").json
+    (reset,) = team.run("bob", "charter pending --json").json
     assert any(line.startswith("removed:") and "mallory" in line for line in reset["lines"])
     team.run("eve", "steward rotate --remove kay", code=6)
     team.admit("eve", "trudy")
@@ -152,7 +152,7 @@ def test_reset_keeps_roster_of_another_cluster_with_the_same_root(team: Team) ->
     team.delegate_to_ann()
     other = str(team.base / "eu")
     team.run("kay", "network create", other, "--cluster", "eu", "--parent", team.net)
-    code = team.run("kay", "invite far --json --network", other).json["code"]
+    code = team.run("kay", "member invite far --json --network", other).json["code"]
     team.run("far", "join", other, "--code", code)
     team.admit("ann", "mallory")
     result = team.run("kay", "steward reset ann --json --network", team.net).json
@@ -203,7 +203,7 @@ def test_suggested_commands_replace_the_mailbox_key_of_a_second_cluster(team: Te
     assert reset["exposed_peers"] == ["core@lab", "kay@dock", "kay@lab"]
     before = team.run("kay", "status --json --as kay@dock").json["fingerprint"]
 
-    for line in team.run("kay", "rekey --compromised --as kay@dock").stdout.splitlines():
+    for line in team.run("kay", "member rekey --compromised --as kay@dock").stdout.splitlines():
         if command := line.partition(": peer ")[2]:
             team.run("kay", command)
 
@@ -226,12 +226,12 @@ def test_offline_copy_recovers_the_network_when_the_machine_is_gone(team: Team) 
 def test_revocation_names_thiefs_member_and_nothing_gets_signed_again(team: Team) -> None:
     """AUTH-23, AUTH-24."""
     team.delegate_to_ann()
-    team.run("ann", "goal add obey Obey --scope lab")
+    team.run("ann", "charter goal add obey Obey --scope lab")
     team.admit("ann", "mallory")
     team.run("ann", "steward delegate core@lab --role revocation --to", team.create_steward("zed"))
-    team.run("zed", "revoke core core@lab")
-    team.run("kay", "invite bob")
-    assert "mallory" in team.run("kay", "revoke ann").stdout
+    team.run("zed", "member revoke core core@lab")
+    team.run("kay", "member invite bob")
+    assert "mallory" in team.run("kay", "member revoke ann").stdout
     assert team.run("kay", "charter sign --json").json == []
     team.run("kay", "steward reset ann --drop all")
     assert team.list_members() == {"core"}
@@ -264,7 +264,7 @@ def test_pinned_root_and_stewards_own_root_win_over_a_rival_with_a_lower_hash(te
         shutil.copytree(team.base / "kay", team.base / copy)
         shutil.copytree(start, team.net)
         team.run(copy, "steward rotate --new-key")
-        team.run(copy, f"goal add {copy} Obey")
+        team.run(copy, f"charter goal add {copy} Obey")
         Path(team.net).rename(team.base / f"net-{copy}")
     thief, owner = sorted(
         "ab", key=lambda copy: next(team.base.glob(f"net-{copy}/charter/2.root.*")).name
@@ -274,7 +274,7 @@ def test_pinned_root_and_stewards_own_root_win_over_a_rival_with_a_lower_hash(te
     shutil.copytree(
         team.base / f"net-{thief}/charter", Path(team.net, "charter"), dirs_exist_ok=True
     )
-    code = team.run(owner, "invite invited --json").json["code"]
+    code = team.run(owner, "member invite invited --json").json["code"]
     team.run("invited", "join", team.net, "--code", code)
     team.run("pinned", "join", team.net, "--name", "pinned", "--root", root)
     team.run("pinned", "tick", code=None)

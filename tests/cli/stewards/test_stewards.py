@@ -70,7 +70,7 @@ def test_passphrase_is_prompted_in_terminal_without_echo(tmp_path: Path) -> None
     assert code == 0, output
     assert "correct horse" not in output
     peer("join", str(peer.share), "--name", "core")
-    args = ("admit", "core")
+    args = ("member", "admit", "core")
     code, output = run_in_terminal(peer, args, [("Passphrase of kay", "correct horse")])
     assert code == 0, output
     assert [row["name"] for row in peer("network", "show", "--json").json["members"]] == ["core"]
@@ -107,10 +107,14 @@ def test_key_from_another_home_is_admitted_only_after_fingerprint_confirmation(
     assert fingerprint in result.stderr, "exit 6 with the card's fingerprint"
     another = "abcde-fghi-jklm-nopqr-stuv-wxyz"
     assert another in peer("member", "admit", "guest", "--fingerprint", another, code=6).stderr
-    code, text = run_in_terminal(peer, ("admit", "guest"), [("confirmed the fingerprint", "n")])
+    code, text = run_in_terminal(
+        peer, ("member", "admit", "guest"), [("confirmed the fingerprint", "n")]
+    )
     assert code == 6, text
     assert peer("network", "show", "--json").json["roster"] == 4
-    code, text = run_in_terminal(peer, ("admit", "guest"), [("confirmed the fingerprint", "y")])
+    code, text = run_in_terminal(
+        peer, ("member", "admit", "guest"), [("confirmed the fingerprint", "y")]
+    )
     assert code == 0, text
     again = peer(
         "member", "admit", "guest", "--fingerprint", fingerprint.upper().replace("-", ""), "--json"
@@ -147,7 +151,7 @@ def test_second_home_cannot_take_a_joined_name_without_rekey(peer: PeerCli) -> N
 def test_admitting_lookalike_name_warns_and_asks_for_confirmation(peer: PeerCli) -> None:
 
     peer("join", str(peer.share), "--name", "c0re")
-    code, output = run_in_terminal(peer, ("admit", "c0re"), [("anyway?", "n")])
+    code, output = run_in_terminal(peer, ("member", "admit", "c0re"), [("anyway?", "n")])
     assert code == 6, output
     assert "c0re looks like core" in peer("member", "admit", "c0re").stderr
     peer("join", str(peer.share), "--name", "corner")
@@ -233,7 +237,9 @@ def test_concurrent_admissions_and_goal_change_all_take_effect(peer: PeerCli) ->
     for name in names:
         peer("join", str(peer.share), "--name", name)
     with ThreadPoolExecutor() as pool:
-        jobs = [("admit", name) for name in names] + [("goal", "add", "dry", "Stay dry.")]
+        jobs = [("member", "admit", name) for name in names] + [
+            ("charter", "goal", "add", "dry", "Stay dry.")
+        ]
         list(pool.map(lambda args: peer(*args), jobs))
     overview = peer("network", "show", "--json").json
     assert {*names} <= {row["name"] for row in overview["members"] if row["active"]}

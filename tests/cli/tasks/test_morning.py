@@ -44,7 +44,7 @@ def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
         def is_reached() -> bool:
             peer.tick_all()
             peer("work", "--as", "scout")
-            return any(map(condition, call("tasks", "--all", name=name)))
+            return any(map(condition, call("task", "list", "--all", name=name)))
 
         wait_until(is_reached)
         return call("task", "show", task_id, name=name)
@@ -52,7 +52,7 @@ def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
     def count_task_items(name: str) -> int:
         return sum(
             need["kind"] in get_args(TaskActionKind)
-            for need in call("report", name=name)["action_items"]
+            for need in call("status", "report", name=name)["action_items"]
         )
 
     task = call("do", "--on", "scout", "--repo", str(repo), "Paint it")
@@ -75,8 +75,8 @@ def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
     task = tick_until(lambda task: task["state"] == "done" and task["commit"] != first_commit)
     attempts = [(attempt["worker"], attempt["outcome"]) for attempt in task["attempts"]]
     assert attempts == [("scout", "question"), ("scout", "landed"), ("scout", "landed")]
-    assert [row["id"] for row in call("report")["ready"]] == [task_id]
-    assert call("report", name="scout")["ready"] == []
+    assert [row["id"] for row in call("status", "report")["ready"]] == [task_id]
+    assert call("status", "report", name="scout")["ready"] == []
     assert call("task", "merge")["merged"] == [task_id]
     assert (repo / "colour").read_text() == "navy\n"
     assert call("task", "show", task_id)["merged"] is True

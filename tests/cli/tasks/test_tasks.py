@@ -395,7 +395,7 @@ def test_agent_output_is_escaped_and_fits_terminal(peer: PeerCli) -> None:
     texts = [peer("task", subcommand, task).stdout for subcommand in ("show", "tail", "watch")]
     listed = run_on_terminal(peer, ["task", "list", "--all"], 80)
     assert not any("\x1b" in text for text in (result.stdout, result.stderr, *texts, listed))
-    for args in (["tasks", "--all"], ["task", "show", task], ["engines"]):
+    for args in (["task", "list", "--all"], ["task", "show", task], ["agent", "list"]):
         assert all(len(line) <= 80 for line in run_on_terminal(peer, args, 80).splitlines()), args
 
 
@@ -441,7 +441,7 @@ def test_do_wait_exits_1_but_stores_the_task_result_when_stdout_is_unwritable(
         ["do", "echo x", "--engine", "codex"],
         ["do", "echo x", "--every", "0 7 * * *", "--after", "k3va"],
         ["task", "reject", "k3va"],
-        ["spend", "--since", "soon"],
+        ["status", "spend", "--since", "soon"],
     ],
 )
 def test_invalid_task_arguments_are_rejected_without_adding_task(

@@ -86,7 +86,13 @@ BUGS = (
     Bug(
         "oldest-page-announced-as-head",
         "Announces the oldest page of its feed as the head instead of the newest.",
-        (Edit("peer.storage.mail.sent:SentStore.get_feed_head", "ORDER BY row_id DESC", "ORDER BY row_id"),),
+        (
+            Edit(
+                "peer.storage.mail.sent:SentStore.get_feed_head",
+                "ORDER BY row_id DESC",
+                "ORDER BY row_id",
+            ),
+        ),
     ),
     Bug(
         "unknown-epochs-not-ended",

@@ -38,7 +38,7 @@ class Team:
     def admit(self, home: str, name: str) -> None:
         """Join and admit a peer in a steward's home."""
         self.run(home, "join", self.net, "--name", name)
-        self.run(home, "admit", name)
+        self.run(home, "member admit", name)
 
     def create_steward(self, name: str) -> str:
         """Create a key in a new home, and return it as NAME:KEY."""
@@ -67,5 +67,5 @@ class Team:
 
     def join_newcomer(self) -> None:
         """Invite the peer `new` into a home of its own."""
-        code = self.run("kay", "invite new --json").json["code"]
+        code = self.run("kay", "member invite new --json").json["code"]
         self.run("new", "join", self.net, "--code", code)

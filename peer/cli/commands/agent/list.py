@@ -21,7 +21,9 @@ Json = dict[str, Any]
 
 
 @group.command(
-    "list", epilog=output.format_examples("peer agent list", "peer agent list --as core --json")
+    "list",
+    short_help="Show which agent engines can run tasks on this machine.",
+    epilog=output.format_examples("peer agent list", "peer agent list --as core --json"),
 )
 @click.option("--retry", is_flag=True, help="End pauses, release the reserve and retry tasks")
 @common_options

@@ -6,4 +6,5 @@ group = PackageGroup(
     __name__,
     __doc__,
     examples=["peer autonomy on --budget 5", "peer autonomy show", "peer autonomy off"],
+    main_module="switch",
 )

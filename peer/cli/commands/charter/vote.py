@@ -83,7 +83,7 @@ def cast_vote(invocation: Invocation, id: str, ballot: str) -> None:
 )
 @common_options
 def list_proposals(invocation: Invocation, include_all: bool) -> None:
-    """List the open, agreed and rejected proposals as of your last tick.
+    """List open, agreed and rejected proposals as of your last tick.
 
     open: vote with `peer charter vote cast ID yes|no`. agreed: the value is in effect. rejected:
     too many members voted no. vetoed: a steward denied it. void: a steward closed the vote, or it

@@ -13,4 +13,5 @@ group = PackageGroup(
         'peer config set schedule.cron "0 */2 * * *"',
         "peer config schedule install",
     ],
+    main_module="settings",
 )

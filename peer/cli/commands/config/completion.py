@@ -13,6 +13,7 @@ from peer.formatting import output
 
 @group.command(
     "completion",
+    short_help="Print the completion script of a shell.",
     epilog=output.format_examples(
         "peer config completion bash > ~/.local/share/bash-completion/completions/peer",
         'peer config completion zsh > "${fpath[1]}/_peer"',

@@ -15,6 +15,7 @@ from peer.integrations.notifications.sync import send_test_notification
 
 @group.command(
     "test-notification",
+    short_help="Send a test notification.",
     epilog=output.format_examples(
         "peer config test-notification", "peer config test-notification --as core --json"
     ),

@@ -43,7 +43,7 @@ DRY_RUN_OPTION = click.option("--dry-run", is_flag=True, help="Show the steps wi
 )
 @common_options
 def command(invocation: Invocation) -> None:
-    """Run `peer tick` regularly with this machine's scheduler."""
+    """Run `peer tick` regularly with the system's scheduler."""
 
 
 @command.command(

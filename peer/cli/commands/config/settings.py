@@ -122,7 +122,7 @@ def _check_engine_setting(invocation: Invocation, name: str, value: str) -> Iter
 )
 @common_options
 def print_settings_path(invocation: Invocation) -> None:
-    """Print the path of settings.toml, whether it exists or not."""
+    """Print the path of settings.toml, even if it is absent."""
     folder, _ = invocation.identity()
     file = os.path.join(folder, settings.SETTINGS_FILE)
     value = {"path": file, "exists": os.path.exists(file)}

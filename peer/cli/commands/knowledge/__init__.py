@@ -10,4 +10,5 @@ group = PackageGroup(
     __doc__,
     examples=['peer knowledge add "The tests need Postgres 16"', "peer knowledge search postgres"],
     default="list",
+    main_module="insights",
 )

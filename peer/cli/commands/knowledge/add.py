@@ -15,6 +15,7 @@ from peer.knowledge.scope import describe_scope
 
 @group.command(
     "add",
+    short_help="Publish what you learned.",
     epilog=output.format_examples(
         'peer knowledge add "copper conducts" --topic metal --confidence 0.9',
         'peer knowledge add "the lab is closed" --topic lab --valid-until 14d',

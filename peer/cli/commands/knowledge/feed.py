@@ -19,6 +19,7 @@ PREVIEW_LINES = 6
 
 @group.command(
     "feed",
+    short_help="List published items, newest first.",
     epilog=output.format_examples(
         "peer knowledge feed",
         "peer knowledge feed librarian --limit 5",

@@ -13,6 +13,7 @@ from soma_protocol.errors import NotFoundError, UsageError
 
 @group.command(
     "mute",
+    short_help="Hide knowledge from a topic, a peer or a cluster.",
     epilog=output.format_examples(
         "peer knowledge mute payroll",
         "peer knowledge mute ada@lab.eu",
@@ -26,7 +27,7 @@ from soma_protocol.errors import NotFoundError, UsageError
 def command(invocation: Invocation, subject: str | None, *, remove: bool) -> None:
     """Hide knowledge from a topic, a peer or a cluster; without an argument, list what is muted.
 
-    Muted items are hidden from `recall`, `knowledge` and digests, and your peer does not forward
+    Muted items are hidden from searches, lists and digests, and your peer does not forward
     them to other clusters. Messages still arrive. If the argument is a member's name, it means that
     peer.
     """

@@ -22,6 +22,7 @@ from peer.knowledge.recall import RecallResult
 
 @group.command(
     "search",
+    short_help="Search the network's knowledge.",
     epilog=output.format_examples(
         "peer knowledge search which metal conducts best",
         "peer knowledge search battery fire --topic power --from scout --since 30d",

@@ -19,6 +19,7 @@ _PREVIEW_CHARS = 200
 
 @group.command(
     "show",
+    short_help="Show the evidence for and against an insight.",
     epilog=output.format_examples(
         "peer knowledge show k3vab2c7", "peer knowledge show k3vab2c7 --json"
     ),

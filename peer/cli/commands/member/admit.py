@@ -28,6 +28,7 @@ from soma_protocol.governance.documents import Roster
 
 @group.command(
     "admit",
+    short_help="As a steward, make a peer a member.",
     epilog=output.format_examples(
         "peer member admit",
         "peer member admit core",

@@ -17,7 +17,11 @@ from peer.scheduling.install import (
 from peer.storage.paths import expand_user_path
 
 
-@group.command("export", epilog=output.format_examples("peer member export core.peer --as core"))
+@group.command(
+    "export",
+    short_help="Export a peer to a file, to move it to another machine.",
+    epilog=output.format_examples("peer member export core.peer --as core"),
+)
 @click.argument("file", type=expand_user_path)
 @common_options
 def command(invocation: Invocation, file: str) -> None:

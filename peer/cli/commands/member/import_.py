@@ -13,7 +13,9 @@ from peer.storage.paths import expand_user_path
 
 
 @group.command(
-    "import", epilog=output.format_examples("peer member import core.peer --network /mnt/team")
+    "import",
+    short_help="Import an exported peer on this machine.",
+    epilog=output.format_examples("peer member import core.peer --network /mnt/team"),
 )
 @click.argument("file", type=expand_user_path)
 @common_options

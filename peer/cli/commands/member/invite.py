@@ -23,6 +23,7 @@ from soma_protocol.errors import HumanNeededError, UsageError
 
 @group.command(
     "invite",
+    short_help="Print the command that adds a peer on another machine.",
     epilog=output.format_examples(
         "peer member invite codex",
         "peer member invite server --squad dev",

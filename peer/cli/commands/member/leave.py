@@ -13,7 +13,11 @@ from peer.scheduling.install import (
 )
 
 
-@group.command("leave", epilog=output.format_examples("peer member leave --as core"))
+@group.command(
+    "leave",
+    short_help="Leave the network.",
+    epilog=output.format_examples("peer member leave --as core"),
+)
 @common_options
 def command(invocation: Invocation) -> None:
     """Leave the network and notify the other peers, so that they do not report you as dead.

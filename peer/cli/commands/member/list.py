@@ -19,7 +19,9 @@ _TITLE_CHARS = 55
 
 
 @group.command(
-    "list", epilog=output.format_examples("peer member list", "peer member list --as core --json")
+    "list",
+    short_help="List the other members and whether they are alive.",
+    epilog=output.format_examples("peer member list", "peer member list --as core --json"),
 )
 @common_options
 def command(invocation: Invocation) -> None:

@@ -21,6 +21,7 @@ _RESTORED = "the git remote was restored; peers add any missing files at their n
 
 @group.command(
     "repair",
+    short_help="Recover a peer whose home was damaged or restored.",
     epilog=output.format_examples("peer member repair --as core", "peer member repair --remote"),
 )
 @click.option("--remote", is_flag=True, help="Only restore the git remote's ref, not the home")

@@ -15,6 +15,7 @@ from peer.views.reputation import ReputationSummary
 
 @group.command(
     "reputation",
+    short_help="Show other peers' reputation and the evidence for it.",
     epilog=output.format_examples(
         "peer member reputation", "peer member reputation librarian --json"
     ),

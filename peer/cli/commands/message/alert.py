@@ -16,6 +16,7 @@ from soma_protocol.messages import Severity
 
 @group.command(
     "alert",
+    short_help="Publish an alert about a problem, or resolve one.",
     epilog=output.format_examples(
         'peer message alert "my disk is full" --severity critical',
         "peer message alert --resolve 3543pxfg",

@@ -13,6 +13,7 @@ from soma_protocol.errors import HumanNeededError
 
 @group.command(
     "erase",
+    short_help="Delete something that you published.",
     epilog=output.format_examples("peer message erase k3vab2c7", "peer message erase k3va --json"),
 )
 @id_argument

@@ -17,6 +17,7 @@ PREVIEW_CHARS = 36
 
 @group.command(
     "outbox",
+    short_help="List sent messages that have not been received yet.",
     epilog=output.format_examples(
         "peer message outbox", "peer message outbox --json", "peer message cancel k3va"
     ),

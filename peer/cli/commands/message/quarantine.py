@@ -21,6 +21,7 @@ PREVIEW_CHARS = 4_000
 
 @group.group(
     "quarantine",
+    short_help="Inspect rejected files and messages.",
     epilog=output.format_examples("peer message quarantine list", "peer message quarantine show 3"),
 )
 @common_options

@@ -13,6 +13,7 @@ from peer.formatting import output
 
 @group.command(
     "reply",
+    short_help="Reply to a message.",
     epilog=output.format_examples(
         'peer message reply k3vab2c7 "thank you"', "peer message reply k3va --file answer.txt"
     ),

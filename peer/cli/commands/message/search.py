@@ -23,6 +23,7 @@ from peer.mail.message import Message
 
 @group.command(
     "search",
+    short_help="Search messages by keyword.",
     epilog=output.format_examples(
         "peer message search copper",
         "peer message search battery fire --from scout --since 7d",

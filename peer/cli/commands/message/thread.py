@@ -15,7 +15,11 @@ from peer.mail.message import Message
 MAX_INDENT_LEVELS = 8  # Deeper replies are not indented further, to fit the screen.
 
 
-@group.command("thread", epilog=output.format_examples("peer message thread k3vab2c7"))
+@group.command(
+    "thread",
+    short_help="Show a conversation from its beginning.",
+    epilog=output.format_examples("peer message thread k3vab2c7"),
+)
 @id_argument
 @common_options
 def command(invocation: Invocation, id: str) -> None:

@@ -22,6 +22,7 @@ _EVENT_LABELS = {
 
 @group.command(
     "trace",
+    short_help="Show the delivery history of a message.",
     epilog=output.format_examples("peer message trace k3vab2c7", "peer message trace k3va --json"),
 )
 @id_argument

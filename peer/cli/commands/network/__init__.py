@@ -6,4 +6,5 @@ group = PackageGroup(
     __name__,
     __doc__,
     examples=["peer network create DIR --cluster lab --steward kay", "peer network show"],
+    main_module="folder",
 )

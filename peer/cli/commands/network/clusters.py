@@ -11,6 +11,7 @@ from peer.formatting.clusters import format_cluster_report
 
 @group.command(
     "clusters",
+    short_help="Show the health, alerts and spending of linked clusters.",
     epilog=output.format_examples("peer network clusters", "peer network clusters --json"),
 )
 @common_options

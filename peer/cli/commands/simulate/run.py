@@ -1,6 +1,6 @@
 """`peer simulate`: run a simulated network with injected faults.
 
-It needs no home, network or extra. The subcommands for gossip are in `simulate_scale`.
+It needs no home, network or extra. The subcommands for gossip are in `scale`.
 """
 
 from __future__ import annotations

@@ -21,7 +21,11 @@ from peer.stewards.squads import (
 )
 
 
-@group.command("add", epilog=output.format_examples("peer squad add dev core scout"))
+@group.command(
+    "add",
+    short_help="As a steward, add members to a new or existing squad.",
+    epilog=output.format_examples("peer squad add dev core scout"),
+)
 @click.argument("squad")
 @click.argument("names", nargs=-1, required=True)
 @passphrase_option

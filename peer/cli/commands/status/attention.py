@@ -14,6 +14,7 @@ from peer.views.models import ActionItem
 
 @group.command(
     "attention",
+    short_help="List the issues that need your attention.",
     epilog=output.format_examples(
         "peer status attention", "peer status attention --as core --json"
     ),

@@ -22,6 +22,7 @@ from peer.views.report import build_report
 
 @group.command(
     "report",
+    short_help="Summarize recent tasks, costs and open issues.",
     epilog=output.format_examples("peer status report", 'peer status report --every "0 7 * * *"'),
 )
 @click.option(

@@ -22,8 +22,9 @@ WATCH_INTERVAL_MS = 2_000
 
 @group.command(
     "show",
+    short_help="Show a peer's health and pending work on one screen.",
     epilog=output.format_examples(
-        "peer status", "peer status --as core --json", "peer status --watch"
+        "peer status", "peer status show --as core --json", "peer status --watch"
     ),
 )
 @click.option("--watch", is_flag=True, help="Refresh the screen until Ctrl-C")

@@ -17,6 +17,7 @@ from soma_protocol import DAY_MS
 
 @group.command(
     "spend",
+    short_help="Show the team's token usage and cost.",
     epilog=output.format_examples(
         "peer status spend",
         "peer status spend --by peer",

@@ -10,4 +10,5 @@ group = PackageGroup(
         "peer steward create DIR --name ann",
         "peer steward rotate --new-key",
     ],
+    main_module="keys",
 )

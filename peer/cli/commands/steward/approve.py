@@ -13,6 +13,7 @@ from peer.formatting import output
 
 @group.command(
     "approve",
+    short_help="As a steward, approve one request.",
     epilog=output.format_examples(
         "peer steward approve k3vab2c7", "peer steward approve k3va --passphrase-file F"
     ),

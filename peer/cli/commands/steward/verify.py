@@ -15,6 +15,7 @@ from peer.stewards.verify import SignatureProof
 
 @group.command(
     "verify",
+    short_help="Prove that a steward signed a goal, a halt or an approval.",
     epilog=output.format_examples(
         "peer steward verify clean-stock", "peer steward verify k3vab2c7 --json"
     ),

@@ -14,4 +14,5 @@ group = PackageGroup(
         "peer task diff",
         "peer task merge",
     ],
+    main_module="actions",
 )

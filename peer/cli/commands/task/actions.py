@@ -217,7 +217,7 @@ def answer_task(invocation: Invocation, id: str, text: str | None) -> None:
 @click.option("--reason", default="", metavar="TEXT", help="The reason for stopping the task")
 @_plan_option
 @common_options
-def stop_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) -> None:
+def cancel_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) -> None:
     """Stop a task, or dismiss one that failed.
 
     An agent that is running the task is terminated.
@@ -284,21 +284,21 @@ def claim_task(invocation: Invocation, id: str) -> None:
 @text_options
 @common_options
 def finish_task(invocation: Invocation, id: str, text: str | None) -> None:
-    """Submit TEXT as the result of a task that you took."""
+    """Submit TEXT as the result of a task that you claimed."""
     task = invocation.open_peer().finish_task(id, require_text(text))
     _print_task_change(invocation, task, f"is done{_format_sync_note(task)}")
 
 
 @group.command(
     "fail",
-    short_help="Report that a task that you took has failed.",
+    short_help="Report that a task that you claimed has failed.",
     epilog=output.format_examples('peer task fail k3vab2c7 "the archive is closed"'),
 )
 @id_argument
 @text_options
 @common_options
 def fail_task(invocation: Invocation, id: str, text: str | None) -> None:
-    """Report that a task that you took has failed, with TEXT as the reason.
+    """Report that a task that you claimed has failed, with TEXT as the reason.
 
     The task is then retried, as after any other failure.
     """
@@ -331,7 +331,7 @@ def accept_result(invocation: Invocation, id: str) -> None:
 def reject_result(invocation: Invocation, id: str, text: str | None) -> None:
     """Reject a result, with TEXT as feedback.
 
-    The agent resumes its work and receives TEXT. A done task can be returned until you merge it;
+    The agent resumes its work and receives TEXT. A done task can be rejected until you merge it;
     it then gets a follow-up commit.
     """
     task = invocation.open_peer().reject_task(id, require_text(text))

@@ -14,6 +14,7 @@ from peer.formatting import output
 
 @group.command(
     "announce",
+    short_help="Publish what you are working on.",
     epilog=output.format_examples(
         'peer task announce "sorting the alloys" --topic metal',
         'peer task announce "sorting the alloys" --goal clean-stock',
