@@ -187,9 +187,9 @@ def test_corrupted_record_is_accepted_only_if_it_still_round_trips(
 )
 def test_assignment_with_non_string_or_overlong_context_value_is_rejected(text: object) -> None:
     offer = dump(Assignment(lease_ms=1))
-    validate(Assignment, encode(offer | {"context": {"result": "a"}}), "T-1")
+    validate(Assignment, encode(offer | {"context_files": {"result": "a"}}), "T-1")
     with pytest.raises(RuleError, match="T-1"):
-        validate(Assignment, encode(offer | {"context": {"result": text}}), "T-1")
+        validate(Assignment, encode(offer | {"context_files": {"result": text}}), "T-1")
 
 
 @given(st.binary() | canonical_values.map(encode))

@@ -28,7 +28,7 @@ def command(invocation: Invocation, dry_run: bool) -> None:
     if dry_run:
         text = preview_planning_prompt(peer.context)
         output.print_result(
-            invocation, {"page": text}, lambda: output.sanitize_text(text).splitlines()
+            invocation, {"prompt": text}, lambda: output.sanitize_text(text).splitlines()
         )
         return
     with Progress() as progress:
