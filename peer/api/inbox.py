@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from peer.api.base import PeerBase
+from peer.storage import state_keys
 from soma_protocol.errors import HomeError, ShareError, SomaError, UsageError, WrongShareError
 
 if TYPE_CHECKING:
@@ -130,7 +131,7 @@ class InboxApi(PeerBase):
     def _receive_new(self) -> None:
         """Receive new messages from the shared folder, for at most `RECEIVE_TIMEOUT_MS`."""
         from peer.core.clock import SystemClock
-        from peer.mail.mailbox import RECEIVED_CHANGES_KEY, poll_for_changes
+        from peer.mail.mailbox import poll_for_changes
 
         started_ms = SystemClock().monotonic_ms()
         try:
@@ -149,7 +150,7 @@ class InboxApi(PeerBase):
         try:
             if receive_only(self.context.with_deadline(started_ms + RECEIVE_TIMEOUT_MS)):
                 with self.home.transaction(durable=False):
-                    self.home.state.put(RECEIVED_CHANGES_KEY, poll.changes)
+                    self.home.state.put(state_keys.RECEIVED_CHANGES, poll.changes)
         except HomeError as error:  # Messages received earlier can still be read.
             self.warning = str(error)
 

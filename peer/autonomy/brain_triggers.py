@@ -22,6 +22,7 @@ from peer.core.text import one_line
 from peer.governance.trusted_peers import is_trusted_name
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
+from peer.storage import state_keys
 from peer.storage.mail.messages import StoredMessage
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
@@ -35,7 +36,6 @@ from soma_protocol.tasks import FINISHED_STATES, SETTLED_STATES, THINK
 
 QUIET_MINUTES = 60
 MAX_CYCLES_WITHOUT_TASK = 3  # After these, the brain needs another trigger.
-_STATE_KEY = "brain"
 _TRIGGER_KINDS = ("note", "question", "answer", "alert")
 _MAX_TRIGGERS = 20
 _MAX_SCANNED_ROWS = 300
@@ -64,7 +64,7 @@ def schedule_cycle(peer: LocalPeer) -> str:
     Returns:
         The reason if policy or validation rejected the planning task, otherwise an empty string.
     """
-    state = peer.home.state.get_text(_STATE_KEY) or "0 0 0 0 -"
+    state = peer.home.state.get(state_keys.BRAIN_CURSOR) or "0 0 0 0 -"
     age_ms, row_id, wall_ms, day, goals_hash = state.split()
     last = _Cursor(int(age_ms), int(row_id), int(wall_ms), int(day), goals_hash)
     every = peer.settings.brain.every
@@ -101,7 +101,7 @@ def schedule_cycle(peer: LocalPeer) -> str:
     except (HumanNeededError, UsageError) as error:
         problem = f"the brain (the peer's task planner) cannot start a planning cycle: {error}"
     with peer.home.transaction():
-        peer.home.state.put(_STATE_KEY, " ".join(map(str, cursor)))
+        peer.home.state.put(state_keys.BRAIN_CURSOR, " ".join(map(str, cursor)))
     return problem
 
 

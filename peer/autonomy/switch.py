@@ -8,13 +8,14 @@ inherit, and the daily budget pays for them (`autonomy_budget`).
 from __future__ import annotations
 
 import os
+from typing import Any
 
 from peer.agents.base.accounts import record_user_environment
 from peer.autonomy import votes
-from peer.core.autonomy import BUDGET_KEY, ENABLED_AT_KEY, REPOSITORY_KEY
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.git.user_repository import UserRepository
+from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import limits
 from peer.tasks.budgets.portions import set_local_portion
@@ -46,16 +47,18 @@ def enable_autonomy(
             "only the user can turn autonomy on or change its budget; ask the user to do it"
         )
     now_ms = peer.clock.wall_ms()
-    values: dict[str, str | int] = {ENABLED_AT_KEY: max(now_ms, 1)}
+    values: dict[state_keys.Key[Any], str | int] = {state_keys.AUTONOMY_ENABLED_AT: max(now_ms, 1)}
     if budget is not None:
         if not 0 < budget <= limits.MAX_BUDGET_DOLLARS:
             raise UsageError(
                 f"invalid budget {budget:g}; give dollars a day, above 0 and at most "
                 f"{limits.MAX_BUDGET_DOLLARS:,}"
             )
-        values[BUDGET_KEY] = limits.to_micro_usd(budget)
+        values[state_keys.AUTONOMY_BUDGET] = limits.to_micro_usd(budget)
     if repository is not None:
-        values[REPOSITORY_KEY] = repository and UserRepository(os.path.abspath(repository)).path
+        values[state_keys.AUTONOMY_REPOSITORY] = (
+            repository and UserRepository(os.path.abspath(repository)).path
+        )
     record_user_environment(peer)
     with peer.home.transaction():
         peer.home.state.put_all(values)
@@ -74,7 +77,7 @@ def disable_autonomy(peer: LocalPeer) -> list[Task]:
     """
     store = peer.home.tasks
     with peer.home.transaction():
-        peer.home.state.delete(ENABLED_AT_KEY)
+        peer.home.state.delete(state_keys.AUTONOMY_ENABLED_AT)
         states = (state for state in transitions.OPEN_STATES if state != "review")
         # The newest task is stopped first, so that none fails because of a stopped predecessor.
         stopped = [task for task in store.list_by_state(states) if task.is_autonomous]

@@ -22,6 +22,7 @@ from peer.governance.authorization import get_authorization
 from peer.governance.muting import is_muted
 from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights, list_shown_ids
 from peer.knowledge.relevance import find_relevant_insights
+from peer.storage import state_keys
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.learning.feedback import record_shown_insights
@@ -36,7 +37,6 @@ from soma_protocol.tasks import AGENT
 
 LABEL = "vote"
 MAX_DAILY_VOTES_PER_PROPOSER = 10  # Further proposals wait, so that a flood cannot take the budget.
-_TASK_ID_PREFIX = "vote_task:"  # Followed by a proposal's id. It outlives the task.
 _MAX_REASON_CHARS = 2_000
 _MAX_RIVALS = 5
 # Models often format the line as a heading or in bold.
@@ -79,7 +79,7 @@ def _advance_vote(peer: LocalPeer, proposal: ProposalStatus) -> bool:
         cast_vote(peer, proposal.id, yes=False, auto=True)  # A second yes would void both.
         return False
     store = peer.home.tasks
-    task_id = peer.home.state.get_text(_TASK_ID_PREFIX + proposal.id)
+    task_id = peer.home.state.get(state_keys.VOTE_TASK_ID[proposal.id])
     if task_id is None:
         return _add_vote_task(peer, proposal)
     if not store.exists(task_id):
@@ -118,13 +118,15 @@ def _add_vote_task(peer: LocalPeer, proposal: ProposalStatus) -> bool:
     text = f"Vote on proposal {proposal.id[:8]} for {proposal.key}"
     options = TaskOptions(labels=(LABEL,), private=True)
     origin = TaskOrigin(proposal_id=proposal.id, autonomous=True)
-    earlier_id = peer.home.state.get_text(_TASK_ID_PREFIX + proposal.id)
+    earlier_id = peer.home.state.get(state_keys.VOTE_TASK_ID[proposal.id])
     key = f"{key_prefix}{proposal.id}:{earlier_id or ''}"  # Concurrent calls add only one task.
     request = NewTask(text, AGENT, options, priority=1)
     submit.submit_tasks(
         peer,
         prepare_tasks(peer, request, "internal", key=key, origin=origin),
-        in_transaction=lambda task: peer.home.state.put(_TASK_ID_PREFIX + proposal.id, task.id),
+        in_transaction=lambda task: peer.home.state.put(
+            state_keys.VOTE_TASK_ID[proposal.id], task.id
+        ),
     )
     return True
 

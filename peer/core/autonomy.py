@@ -8,10 +8,8 @@ at once, and neither an environment variable nor `peer config set` can turn it o
 from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
+from peer.storage import state_keys
 
-ENABLED_AT_KEY = "autonomy_enabled_at"
-BUDGET_KEY = "autonomy_budget"
-REPOSITORY_KEY = "autonomy_repository"
 DEFAULT_BUDGET_MICRO_USD = 5_000_000
 
 
@@ -22,14 +20,14 @@ def is_autonomous(peer: LocalPeer) -> bool:
 
 def get_enabled_at_ms(peer: LocalPeer) -> int:
     """Return the Unix time of the latest `peer autonomy on` in milliseconds, or 0 if it is off."""
-    return peer.home.state.get_int(ENABLED_AT_KEY)
+    return peer.home.state.get(state_keys.AUTONOMY_ENABLED_AT)
 
 
 def get_daily_budget(peer: LocalPeer) -> int:
     """Return how much autonomous work may cost in any 24 hours, in millionths of a dollar."""
-    return peer.home.state.get_int(BUDGET_KEY) or DEFAULT_BUDGET_MICRO_USD
+    return peer.home.state.get(state_keys.AUTONOMY_BUDGET) or DEFAULT_BUDGET_MICRO_USD
 
 
 def get_autonomy_repository(peer: LocalPeer) -> str:
     """Return the path of the repository in which autonomous tasks may change code, or ""."""
-    return peer.home.state.get_text(REPOSITORY_KEY) or ""
+    return peer.home.state.get(state_keys.AUTONOMY_REPOSITORY) or ""

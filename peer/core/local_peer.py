@@ -22,7 +22,7 @@ from peer.core.shared_folder import (
     open_share,
     start_watchdog,
 )
-from peer.storage import Home, open_home_in
+from peer.storage import Home, open_home_in, state_keys
 from peer.storage.paths import DATABASE_FILE, Identity, get_home_root
 from soma_protocol import DAY_MS, HOUR_MS, canonical
 from soma_protocol.names import to_full_address, to_short_name
@@ -162,15 +162,15 @@ class LocalPeer:
         """
         state = self.home.state
         clock = self.clock
-        if clock.boot_id() == state.get_text("last_boot"):
-            return clock.monotonic_ms() - state.get_int("last_mono")
-        elapsed_ms = max(clock.wall_ms() - state.get_int("last_wall"), 0)
-        return min(elapsed_ms, MAX_OFFLINE_AGING_MS) if state.get_text("last_boot") else 0
+        if clock.boot_id() == state.get(state_keys.LAST_BOOT_ID):
+            return clock.monotonic_ms() - state.get(state_keys.LAST_MONOTONIC_MS)
+        elapsed_ms = max(clock.wall_ms() - state.get(state_keys.LAST_WALL_MS), 0)
+        return min(elapsed_ms, MAX_OFFLINE_AGING_MS) if state.get(state_keys.LAST_BOOT_ID) else 0
 
     @property
     def age_ms(self) -> int:
         """The age of this home, which a wrong system date cannot inflate (AGE-1)."""
-        return self.home.state.get_int("lived_ms") + self.since_last_tick_ms
+        return self.home.state.get(state_keys.AGE_MS) + self.since_last_tick_ms
 
     def resolve_ttl_ms(self, requested_ms: int | None = None) -> int | None:
         """Return the requested or configured message time to live, or None for the default."""
@@ -255,7 +255,7 @@ def open_peer(
     home = home or open_home_in(folder)
     # During key rotation the key files can lag behind the database, which decides the signing key
     # (see `peer.delivery.key_state`).
-    key = home.state.get_text("key")
+    key = home.state.get(state_keys.SIGNING_KEY)
 
     def load_signer() -> Signer:
         return keys.load_key(folder) if key is None else keys.find_key(folder, key)
@@ -286,5 +286,5 @@ def load_announced_interval_ms(home: Home) -> int:
     Heartbeats written outside a tick repeat it, so sending a message next to a running daemon or
     with different settings does not change the announced interval.
     """
-    data = home.state.get_bytes("beat")
+    data = home.state.get(state_keys.HEARTBEAT)
     return 6 * HOUR_MS if data is None else int(canonical.decode(data)["signed"]["next_tick_ms"])

@@ -11,12 +11,9 @@ import zlib
 from typing import NamedTuple
 
 from peer.core.local_peer import LocalPeer
-from peer.storage import statistics
+from peer.storage import state_keys, statistics
 
 SCAN_INTERVAL_MS = 15 * 60_000
-_DUE_KEY = "notify_due"
-_SUMMARY_KEY = "notify_summary"
-_LAST_ITEM_KEY = "notify_last_item"
 
 
 class ScanMark(NamedTuple):
@@ -39,16 +36,16 @@ def has_targets(peer: LocalPeer) -> bool:
 def is_scan_due(peer: LocalPeer) -> bool:
     """Return whether there may be a notification to send or to retry."""
     state = peer.home.state
-    due_ms = state.get_int(_DUE_KEY)
+    due_ms = state.get(state_keys.NOTIFICATION_DUE_AT)
     if not has_targets(peer):
         return bool(due_ms)  # A last scan resolves the problems about removed targets.
-    if state.get_text("moved"):
+    if state.has(state_keys.EXPORTED_AT):
         return False
     # The upper bound covers a clock that was set back.
     return (
         not 0 < due_ms - peer.clock.wall_ms() <= SCAN_INTERVAL_MS
-        or state.get_text(_SUMMARY_KEY) != _summarize_home(peer)
-        or statistics.has_urgent_item_after(peer.home.db, state.get_int(_LAST_ITEM_KEY))
+        or state.get(state_keys.NOTIFICATION_STAMP) != _summarize_home(peer)
+        or statistics.has_urgent_item_after(peer.home.db, state.get(state_keys.NOTIFICATION_CURSOR))
     )
 
 
@@ -61,9 +58,9 @@ def record_scan(peer: LocalPeer, mark: ScanMark, due_ms: int) -> None:
     """Store a finished scan and the Unix time of the next one. Requires a transaction."""
     peer.home.state.put_all(
         {
-            _DUE_KEY: due_ms if has_targets(peer) else 0,
-            _SUMMARY_KEY: mark.summary,
-            _LAST_ITEM_KEY: mark.last_item,
+            state_keys.NOTIFICATION_DUE_AT: due_ms if has_targets(peer) else 0,
+            state_keys.NOTIFICATION_STAMP: mark.summary,
+            state_keys.NOTIFICATION_CURSOR: mark.last_item,
         }
     )
 

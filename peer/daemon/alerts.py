@@ -8,7 +8,7 @@ hint: the tick verifies the page.
 from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
-from peer.delivery.receive import UNREAD_FEED_PREFIX
+from peer.storage import state_keys
 from soma_protocol.errors import ShareError
 from soma_protocol.page import ALL
 from soma_registry import outbox
@@ -46,7 +46,7 @@ class AlertScanner:
         names = [other.name for other in neighbours if self._scan_feed(other.name, other.epoch[:8])]
         for name in names:  # The author's heartbeat may not announce the page yet.
             with peer.home.transaction(durable=False):
-                peer.home.state.put(UNREAD_FEED_PREFIX + peer.full_address(name), 1)
+                peer.home.state.put(state_keys.UNREAD_FEED[peer.full_address(name)], 1)
         return bool(names)
 
     def _scan_feed(self, name: str, epoch8: str) -> bool:

@@ -13,9 +13,8 @@ from __future__ import annotations
 
 from peer.core.clock import Clock
 from peer.core.schedule import Slot, Timetable
-from peer.storage import Home
+from peer.storage import Home, state_keys
 
-LAST_SLOT_KEY = "slot"  # State key for the local time of the last completed slot.
 _CLOCK_ROLLBACK_MS = 60_000
 
 
@@ -61,11 +60,11 @@ class TickSchedule:
             return
         self._caught_up = True
         self._missed_slot = ""
-        stored_slot = self._home.state.get_text(LAST_SLOT_KEY) or ""
+        stored_slot = self._home.state.get(state_keys.LAST_SCHEDULE_SLOT) or ""
         latest_slot = self._timetable.latest_completed(now_ms, stored_slot)
         if latest_slot != stored_slot:
             with self._home.transaction(durable=False):
-                self._home.state.put(LAST_SLOT_KEY, latest_slot)
+                self._home.state.put(state_keys.LAST_SCHEDULE_SLOT, latest_slot)
         self.next = self._find_next_slot(now_ms)
 
     def skip_slot(self, announced_ms: int) -> str:
@@ -86,7 +85,8 @@ class TickSchedule:
 
     def _find_next_slot(self, now_ms: int) -> Slot:
         return self._timetable.next_slot(
-            now_ms, max(self._home.state.get_text(LAST_SLOT_KEY) or "", self._missed_slot)
+            now_ms,
+            max(self._home.state.get(state_keys.LAST_SCHEDULE_SLOT) or "", self._missed_slot),
         )
 
 

@@ -6,14 +6,13 @@ from collections.abc import Sequence
 
 from peer.core.local_peer import LocalPeer
 from peer.governance.policy import evaluate_policy
+from peer.storage import state_keys
 from soma_protocol import canonical, wire
 from soma_protocol.messages import Announcement
 from soma_protocol.page import ALL
 from soma_protocol.peer_documents import AnnouncedTask, Heartbeat
 
 MAX_ANNOUNCED_BYTES = 8 * 1024
-_KEY_PREFIX = "tasks_of:"  # Followed by the short name of the local peer or a neighbour.
-_UNPUBLISHED_KEY = "tasks_unpublished"  # Present until a heartbeat has the local peer's list.
 
 
 def is_announcing(peer: LocalPeer) -> bool:
@@ -25,14 +24,14 @@ def is_announcing(peer: LocalPeer) -> bool:
 
 def load_tasks(peer: LocalPeer, name: str) -> list[AnnouncedTask]:
     """Return the tasks that the local peer or a neighbour announces, given its short name."""
-    data = peer.home.state.get_bytes(_KEY_PREFIX + name)
+    data = peer.home.state.get(state_keys.ANNOUNCED_TASKS[name])
     entries = canonical.decode(data)["tasks"] if data else ()
     return [wire.trusted(AnnouncedTask, entry) for entry in entries]
 
 
 def list_announcers(peer: LocalPeer) -> list[str]:
     """Return the short names of the peers that announce any task, including the local one."""
-    return peer.home.state.list_suffixes(_KEY_PREFIX)
+    return peer.home.state.list_suffixes(state_keys.ANNOUNCED_TASKS)
 
 
 def store_own_tasks(peer: LocalPeer, tasks: Sequence[AnnouncedTask]) -> None:
@@ -40,7 +39,7 @@ def store_own_tasks(peer: LocalPeer, tasks: Sequence[AnnouncedTask]) -> None:
     if load_tasks(peer, peer.name) != list(tasks):
         with peer.home.transaction(durable=False):
             _store_tasks(peer, peer.name, tasks)
-            peer.home.state.put(_UNPUBLISHED_KEY, 1)
+            peer.home.state.put(state_keys.TASKS_UNPUBLISHED, 1)
 
 
 def store_remote_tasks(peer: LocalPeer, name: str, heartbeat: Heartbeat) -> None:
@@ -50,7 +49,7 @@ def store_remote_tasks(peer: LocalPeer, name: str, heartbeat: Heartbeat) -> None
 
 def has_unpublished_tasks(peer: LocalPeer) -> bool:
     """Return whether the local peer's tasks have changed since its last heartbeat."""
-    return bool(peer.home.state.get_int(_UNPUBLISHED_KEY))
+    return bool(peer.home.state.get(state_keys.TASKS_UNPUBLISHED))
 
 
 def take_own_tasks(peer: LocalPeer, free_bytes: int) -> tuple[AnnouncedTask, ...]:
@@ -61,7 +60,7 @@ def take_own_tasks(peer: LocalPeer, free_bytes: int) -> tuple[AnnouncedTask, ...
         free_bytes: The room in the heartbeat for the elements of `tasks`, with their commas.
     """
     if has_unpublished_tasks(peer):
-        peer.home.state.delete(_UNPUBLISHED_KEY)
+        peer.home.state.delete(state_keys.TASKS_UNPUBLISHED)
     free_bytes = min(free_bytes, MAX_ANNOUNCED_BYTES)
     fitting = []
     for task in load_tasks(peer, peer.name):
@@ -74,6 +73,6 @@ def take_own_tasks(peer: LocalPeer, free_bytes: int) -> tuple[AnnouncedTask, ...
 def _store_tasks(peer: LocalPeer, name: str, tasks: Sequence[AnnouncedTask]) -> None:
     if tasks:
         encoded = canonical.encode({"tasks": [wire.dump(task) for task in tasks]})
-        peer.home.state.put(_KEY_PREFIX + name, encoded)
+        peer.home.state.put(state_keys.ANNOUNCED_TASKS[name], encoded)
     else:
-        peer.home.state.delete(_KEY_PREFIX + name)
+        peer.home.state.delete(state_keys.ANNOUNCED_TASKS[name])

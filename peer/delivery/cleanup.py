@@ -15,6 +15,7 @@ from collections.abc import Callable
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.governance.authorization import get_authorization
+from peer.storage import state_keys
 from soma_protocol.errors import (
     MissingError,
     OversizedError,
@@ -52,8 +53,8 @@ def remove_junk_files(
         report: Receives a description of the problem.
     """
     state = peer.home.state
-    key = f"junk:{folder}"
-    pending_hashes = state.get_bytes(key)
+    key = state_keys.JUNK_HASHES[folder]
+    pending_hashes = state.get(key)
     if junk_count <= peer_folder.JUNK_THRESHOLD:
         if pending_hashes is not None:
             with peer.home.transaction(durable=False):
@@ -110,7 +111,7 @@ def remove_if_foreign_page(
     except RuleError as error:
         violation = error
     with peer.home.transaction(durable=False):
-        tick = peer.home.state.get_int("tick")
+        tick = peer.home.state.get(state_keys.TICK)
         quarantine = peer.home.quarantine
         now_ms = peer.clock.wall_ms()
         if (

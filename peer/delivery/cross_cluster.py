@@ -28,8 +28,9 @@ from peer.delivery.send import build_pages, send_to_member
 from peer.delivery.store_pages import store_page
 from peer.governance.authorization import get_authorization
 from peer.governance.remote_members import fetch_remote_roster, get_remote_member, get_remote_roster
+from peer.storage import state_keys
 from peer.storage.mail.sent import SentPage
-from peer.storage.remote_peers import ROUTE_PREFIX, RemotePeer, load_remote_peer, save_remote_peer
+from peer.storage.remote_peers import RemotePeer, load_remote_peer, save_remote_peer
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Attachment, Item, ItemHead, Relay, build_item, load_stored_item
@@ -159,12 +160,12 @@ def _select_bridge_and_pages(peer: LocalPeer, audience: str) -> tuple[str, list[
     bridge. The stored route state is the attempt count, the retry time and the last page sent.
     """
     state = peer.home.state
-    route_key = ROUTE_PREFIX + audience
+    route_key = state_keys.ROUTE_RETRY[audience]
     pages = peer.home.sent.list_open_pages(audience)
     bridges = rank_bridges(peer, audience, seed=peer.address)
     if not pages or not bridges:
         return "", []
-    attempts, due_ms, last_row_id = map(int, (state.get_text(route_key) or "0 0 0").split())
+    attempts, due_ms, last_row_id = map(int, (state.get(route_key) or "0 0 0").split())
     awaits_receipt = pages[0].row_id <= last_row_id
     is_late = peer.age_ms >= due_ms
     if not awaits_receipt:

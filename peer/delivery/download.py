@@ -18,6 +18,7 @@ from dataclasses import field
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery.store_pages import PendingPage
+from peer.storage import state_keys
 from peer.storage.mail.blobs import PARTIAL_SUFFIX, TEMP_SUFFIX, get_partial_name
 from soma_protocol.errors import HomeError, MissingError, ShareError
 from soma_protocol.records import record
@@ -127,7 +128,7 @@ def _download_by_author(
         by_author.setdefault(page.stream.author, []).append(page)
     started_ms = peer.clock.monotonic_ms()
     authors = sorted(by_author)
-    first = peer.home.state.get_int("tick") % len(authors)
+    first = peer.home.state.get(state_keys.TICK) % len(authors)
     quotas = _DiskQuotas(peer, by_author)
     for author in authors[first:] + authors[:first]:
         messages = by_author[author]
@@ -249,19 +250,19 @@ def delete_orphaned_blobs(
     """
     state = peer.home.state
     day = state.age_days
-    marked = set(state.list_suffixes("orphan:"))
+    marked = set(state.list_suffixes(state_keys.ORPHAN_BLOB_DAY))
     orphans = {name for name in local_names if name not in expected}
     orphans -= peer.home.attachments.list_needed() if orphans else set()
     for name in marked - orphans:
-        state.delete(f"orphan:{name}")
-    state.put_all({f"orphan:{name}": day for name in orphans - marked})
+        state.delete(state_keys.ORPHAN_BLOB_DAY[name])
+    state.put_all({state_keys.ORPHAN_BLOB_DAY[name]: day for name in orphans - marked})
     for name in sorted(orphans):
         if min_age_days == 0 and name.endswith(TEMP_SUFFIX):
             continue  # A command may be writing it right now.
         # A partial download cannot belong to a message that is being sent.
         is_disposable = min_age_days == 0 and name.endswith(PARTIAL_SUFFIX)
         if is_disposable or (
-            name in marked and day - state.get_int(f"orphan:{name}") >= min_age_days
+            name in marked and day - state.get(state_keys.ORPHAN_BLOB_DAY[name]) >= min_age_days
         ):
             with suppress(HomeError):  # The next call tries again.
                 peer.blobs.delete(name)
@@ -362,18 +363,18 @@ def _update_blocked_problems(peer: LocalPeer, blocked: dict[str, str]) -> None:
     """Warn the user about downloads that stay blocked, and resolve the warning when they resume."""
     state = peer.home.state
     now_ms = peer.clock.wall_ms()
-    previously_blocked = state.list_suffixes("stuck:")
+    previously_blocked = state.list_suffixes(state_keys.DOWNLOAD_BLOCKED_TICK)
     if not blocked and not previously_blocked:
         return
-    tick = state.get_int("tick")
+    tick = state.get(state_keys.TICK)
     with peer.home.transaction(durable=False):
         for author in previously_blocked:
             if author not in blocked:
-                state.delete(f"stuck:{author}")
+                state.delete(state_keys.DOWNLOAD_BLOCKED_TICK[author])
                 peer.home.problems.resolve("blocked_download", now_ms, author)
         for author, reason in sorted(blocked.items()):
-            since_tick = state.get_int(f"stuck:{author}") or tick
-            state.put(f"stuck:{author}", since_tick)
+            since_tick = state.get(state_keys.DOWNLOAD_BLOCKED_TICK[author]) or tick
+            state.put(state_keys.DOWNLOAD_BLOCKED_TICK[author], since_tick)
             if tick - since_tick >= GRACE_TICKS:
                 text = f"a message from {author} is waiting for its attachments: {reason}"
                 peer.home.problems.open(

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
+from peer.storage import state_keys
 from peer.storage.paths import is_git_url
 from soma_registry.batch import get_batching
 
-TRUNCATION_DUE_KEY = "truncate_history"
 HISTORY_KEPT_PROBLEM = "erased content is still in the git history: the host refuses to drop it"
 HISTORY_KEPT_REMEDY = "allow force pushes and ref deletions, then repeat `peer message erase`"
 
@@ -14,7 +14,7 @@ HISTORY_KEPT_REMEDY = "allow force pushes and ref deletions, then repeat `peer m
 def request_truncation(peer: LocalPeer) -> None:
     """Record that the history must be truncated. Must be called inside a transaction."""
     if is_git_url(peer.identity.share):
-        peer.home.state.put(TRUNCATION_DUE_KEY, 1)
+        peer.home.state.put(state_keys.TRUNCATION_DUE, 1)
 
 
 def truncate_history(peer: LocalPeer) -> bool:
@@ -28,7 +28,7 @@ def truncate_history(peer: LocalPeer) -> bool:
     is_truncated = get_batching(peer.share).truncate_history()
     now_ms = peer.clock.wall_ms()
     with peer.home.transaction():
-        peer.home.state.delete(TRUNCATION_DUE_KEY)
+        peer.home.state.delete(state_keys.TRUNCATION_DUE)
         if is_truncated:
             peer.home.problems.resolve("git_history", now_ms)
         else:

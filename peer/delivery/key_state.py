@@ -22,7 +22,7 @@ from peer.core import keys
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.platform.shell import quote_argument
-from peer.storage import Home
+from peer.storage import Home, state_keys
 from peer.storage.paths import get_home_root, read_identity, save_identity
 from soma_protocol import limits
 from soma_protocol.errors import (
@@ -43,10 +43,6 @@ from soma_registry.layout import PageName
 
 # The whole feed is republished, because heartbeats stop announcing pages under the old key.
 REPUBLISH_DAYS = 90
-# Followed by a cluster. The value is the newest local item from before the link existed.
-LINK_STARTED_PREFIX = "link-began:"
-# Followed by a cluster that this peer will link once a steward approves. The value is its root.
-PENDING_LINK_PREFIX = "linked:"
 
 
 def reload_signing_key(peer: LocalPeer) -> None:
@@ -55,7 +51,7 @@ def reload_signing_key(peer: LocalPeer) -> None:
     Raises:
         HomeError: That key's file is missing.
     """
-    key = peer.home.state.get_text("key")
+    key = peer.home.state.get(state_keys.SIGNING_KEY)
     if key is None or key == peer.signer.key:
         return
     if peer.next_signer is not None and peer.next_signer.key == key:
@@ -90,7 +86,7 @@ def format_admit_command(peer: LocalPeer) -> str:
     )
     links = [
         format_link_options(peer, source)
-        for source in peer.home.state.list_suffixes(PENDING_LINK_PREFIX)[:1]
+        for source in peer.home.state.list_suffixes(state_keys.PENDING_LINK)[:1]
     ]
     member = get_authorization(peer).find_member(peer.name)
     rekey_option = " --rekey" if member is not None and member.active else ""
@@ -101,7 +97,7 @@ def format_admit_command(peer: LocalPeer) -> str:
 
 def format_link_options(peer: LocalPeer, source: str) -> str:
     """Return the `peer member admit` options that make this peer a bridge from cluster `source`."""
-    root = peer.home.state.get_text(PENDING_LINK_PREFIX + source)
+    root = peer.home.state.get(state_keys.PENDING_LINK[source])
     return f" --link {source}" + (f" --root {root}" if root else "")
 
 
@@ -137,13 +133,13 @@ def _can_keep_tasks(peer: LocalPeer) -> bool:
     Such a home has lost no task. The steward's next signed command replaces that key, often just
     before the peer's first task.
     """
-    if not peer.home.state.get_int("code"):
+    if not peer.home.state.get(state_keys.USES_INVITATION_KEY):
         return False
     try:
         published = peer.share.read(layout.heartbeat_path(peer.name), limits.document_bytes_max)
     except ShareError:
         return False
-    return published == peer.home.state.get_bytes("beat")
+    return published == peer.home.state.get(state_keys.HEARTBEAT)
 
 
 def try_rotate_key(peer: LocalPeer) -> bool:
@@ -165,7 +161,7 @@ def try_rotate_key(peer: LocalPeer) -> bool:
 
 def finish_key_rotation(peer: LocalPeer) -> None:
     """Update the key and identity files after a rotation. The caller must hold the home's lock."""
-    if not peer.home.state.get_int("unsettled"):
+    if not peer.home.state.get(state_keys.KEY_FILES_PENDING):
         return
     if peer.folder is not None:
         keys.complete_key_rotation(peer.folder, peer.signer.key)
@@ -174,7 +170,7 @@ def finish_key_rotation(peer: LocalPeer) -> None:
         home = get_home_root(peer.folder)
         save_identity(home, "peers", replace(stored, key=peer.signer.key))
     with peer.home.transaction():
-        peer.home.state.delete("unsettled")
+        peer.home.state.delete(state_keys.KEY_FILES_PENDING)
 
 
 def _switch_signer(peer: LocalPeer, signer: Signer) -> None:
@@ -198,7 +194,7 @@ _SHARED_INVITATION_FIX = (
 
 def describe_pause_fix(home: Home) -> str:
     """Return the instructions for resuming a peer that paused itself."""
-    return _SHARED_INVITATION_FIX if home.state.get_int("code") else _CLONE_FIX
+    return _SHARED_INVITATION_FIX if home.state.get(state_keys.USES_INVITATION_KEY) else _CLONE_FIX
 
 
 def require_not_paused(peer: LocalPeer) -> None:
@@ -208,16 +204,14 @@ def require_not_paused(peer: LocalPeer) -> None:
         HumanNeededError: The peer paused itself, left the network or was exported.
     """
     require_not_exported(peer)
-    flags = peer.home.state.get_many("paused", "left")
-    if not flags:
-        return
-    if "left" in flags:
+    state = peer.home.state
+    if state.has(state_keys.HAS_LEFT):
         raise HumanNeededError(
             f"{peer.name} has left the network; to rejoin, run `peer join "
             f"{quote_argument(peer.identity.share)} --name {peer.name}`"
         )
-    if "paused" in flags:
-        raise HumanNeededError(f"{flags['paused']}; {describe_pause_fix(peer.home)}")
+    if (reason := state.get(state_keys.PAUSE_REASON)) is not None:
+        raise HumanNeededError(f"{reason}; {describe_pause_fix(peer.home)}")
 
 
 def require_not_exported(peer: LocalPeer) -> None:
@@ -229,7 +223,7 @@ def require_not_exported(peer: LocalPeer) -> None:
         HumanNeededError: The peer was exported.
     """
     reload_signing_key(peer)
-    if peer.home.state.get_text("moved") is not None:
+    if peer.home.state.has(state_keys.EXPORTED_AT):
         raise HumanNeededError(
             f"{peer.name} was exported and now runs wherever the export file is imported; if that "
             "file is lost, run `peer member export` again, or `peer member repair` to continue here"
@@ -245,7 +239,7 @@ def detect_invitation_reuse(peer: LocalPeer) -> None:
     Raises:
         HumanNeededError: The code was used twice.
     """
-    if not peer.home.state.get_int("code"):
+    if not peer.home.state.get(state_keys.USES_INVITATION_KEY):
         return
     from peer.delivery.card import publish_card
     from soma_protocol.peer_documents import find_predecessor_key, verify_card
@@ -272,7 +266,7 @@ def _pause_for_invitation_reuse(peer: LocalPeer) -> None:
     publish_card(peer.identity, peer.share, peer.signer, peer.clock, None)
     reason = f"another peer also joined with the invitation code for {peer.name}"
     with peer.home.transaction():
-        peer.home.state.put("paused", reason)
+        peer.home.state.put(state_keys.PAUSE_REASON, reason)
         peer.home.problems.open(
             "paused", "critical", reason, _SHARED_INVITATION_FIX, peer.clock.wall_ms()
         )
@@ -285,7 +279,7 @@ def resume_if_invitation_revoked(peer: LocalPeer) -> None:
     The peer then requests its own key again, which a steward can admit by fingerprint.
     """
     state = peer.home.state
-    if not state.get_int("code") or state.get_text("paused") is None:
+    if not state.get(state_keys.USES_INVITATION_KEY) or not state.has(state_keys.PAUSE_REASON):
         return
     member = get_authorization(peer).find_member(peer.name)
     if member is not None and member.get_key_state(peer.signer.key) == "active":
@@ -294,7 +288,7 @@ def resume_if_invitation_revoked(peer: LocalPeer) -> None:
 
     publish_card(peer.identity, peer.share, peer.signer, peer.clock, load_pending_key(peer))
     with peer.home.transaction():
-        state.delete("paused")
+        state.delete(state_keys.PAUSE_REASON)
         peer.home.problems.resolve("paused", peer.clock.wall_ms())
 
 
@@ -309,7 +303,7 @@ def detect_clone_in_heartbeat(peer: LocalPeer) -> None:
         data = peer.share.read(path, limits.document_bytes_max)
     except NOT_A_DOCUMENT_ERRORS:
         return
-    if data == peer.home.state.get_bytes("beat"):
+    if data == peer.home.state.get(state_keys.HEARTBEAT):
         return
     from soma_protocol.peer_documents import verify_heartbeat
 
@@ -320,9 +314,14 @@ def detect_clone_in_heartbeat(peer: LocalPeer) -> None:
     state = peer.home.state
     if heartbeat.key != peer.signer.key:
         return
-    if state.get_int("code") and heartbeat.epoch not in (state.epoch, *state.earlier_epochs):
+    if state.get(state_keys.USES_INVITATION_KEY) and heartbeat.epoch not in (
+        state.epoch,
+        *state.earlier_epochs,
+    ):
         _pause_for_invitation_reuse(peer)
-    is_ahead = heartbeat.epoch == state.epoch and heartbeat.seq > state.get_int("beat_seq")
+    is_ahead = heartbeat.epoch == state.epoch and heartbeat.seq > state.get(
+        state_keys.HEARTBEAT_SEQ
+    )
     # A clone that ran `peer member repair` lists the local epoch as ended.
     if is_ahead or state.epoch in heartbeat.earlier_epochs:
         pause_for_clone(peer, f"heartbeat {heartbeat.seq}")
@@ -392,7 +391,7 @@ def _detect_clone_in_pages(
     current = [name for name in names if name.author == peer.name and name.epoch8 == epoch[:8]]
     last_seq = peer.home.sent.get_last_seq(epoch, audience)
     suspects = sorted(name for name in current if name.seq > last_seq)
-    for name in _sample_suspects(suspects, peer.home.state.get_int("tick")):
+    for name in _sample_suspects(suspects, peer.home.state.get(state_keys.TICK)):
         try:
             header = verify_page_header(fetch(name), peer.identity.network)
         except (RuleError, *NOT_A_DOCUMENT_ERRORS):
@@ -429,7 +428,7 @@ def pause_for_clone(peer: LocalPeer, evidence: str) -> None:
         "of the home seems to be running"
     )
     with peer.home.transaction():
-        peer.home.state.put("paused", reason)
+        peer.home.state.put(state_keys.PAUSE_REASON, reason)
         peer.home.problems.open("paused", "critical", reason, _CLONE_FIX, peer.clock.wall_ms())
     require_not_paused(peer)
 

@@ -13,8 +13,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from peer.core.clock import Clock, Entropy
-from peer.storage import Home
-from peer.storage.key_value import INVITED_EPOCH_KEY, RENEW_ALL_KEY
+from peer.storage import Home, state_keys
 from peer.storage.paths import Identity
 from soma_protocol import limits
 from soma_protocol.errors import RuleError, ShareError
@@ -132,25 +131,33 @@ def start_new_epoch(
     """
     with home.transaction():
         day = home.state.age_days
-        if (current := home.state.get_text("epoch")) is not None:
-            home.receipts.reopen_unproven(current, home.state.get_int("lived_ms"))
+        if (current := home.state.get(state_keys.EPOCH)) is not None:
+            home.receipts.reopen_unproven(current, home.state.get(state_keys.AGE_MS))
         epoch = home.state.begin_epoch(entropy.random_bytes, history.epochs)
         if keeps_tasks and current is not None:
-            home.state.put(INVITED_EPOCH_KEY, current)
+            home.state.put(state_keys.INVITATION_EPOCH, current)
         home.erasures.erase(history.author, history.erasures, day, is_local=True)
         home.sent.end_streams()
         requeued = home.sent.requeue_ended_epochs(home.state.earlier_epochs)
         requeued += home.sent.requeue_published(
             home.retention.get_cutoff(day - republish_days).item_row_id
         )
-        home.state.put_all({"greet": 1, RENEW_ALL_KEY: 1})
+        home.state.put_all({state_keys.RECEIPTS_DUE: 1, state_keys.RENEWAL_DUE: 1})
         if key is not None:
             former_epochs = " ".join(home.state.earlier_epochs)
-            home.state.put_all({"key": key, "former_epochs": former_epochs, "unsettled": 1})
-            home.state.delete("code")  # The invitation key is no longer in use.
+            home.state.put_all(
+                {
+                    state_keys.SIGNING_KEY: key,
+                    state_keys.FORMER_KEY_EPOCHS: former_epochs,
+                    state_keys.KEY_FILES_PENDING: 1,
+                }
+            )
+            home.state.delete(
+                state_keys.USES_INVITATION_KEY
+            )  # The invitation key is no longer in use.
             home.problems.resolve("rekey", clock.wall_ms())
-        for name in ("paused", "beat", "moved"):
-            home.state.delete(name)
+        for stale_key in (state_keys.PAUSE_REASON, state_keys.HEARTBEAT, state_keys.EXPORTED_AT):
+            home.state.delete(stale_key)
         home.problems.resolve("paused", clock.wall_ms())
         home.problems.resolve_all("invalid_receipt", clock.wall_ms())
         home.problems.resolve_all("refused_page", clock.wall_ms())

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from peer.core.local_peer import LocalPeer
 from peer.delivery.read_receipts import read_receipt, requeue_lost_messages
 from peer.delivery.send import clean_pull_outbox, publish_feed, repair_feed, send_to_member
-from peer.storage.key_value import RENEW_ALL_KEY
+from peer.storage import state_keys
 from soma_protocol.errors import ShareError
 from soma_protocol.page import ALL
 
@@ -20,7 +20,7 @@ MAX_RECEIPT_CHECKS = 3
 def deliver_pending(peer: LocalPeer, report: TickReport) -> None:
     """Send all waiting and unacknowledged items, then repair the outbox and its attachments."""
     _recheck_receipts(peer, report)
-    if peer.home.state.get_int(RENEW_ALL_KEY):
+    if peer.home.state.get(state_keys.RENEWAL_DUE):
         from peer.delivery import renewal
 
         renewal.renew_in_new_epoch(peer)
@@ -34,7 +34,7 @@ def deliver_pending(peer: LocalPeer, report: TickReport) -> None:
                 report.delivered += send_messages(peer, audience)
         except ShareError as error:
             report.problems.append(f"cannot deliver to {peer.short_name(audience)} yet: {error}")
-    for audience in [*peer.home.state.list_suffixes("mail:"), ALL]:
+    for audience in [*peer.home.state.list_suffixes(state_keys.HAS_OUTBOX_MAIL), ALL]:
         try:
             if audience == ALL:
                 repair_feed(peer, report)
@@ -59,7 +59,7 @@ def _recheck_receipts(peer: LocalPeer, report: TickReport) -> None:
     was acknowledged is therefore sent again, which makes the recipient write a receipt.
     """
     state = peer.home.state
-    for address in state.list_suffixes("recheck:"):
+    for address in state.list_suffixes(state_keys.RECEIPT_RECHECK):
         try:
             read_receipt(peer, peer.short_name(address))
         except ShareError as error:
@@ -67,19 +67,19 @@ def _recheck_receipts(peer: LocalPeer, report: TickReport) -> None:
                 f"cannot read the receipt from {peer.short_name(address)}: {error}"
             )
             continue
-        epoch, _, checks = (state.get_text(f"recheck:{address}") or "").partition(" ")
+        epoch, _, checks = (state.get(state_keys.RECEIPT_RECHECK[address]) or "").partition(" ")
         if not epoch:
             continue
         with peer.home.transaction():
             if epoch in peer.home.receipts.list_epochs(address):
-                state.delete(f"recheck:{address}")
+                state.delete(state_keys.RECEIPT_RECHECK[address])
             elif int(checks or 0) + 1 < MAX_RECEIPT_CHECKS:
-                state.put(f"recheck:{address}", f"{epoch} {int(checks or 0) + 1}")
+                state.put(state_keys.RECEIPT_RECHECK[address], f"{epoch} {int(checks or 0) + 1}")
             else:
                 peer.home.receipts.reopen_all(address, peer.age_ms)
                 requeue_lost_messages(peer, address)
                 peer.home.sent.requeue_ended_epochs(state.earlier_epochs, address)
-                state.delete(f"recheck:{address}")
+                state.delete(state_keys.RECEIPT_RECHECK[address])
 
 
 def send_messages(peer: LocalPeer, audience: str) -> int:

@@ -15,6 +15,7 @@ from peer.core.tick_report import TickReport
 from peer.delivery.store_pages import PageFile, PageResult, PendingPage
 from peer.delivery.verify_pages import accept_page
 from peer.governance.authorization import Authorization
+from peer.storage import state_keys
 from soma_protocol import limits
 from soma_protocol.errors import ShareError
 from soma_protocol.page import ALL
@@ -173,7 +174,7 @@ def _plan_reads(
     neighbour = peer.home.neighbours.all().get(author)
     epoch8 = "" if neighbour is None else neighbour.epoch[:8]
     expected.sort(key=lambda name: (name.epoch8 != epoch8, name))
-    tick = peer.home.state.get_int("tick")
+    tick = peer.home.state.get(state_keys.TICK)
     # New damage is no longer recorded, so rotation keeps it from blocking other pages.
     if not can_record:
         expected = _rotate_pages(expected, tick * MAX_WASTED_EXPECTED_READS)

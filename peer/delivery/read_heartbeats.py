@@ -19,11 +19,7 @@ from peer.delivery.store_pages import freeze_stream, record_fork
 from peer.governance import quotas, refresh, withheld
 from peer.governance.authorization import Authorization
 from peer.sessions.announcements import store_remote_sessions
-from peer.storage.key_value import (
-    ANNOUNCED_BUNDLE_PREFIX,
-    CONFIRMED_ORDERS_PREFIX,
-    VOTING_BUNDLE_PREFIX,
-)
+from peer.storage import state_keys
 from peer.storage.mail.quarantine import to_rule_violation
 from peer.storage.neighbours import Neighbour
 from soma_protocol import canonical, wire
@@ -105,18 +101,18 @@ def _store_cluster_reports(
     )
     for heartbeat in heartbeats:
         bundle = heartbeat.summaries
-        values = {}
+        values: dict[state_keys.KeyFamily[Any], str | int] = {}
         if bundle is not None:
-            values[ANNOUNCED_BUNDLE_PREFIX] = bundle.hash
-            values[VOTING_BUNDLE_PREFIX] = "1" if bundle.votes else ""
+            values[state_keys.ANNOUNCED_BUNDLE_HASH] = bundle.hash
+            values[state_keys.BUNDLE_HAS_VOTES] = 1 if bundle.votes else 0
         if is_linked:
-            values[CONFIRMED_ORDERS_PREFIX] = " ".join(_list_announced_orders(heartbeat))
-        for prefix, value in values.items():
+            values[state_keys.CONFIRMED_ORDERS] = " ".join(_list_announced_orders(heartbeat))
+        for family, value in values.items():
             name = peer.short_name(heartbeat.author)
-            if value and value != state.get_text(prefix + name):
-                state.put(prefix + name, value)
-            elif not value and name in state.list_suffixes(prefix):
-                state.delete(prefix + name)
+            if value and value != state.get(family[name]):
+                state.put(family[name], value)
+            elif not value and name in state.list_suffixes(family):
+                state.delete(family[name])
 
 
 def _list_announced_orders(heartbeat: Heartbeat) -> list[str]:
@@ -174,7 +170,7 @@ def _verify_heartbeat(
     if previous is not None:
         # A new epoch ends the previous one even if a lost database cannot list it.
         remote_epochs.record_ended_epochs(peer, address, (previous.epoch,))
-        peer.home.state.put(f"recheck:{address}", heartbeat.epoch)
+        peer.home.state.put(state_keys.RECEIPT_RECHECK[address], heartbeat.epoch)
     remote_epochs.record_ended_epochs(peer, address, heartbeat.earlier_epochs)
     return heartbeat
 
@@ -188,7 +184,7 @@ def _quarantine_heartbeat(
     if quarantine.contains(path, data):
         return
     now_ms = peer.clock.wall_ms()
-    tick = peer.home.state.get_int("tick")
+    tick = peer.home.state.get(state_keys.TICK)
     if quarantine.add_unless_incomplete(path, data, error, tick, now_ms, peer.full_address(name)):
         report.quarantined += 1
         report.problems.append(f"{path}: {error}")

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
+from peer.storage import state_keys
 from soma_protocol import canonical, wire
 from soma_protocol.errors import (
     MissingError,
@@ -70,7 +71,7 @@ def read_receipt(peer: LocalPeer, recipient: str) -> bool:
         assert violation is not None
         _quarantine_receipt(peer, path, b"", violation, address)
         return False
-    if data == peer.home.state.get_bytes(f"receipt:{recipient}"):
+    if data == peer.home.state.get(state_keys.LAST_RECEIPT[recipient]):
         return False
     from peer.delivery import remote_epochs
     from soma_protocol.peer_documents import verify_receipt
@@ -109,7 +110,7 @@ def _quarantine_receipt(
     peer: LocalPeer, path: str, data: bytes, error: RuleError, author: str
 ) -> None:
     with peer.home.transaction(durable=False):
-        tick = peer.home.state.get_int("tick")
+        tick = peer.home.state.get(state_keys.TICK)
         now = peer.clock.wall_ms()
         peer.home.quarantine.add_unless_incomplete(path, data, error, tick, now, author)
 
@@ -153,10 +154,10 @@ def apply_receipt(peer: LocalPeer, receipt: Receipt, data: bytes) -> None:
             for refused in entry.refused:
                 _notify_refused_page(peer, receipt.reader, refused)
         progress.save_reported_events(peer.home, receipt, now_ms)
-        peer.home.state.put(f"receipt:{peer.short_name(receipt.reader)}", data)
-        recheck = peer.home.state.get_text(f"recheck:{receipt.reader}") or ""
+        peer.home.state.put(state_keys.LAST_RECEIPT[peer.short_name(receipt.reader)], data)
+        recheck = peer.home.state.get(state_keys.RECEIPT_RECHECK[receipt.reader]) or ""
         if recheck.partition(" ")[0] == receipt.reader_epoch:
-            peer.home.state.delete(f"recheck:{receipt.reader}")
+            peer.home.state.delete(state_keys.RECEIPT_RECHECK[receipt.reader])
 
 
 def requeue_lost_messages(peer: LocalPeer, recipient: str) -> None:

@@ -24,6 +24,7 @@ from peer.delivery.pull import (
 from peer.delivery.store_pages import PageFile, PageResult, PendingPage
 from peer.delivery.verify_pages import accept_page
 from peer.governance.authorization import Authorization
+from peer.storage import state_keys
 from soma_protocol.errors import (
     MissingError,
     OversizedError,
@@ -43,7 +44,6 @@ MAX_PREFETCH_MS = 50
 # Larger pages gain nothing from prefetching, and use a lot of memory once parsed.
 MAX_PREFETCH_PAGE_BYTES = 16 * 1024
 PrefetchedPage = tuple[bytes, Page | None]  # A file's bytes, and its page if it was parsed.
-UNREAD_FEED_PREFIX = "feed:"  # Followed by an author whose feed the next tick must read.
 
 
 def receive_pages(
@@ -101,7 +101,7 @@ def _read_completed_page(
 def _read_feeds(peer: LocalPeer, authorization: Authorization, report: TickReport) -> None:
     """Read every feed that has new pages or could not be read completely last time."""
     state = peer.home.state
-    unread = state.list_suffixes(UNREAD_FEED_PREFIX)
+    unread = state.list_suffixes(state_keys.UNREAD_FEED)
     for author in sorted({*peer.home.received.list_feeds_ahead(), *unread}):
         if authorization.find_member(peer.short_name(author)) is None or not peer.should_continue():
             continue
@@ -109,9 +109,9 @@ def _read_feeds(peer: LocalPeer, authorization: Authorization, report: TickRepor
         if complete == (author in unread):
             with peer.home.transaction(durable=False):
                 if complete:
-                    state.delete(UNREAD_FEED_PREFIX + author)
+                    state.delete(state_keys.UNREAD_FEED[author])
                 else:
-                    state.put(UNREAD_FEED_PREFIX + author, 1)
+                    state.put(state_keys.UNREAD_FEED[author], 1)
 
 
 def _read_departed_feeds(peer: LocalPeer, authorization: Authorization, report: TickReport) -> None:
@@ -123,7 +123,7 @@ def _read_departed_feeds(peer: LocalPeer, authorization: Authorization, report: 
     if len(members) == len(authorization.active_members):
         return
     received = peer.home.received
-    checked = peer.home.state.list_suffixes("departed:")
+    checked = peer.home.state.list_suffixes(state_keys.DEPARTED_FEED_READ)
     for member in members:
         address = peer.full_address(member.name)
         if member.active or address in checked or member.name == peer.name:
@@ -139,7 +139,7 @@ def _read_departed_feeds(peer: LocalPeer, authorization: Authorization, report: 
             epochs = tuple(stream.epoch for stream in received.list_streams(address, ALL))
             if member.name not in peer.home.neighbours.all():
                 received.end_epochs(address, epochs, peer.home.state.age_days)
-            peer.home.state.put(f"departed:{address}", 1)
+            peer.home.state.put(state_keys.DEPARTED_FEED_READ[address], 1)
 
 
 def delete_inbox_pages(peer: LocalPeer, names: list[PageName], report: TickReport) -> None:

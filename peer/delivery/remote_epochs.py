@@ -8,6 +8,7 @@ is notified.
 from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
+from peer.storage import state_keys
 from soma_protocol.governance.documents import Member
 from soma_protocol.peer_documents import Heartbeat
 
@@ -17,7 +18,7 @@ MAX_HEARTBEAT_AGE_INTERVALS = 3
 
 def get_ended_epochs(peer: LocalPeer, address: str) -> tuple[str, ...]:
     """Return the ids of the database instances (epochs) that a peer has declared ended."""
-    return tuple((peer.home.state.get_text(f"over:{address}") or "").split())
+    return tuple((peer.home.state.get(state_keys.ENDED_EPOCHS[address]) or "").split())
 
 
 def record_ended_epochs(peer: LocalPeer, address: str, epochs: tuple[str, ...]) -> None:
@@ -33,7 +34,7 @@ def record_ended_epochs(peer: LocalPeer, address: str, epochs: tuple[str, ...]) 
     known = get_ended_epochs(peer, address)
     newly_ended = tuple(epoch for epoch in epochs if epoch not in known)
     if newly_ended:
-        peer.home.state.put(f"over:{address}", " ".join(known + newly_ended))
+        peer.home.state.put(state_keys.ENDED_EPOCHS[address], " ".join(known + newly_ended))
         peer.home.received.end_epochs(address, newly_ended, peer.home.state.age_days)
         peer.home.receipts.end_epochs(address, newly_ended)
 
@@ -72,8 +73,8 @@ def record_ended_epoch_heartbeat(peer: LocalPeer, heartbeat: Heartbeat) -> None:
     state = peer.home.state
     if abs(now_ms - heartbeat.at) > MAX_HEARTBEAT_AGE_INTERVALS * heartbeat.next_tick_ms:
         return
-    key = f"returned:{heartbeat.author}"
-    epoch, seq, previous_count = (state.get_text(key) or "- 0 0").split()
+    key = state_keys.ENDED_EPOCH_HEARTBEATS[heartbeat.author]
+    epoch, seq, previous_count = (state.get(key) or "- 0 0").split()
     if epoch == heartbeat.epoch and heartbeat.seq <= int(seq):
         return
     count = int(previous_count) + 1 if epoch == heartbeat.epoch else 1
@@ -96,7 +97,7 @@ def clear_ended_epoch_problem(peer: LocalPeer, address: str) -> None:
 
     Call this once the peer has started a valid epoch. Must be called inside a transaction.
     """
-    key = f"returned:{address}"
-    if peer.home.state.get_text(key) is not None:
+    key = state_keys.ENDED_EPOCH_HEARTBEATS[address]
+    if peer.home.state.get(key) is not None:
         peer.home.state.delete(key)
         peer.home.problems.resolve("ended_epoch", peer.clock.wall_ms(), address)

@@ -17,7 +17,7 @@ from itertools import accumulate
 from peer.core import ingest
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
-from peer.storage.key_value import RENEW_ALL_KEY
+from peer.storage import state_keys
 from peer.storage.mail.lasting import LASTING_KINDS, OBSOLETE, LastingItem
 from soma_protocol import limits
 from soma_protocol.errors import RuleError
@@ -28,7 +28,6 @@ from soma_protocol.relay import list_gossip_items, verify_feed_relay
 MAX_LASTING_BYTES = 64 * 1024 * 1024
 WARNING_PERCENT = 80
 GRACE_DAYS = 30
-_FULL_SINCE_KEY = "feed_full_since"
 _HASH_BYTES = 68  # An item's entry in the page header, and its separator.
 _LIMIT_FIX = (
     "retract insights that are no longer needed with `peer knowledge retract ID`, or publish large "
@@ -55,7 +54,7 @@ def renew_in_new_epoch(peer: LocalPeer) -> None:
     items = select_lasting_items(peer)
     with peer.home.transaction():
         peer.home.lasting.requeue(item.row_id for item in items)
-        peer.home.state.delete(RENEW_ALL_KEY)
+        peer.home.state.delete(state_keys.RENEWAL_DUE)
 
 
 def estimate_page_count(items: Sequence[LastingItem]) -> int:
@@ -84,16 +83,16 @@ def _report_usage(peer: LocalPeer, used_bytes: int, excess_count: int) -> bool:
     percent = 100 * used_bytes // MAX_LASTING_BYTES
     usage = f"this peer's insights use {percent}% of their limit of {MAX_LASTING_BYTES >> 20} MiB"
     if not excess_count:
-        state.delete(_FULL_SINCE_KEY)
+        state.delete(state_keys.FEED_FULL_DAY)
         if percent < WARNING_PERCENT:
             problems.resolve("knowledge_limit", now_ms)
         else:
             text = f"{usage}; beyond that, new members will not receive the oldest ones"
             problems.open_or_update("knowledge_limit", "warn", text, _LIMIT_FIX, now_ms)
         return False
-    if state.get_text(_FULL_SINCE_KEY) is None:
-        state.put(_FULL_SINCE_KEY, state.age_days)
-    days_left = state.get_int(_FULL_SINCE_KEY) + GRACE_DAYS - state.age_days
+    if not state.has(state_keys.FEED_FULL_DAY):
+        state.put(state_keys.FEED_FULL_DAY, state.age_days)
+    days_left = state.get(state_keys.FEED_FULL_DAY) + GRACE_DAYS - state.age_days
     deadline = f"in {days_left} days, " if days_left > 0 else ""
     text = f"{usage}; {deadline}the oldest {excess_count} will no longer be kept for new members"
     problems.open_or_update("knowledge_limit", "critical", text, _LIMIT_FIX, now_ms)

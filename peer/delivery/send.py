@@ -20,6 +20,7 @@ from peer.core.local_peer import DEFAULT_TTL_MS, LocalPeer
 from peer.delivery import key_state
 from peer.delivery.read_receipts import is_acknowledged, read_receipt
 from peer.governance.policy import have_rules_changed
+from peer.storage import state_keys
 from peer.storage.mail.sent import OutgoingStream, SentPage
 from soma_protocol import limits
 from soma_protocol.errors import MissingError, ShareDeniedError, ShareError, SpecialFileError
@@ -125,8 +126,8 @@ def has_window_space(peer: LocalPeer, stream: OutgoingStream) -> bool:
     This limit, the send window, is smaller if the recipient's inbox was congested when it was last
     listed.
     """
-    is_congested = stream.open_pages >= MAX_PAGES_TO_LARGE_INBOX and peer.home.state.get_int(
-        f"crowded:{stream.audience}"
+    is_congested = stream.open_pages >= MAX_PAGES_TO_LARGE_INBOX and peer.home.state.get(
+        state_keys.INBOX_CONGESTED[stream.audience]
     )
     window = MAX_PAGES_TO_LARGE_INBOX if is_congested else limits.stream_pages_unreceipted_max
     return stream.audience == ALL or stream.open_pages < window
@@ -224,10 +225,10 @@ def sync_recipient_state(peer: LocalPeer, audience: str) -> InboxListing | None:
     )
     key_state.detect_clone_in_outbox(peer, recipient, own_listing.sizes)
     needs_cleanup = own_listing.sizes or own_listing.junk_count > peer_folder.JUNK_THRESHOLD
-    if needs_cleanup and peer.home.state.get_text(f"mail:{audience}") is None:
+    if needs_cleanup and not peer.home.state.has(state_keys.HAS_OUTBOX_MAIL[audience]):
         # The flag makes this tick or the next one clean the folder.
         with peer.home.transaction(durable=False):
-            peer.home.state.put(f"mail:{audience}", 1)
+            peer.home.state.put(state_keys.HAS_OUTBOX_MAIL[audience], 1)
     try:
         listing = inbox.list_author_pages(peer.share, recipient, peer.name)
     except (ShareDeniedError, MissingError, SpecialFileError):
@@ -239,12 +240,12 @@ def sync_recipient_state(peer: LocalPeer, audience: str) -> InboxListing | None:
 
 def _record_inbox_congestion(peer: LocalPeer, audience: str, *, congested: bool) -> None:
     state = peer.home.state
-    if congested != bool(state.get_int(f"crowded:{audience}")):
+    if congested != bool(state.get(state_keys.INBOX_CONGESTED[audience])):
         with peer.home.transaction(durable=False):
             if congested:
-                state.put(f"crowded:{audience}", 1)
+                state.put(state_keys.INBOX_CONGESTED[audience], 1)
             else:
-                state.delete(f"crowded:{audience}")
+                state.delete(state_keys.INBOX_CONGESTED[audience])
 
 
 class WriteResult(NamedTuple):
@@ -333,7 +334,7 @@ def _record_write_results(
             peer.home.sent.mark_written(rewritten, now_ms)
             peer.home.sent.mark_pulled(pulled, now_ms)
             if pulled:
-                peer.home.state.put(f"mail:{pages[0].audience}", 1)
+                peer.home.state.put(state_keys.HAS_OUTBOX_MAIL[pages[0].audience], 1)
 
 
 def _write_to_outbox(peer: LocalPeer, recipient: str, page: SentPage) -> bool:
@@ -395,7 +396,7 @@ def clean_pull_outbox(peer: LocalPeer, audience: str, report: TickReport) -> Non
     def record_outcome(is_durable: bool) -> None:
         if is_durable and not has_remaining:
             with peer.home.transaction(durable=False):
-                peer.home.state.delete(f"mail:{audience}")
+                peer.home.state.delete(state_keys.HAS_OUTBOX_MAIL[audience])
 
     get_batching(peer.share).after_batch(record_outcome)
 
@@ -454,7 +455,7 @@ def repair_feed(peer: LocalPeer, report: TickReport) -> None:
     )
     unknown = [name for name in remote_sizes if name not in known]
     audited = _select_audited(peer, len(sizes) + len(unknown))
-    if unknown or peer.home.state.list_suffixes("kept:"):
+    if unknown or peer.home.state.list_suffixes(state_keys.RETAINED_PAGE_DAY):
         # This comes first, because a page from a lost epoch may erase items in current pages.
         _clean_feed(peer, unknown, {index - len(sizes) for index in audited}, report)
         sizes = peer.home.sent.get_page_sizes(ALL)
@@ -476,7 +477,7 @@ def repair_feed(peer: LocalPeer, report: TickReport) -> None:
 
 def _select_audited(peer: LocalPeer, file_count: int) -> set[int]:
     """Return the indexes of the files whose content is checked in this tick."""
-    tick = peer.home.state.get_int("tick")
+    tick = peer.home.state.get(state_keys.TICK)
     return {
         (tick * AUDITED_PAGES_PER_TICK + step) % file_count
         for step in range(AUDITED_PAGES_PER_TICK if file_count else 0)
@@ -489,12 +490,12 @@ def _clean_feed(
     """Remove forged feed pages, and keep the intact pages of lost local epochs."""
     from peer.delivery import cleanup
 
-    retained = set(peer.home.state.list_suffixes("kept:"))
+    retained = set(peer.home.state.list_suffixes(state_keys.RETAINED_PAGE_DAY))
     paths = {name: outbox.page_path(None, name) for name in unknown}
     if vanished := sorted(retained.difference(paths.values())):
         with peer.home.transaction(durable=False):
             for path in vanished:
-                peer.home.state.delete(f"kept:{path}")
+                peer.home.state.delete(state_keys.RETAINED_PAGE_DAY[path])
     reads = 0
     for index, (name, path) in enumerate(paths.items()):
         if path in retained and index not in audited:
@@ -506,7 +507,7 @@ def _clean_feed(
         if is_genuine is not None and is_genuine != (path in retained):
             with peer.home.transaction(durable=False):
                 state = peer.home.state
-                flag = f"kept:{path}"
+                flag = state_keys.RETAINED_PAGE_DAY[path]
                 if is_genuine:
                     state.put(flag, state.age_days)
                 else:

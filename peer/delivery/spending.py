@@ -15,6 +15,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import find_secret, mask_secrets
 from peer.delivery.announced_tasks import is_announcing
 from peer.governance.authorization import get_authorization
+from peer.storage import state_keys
 from peer.storage.neighbours import Neighbour
 from peer.storage.tasks.spending import Usage
 from soma_protocol import DAY_MS, HOUR_MS, canonical, limits, wire
@@ -27,10 +28,6 @@ MAX_SPENDING_BYTES = 12 * 1024
 _HOURLY_MS = 2 * DAY_MS  # Older usage is added up by day.
 _MAX_NAME_CHARS = 100
 _SHIFT_TOLERANCE_MS = 5 * 60_000
-# These are followed by a neighbour's short name.
-_REPORT_PREFIX = "spending_of:"
-_SIGNER_PREFIX = "spending_key:"
-_SHIFT_PREFIX = "spending_shift:"
 
 _PeriodKey = tuple[int, SpendingGroup | None]
 
@@ -126,13 +123,13 @@ def has_unpublished_spending(peer: LocalPeer) -> bool:
     report = build_own_report(peer)
     if report is None:
         return False
-    heartbeat = peer.home.state.get_bytes("beat")
+    heartbeat = peer.home.state.get(state_keys.HEARTBEAT)
     return heartbeat is None or canonical.encode(wire.dump(report)) not in heartbeat
 
 
 def list_reporters(peer: LocalPeer) -> list[str]:
     """Return the short names of the neighbours whose latest heartbeat reports any usage."""
-    return peer.home.state.list_suffixes(_REPORT_PREFIX)
+    return peer.home.state.list_suffixes(state_keys.SPENDING_REPORT)
 
 
 def store_remote_report(
@@ -148,35 +145,39 @@ def store_remote_report(
     """
     state = peer.home.state
     if heartbeat.spending is None:
-        for prefix in (_REPORT_PREFIX, _SIGNER_PREFIX, _SHIFT_PREFIX):
-            state.delete(prefix + name)
+        for family in (
+            state_keys.SPENDING_REPORT,
+            state_keys.SPENDING_SIGNER,
+            state_keys.SPENDING_CLOCK_SHIFT_MS,
+        ):
+            state.delete(family[name])
         return
     # The heartbeat was written before now, and after the last tick unless it is the first one.
     # A time outside that range shows by how much the two clocks differ (SPEND-3).
-    earliest_ms = state.get_int("tick_ended") if previous else 0
+    earliest_ms = state.get(state_keys.TICK_ENDED_AT) if previous else 0
     shift_ms = min(max(heartbeat.at, earliest_ms), peer.clock.wall_ms()) - heartbeat.at
     if abs(shift_ms - get_clock_shift_ms(peer, name)) > _SHIFT_TOLERANCE_MS:
-        state.put(_SHIFT_PREFIX + name, shift_ms)
+        state.put(state_keys.SPENDING_CLOCK_SHIFT_MS[name], shift_ms)
     encoded = canonical.encode(wire.dump(heartbeat.spending))
-    if state.get_bytes(_REPORT_PREFIX + name) != encoded:
-        state.put(_REPORT_PREFIX + name, encoded)
+    if state.get(state_keys.SPENDING_REPORT[name]) != encoded:
+        state.put(state_keys.SPENDING_REPORT[name], encoded)
     if get_signing_key(peer, name) != heartbeat.key:
-        state.put(_SIGNER_PREFIX + name, heartbeat.key)
+        state.put(state_keys.SPENDING_SIGNER[name], heartbeat.key)
 
 
 def get_clock_shift_ms(peer: LocalPeer, name: str) -> int:
     """Return the amount to add to the times in a neighbour's report to get local times."""
-    return peer.home.state.get_int(_SHIFT_PREFIX + name)
+    return peer.home.state.get(state_keys.SPENDING_CLOCK_SHIFT_MS[name])
 
 
 def get_signing_key(peer: LocalPeer, name: str) -> str:
     """Return the key that signed a neighbour's stored report, or "" if there is no report."""
-    return peer.home.state.get_text(_SIGNER_PREFIX + name) or ""
+    return peer.home.state.get(state_keys.SPENDING_SIGNER[name]) or ""
 
 
 def list_remote_usage(peer: LocalPeer, name: str, since_ms: int) -> list[Usage]:
     """Return the usage that a neighbour reports since a local time. Its names are untrusted."""
-    data = peer.home.state.get_bytes(_REPORT_PREFIX + name)
+    data = peer.home.state.get(state_keys.SPENDING_REPORT[name])
     if data is None:
         return []
     entries = expand_report(_parse_report(data), since_ms, get_clock_shift_ms(peer, name))

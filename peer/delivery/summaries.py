@@ -21,7 +21,7 @@ from peer.governance.remote_members import (
     get_remote_roster,
     list_cluster_roots,
 )
-from peer.storage.key_value import ANNOUNCED_BUNDLE_PREFIX, ROUTES_PREFIX
+from peer.storage import state_keys
 from soma_protocol import canonical, limits, wire
 from soma_protocol.cache import memoized
 from soma_protocol.errors import (
@@ -46,14 +46,8 @@ from soma_protocol.summary import (
 )
 from soma_registry import layout
 
-OWN_SUMMARY_KEY = "summary"
-REVISION_KEY = "summary_revision"  # Increases whenever a stored summary changes.
 RENEWAL_TICKS = 4
 _MAX_RETRY_TICKS = 32
-# These are followed by a bridge's short name.
-_STORED_PREFIX = "summaries_of:"
-_REJECTED_PREFIX = "summaries_rejected:"
-_FETCHED_PREFIX = "summaries_fetched:"
 
 
 @record
@@ -88,14 +82,16 @@ def fetch_summaries(peer: LocalPeer, *, retry: bool = False) -> None:
         ShareError: The shared folder is unavailable.
     """
     state = peer.home.state
-    tick = state.get_int("tick")
+    tick = state.get(state_keys.TICK)
     roster = get_authorization(peer).roster
-    for bridge in list(state.list_suffixes(ANNOUNCED_BUNDLE_PREFIX)):
+    for bridge in list(state.list_suffixes(state_keys.ANNOUNCED_BUNDLE_HASH)):
         if roster is None or not _list_bridge_links(peer, bridge):
             continue
-        digest = state.get_text(ANNOUNCED_BUNDLE_PREFIX + bridge)
+        digest = state.get(state_keys.ANNOUNCED_BUNDLE_HASH[bridge])
         stamp = f"{digest}/{roster.version}"
-        last_stamp, due_tick, delay = (state.get_text(_FETCHED_PREFIX + bridge) or "- 0 0").split()
+        last_stamp, due_tick, delay = (
+            state.get(state_keys.BUNDLE_FETCH[bridge]) or "- 0 0"
+        ).split()
         if last_stamp != stamp:
             delay = "0"
         elif delay == "0" or (tick < int(due_tick) and not retry):
@@ -103,7 +99,9 @@ def fetch_summaries(peer: LocalPeer, *, retry: bool = False) -> None:
         is_complete = _fetch_bundle(peer, bridge, digest)
         delay_ticks = 0 if is_complete else min(2 * int(delay) or 1, _MAX_RETRY_TICKS)
         with peer.home.transaction(durable=False):
-            state.put(_FETCHED_PREFIX + bridge, f"{stamp} {tick + delay_ticks} {delay_ticks}")
+            state.put(
+                state_keys.BUNDLE_FETCH[bridge], f"{stamp} {tick + delay_ticks} {delay_ticks}"
+            )
 
 
 def _list_bridge_links(peer: LocalPeer, bridge: str) -> set[str]:
@@ -188,16 +186,16 @@ def _store(
     data = canonical.encode_unchecked({"summaries": rows})
     reasons = canonical.encode({"rejected": [list(pair) for pair in sorted(rejected.items())]})
     with peer.home.transaction(durable=False):
-        state.put(_REJECTED_PREFIX + bridge, reasons)
-        if data != state.get_bytes(_STORED_PREFIX + bridge):
-            state.put(_STORED_PREFIX + bridge, data)
-            state.put(REVISION_KEY, state.get_int(REVISION_KEY) + 1)
+        state.put(state_keys.BUNDLE_REJECTIONS[bridge], reasons)
+        if data != state.get(state_keys.SUMMARY_BUNDLE[bridge]):
+            state.put(state_keys.SUMMARY_BUNDLE[bridge], data)
+            state.put(state_keys.SUMMARY_REVISION, state.get(state_keys.SUMMARY_REVISION) + 1)
             routes = (f"{stored.entry.route[0]}>{stored.entry.cluster}" for stored in summaries)
-            state.put(ROUTES_PREFIX + bridge, " ".join(routes))
+            state.put(state_keys.BRIDGE_ROUTES[bridge], " ".join(routes))
 
 
 def _load_from_bridge(peer: LocalPeer, bridge: str) -> tuple[StoredSummary, ...]:
-    data = peer.home.state.get_bytes(_STORED_PREFIX + bridge)
+    data = peer.home.state.get(state_keys.SUMMARY_BUNDLE[bridge])
     return () if data is None else _parse_stored(bridge, data)
 
 
@@ -218,7 +216,7 @@ def _parse_stored(bridge: str, data: bytes) -> tuple[StoredSummary, ...]:
 def list_summaries(peer: LocalPeer) -> list[StoredSummary]:
     """Return every stored copy that came over a current link, the newest and nearest first."""
     summaries = []
-    for bridge in peer.home.state.list_suffixes(_STORED_PREFIX):
+    for bridge in peer.home.state.list_suffixes(state_keys.SUMMARY_BUNDLE):
         links = _list_bridge_links(peer, bridge)
         summaries += [
             stored for stored in _load_from_bridge(peer, bridge) if stored.entry.route[0] in links
@@ -237,8 +235,8 @@ def select_reachable(peer: LocalPeer, exclude_link: str = "") -> dict[str, Store
 
 def iter_rejections(peer: LocalPeer) -> Iterator[tuple[str, str]]:
     """Yield each cluster whose latest summary from some bridge was rejected, with the reason."""
-    for bridge in peer.home.state.list_suffixes(_REJECTED_PREFIX):
-        data = peer.home.state.get_bytes(_REJECTED_PREFIX + bridge)
+    for bridge in peer.home.state.list_suffixes(state_keys.BUNDLE_REJECTIONS):
+        data = peer.home.state.get(state_keys.BUNDLE_REJECTIONS[bridge])
         if data is not None and _list_bridge_links(peer, bridge):
             for cluster, reason in canonical.decode(data)["rejected"]:
                 yield cluster, f"{reason} (from {bridge})"
@@ -246,7 +244,7 @@ def iter_rejections(peer: LocalPeer) -> Iterator[tuple[str, str]]:
 
 def load_own_summary(peer: LocalPeer) -> Summary | None:
     """Return the summary that the local peer signed last, or None if it has none."""
-    data = peer.home.state.get_bytes(OWN_SUMMARY_KEY)
+    data = peer.home.state.get(state_keys.OWN_SUMMARY)
     return None if data is None else wire.trusted(Summary, canonical.decode(data)["signed"])
 
 

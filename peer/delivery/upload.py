@@ -12,6 +12,7 @@ from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 from peer.core.local_peer import LocalPeer
+from peer.storage import state_keys
 from soma_protocol import limits
 from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError
 from soma_registry import blobs
@@ -43,9 +44,9 @@ def upload_attachments(peer: LocalPeer, page_ids: Collection[int]) -> None:
         return
     remote_sizes = blobs.get_blob_sizes(peer.share, peer.name, {file.sha256 for file in needed})
     _upload_missing(peer, needed, remote_sizes, None)
-    if not peer.home.state.get_int("blobs"):
+    if not peer.home.state.get(state_keys.HAS_PUBLISHED_BLOBS):
         with peer.home.transaction(durable=False):
-            peer.home.state.put("blobs", 1)
+            peer.home.state.put(state_keys.HAS_PUBLISHED_BLOBS, 1)
 
 
 def reconcile_attachments(peer: LocalPeer, report: TickReport) -> None:
@@ -59,7 +60,7 @@ def reconcile_attachments(peer: LocalPeer, report: TickReport) -> None:
     if finished:
         with home.transaction(durable=False):
             home.attachments.mark_finished(finished)
-    if not needed and not home.state.get_int("blobs"):
+    if not needed and not home.state.get(state_keys.HAS_PUBLISHED_BLOBS):
         return
     remote_sizes = blobs.scan_own_blobs(peer.share, peer.name)
     lost, problems = _upload_missing(peer, needed, remote_sizes, MAX_REUPLOAD_BYTES)
@@ -70,9 +71,9 @@ def reconcile_attachments(peer: LocalPeer, report: TickReport) -> None:
 
     def record_outcome(is_durable: bool) -> None:
         with home.transaction(durable=False):
-            home.state.put("blobs", has_blobs if is_durable else 1)
+            home.state.put(state_keys.HAS_PUBLISHED_BLOBS, has_blobs if is_durable else 1)
 
-    if has_blobs != home.state.get_int("blobs"):
+    if has_blobs != home.state.get(state_keys.HAS_PUBLISHED_BLOBS):
         get_batching(peer.share).after_batch(record_outcome)
 
 
@@ -136,15 +137,15 @@ def _track_lost_files(peer: LocalPeer, lost: set[str]) -> None:
     """
     state = peer.home.state
     day = peer.home.state.age_days
-    previously_lost = set(state.list_suffixes("gone:"))
+    previously_lost = set(state.list_suffixes(state_keys.LOST_BLOB_DAY))
     if not lost and not previously_lost:
         return
     with peer.home.transaction():
         for sha256 in previously_lost - lost:
-            state.delete(f"gone:{sha256}")
-        state.put_all({f"gone:{sha256}": day for sha256 in lost - previously_lost})
+            state.delete(state_keys.LOST_BLOB_DAY[sha256])
+        state.put_all({state_keys.LOST_BLOB_DAY[sha256]: day for sha256 in lost - previously_lost})
         for sha256 in sorted(lost & previously_lost):
-            if day - state.get_int(f"gone:{sha256}") >= LOST_FILE_GRACE_DAYS:
+            if day - state.get(state_keys.LOST_BLOB_DAY[sha256]) >= LOST_FILE_GRACE_DAYS:
                 peer.home.expiry.expire_with_attachment(sha256, peer.age_ms)
 
 
@@ -160,12 +161,12 @@ def _remove_unneeded(
     day = peer.home.state.age_days
     unneeded = sorted(remote_sizes.keys() - needed)
     local = peer.home.attachments.filter_local(unneeded)
-    strays = set(state.list_suffixes("stray:"))
+    strays = set(state.list_suffixes(state_keys.STRAY_BLOB_DAY))
     retained = set[str]()
     removal_failed = False
     for sha256 in unneeded:
         size = remote_sizes[sha256]
-        since_day = state.get_int(f"stray:{sha256}") or day + 1
+        since_day = state.get(state_keys.STRAY_BLOB_DAY[sha256]) or day + 1
         is_stray = sha256 not in local and size is not None and size <= limits.blob_bytes_max
         if (
             is_stray
@@ -184,6 +185,8 @@ def _remove_unneeded(
     if retained != strays:
         with peer.home.transaction(durable=False):
             for sha256 in strays - retained:
-                state.delete(f"stray:{sha256}")
-            state.put_all({f"stray:{sha256}": day + 1 for sha256 in retained - strays})
+                state.delete(state_keys.STRAY_BLOB_DAY[sha256])
+            state.put_all(
+                {state_keys.STRAY_BLOB_DAY[sha256]: day + 1 for sha256 in retained - strays}
+            )
     return bool(retained) or removal_failed

@@ -19,6 +19,7 @@ from peer.core.local_peer import LocalPeer
 from peer.delivery import remote_epochs
 from peer.delivery.store_pages import PageFile, PageResult, PendingPage, store_page
 from peer.governance.authorization import Authorization
+from peer.storage import state_keys
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Item, Relay
@@ -170,7 +171,7 @@ def _quarantine_page(
     quarantine = peer.home.quarantine
     # A file in the author's folder stays there and can be checked again after a crash.
     with peer.home.transaction(durable=not page_file.in_author_folder):
-        tick = state.get_int("tick")
+        tick = state.get(state_keys.TICK)
         author = peer.full_address(page_file.name.author)
         added = quarantine.add_unless_incomplete(
             page_file.path, data, error, tick, peer.clock.wall_ms(), author

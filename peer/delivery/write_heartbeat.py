@@ -10,8 +10,7 @@ from peer.core.local_peer import LocalPeer
 from peer.delivery import announced_tasks, key_state, spending
 from peer.governance.authorization import get_heartbeat_heads
 from peer.sessions import announcements
-from peer.storage import statistics
-from peer.storage.key_value import ANNOUNCED_BUNDLE_PREFIX, INVITED_EPOCH_KEY, VOTING_BUNDLE_PREFIX
+from peer.storage import state_keys, statistics
 from soma_protocol import canonical, limits, peer_documents, wire
 from soma_protocol.governance.documents import GOVERNANCE_VERSION
 from soma_protocol.peer_documents import AnnouncedSession, BundleHead, Capacity, FeedHead, Heartbeat
@@ -44,7 +43,7 @@ def is_heartbeat_due(peer: LocalPeer, *, halted: bool) -> bool:
     """
     if not get_batching(peer.share).is_rate_limited:
         return True
-    data = peer.home.state.get_bytes("beat")
+    data = peer.home.state.get(state_keys.HEARTBEAT)
     if data is None:
         return True
     if peer_folder.fetch_heartbeats(peer.share, [peer.name], [content_digest(data)]) != [None]:
@@ -93,10 +92,12 @@ def publish_heartbeat(peer: LocalPeer, lifecycle: str, *, halted: bool = False) 
     state = peer.home.state
     with peer.home.transaction():
         key_state.require_not_exported(peer)
-        heartbeat = build_heartbeat(peer, lifecycle, state.get_int("beat_seq") + 1, halted)
+        heartbeat = build_heartbeat(
+            peer, lifecycle, state.get(state_keys.HEARTBEAT_SEQ) + 1, halted
+        )
         sessions = announcements.describe_local_sessions(peer)
         data = _sign_with_announcements(peer, heartbeat, sessions)
-        state.put_all({"beat_seq": heartbeat.seq, "beat": data})
+        state.put_all({state_keys.HEARTBEAT_SEQ: heartbeat.seq, state_keys.HEARTBEAT: data})
     peer_folder.write_heartbeat(peer.share, peer.name, data)
 
     def record_outcome(is_durable: bool) -> None:
@@ -128,7 +129,7 @@ def _sign_with_announcements(
 
 def _sample_witnessed_page(peer: LocalPeer) -> dict[str, Any] | None:
     """Pick another peer's feed header to witness. Hashing the tick avoids a periodic blind spot."""
-    seed = int.from_bytes(sha256(b"%d" % peer.home.state.get_int("tick")).digest()[:6])
+    seed = int.from_bytes(sha256(b"%d" % peer.home.state.get(state_keys.TICK)).digest()[:6])
     data = peer.home.received.sample_feed_header(seed, MAX_WITNESSED_PAGE_BYTES)
     return None if data is None else canonical.decode(data)
 
@@ -145,13 +146,16 @@ def build_heartbeat(peer: LocalPeer, lifecycle: str, seq: int, halted: bool) -> 
     state = peer.home.state
     sent = peer.home.sent
     head = sent.get_feed_head()
-    if head and head[0] in (state.get_text("former_epochs") or ""):
+    if head and head[0] in (state.get(state_keys.FORMER_KEY_EPOCHS) or ""):
         head = None  # That page is under the previous key, where readers would not look for it.
     feed = head and FeedHead(epoch=head[0], seq=head[1], hash=head[2], floor=head[3])
     pull_recipients = sorted(
         {
             peer.short_name(address)
-            for address in [*sent.list_pull_recipients(), *state.list_suffixes("mail:")]
+            for address in [
+                *sent.list_pull_recipients(),
+                *state.list_suffixes(state_keys.HAS_OUTBOX_MAIL),
+            ]
         }
     )
     return Heartbeat(
@@ -161,7 +165,7 @@ def build_heartbeat(peer: LocalPeer, lifecycle: str, seq: int, halted: bool) -> 
         epoch=state.epoch,
         earlier_epochs=state.earlier_epochs[-limits.earlier_epochs_max :],
         seq=seq,
-        tick=state.get_int("tick"),
+        tick=state.get(state_keys.TICK),
         at=peer.clock.wall_ms(),
         next_tick_ms=peer.next_tick_ms,
         lifecycle=lifecycle,
@@ -179,16 +183,16 @@ def build_heartbeat(peer: LocalPeer, lifecycle: str, seq: int, halted: bool) -> 
 
 def load_bundle_head(peer: LocalPeer) -> BundleHead | None:
     """Return the reference to the bundle that `peer.gossip.summaries` last wrote, if any."""
-    digest = peer.home.state.get_text(ANNOUNCED_BUNDLE_PREFIX + peer.name)
+    digest = peer.home.state.get(state_keys.ANNOUNCED_BUNDLE_HASH[peer.name])
     if digest is None:
         return None
-    has_votes = bool(peer.home.state.get_int(VOTING_BUNDLE_PREFIX + peer.name))
+    has_votes = bool(peer.home.state.get(state_keys.BUNDLE_HAS_VOTES[peer.name]))
     return BundleHead(hash=digest, votes=has_votes)
 
 
 def _load_capacity(peer: LocalPeer) -> Capacity | None:
     """Return the task capacity that `peer.tasks.dispatch.assignee` last recorded, if any."""
-    data = peer.home.state.get_bytes("work")
+    data = peer.home.state.get(state_keys.CAPACITY)
     if data is None:
         return None
     fields = canonical.decode(data)
@@ -196,6 +200,6 @@ def _load_capacity(peer: LocalPeer) -> Capacity | None:
         free_slots=fields.pop("free_slots"),
         version=fields.pop("version", 1),
         answers_questions=fields.pop("answers_questions", None),
-        epoch=peer.home.state.get_text(INVITED_EPOCH_KEY),
+        epoch=peer.home.state.get(state_keys.INVITATION_EPOCH),
         **{name: tuple(values) for name, values in fields.items()},
     )

@@ -15,6 +15,7 @@ from peer.core.local_peer import LocalPeer
 from peer.delivery.key_state import pause_for_clone, require_not_exported
 from peer.delivery.progress import build_progress
 from peer.governance.authorization import get_authorization
+from peer.storage import state_keys
 from soma_protocol import limits, peer_documents
 from soma_protocol.errors import RuleError, ShareError
 from soma_protocol.page import ALL
@@ -50,7 +51,7 @@ def audit_own_receipt(peer: LocalPeer, names: Sequence[str]) -> None:
     """
     if not names:
         return
-    name = names[peer.home.state.get_int("tick") % len(names)]
+    name = names[peer.home.state.get(state_keys.TICK) % len(names)]
     author = peer.full_address(name)
     written_digest = peer.home.received.get_receipt_digest(author)
     data = peer_folder.try_read_receipt(peer.share, peer.name, peer.identity.cluster, name)

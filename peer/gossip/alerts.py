@@ -14,6 +14,7 @@ from peer.governance.authorization import get_authorization
 from peer.governance.muting import is_muted
 from peer.governance.remote_members import ForwardedAuthors
 from peer.knowledge.visibility import is_blocked_by_charter
+from peer.storage import state_keys
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Alert, Item, load_stored_item
 from soma_protocol.relay import cluster_of
@@ -27,9 +28,9 @@ def forward_alerts(link: Link) -> int:
     """Forward the source's new critical alerts, and return the number of relays published."""
     home = link.peer.home
     source_home = link.remote.home
-    cursor_key = f"link-alerts:{link.source}"
+    cursor_key = state_keys.LINK_ALERT_CURSOR[link.source]
     epoch = source_home.state.epoch
-    stored_cursor = home.state.get_text(cursor_key) or ""
+    stored_cursor = home.state.get(cursor_key) or ""
     cursor_epoch, _, after = stored_cursor.partition(" ")
     cursor = source_home.relays.get_newest_item_row_id()
     if stored_cursor == f"{epoch} {cursor}":

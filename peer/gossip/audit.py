@@ -7,6 +7,7 @@ from typing import Any
 from peer.core import ingest
 from peer.gossip.link import Link
 from peer.governance.authorization import get_authorization
+from peer.storage import state_keys
 from soma_protocol import canonical
 from soma_protocol.messages import Dispute, Item, Relay, load_stored_item
 from soma_protocol.page import ALL, TYPE, Stream
@@ -27,12 +28,12 @@ def audit_other_bridges(link: Link) -> int:
         The number of disputes published.
     """
     home = link.peer.home
-    cursor_key = f"link-checked:{link.source}"
+    cursor_key = state_keys.LINK_AUDIT_CURSOR[link.source]
     # A relay that arrived after the remote identity's last tick may depend on a roster that the
     # identity has not seen yet.
-    until_ms = link.remote.home.state.get_int("tick_began")
+    until_ms = link.remote.home.state.get(state_keys.TICK_STARTED_AT)
     relays = home.relays.list_received_relays(
-        home.state.get_int(cursor_key), until_ms, MAX_RELAYS_PER_TICK
+        home.state.get(cursor_key), until_ms, MAX_RELAYS_PER_TICK
     )
     if not relays:
         return 0

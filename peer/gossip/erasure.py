@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from peer.gossip.link import Link, has_body
+from peer.storage import state_keys
 from soma_protocol import limits
 from soma_protocol.messages import Erasure
 
@@ -17,10 +18,10 @@ def forward_erasures(link: Link) -> int:
         The number of relays erased.
     """
     home = link.peer.home
-    cursor_key = f"link-erased:{link.source}"
+    cursor_key = state_keys.LINK_ERASURE_DAY[link.source]
     today = link.remote.home.state.age_days
     erased_ids = set(
-        link.remote.home.erasures.list_erased_since(min(home.state.get_int(cursor_key), today))
+        link.remote.home.erasures.list_erased_since(min(home.state.get(cursor_key), today))
     )
     erased_ids -= {
         node.id
@@ -28,7 +29,7 @@ def forward_erasures(link: Link) -> int:
         if has_body(node)
     }
     relays = home.relays.find_relays(erased_ids, link.peer.address) if erased_ids else []
-    if relays or home.state.get_int(cursor_key) != today:
+    if relays or home.state.get(cursor_key) != today:
         surviving_ids = {
             item_id for relay in relays for item_id in home.relays.list_relay_items(relay)
         } - erased_ids

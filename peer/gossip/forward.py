@@ -17,7 +17,6 @@ from contextlib import suppress
 
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
-from peer.delivery.key_state import LINK_STARTED_PREFIX
 from peer.gossip.alerts import forward_alerts
 from peer.gossip.audit import audit_other_bridges
 from peer.gossip.erasure import forward_erasures
@@ -33,6 +32,7 @@ from peer.gossip.routing import route_messages
 from peer.gossip.selection import BATCH_ITEMS, Selection
 from peer.governance.authorization import get_authorization
 from peer.governance.remote_members import publish_remote_rosters
+from peer.storage import state_keys
 from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol.errors import HomeError, ShareError, UsageError
 from soma_protocol.messages import (
@@ -57,7 +57,9 @@ def forward_knowledge(peer: LocalPeer, report: TickReport) -> None:
         report: The tick report, which receives the number of published items and any problems.
     """
     linked = get_authorization(peer).linked_clusters
-    for cluster in {*peer.home.state.list_suffixes(LINK_STARTED_PREFIX)}.difference(linked):
+    for cluster in {*peer.home.state.list_suffixes(state_keys.LINK_START_ROW_ID)}.difference(
+        linked
+    ):
         with peer.home.transaction(durable=False):
             _clear_link_state(peer, cluster)
     for cluster in linked:
@@ -70,7 +72,7 @@ def forward_knowledge(peer: LocalPeer, report: TickReport) -> None:
 def _forward_from_cluster(peer: LocalPeer, cluster: str, all_linked: tuple[str, ...]) -> int:
     """Forward over one link and return the number of items published."""
     with open_linked_identity(peer, cluster) as remote:
-        if remote is None or peer.home.state.get_text(LINK_STARTED_PREFIX + cluster) is None:
+        if remote is None or not peer.home.state.has(state_keys.LINK_START_ROW_ID[cluster]):
             _start_link(peer, cluster)
         if remote is None or not _may_act(remote):
             return 0
@@ -97,18 +99,19 @@ def _may_act(remote: LocalPeer) -> bool:
 def _start_link(peer: LocalPeer, cluster: str) -> None:
     """Reset a link, and record which of the peer's items predate it."""
     state = peer.home.state
-    newest = str(peer.home.knowledge.get_newest_row_id())
-    started_at = state.get_text(LINK_STARTED_PREFIX + cluster)
-    if started_at != newest or state.get_text(f"link:{cluster}") is not None:
+    newest = peer.home.knowledge.get_newest_row_id()
+    start_key = state_keys.LINK_START_ROW_ID[cluster]
+    is_current = state.has(start_key) and state.get(start_key) == newest
+    if not is_current or state.has(state_keys.LINK_CURSOR[cluster]):
         with peer.home.transaction(durable=False):
             _clear_link_state(peer, cluster)
-            state.put(LINK_STARTED_PREFIX + cluster, newest)
+            state.put(start_key, newest)
 
 
 def _clear_link_state(peer: LocalPeer, cluster: str) -> None:
     """Delete the cursor and queue of a link. Must be called inside a transaction."""
-    peer.home.state.delete(LINK_STARTED_PREFIX + cluster)
-    peer.home.state.delete(f"link:{cluster}")
+    peer.home.state.delete(state_keys.LINK_START_ROW_ID[cluster])
+    peer.home.state.delete(state_keys.LINK_CURSOR[cluster])
     peer.home.relays.clear_pending(cluster)
 
 
@@ -151,13 +154,14 @@ def _queue_new_items(link: Link) -> None:
     """
     home = link.peer.home
     knowledge = link.remote.home.knowledge
-    cursor_key = f"link:{link.source}"
+    cursor_key = state_keys.LINK_CURSOR[link.source]
+    epoch_key = state_keys.LINK_CURSOR_EPOCH[link.source]
     newest = knowledge.get_newest_row_id()
     epoch = link.remote.home.state.epoch
     after = 0
     # A home restored from a backup reuses row ids, so the cursor is valid for one epoch only.
-    if home.state.get_text(f"{cursor_key}:epoch") == epoch:
-        after = home.state.get_int(cursor_key)
+    if home.state.get(epoch_key) == epoch:
+        after = home.state.get(cursor_key)
     start_row_id = link.get_start_row_id()
     while after < newest and link.peer.should_continue():
         batch = knowledge.list_public(after, BATCH_ITEMS)
@@ -176,7 +180,7 @@ def _queue_new_items(link: Link) -> None:
         ids += home.relays.filter_pending(link.source, target_ids)
         with home.transaction(durable=False):
             home.relays.add_pending(link.source, ids, link.peer.age_ms)
-            home.state.put_all({cursor_key: after, f"{cursor_key}:epoch": epoch})
+            home.state.put_all({cursor_key: after, epoch_key: epoch})
 
 
 def _is_forwardable(link: Link, node: KnowledgeNode) -> bool:

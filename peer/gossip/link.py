@@ -10,12 +10,12 @@ from typing import NamedTuple
 
 from peer.core import ingest
 from peer.core.local_peer import LocalPeer, open_peer
-from peer.delivery.key_state import LINK_STARTED_PREFIX
 from peer.governance import policy
 from peer.governance.authorization import Authorization, get_authorization
 from peer.governance.muting import is_muted
 from peer.governance.refresh import refresh_documents
 from peer.governance.remote_members import ForwardedAuthors, fetch_author_roster
+from peer.storage import state_keys
 from peer.storage.knowledge.graph import KnowledgeNode
 from peer.storage.knowledge.relays import ItemSource
 from peer.storage.paths import get_home_root, list_identities
@@ -75,8 +75,8 @@ class Link:
     def get_start_row_id(self) -> int:
         """Return the row id of the source's newest knowledge item that predates the link."""
         home = self.remote.home
-        row_id = home.state.get_text(LINK_STARTED_PREFIX + self.peer.identity.cluster)
-        return home.knowledge.get_newest_row_id() if row_id is None else int(row_id)
+        key = state_keys.LINK_START_ROW_ID[self.peer.identity.cluster]
+        return home.state.get(key) if home.state.has(key) else home.knowledge.get_newest_row_id()
 
     def find_source(self, item_id: str) -> ItemSource | None:
         """Return the signed evidence for an item, or None if it is not in a signed page."""

@@ -7,6 +7,7 @@ from functools import cached_property
 
 from peer.core.local_peer import LocalPeer
 from peer.gossip.link import Link
+from peer.storage import state_keys
 from soma_protocol import canonical
 
 PERIOD_DAYS = 8  # The budget counts today and the seven days before.
@@ -23,13 +24,13 @@ class PriorityQuota:
 
     def __init__(self, link: Link) -> None:
         self._state = link.peer.home.state
-        self._key = f"link-priority:{link.source}"
+        self._key = state_keys.LINK_PRIORITY_COUNTS[link.source]
         self._period = str(self._state.age_days // PERIOD_DAYS)
         self._limit = max(MIN_ITEMS_PER_MEMBER, link.budget // _SHARES_PER_BUDGET)
 
     @cached_property
     def _counts(self) -> Counter[str]:
-        by_period = canonical.decode(self._state.get_bytes(self._key) or b"{}")
+        by_period = canonical.decode(self._state.get(self._key) or b"{}")
         return Counter[str](by_period.get(self._period))
 
     def try_charge(self, holder: LocalPeer, item_id: str, author: str) -> bool:

@@ -17,6 +17,7 @@ from peer.delivery.summaries import list_advertised_topics
 from peer.gossip.link import Link
 from peer.governance.muting import is_muted
 from peer.knowledge.questions.history import find_closed_ids
+from peer.storage import state_keys
 from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol import canonical
 from soma_protocol.knowledge import extract_keywords, extract_topics
@@ -36,8 +37,8 @@ class Demand:
     def __init__(self, link: Link) -> None:
         self._link = link
         home = link.peer.home
-        self._state_key = f"link-pulled:{link.source}"
-        self._stored = home.state.get_bytes(self._state_key) or b"{}"
+        self._state_key = state_keys.LINK_PULL_COUNTS[link.source]
+        self._stored = home.state.get(self._state_key) or b"{}"
         first_day = home.state.age_days - MAX_QUESTION_DAYS
         self._questions = [
             node

@@ -19,11 +19,7 @@ from peer.gossip.link import Link
 from peer.governance.authorization import get_authorization
 from peer.governance.muting import is_muted
 from peer.governance.remote_members import fetch_remote_roster
-from peer.storage.remote_peers import (
-    FORWARD_COUNT_PREFIX,
-    FORWARD_CURSOR_PREFIX,
-    LAST_FORWARD_DAY_KEY,
-)
+from peer.storage import state_keys
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Item, Note, Relay, load_stored_item
@@ -42,8 +38,8 @@ def route_messages(link: Link) -> int:
     """
     state = link.peer.home.state
     epoch = link.remote.home.state.epoch
-    cursor_key = FORWARD_CURSOR_PREFIX + link.source
-    cursor_epoch, _, after = (state.get_text(cursor_key) or "").partition(" ")
+    cursor_key = state_keys.LINK_MAIL_CURSOR[link.source]
+    cursor_epoch, _, after = (state.get(cursor_key) or "").partition(" ")
     relays = link.remote.home.relays.list_direct_relays(
         link.remote.address, int(after) if cursor_epoch == epoch else 0, MAX_RELAYS_PER_TICK
     )
@@ -185,7 +181,7 @@ def _consume_rate_limit(link: Link, author: str, sender: str) -> bool:
     """
     state = link.peer.home.state
     today = state.age_days
-    last_day, _, days = (state.get_text(LAST_FORWARD_DAY_KEY) or f"{today - 1}").partition(" ")
+    last_day, _, days = (state.get(state_keys.LAST_FORWARD_DAY) or f"{today - 1}").partition(" ")
     is_new_day = int(last_day) != today
     if is_new_day:
         days = str(min(today - int(last_day), 7))
@@ -195,16 +191,16 @@ def _consume_rate_limit(link: Link, author: str, sender: str) -> bool:
     }
     counts = {}
     for address in daily_limits:
-        day, _, count = (state.get_text(FORWARD_COUNT_PREFIX + address) or "").partition(" ")
+        day, _, count = (state.get(state_keys.FORWARD_COUNT[address]) or "").partition(" ")
         counts[address] = int(count) + 1 if day == str(today) else 1
     if any(counts[address] > daily_limits[address] for address in daily_limits):
         return False
     if is_new_day:
-        for address in state.list_suffixes(FORWARD_COUNT_PREFIX):
-            state.delete(FORWARD_COUNT_PREFIX + address)
-        state.put(LAST_FORWARD_DAY_KEY, f"{today} {days}")
+        for address in state.list_suffixes(state_keys.FORWARD_COUNT):
+            state.delete(state_keys.FORWARD_COUNT[address])
+        state.put(state_keys.LAST_FORWARD_DAY, f"{today} {days}")
     state.put_all(
-        {FORWARD_COUNT_PREFIX + address: f"{today} {count}" for address, count in counts.items()}
+        {state_keys.FORWARD_COUNT[address]: f"{today} {count}" for address, count in counts.items()}
     )
     return True
 

@@ -14,7 +14,7 @@ from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.shared_folder import fetch_marker
 from peer.core.text import JsonModel, Row, format_timestamp
-from peer.delivery.key_state import PENDING_LINK_PREFIX, load_pending_key
+from peer.delivery.key_state import load_pending_key
 from peer.gossip.link import get_forwarding_budget
 from peer.gossip.review import select_insights_to_review
 from peer.governance.authorization import get_authorization
@@ -23,6 +23,7 @@ from peer.governance.refresh import refresh_documents
 from peer.governance.verify_documents import verify_network_marker
 from peer.membership.join import JoinResult, join_network
 from peer.stewards.admission import make_link_role
+from peer.storage import state_keys
 from peer.storage.knowledge.relays import PendingForward
 from peer.storage.paths import Identity, get_identity_dir, list_identities
 from soma_protocol.errors import ShareError, UsageError
@@ -121,7 +122,7 @@ def create_link(home: str, local: tuple[str, Identity], path: str, name: str | N
     for (folder, identity), counterpart in ((local, joined.identity), (remote, local_identity)):
         with _open_identity(folder, identity) as peer, peer.home.transaction():
             peer.home.state.put(
-                PENDING_LINK_PREFIX + counterpart.cluster,
+                state_keys.PENDING_LINK[counterpart.cluster],
                 read_root_fingerprint(home, counterpart),
             )
     return joined
@@ -165,7 +166,7 @@ def list_link_statuses(home: str) -> list[LinkStatus]:
     with ExitStack() as stack:
         identities = list_identities(home, "peers", errors=[])
         opened = [stack.enter_context(_open_identity(*entry)) for entry in identities]
-        peers = [peer for peer in opened if not peer.home.state.get_int("left")]
+        peers = [peer for peer in opened if not peer.home.state.get(state_keys.HAS_LEFT)]
         for peer in peers:
             folder_error = None
             try:
@@ -226,10 +227,10 @@ def cancel_link_request(home: str, first_cluster: str, second_cluster: str) -> b
         if identity.cluster in (first_cluster, second_cluster):
             source = second_cluster if identity.cluster == first_cluster else first_cluster
             with _open_identity(folder, identity) as peer:
-                if source in peer.home.state.list_suffixes(PENDING_LINK_PREFIX):
+                if source in peer.home.state.list_suffixes(state_keys.PENDING_LINK):
                     was_pending = True
                     with peer.home.transaction():
-                        peer.home.state.delete(PENDING_LINK_PREFIX + source)
+                        peer.home.state.delete(state_keys.PENDING_LINK[source])
     return was_pending
 
 
@@ -240,7 +241,7 @@ def list_unused_bridges(home: str) -> list[str]:
         if identity.for_link:
             with _open_identity(folder, identity) as peer:
                 is_needed = _list_source_clusters(peer) or _is_mailbox(folder, identity)
-                if not is_needed and not peer.home.state.get_int("left"):
+                if not is_needed and not peer.home.state.get(state_keys.HAS_LEFT):
                     addresses.append(identity.address)
     return addresses
 
@@ -257,7 +258,7 @@ def _list_source_clusters(peer: LocalPeer) -> list[str]:
     return sorted(
         {
             *get_authorization(peer).linked_clusters,
-            *peer.home.state.list_suffixes(PENDING_LINK_PREFIX),
+            *peer.home.state.list_suffixes(state_keys.PENDING_LINK),
         }
     )
 
@@ -265,12 +266,12 @@ def _list_source_clusters(peer: LocalPeer) -> list[str]:
 def _clear_approved_requests(peer: LocalPeer) -> None:
     """Delete approved link requests, so that a link that is revoked later is not pending again."""
     approved = {*get_authorization(peer).linked_clusters}.intersection(
-        peer.home.state.list_suffixes(PENDING_LINK_PREFIX)
+        peer.home.state.list_suffixes(state_keys.PENDING_LINK)
     )
     if approved:
         with peer.home.transaction():
             for source in approved:
-                peer.home.state.delete(PENDING_LINK_PREFIX + source)
+                peer.home.state.delete(state_keys.PENDING_LINK[source])
 
 
 def _list_bridges(peer: LocalPeer, source: str) -> list[str]:

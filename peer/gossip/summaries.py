@@ -16,8 +16,6 @@ from hashlib import sha256
 
 from peer.core.local_peer import LocalPeer
 from peer.delivery.summaries import (
-    OWN_SUMMARY_KEY,
-    REVISION_KEY,
     fetch_summaries,
     load_own_summary,
     select_reachable,
@@ -27,7 +25,7 @@ from peer.gossip.summarize import build_summary, compute_input_stamp
 from peer.governance.authorization import get_authorization
 from peer.governance.remote_members import publish_remote_rosters
 from peer.knowledge.visibility import is_blocked_by_charter
-from peer.storage.key_value import ANNOUNCED_BUNDLE_PREFIX, VOTING_BUNDLE_PREFIX
+from peer.storage import state_keys
 from soma_protocol import canonical, wire
 from soma_protocol.errors import HomeError, ShareError, UsageError
 from soma_protocol.records import replace
@@ -35,9 +33,6 @@ from soma_protocol.signing import sign_envelope
 from soma_protocol.summary import MAX_CLOCK_LEAD_MS, SUMMARY, BundleEntry, encode_bundle
 from soma_registry import layout, peer_folder
 from soma_registry.batch import get_batching
-
-_INPUT_STAMP_KEY = "summary_inputs"
-_BUNDLE_STAMP_KEY = "summary_bundle_inputs"
 
 
 def exchange_summaries(peer: LocalPeer, *, publish: bool = True) -> list[str]:
@@ -62,7 +57,7 @@ def _sign_own_summary(peer: LocalPeer) -> None:
     """Sign a summary of the local cluster if it has changed or its renewal is due (SUM-8)."""
     state = peer.home.state
     stamp = compute_input_stamp(peer)
-    if stamp == state.get_text(_INPUT_STAMP_KEY):
+    if stamp == state.get(state_keys.SUMMARY_STAMP):
         return
     summary = build_summary(peer, for_export=True)
     previous = load_own_summary(peer)
@@ -74,10 +69,12 @@ def _sign_own_summary(peer: LocalPeer) -> None:
         )
         summary = replace(summary, at=max(summary.at, previous.at + 1))
     with peer.home.transaction(durable=False):
-        state.put(_INPUT_STAMP_KEY, stamp)
+        state.put(state_keys.SUMMARY_STAMP, stamp)
         if is_due:
-            state.put(OWN_SUMMARY_KEY, sign_envelope(SUMMARY, wire.dump(summary), [peer.signer]))
-            state.put(REVISION_KEY, state.get_int(REVISION_KEY) + 1)
+            state.put(
+                state_keys.OWN_SUMMARY, sign_envelope(SUMMARY, wire.dump(summary), [peer.signer])
+            )
+            state.put(state_keys.SUMMARY_REVISION, state.get(state_keys.SUMMARY_REVISION) + 1)
 
 
 def _publish_bundle(peer: LocalPeer) -> None:
@@ -85,7 +82,7 @@ def _publish_bundle(peer: LocalPeer) -> None:
     state = peer.home.state
     linked = get_authorization(peer).linked_clusters
     location = f"{state.age_days} {peer.identity.share}|"
-    last_stamp = state.get_text(_BUNDLE_STAMP_KEY) or ""
+    last_stamp = state.get(state_keys.BUNDLE_STAMP) or ""
     with ExitStack() as stack:
         opened = [stack.enter_context(open_linked_identity(peer, cluster)) for cluster in linked]
         remotes = [
@@ -94,7 +91,7 @@ def _publish_bundle(peer: LocalPeer) -> None:
             if remote and not is_blocked_by_charter(remote, remote.address, "summary")
         ]
         stamp = location + " ".join(
-            f"{remote.home.state.epoch}/{remote.home.state.get_int(REVISION_KEY)}"
+            f"{remote.home.state.epoch}/{remote.home.state.get(state_keys.SUMMARY_REVISION)}"
             for remote in remotes
         )
         if stamp == last_stamp:
@@ -102,7 +99,7 @@ def _publish_bundle(peer: LocalPeer) -> None:
         entries = _collect_entries(remotes, peer.identity.cluster)
         data = encode_bundle(entries)
         digest = sha256(data).hexdigest()
-        is_changed = digest != state.get_text(ANNOUNCED_BUNDLE_PREFIX + peer.name)
+        is_changed = digest != state.get(state_keys.ANNOUNCED_BUNDLE_HASH[peer.name])
         if is_changed or not last_stamp.startswith(location):
             with get_batching(peer.share).batch():
                 for remote in remotes:  # Readers need the rosters to verify the summaries.
@@ -111,17 +108,17 @@ def _publish_bundle(peer: LocalPeer) -> None:
                 peer_folder.write_own_file(peer.share, peer.name, path, data)
     contents = [entry.summary["signed"] for entry in entries]
     with peer.home.transaction(durable=False):
-        state.delete(_BUNDLE_STAMP_KEY)
-        state.put(ANNOUNCED_BUNDLE_PREFIX + peer.name, digest)
+        state.delete(state_keys.BUNDLE_STAMP)
+        state.put(state_keys.ANNOUNCED_BUNDLE_HASH[peer.name], digest)
         if any(content.get("proposals") or content.get("ballots") for content in contents):
-            state.put(VOTING_BUNDLE_PREFIX + peer.name, 1)
+            state.put(state_keys.BUNDLE_HAS_VOTES[peer.name], 1)
         else:
-            state.delete(VOTING_BUNDLE_PREFIX + peer.name)
+            state.delete(state_keys.BUNDLE_HAS_VOTES[peer.name])
 
     def record_outcome(is_durable: bool) -> None:
         if is_durable:  # Without the stamp, the next tick writes the bundle again.
             with peer.home.transaction(durable=False):
-                state.put(_BUNDLE_STAMP_KEY, stamp)
+                state.put(state_keys.BUNDLE_STAMP, stamp)
 
     get_batching(peer.share).after_batch(record_outcome)
 
@@ -131,7 +128,7 @@ def _collect_entries(remotes: list[LocalPeer], destination: str) -> list[BundleE
     entries = []
     for remote in remotes:
         source = remote.identity.cluster
-        if own := remote.home.state.get_bytes(OWN_SUMMARY_KEY):
+        if own := remote.home.state.get(state_keys.OWN_SUMMARY):
             entries.append(BundleEntry(cluster=source, summary=canonical.decode(own)))
         entries += [
             replace(stored.entry, via=(source, *stored.entry.via))

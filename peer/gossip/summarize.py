@@ -15,11 +15,10 @@ from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
 from peer.delivery import spending
 from peer.delivery.read_heartbeats import measure_heartbeat_age_ms
-from peer.delivery.summaries import RENEWAL_TICKS, REVISION_KEY, ClusterDirectory, is_stale
+from peer.delivery.summaries import RENEWAL_TICKS, ClusterDirectory, is_stale
 from peer.governance.authorization import get_authorization, parse_stored_body
 from peer.knowledge.visibility import filter_visible, is_blocked_by_charter
-from peer.storage import statistics
-from peer.storage.key_value import CONFIRMED_ORDERS_PREFIX
+from peer.storage import state_keys, statistics
 from soma_protocol import DAY_MS, HOUR_MS, limits
 from soma_protocol.failure_detector import classify_liveness
 from soma_protocol.governance.documents import ORDER, Order, Roster, scope_contains
@@ -49,7 +48,7 @@ def compute_input_stamp(peer: LocalPeer) -> str:
         peer.clock.wall_ms() // HOUR_MS,
         peer.next_tick_ms,
         peer.signer.key,
-        state.get_int(REVISION_KEY),
+        state.get(state_keys.SUMMARY_REVISION),
         sorted(get_authorization(peer).all_halts),
         statistics.get_last_item_row_id(peer.home.db),
         peer.home.knowledge.get_newest_row_id(),
@@ -221,6 +220,6 @@ def _list_confirmations(peer: LocalPeer) -> tuple[OrderConfirmation, ...]:
     ][: limits.heads_max]
     counts = Counter[str]()
     for name in _list_members(peer) if digests else ():
-        announced = peer.home.state.get_text(CONFIRMED_ORDERS_PREFIX + name) or ""
+        announced = peer.home.state.get(state_keys.CONFIRMED_ORDERS[name]) or ""
         counts.update(digests if name == peer.name else announced.split())
     return tuple(OrderConfirmation(order=digest, members=counts[digest]) for digest in digests)

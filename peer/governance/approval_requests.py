@@ -27,6 +27,7 @@ from peer.governance.policy import (
     is_within_auto_send_limit,
 )
 from peer.governance.secret_screening import mask_body_secrets
+from peer.storage import state_keys
 from soma_protocol import DAY_MS, canonical, limits, wire
 from soma_protocol.governance.effective import RUN_EFFECT
 from soma_protocol.messages import (
@@ -235,7 +236,7 @@ def apply_decisions(peer: LocalPeer) -> None:
         _apply_decision(peer, auth, request)
     for item in peer.home.approvals.list_unpaged():
         _reevaluate_queued_item(peer, item)
-    peer.home.state.put("rules", get_rules_hash(peer))
+    peer.home.state.put(state_keys.APPLIED_RULES_HASH, get_rules_hash(peer))
 
 
 def _apply_decision(peer: LocalPeer, auth: Authorization, request: ApprovalRecord) -> None:
@@ -357,10 +358,10 @@ def report_unanswered(peer: LocalPeer) -> None:
     stale = [
         request for request in peer.home.approvals.list_open() if request.due_ms <= stale_before_ms
     ]
-    if len(stale) == peer.home.state.get_int("stale_asks"):
+    if len(stale) == peer.home.state.get(state_keys.STALE_APPROVAL_COUNT):
         return
     now = peer.clock.wall_ms()
-    peer.home.state.put("stale_asks", len(stale))
+    peer.home.state.put(state_keys.STALE_APPROVAL_COUNT, len(stale))
     if not stale:
         peer.home.problems.resolve("stale_approvals", now)
         return

@@ -14,7 +14,7 @@ from __future__ import annotations
 from itertools import chain
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from peer.storage import Home
+from peer.storage import Home, state_keys
 from peer.storage.governance.documents import StoredDocument
 from soma_protocol import canonical, limits, wire
 from soma_protocol.cache import intern_bytes, memoized
@@ -61,8 +61,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _MAX_SKIPPED_PATHS = 20_000
-_GENERATION_KEY = "reset_generation"
-_VOID_PATH_PREFIX = "void_document:"
 
 
 def load_effective_documents(home: Home, network: str, now_ms: int = 0) -> EffectiveDocuments:
@@ -104,7 +102,7 @@ def is_outdated(home: Home, effective: EffectiveDocuments, now_ms: int) -> bool:
 
 def _latest_time_ms(home: Home, now_ms: int) -> int:
     """Return the later of `now_ms` and the last recorded time, so that time never goes back."""
-    return max(now_ms, home.state.get_int("last_wall"))
+    return max(now_ms, home.state.get(state_keys.LAST_WALL_MS))
 
 
 def _compute_effective_documents(home: Home, network: str, now_ms: int) -> EffectiveDocuments:
@@ -157,7 +155,7 @@ def get_known_paths(home: Home) -> set[str]:
         lambda: {
             layout.document_path(stored.type, stored.number, stored.digest)
             for stored in home.documents.list_metadata()
-        }.union(home.state.list_suffixes(_VOID_PATH_PREFIX)),
+        }.union(home.state.list_suffixes(state_keys.VOID_DOCUMENT)),
     )
 
 
@@ -168,18 +166,18 @@ def delete_void_documents(home: Home, network: str) -> None:
     """
     trust = load_effective_documents(home, network).trust
     generation = trust.root.generation
-    if generation is None or generation == home.state.get_int(_GENERATION_KEY):
+    if generation is None or generation == home.state.get(state_keys.RESET_GENERATION):
         return
     with home.db.atomic():
         for document in summarize_documents(home):
             if is_void(document, trust):
                 path = layout.document_path(document.type, document.number, document.digest)
-                home.state.put(_VOID_PATH_PREFIX + path, document.digest)
+                home.state.put(state_keys.VOID_DOCUMENT[path], document.digest)
                 home.documents.delete(document.digest)
-        for path in list(home.state.list_suffixes(_VOID_PATH_PREFIX)):
-            if home.state.get_text(_VOID_PATH_PREFIX + path) in trust.kept:
-                home.state.delete(_VOID_PATH_PREFIX + path)
-        home.state.put(_GENERATION_KEY, generation)
+        for path in list(home.state.list_suffixes(state_keys.VOID_DOCUMENT)):
+            if home.state.get(state_keys.VOID_DOCUMENT[path]) in trust.kept:
+                home.state.delete(state_keys.VOID_DOCUMENT[path])
+        home.state.put(state_keys.RESET_GENERATION, generation)
     home.documents.invalidate_derived()
 
 
@@ -195,7 +193,7 @@ def skip_void_file(home: Home, path: str, digest: str) -> bool:
     if len(known_paths) >= _MAX_SKIPPED_PATHS:
         return False
     with home.db.atomic():
-        home.state.put(_VOID_PATH_PREFIX + path, digest)
+        home.state.put(state_keys.VOID_DOCUMENT[path], digest)
     known_paths.add(path)
     return True
 
@@ -243,9 +241,9 @@ def cache_roster_digest(peer: LocalPeer) -> None:
         if digest is None or effective.trust.revoked
         else f"{digest} {effective.recompute_at_ms or ''}"
     )
-    if peer.home.state.get_text("roster") != value:
+    if peer.home.state.get(state_keys.ROSTER_CACHE) != value:
         with peer.home.transaction(durable=False):
-            peer.home.state.put("roster", value)
+            peer.home.state.put(state_keys.ROSTER_CACHE, value)
 
 
 def cache_halt_status(peer: LocalPeer) -> None:
@@ -257,9 +255,9 @@ def cache_halt_status(peer: LocalPeer) -> None:
     until_ms = (
         (get_effective_documents(peer).recompute_at_ms or limits.int_abs_max) if is_unhalted else 0
     )
-    if peer.home.state.get_int("free_until") != until_ms:
+    if peer.home.state.get(state_keys.NO_HALT_UNTIL) != until_ms:
         with peer.home.transaction(durable=False):
-            peer.home.state.put("free_until", until_ms)
+            peer.home.state.put(state_keys.NO_HALT_UNTIL, until_ms)
 
 
 def get_voting_documents(home: Home, network: str) -> frozenset[str]:
@@ -506,7 +504,7 @@ def _compute_authorization(peer: LocalPeer) -> tuple[EffectiveDocuments, Authori
     roster = load_effective_roster(peer.home, peer.identity.network, peer.identity.cluster)
     member = None if roster is None else roster.get_member(peer.name)
     # Another process may have rotated the key since this one loaded its signer.
-    key = peer.home.state.get_text("key") or peer.signer.key
+    key = peer.home.state.get(state_keys.SIGNING_KEY) or peer.signer.key
     if member is not None and member.get_key_state(key) != "active":
         member = None
     others = [entry for entry in (roster.members if roster else ()) if entry.name != peer.name]
@@ -585,7 +583,7 @@ def get_pause_end_ms(peer: LocalPeer, digest: str, body: Order) -> int | None:
     """
     if body.duration_ms is None:
         return None
-    return peer.home.state.get_int(f"paused:{digest}") + body.duration_ms
+    return peer.home.state.get(state_keys.PAUSE_START_AGE_MS[digest]) + body.duration_ms
 
 
 def _load_applicable_charters(peer: LocalPeer, effective: EffectiveDocuments) -> list[Charter]:

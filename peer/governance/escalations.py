@@ -18,6 +18,7 @@ from peer.core.local_peer import LocalPeer
 from peer.governance import approval_requests
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import is_within_auto_send_limit
+from peer.storage import state_keys
 from peer.storage.governance.escalations import SentEscalation
 from peer.storage.problems import Problem
 from soma_protocol import DAY_MS, limits
@@ -158,7 +159,7 @@ def _send_escalation(
 def _send_digest(peer: LocalPeer) -> None:
     """Send every mailbox a daily count of the actions that policy reported or blocked."""
     if not peer.home.approvals.list_action_counts() or (
-        peer.age_ms - peer.home.state.get_int("digest_ms") < DAY_MS
+        peer.age_ms - peer.home.state.get(state_keys.LAST_DIGEST_AGE_MS) < DAY_MS
     ):
         return
     mailboxes = [peer.full_address(name) for name in get_authorization(peer).mailboxes]
@@ -169,7 +170,7 @@ def _send_digest(peer: LocalPeer) -> None:
         item = approval_requests.compose_automatic(peer, body)
         peer.home.sent.add([item], mailbox, peer.clock.wall_ms())
     peer.home.approvals.clear_action_counts()
-    peer.home.state.put("digest_ms", peer.age_ms)
+    peer.home.state.put(state_keys.LAST_DIGEST_AGE_MS, peer.age_ms)
 
 
 def format_digest_lines(peer: LocalPeer) -> list[str]:

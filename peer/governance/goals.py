@@ -12,7 +12,7 @@ from typing import Any
 
 from peer.core.local_peer import LocalPeer
 from peer.governance import authorization
-from peer.storage import Home
+from peer.storage import Home, state_keys
 from peer.storage.mail.messages import StoredMessage
 from soma_protocol.errors import NotFoundError
 from soma_protocol.governance.documents import CHARTER, Charter, scope_contains
@@ -97,7 +97,7 @@ def unflag_announcements(peer: LocalPeer) -> None:
     """Clear the "serves no goal" warning of each work announcement that now serves a goal."""
     charters = load_effective_charters(peer.home, peer.identity.network)
     goal_ids = " ".join(f"{row['scope']}/{row['id']}" for row in list_goals(charters))
-    if goal_ids == (peer.home.state.get_text("goals") or ""):
+    if goal_ids == (peer.home.state.get(state_keys.GOAL_IDS) or ""):
         return
     now = peer.clock.wall_ms()
     with peer.home.transaction(durable=False):
@@ -105,7 +105,7 @@ def unflag_announcements(peer: LocalPeer) -> None:
             message = _find_announcement(peer, problem.subject)
             if message is not None and not _evaluate_announcement(peer, message):
                 peer.home.problems.resolve("message", now, problem.subject, problem.author)
-        peer.home.state.put("goals", goal_ids)
+        peer.home.state.put(state_keys.GOAL_IDS, goal_ids)
 
 
 def _find_announcement(peer: LocalPeer, item_id: str) -> StoredMessage | None:

@@ -9,15 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from peer.storage import Home
+from peer.storage import Home, state_keys
 from peer.storage.knowledge.graph import KnowledgeNode
-
-_MUTED_KEY_PREFIX = "muted:"
 
 
 def list_muted(home: Home) -> list[str]:
     """Return the muted topics, peers and clusters in alphabetical order."""
-    return home.state.list_suffixes(_MUTED_KEY_PREFIX)
+    return home.state.list_suffixes(state_keys.MUTED)
 
 
 def set_muted(home: Home, target: str, *, remove: bool = False) -> bool:
@@ -35,9 +33,9 @@ def set_muted(home: Home, target: str, *, remove: bool = False) -> bool:
         return False
     with home.transaction():
         if remove:
-            home.state.delete(_MUTED_KEY_PREFIX + target)
+            home.state.delete(state_keys.MUTED[target])
         else:
-            home.state.put(_MUTED_KEY_PREFIX + target, 1)
+            home.state.put(state_keys.MUTED[target], 1)
     return True
 
 

@@ -21,6 +21,7 @@ from typing import Final
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_duration
 from peer.governance.authorization import Authorization, get_authorization
+from peer.storage import state_keys
 from soma_protocol import HOUR_MS
 from soma_protocol.governance.effective import (
     RUN_EFFECT,
@@ -164,7 +165,7 @@ def _describe_rule(match: RuleMatch, effect: str, kind: str) -> str:
 
 def have_rules_changed(peer: LocalPeer) -> bool:
     """Return whether charters or approval decisions changed since `apply_decisions` last ran."""
-    return (peer.home.state.get_text("rules") or "") != get_rules_hash(peer)
+    return (peer.home.state.get(state_keys.APPLIED_RULES_HASH) or "") != get_rules_hash(peer)
 
 
 def get_rules_hash(peer: LocalPeer) -> str:

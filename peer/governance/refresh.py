@@ -28,9 +28,8 @@ from peer.governance.authorization import (
     list_effective_documents,
     list_supporting_documents,
 )
-from peer.storage import open_home
+from peer.storage import open_home, state_keys
 from peer.storage.governance.documents import StoredDocument
-from peer.storage.key_value import ROUTES_PREFIX
 from peer.storage.mail.quarantine import TRUST_DEPENDENT_RULES, to_rule_violation
 from peer.storage.paths import (
     DATABASE_FILE,
@@ -173,9 +172,9 @@ def _is_in_transit(peer: LocalPeer, stored: StoredDocument, source_folder: str) 
     state = peer.home.state
     roster = get_authorization(peer).roster
     routes = [[link.cluster, link.cluster] for link in (roster and roster.linked) or ()]
-    for bridge in state.list_suffixes(ROUTES_PREFIX):
+    for bridge in state.list_suffixes(state_keys.BRIDGE_ROUTES):
         routes += [
-            route.split(">") for route in str(state.get_text(ROUTES_PREFIX + bridge)).split()
+            route.split(">") for route in str(state.get(state_keys.BRIDGE_ROUTES[bridge])).split()
         ]
     source = get_folder_cluster(source_folder)
     return any(link != source and scope_contains(stored.scope, cluster) for link, cluster in routes)
@@ -204,14 +203,14 @@ def verify_marker(peer: LocalPeer, *, fail_fast: bool = False) -> None:
     except WrongShareError:
         data = _restore_marker(peer)
     has_root = peer.identity.network in peer.home.documents.get_digests()
-    if has_root and data == peer.home.state.get_bytes("marker"):
+    if has_root and data == peer.home.state.get(state_keys.NETWORK_MARKER):
         return
     from peer.governance.verify_documents import verify_network_marker
 
     _, document = verify_network_marker(data, peer.identity.network, peer.identity.cluster)
     with peer.home.transaction():
         peer.home.documents.save(document, peer.clock.wall_ms())
-        peer.home.state.put("marker", data)
+        peer.home.state.put(state_keys.NETWORK_MARKER, data)
 
 
 def _restore_marker(peer: LocalPeer) -> bytes:
@@ -220,9 +219,9 @@ def _restore_marker(peer: LocalPeer) -> bytes:
     Raises:
         WrongShareError: The folder has neither, so it is not the pinned network.
     """
-    marker = peer.home.state.get_bytes("marker")
+    marker = peer.home.state.get(state_keys.NETWORK_MARKER)
     root = peer.home.documents.get(peer.identity.network)
-    expected_files = {layout.heartbeat_path(peer.name): peer.home.state.get_bytes("beat")}
+    expected_files = {layout.heartbeat_path(peer.name): peer.home.state.get(state_keys.HEARTBEAT)}
     if root is not None:
         expected_files[layout.document_path(root.type, root.number, root.digest)] = root.data
     for path, data in expected_files.items():
@@ -293,7 +292,7 @@ def _store_document(peer: LocalPeer, document: StewardDocument) -> None:
     """
     now = peer.clock.wall_ms()
     if isinstance(document.body, Order) and document.body.duration_ms is not None:
-        peer.home.state.put(f"paused:{document.digest}", peer.age_ms)
+        peer.home.state.put(state_keys.PAUSE_START_AGE_MS[document.digest], peer.age_ms)
     for digest in peer.home.documents.save(document, now):
         peer.home.problems.resolve("withheld_document", now, digest)
     if document.type == ROOT:
@@ -354,7 +353,7 @@ def _ingest_bytes(peer: LocalPeer, trust: Trust, path: str, data: bytes) -> Inge
         if digest is not None and authorization.skip_void_file(peer.home, path, digest):
             return len(data), [], None
         with peer.home.transaction(durable=False):
-            tick = peer.home.state.get_int("tick")
+            tick = peer.home.state.get(state_keys.TICK)
             quarantined = peer.home.quarantine.add_unless_incomplete(
                 path, data, error, tick, now, None
             )
@@ -375,7 +374,7 @@ def _check_for_reissues(peer: LocalPeer, present: set[str]) -> None:
     revoked may have left many that will never be re-signed.
     """
     urgent, outranked = authorization.find_reissue_candidates(peer.home, peer.identity.network)
-    offset = peer.home.state.get_int("tick") * MAX_REISSUE_CHECKS % max(len(outranked), 1)
+    offset = peer.home.state.get(state_keys.TICK) * MAX_REISSUE_CHECKS % max(len(outranked), 1)
     chosen = [*outranked[offset:], *outranked[:offset]][:MAX_REISSUE_CHECKS]
     for stored in (*urgent, *chosen):
         path = layout.document_path(stored.type, stored.number, stored.digest)

@@ -18,9 +18,8 @@ from peer.governance.authorization import (
     get_authorization,
     load_effective_documents,
 )
-from peer.storage.key_value import MEMBERS_SOURCE_PREFIX, ROUTES_PREFIX
+from peer.storage import state_keys
 from peer.storage.knowledge.relays import AlertProblem
-from peer.storage.remote_peers import MEMBERS_PREFIX, MEMBERS_TIME_PREFIX, PUBLISHED_MEMBERS_PREFIX
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError, ShareError
 from soma_protocol.governance.documents import (
@@ -52,7 +51,7 @@ def get_remote_member(peer: LocalPeer, address: str) -> Member | None:
 
 def get_remote_roster(peer: LocalPeer, cluster: str) -> Roster | None:
     """Return the verified roster of another cluster, or None if no valid one is stored."""
-    return _verify_chain(peer, cluster, peer.home.state.get_bytes(MEMBERS_PREFIX + cluster))
+    return _verify_chain(peer, cluster, peer.home.state.get(state_keys.REMOTE_ROSTER[cluster]))
 
 
 def list_cluster_roots(peer: LocalPeer, cluster: str) -> list[str]:
@@ -61,7 +60,7 @@ def list_cluster_roots(peer: LocalPeer, cluster: str) -> list[str]:
 
     if cluster == peer.identity.cluster:
         return list(load_effective_documents(peer.home, peer.identity.network).roots)
-    data = peer.home.state.get_bytes(MEMBERS_PREFIX + cluster)
+    data = peer.home.state.get(state_keys.REMOTE_ROSTER[cluster])
     return [] if data is None else list_chain_roots(data)
 
 
@@ -72,7 +71,7 @@ def count_cluster_resets(peer: LocalPeer, cluster: str) -> int:
     authorization = get_authorization(peer)
     if cluster == peer.identity.cluster:
         return authorization.trust.root.generation or 0
-    data = peer.home.state.get_bytes(MEMBERS_PREFIX + cluster)
+    data = peer.home.state.get(state_keys.REMOTE_ROSTER[cluster])
     if data is None or authorization.roster is None:
         return 0
     try:
@@ -99,7 +98,7 @@ class ForwardedAuthors:
         """Return whether the stewards of another cluster list a key for one of its members."""
         name, _, cluster = author.partition("@")
         if cluster not in self._rosters:
-            data = self._home.state.get_bytes(MEMBERS_PREFIX + cluster)
+            data = self._home.state.get(state_keys.REMOTE_ROSTER[cluster])
             self._rosters[cluster] = _verify_roster(self._local_roster, cluster, data, self._now_ms)
         roster = self._rosters[cluster]
         member = None if roster is None else roster.get_member(name)
@@ -138,13 +137,13 @@ def _verify_roster(
 def refresh_remote_rosters(peer: LocalPeer) -> None:
     """Fetch each known remote cluster's roster from the peer that links to it, at most daily."""
     state = peer.home.state
-    for cluster in list(state.list_suffixes(MEMBERS_SOURCE_PREFIX)):
+    for cluster in list(state.list_suffixes(state_keys.REMOTE_ROSTER_SOURCE)):
         bridge, _, last_fetch_day = (
-            state.get_text(MEMBERS_SOURCE_PREFIX + cluster) or ""
+            state.get(state_keys.REMOTE_ROSTER_SOURCE[cluster]) or ""
         ).partition(" ")
         if last_fetch_day != str(state.age_days):
             with peer.home.transaction(durable=False):
-                state.put(MEMBERS_SOURCE_PREFIX + cluster, f"{bridge} {state.age_days}")
+                state.put(state_keys.REMOTE_ROSTER_SOURCE[cluster], f"{bridge} {state.age_days}")
             fetch_remote_roster(peer, cluster, bridge)
 
 
@@ -185,10 +184,12 @@ def fetch_author_roster(peer: LocalPeer, cluster: str, bridge: str) -> None:
     fetch_remote_roster(peer, cluster, bridge)
     state = peer.home.state
     if (
-        state.get_text(MEMBERS_SOURCE_PREFIX + cluster) is None
-        and len(state.list_suffixes(MEMBERS_SOURCE_PREFIX)) < MAX_REMOTE_CLUSTERS
+        not state.has(state_keys.REMOTE_ROSTER_SOURCE[cluster])
+        and len(state.list_suffixes(state_keys.REMOTE_ROSTER_SOURCE)) < MAX_REMOTE_CLUSTERS
     ):
-        state.put(MEMBERS_SOURCE_PREFIX + cluster, f"{peer.short_name(bridge)} {state.age_days}")
+        state.put(
+            state_keys.REMOTE_ROSTER_SOURCE[cluster], f"{peer.short_name(bridge)} {state.age_days}"
+        )
 
 
 def fetch_remote_roster(peer: LocalPeer, cluster: str, bridge: str) -> None:
@@ -209,17 +210,20 @@ def fetch_remote_roster(peer: LocalPeer, cluster: str, bridge: str) -> None:
         data = peer_folder.fetch_roster_chain(peer.share, name, cluster)
     except ShareError:
         return
-    latest_roster_ms = state.get_int(MEMBERS_TIME_PREFIX + cluster)
-    if data != state.get_bytes(MEMBERS_PREFIX + cluster):
+    latest_roster_ms = state.get(state_keys.REMOTE_ROSTER_AT[cluster])
+    if data != state.get(state_keys.REMOTE_ROSTER[cluster]):
         roster = _verify_chain(peer, cluster, data)
         if roster is None or not _should_store_chain(peer, cluster, data, latest_roster_ms):
             return
         latest_roster_ms = max(latest_roster_ms, min(roster.at, peer.clock.wall_ms()))
     with peer.home.db.atomic():
         state.put_all(
-            {MEMBERS_PREFIX + cluster: data, MEMBERS_TIME_PREFIX + cluster: latest_roster_ms}
+            {
+                state_keys.REMOTE_ROSTER[cluster]: data,
+                state_keys.REMOTE_ROSTER_AT[cluster]: latest_roster_ms,
+            }
         )
-        state.put(MEMBERS_SOURCE_PREFIX + cluster, f"{name} {state.age_days}")
+        state.put(state_keys.REMOTE_ROSTER_SOURCE[cluster], f"{name} {state.age_days}")
 
 
 def _should_store_chain(peer: LocalPeer, cluster: str, data: bytes, latest_roster_ms: int) -> bool:
@@ -227,13 +231,13 @@ def _should_store_chain(peer: LocalPeer, cluster: str, data: bytes, latest_roste
     from soma_protocol.governance.remote_roster import can_replace_chain
 
     local_roster = get_authorization(peer).roster
-    stored = peer.home.state.get_bytes(MEMBERS_PREFIX + cluster)
+    stored = peer.home.state.get(state_keys.REMOTE_ROSTER[cluster])
     if local_roster is None:
         return False
     if stored is None:
         return (
             bool(local_roster.get_linked_root(cluster))
-            or len(peer.home.state.list_suffixes(MEMBERS_PREFIX)) < MAX_REMOTE_CLUSTERS
+            or len(peer.home.state.list_suffixes(state_keys.REMOTE_ROSTER)) < MAX_REMOTE_CLUSTERS
         )
     return can_replace_chain(data, stored, local_roster, peer.clock.wall_ms(), latest_roster_ms)
 
@@ -253,28 +257,28 @@ def publish_remote_rosters(
     state = peer.home.state
     source = remote.identity.cluster
     routes = (
-        route.split(">") for route in (state.get_text(ROUTES_PREFIX + peer.name) or "").split()
+        route.split(">") for route in (state.get(state_keys.BRIDGE_ROUTES[peer.name]) or "").split()
     )
     # Each file has one source, or two links of this bridge would overwrite each other.
     other_routes = {
         cluster for link, cluster in routes if link != source and link in direct_clusters
     }
-    indirect_clusters = {*remote.home.state.list_suffixes(MEMBERS_PREFIX)} - {
+    indirect_clusters = {*remote.home.state.list_suffixes(state_keys.REMOTE_ROSTER)} - {
         *direct_clusters,
         *other_routes,
         peer.identity.cluster,
     }
     documents = _collect_chain_documents(remote)
     documents_digest = content_digest(b"".join(documents))
-    publications = {}
+    publications: dict[state_keys.Key[str | None], str] = {}
     for cluster in (source, *sorted(indirect_clusters)):
         onward_chain = (
-            None if cluster == source else remote.home.state.get_bytes(MEMBERS_PREFIX + cluster)
+            None if cluster == source else remote.home.state.get(state_keys.REMOTE_ROSTER[cluster])
         )
         digest = content_digest(documents_digest + (onward_chain or b""))
         publication = f"{digest.hex()} {state.age_days} {peer.identity.share}"
-        key = f"{PUBLISHED_MEMBERS_PREFIX}{cluster} {source}"
-        if state.get_text(key) != publication:
+        key = state_keys.PUBLISHED_ROSTER[f"{cluster} {source}"]
+        if state.get(key) != publication:
             _write_chain(peer, cluster, source, documents, onward_chain)
             publications[key] = publication
 

@@ -15,6 +15,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 from peer.core.local_peer import LocalPeer
+from peer.storage import state_keys
 from soma_registry import layout, steward_documents
 from soma_registry.interface import Rank
 
@@ -23,8 +24,7 @@ if TYPE_CHECKING:
 
 MAX_JUNK_FILES = 512
 MAX_JUNK_BYTES = 64 * 1024 * 1024
-_BACKLOG_KEY = "flooded"  # This key and the cursor keys are stored in existing databases.
-_CURSOR_KEYS = {False: "strangers", True: "strangers_judged"}
+_CURSOR_KEYS = {False: state_keys.UNKNOWN_FILE_CURSOR, True: state_keys.QUARANTINED_FILE_CURSOR}
 
 
 class DocumentScan:
@@ -39,10 +39,10 @@ class DocumentScan:
         self._announced = {layout.document_path(*fields) for fields in announced}
         self._quarantined = peer.home.quarantine.list_files(steward_documents.FOLDERS)
         self._cursors = {
-            is_quarantined: peer.home.state.get_text(key) or ""
+            is_quarantined: peer.home.state.get(key) or ""
             for is_quarantined, key in _CURSOR_KEYS.items()
         }
-        self._quarantined_first = peer.home.state.get_int("tick") % 4 == 0
+        self._quarantined_first = peer.home.state.get(state_keys.TICK) % 4 == 0
         self._files = self._bytes = 0
         self._last_read: dict[bool, str] = {}
         self._remaining = 0
@@ -62,8 +62,8 @@ class DocumentScan:
     def order_paths(self, paths: list[str]) -> list[str]:
         """Start a pass over these unknown paths and return them in the order to read them."""
         self._remaining = len(paths)
-        is_small = (
-            len(paths) <= MAX_JUNK_FILES and self._peer.home.state.get_text(_BACKLOG_KEY) is None
+        is_small = len(paths) <= MAX_JUNK_FILES and not self._peer.home.state.has(
+            state_keys.HAS_SCAN_BACKLOG
         )
         return sorted(paths, key=layout.document_read_order if is_small else self._sort_key)
 
@@ -90,10 +90,11 @@ class DocumentScan:
         state = self._peer.home.state
         problems = self._peer.home.problems
         if not self._remaining:
-            if state.get_text(_BACKLOG_KEY) is not None:
+            if state.has(state_keys.HAS_SCAN_BACKLOG):
                 with self._peer.home.transaction(durable=False):
-                    for name in (_BACKLOG_KEY, *_CURSOR_KEYS.values()):
-                        state.delete(name)
+                    state.delete(state_keys.HAS_SCAN_BACKLOG)
+                    for key in _CURSOR_KEYS.values():
+                        state.delete(key)
                     problems.resolve("junk_files", self._peer.clock.wall_ms())
             return []
         text = (
@@ -106,13 +107,9 @@ class DocumentScan:
             "because peers restore every valid document"
         )
         with self._peer.home.transaction(durable=False):
-            state.put_all(
-                {_BACKLOG_KEY: 1}
-                | {
-                    _CURSOR_KEYS[is_quarantined]: path
-                    for is_quarantined, path in self._last_read.items()
-                }
-            )
+            state.put(state_keys.HAS_SCAN_BACKLOG, 1)
+            for is_quarantined, path in self._last_read.items():
+                state.put(_CURSOR_KEYS[is_quarantined], path)
             problems.open("junk_files", "critical", text, remedy, self._peer.clock.wall_ms())
         return [text]
 

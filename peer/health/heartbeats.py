@@ -14,6 +14,7 @@ from peer.core.text import Row, format_timestamp
 from peer.delivery.read_heartbeats import measure_heartbeat_age_ms
 from peer.governance.authorization import Authorization, get_authorization
 from peer.health.liveness import build_liveness_table
+from peer.storage import state_keys
 from peer.storage.neighbours import Neighbour
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError, RuleError, ShareError
@@ -27,7 +28,7 @@ _CACHED_FIELDS = ("seq", "tick", "epoch", "at", "lifecycle")
 def get_last_tick_ms(peer: LocalPeer) -> int | None:
     """Return the Unix time at which the last tick ended or failed, or None if none has run."""
     state = peer.home.state
-    return max(state.get_int("last_tick_at"), state.get_int("tick_ended")) or None
+    return max(state.get(state_keys.LAST_TICK_AT), state.get(state_keys.TICK_ENDED_AT)) or None
 
 
 def get_next_tick_ms(peer: LocalPeer) -> int | None:
@@ -67,7 +68,7 @@ def _describe_own_heartbeat(peer: LocalPeer) -> Row:
 
 
 def _load_own_heartbeat(peer: LocalPeer) -> Heartbeat | None:
-    data = peer.home.state.get_bytes("beat")
+    data = peer.home.state.get(state_keys.HEARTBEAT)
     return None if data is None else verify_heartbeat(data, peer.identity.network, peer.address)
 
 

@@ -15,6 +15,7 @@ from peer.core.local_peer import LocalPeer
 from peer.delivery.read_heartbeats import measure_heartbeat_age_ms
 from peer.governance.authorization import Authorization
 from peer.governance.refresh import verify_marker
+from peer.storage import state_keys
 from peer.storage.neighbours import Neighbour
 from soma_protocol import HOUR_MS
 from soma_protocol.failure_detector import classify_liveness, compute_phi, is_local_outage
@@ -105,7 +106,11 @@ def _apply_grace_period(
     store = peer.home.state
     unresponsive = {row.name: row.state for row in rows if states[row.name] in _UNRESPONSIVE_STATES}
     # Neighbours that already got a grace period do not trigger another one.
-    deferred = [name for name in (store.get_text("held") or "").split() if name in unresponsive]
+    deferred = [
+        name
+        for name in (store.get(state_keys.DEFERRED_PEERS) or "").split()
+        if name in unresponsive
+    ]
     if _get_ms_since_last_check(peer) > MAX_GRACE_INTERVALS * peer.next_tick_ms:
         deferred = []  # The stored names belong to an earlier outage.
     newly_unresponsive = [
@@ -115,15 +120,15 @@ def _apply_grace_period(
     ]
     # Count liveness checks instead of ticks, because a tick without the shared folder learns
     # nothing.
-    checks_left = previous_checks_left = store.get_int("patience")
+    checks_left = previous_checks_left = store.get(state_keys.DEFERRAL_CHECKS_LEFT)
     checks_left = max(checks_left - 1, 0)
     if is_local_outage(len(rows), len(newly_unresponsive)):
         checks_left = GRACE_CHECKS
         deferred += newly_unresponsive
-    if deferred or checks_left or previous_checks_left or store.get_text("held"):
+    if deferred or checks_left or previous_checks_left or store.get(state_keys.DEFERRED_PEERS):
         with peer.home.transaction(durable=False):
-            store.put("patience", checks_left)
-            store.put("held", " ".join(deferred))
+            store.put(state_keys.DEFERRAL_CHECKS_LEFT, checks_left)
+            store.put(state_keys.DEFERRED_PEERS, " ".join(deferred))
     if not checks_left and not _has_clock_jumped(peer):
         return states
     capped = dict(states)
@@ -138,28 +143,31 @@ def _get_ms_since_last_check(peer: LocalPeer) -> int:
     """Return the local time that has passed since the last liveness check."""
     state = peer.home.state
     clock = peer.clock
-    if clock.boot_id() == state.get_text("last_boot"):
-        return clock.monotonic_ms() - state.get_int("last_mono")
-    return max(clock.wall_ms() - state.get_int("last_wall"), 0)
+    if clock.boot_id() == state.get(state_keys.LAST_BOOT_ID):
+        return clock.monotonic_ms() - state.get(state_keys.LAST_MONOTONIC_MS)
+    return max(clock.wall_ms() - state.get(state_keys.LAST_WALL_MS), 0)
 
 
 def _has_clock_jumped(peer: LocalPeer) -> bool:
     """Return whether the wall clock moved by over an hour more than can be accounted for."""
     state = peer.home.state
     clock = peer.clock
-    last_wall_ms = state.get_int("last_wall")
+    last_wall_ms = state.get(state_keys.LAST_WALL_MS)
     if not last_wall_ms:
         return False
     elapsed_ms = clock.wall_ms() - last_wall_ms
-    if clock.boot_id() == state.get_text("last_boot"):
-        return abs(elapsed_ms - (clock.monotonic_ms() - state.get_int("last_mono"))) > HOUR_MS
+    if clock.boot_id() == state.get(state_keys.LAST_BOOT_ID):
+        return (
+            abs(elapsed_ms - (clock.monotonic_ms() - state.get(state_keys.LAST_MONOTONIC_MS)))
+            > HOUR_MS
+        )
     return abs(elapsed_ms) > HOUR_MS
 
 
 def _reset_last_seen_after_reboot(peer: LocalPeer) -> None:
     """Reset all heartbeat ages to zero after a reboot across which the clock jumped."""
     boot_id = peer.clock.boot_id()
-    if boot_id == peer.home.state.get_text("last_boot") or not _has_clock_jumped(peer):
+    if boot_id == peer.home.state.get(state_keys.LAST_BOOT_ID) or not _has_clock_jumped(peer):
         return
     with peer.home.transaction(durable=False):
         peer.home.neighbours.put(
@@ -180,10 +188,10 @@ def _record_check_time(peer: LocalPeer) -> None:
     state = peer.home.state
     state.put_all(
         {
-            "last_wall": now.wall_ms,
-            "last_mono": now.monotonic_ms,
-            "last_boot": now.boot_id,
-            "lived_ms": peer.age_ms,
+            state_keys.LAST_WALL_MS: now.wall_ms,
+            state_keys.LAST_MONOTONIC_MS: now.monotonic_ms,
+            state_keys.LAST_BOOT_ID: now.boot_id,
+            state_keys.AGE_MS: peer.age_ms,
         }
     )
 

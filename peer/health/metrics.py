@@ -18,7 +18,7 @@ from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import Authorization, get_authorization
 from peer.health import liveness
 from peer.platform.files import replace_file, set_file_mode, sync_file
-from peer.storage import statistics
+from peer.storage import state_keys, statistics
 from peer.storage.paths import get_identity_dir_name
 from soma_protocol.health_issues import SEVERITY_RANK
 
@@ -118,15 +118,15 @@ def _collect_tick_metrics(peer: LocalPeer) -> Iterator[MetricFamily]:
         "Version of the running software; the value is always 1.",
         [({"version": version.VERSION}, 1)],
     )
-    has_ticked = bool(state.get_int("last_tick_at"))
-    result = state.get_text("last_tick_result")
+    has_ticked = bool(state.get(state_keys.LAST_TICK_AT))
+    result = state.get(state_keys.LAST_TICK_RESULT)
     yield MetricFamily(
         "last_tick_timestamp_seconds",
         "gauge",
         "Unix time at which the last tick ended, whatever its result.",
-        _single_sample(state.get_int("last_tick_at") / 1000) if has_ticked else [],
+        _single_sample(state.get(state_keys.LAST_TICK_AT) / 1000) if has_ticked else [],
     )
-    success_ms = state.get_int("last_success_at")
+    success_ms = state.get(state_keys.LAST_SUCCESS_AT)
     yield MetricFamily(
         "last_success_timestamp_seconds",
         "gauge",
@@ -137,7 +137,7 @@ def _collect_tick_metrics(peer: LocalPeer) -> Iterator[MetricFamily]:
         "last_tick_duration_seconds",
         "gauge",
         "Duration of the last tick.",
-        _single_sample(state.get_int("last_tick_ms") / 1000) if has_ticked else [],
+        _single_sample(state.get(state_keys.LAST_TICK_DURATION_MS) / 1000) if has_ticked else [],
     )
     yield MetricFamily(
         "last_tick_success",
@@ -267,7 +267,10 @@ def _collect_status_metrics(peer: LocalPeer, auth: Authorization) -> Iterator[Me
         "1 if a steward has halted this peer.",
         _single_sample(auth.halted),
     )
-    paused = any(state.get_text(name) for name in ("paused", "left", "moved"))
+    paused = any(
+        state.has(key)
+        for key in (state_keys.PAUSE_REASON, state_keys.HAS_LEFT, state_keys.EXPORTED_AT)
+    )
     yield MetricFamily(
         "paused",
         "gauge",

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
-from peer.storage import statistics
+from peer.storage import state_keys, statistics
 from peer.storage.paths import get_home_root, read_private, write_private
 from soma_protocol.errors import HomeError
 
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 MARKER_FILE = "embedding-model"
 MAX_EMBEDDINGS_PER_TICK = 250  # About five seconds of work.
 DELETION_RETRY_MS = 5 * 60_000  # An unreachable server must not delay every tick.
-_DELETION_FAILED_KEY = "vector-deletion-failed"
 
 
 def get_marker_path(folder: str) -> str:
@@ -43,7 +42,7 @@ def prepare_for_hooks(peer: LocalPeer) -> None:
         return
     home = peer.home
     summary = statistics.summarize_knowledge(home.db)
-    if not summary or summary == home.state.get_text(statistics.PREPARED_KEY):
+    if not summary or summary == home.state.get(state_keys.KNOWLEDGE_STAMP):
         return
     from peer.reputation.scores import ReputationScorer
 
@@ -52,7 +51,7 @@ def prepare_for_hooks(peer: LocalPeer) -> None:
         discredited = " ".join(ReputationScorer(home, peer.address).list_discredited())
         with home.transaction(durable=False):
             home.state.put_all(
-                {statistics.PREPARED_KEY: summary, statistics.DISCREDITED_KEY: discredited}
+                {state_keys.KNOWLEDGE_STAMP: summary, state_keys.DISCREDITED_PEERS: discredited}
             )
 
 
@@ -101,7 +100,7 @@ def apply_deletions(home: Home, shared: SharedIndex | None) -> None:
 
 def _delete_with_backoff(peer: LocalPeer, report: TickReport) -> None:
     now_ms = peer.clock.wall_ms()
-    if 0 <= now_ms - peer.home.state.get_int(_DELETION_FAILED_KEY) < DELETION_RETRY_MS:
+    if 0 <= now_ms - peer.home.state.get(state_keys.VECTOR_DELETION_FAILED_AT) < DELETION_RETRY_MS:
         return
     from peer.knowledge.embedding.postgres import SharedIndexError, open_shared_index
 
@@ -111,7 +110,7 @@ def _delete_with_backoff(peer: LocalPeer, report: TickReport) -> None:
     except SharedIndexError as error:
         report.problems.append(f"embeddings of deleted items remain on the server, because {error}")
         with peer.home.transaction(durable=False):
-            peer.home.state.put(_DELETION_FAILED_KEY, now_ms)
+            peer.home.state.put(state_keys.VECTOR_DELETION_FAILED_AT, now_ms)
     finally:
         if shared is not None:
             shared.close()

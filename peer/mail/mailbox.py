@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from peer.core.text import Row, format_timestamp
 from peer.mail.message import Message
-from peer.storage import Home
+from peer.storage import Home, state_keys
 from peer.storage.mail.messages import StoredMessage
 from peer.storage.paths import get_home_root, is_git_url
 from soma_protocol import canonical
@@ -26,8 +26,6 @@ if TYPE_CHECKING:
     from soma_protocol.encryption import DecryptionKey
 
 POLL_TIMEOUT_S = 2.0
-# The digest of changes that were received, but whose files remain until a tick removes them.
-RECEIVED_CHANGES_KEY = "taken_in"
 ALL = "all"
 REPLY_KINDS = ("note", "question", "answer")
 ENCRYPTED = "encrypted"
@@ -102,11 +100,11 @@ def poll_for_changes(home: Home, identity: Identity) -> PollResult:
         is_git = is_git_url(identity.share)
         problem = str(error) if is_git else f"cannot reach {identity.share} ({error})"
         return PollResult(f"{problem}; showing locally stored messages", b"")
-    if scan.marker != home.state.get_bytes("marker"):
+    if scan.marker != home.state.get(state_keys.NETWORK_MARKER):
         from peer.governance.verify_documents import verify_network_marker
 
         verify_network_marker(scan.marker, identity.network, identity.cluster)
-    if scan.change_digest == home.state.get_bytes(RECEIVED_CHANGES_KEY):
+    if scan.change_digest == home.state.get(state_keys.RECEIVED_CHANGES):
         return PollResult(None, b"")
     return PollResult(None, scan.change_digest)
 
@@ -394,8 +392,8 @@ class Mailbox:
 
     def list_members(self) -> list[Row]:
         """Return the members in the current roster, from the last tick's cache if possible."""
-        digest, _, until = (self.home.state.get_text("roster") or "").partition(" ")
-        if digest and (not until or self.home.state.get_int("last_wall") < int(until)):
+        digest, _, until = (self.home.state.get(state_keys.ROSTER_CACHE) or "").partition(" ")
+        if digest and (not until or self.home.state.get(state_keys.LAST_WALL_MS) < int(until)):
             stored = self.home.documents.get(digest)
             if stored is not None:
                 members: list[Row] = canonical.decode(stored.data)["signed"]["members"]

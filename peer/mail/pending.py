@@ -25,7 +25,7 @@ from peer.health.liveness import evaluate_liveness
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.platform.shell import quote_argument
-from peer.storage import statistics
+from peer.storage import state_keys, statistics
 from peer.storage.mail.messages import StoredMessage
 from peer.storage.mail.sent import OutgoingStream
 from peer.storage.neighbours import Neighbour
@@ -112,14 +112,14 @@ def _find_local_blockers(peer: LocalPeer) -> Iterator[DelayCause]:
     """Yield the conditions that stop the local peer from sending at all."""
     state = peer.home.state
     authorization = get_authorization(peer)
-    if state.get_text("moved") is not None:
+    if state.has(state_keys.EXPORTED_AT):
         yield DelayCause(
             "moved", "this peer has moved to another machine", "use the peer on that machine"
         )
-    if state.get_int("left"):
+    if state.get(state_keys.HAS_LEFT):
         remedy = f"rejoin with `peer join {quote_argument(peer.identity.share)} --name {peer.name}`"
         yield DelayCause("left", "you have left the network", remedy)
-    if (paused := state.get_text("paused")) is not None:
+    if (paused := state.get(state_keys.PAUSE_REASON)) is not None:
         yield DelayCause("paused", f"this peer is paused: {paused}", _SEE_ATTENTION)
     if authorization.member is None:
         yield DelayCause(
@@ -288,7 +288,7 @@ class _RecipientDiagnosis:
             )
         if page is not None and message.delivered_at is not None:
             return None
-        last_error = self._peer.home.state.get_text("last_tick_fault")
+        last_error = self._peer.home.state.get(state_keys.LAST_TICK_ERROR)
         if last_error:
             return DelayCause(
                 "share", f"the last tick failed: {last_error}", "each tick will retry"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from peer.core.local_peer import LocalPeer
 from peer.delivery import key_state
 from peer.governance.authorization import get_known_paths
+from peer.storage import state_keys
 from peer.storage.paths import find_local_steward_documents
 from soma_protocol.errors import (
     ShareError,
@@ -54,7 +55,7 @@ def _are_documents_current(peer: LocalPeer) -> bool:
     if not known_paths.issuperset(find_local_steward_documents(peer.folder, peer.identity.network)):
         return False
     share = peer.share
-    marker = peer.home.state.get_bytes("marker")
+    marker = peer.home.state.get(state_keys.NETWORK_MARKER)
 
     def rank(path: str) -> tuple[bool, str]:
         return path in known_paths, path

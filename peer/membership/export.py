@@ -18,7 +18,7 @@ from typing import IO
 
 from peer.core import keys, lock
 from peer.core.clock import Clock
-from peer.storage import open_home, open_home_in
+from peer.storage import open_home, open_home_in, state_keys
 from peer.storage.location import require_outside_share
 from peer.storage.mail.blobs import BLOB_FOLDER, CHUNK_BYTES, FolderBlobStore
 from peer.storage.paths import (
@@ -68,8 +68,8 @@ def export_peer(folder: str, identity: Identity, path: str, clock: Clock) -> Non
         if not acquired:
             raise HomeError("a tick of this peer is running; try again when it has finished")
         with closing(open_home_in(folder)) as home, home.transaction():
-            if home.state.get_text("moved") is None:
-                home.state.put("moved", clock.wall_ms())
+            if not home.state.has(state_keys.EXPORTED_AT):
+                home.state.put(state_keys.EXPORTED_AT, clock.wall_ms())
         try:
             entries = _collect_entries(folder, identity)
         except OSError as error:
@@ -166,7 +166,7 @@ def _snapshot_database(folder: str) -> bytes:
         with closing(open_home_in(folder)) as home:
             home.db.copy_to(temporary)
         with closing(open_home(temporary)) as copy, copy.transaction():
-            copy.state.delete("moved")
+            copy.state.delete(state_keys.EXPORTED_AT)
         with closing(sqlite3.connect(temporary)) as database:
             # This merges the write-ahead log into the main file.
             database.execute("PRAGMA journal_mode = DELETE")
@@ -217,4 +217,4 @@ def _can_import_into(folder: str) -> bool:
     if not os.path.exists(path) and os.path.exists(f"{path}.{_MOVED_SUFFIX}-1"):
         return True  # An earlier import crashed after archiving the old database.
     with closing(open_home(path)) as home:
-        return home.state.get_text("moved") is not None
+        return home.state.has(state_keys.EXPORTED_AT)

@@ -33,7 +33,7 @@ from peer.stewards.catalog import build_catalog
 from peer.stewards.create_network import CreatedNetwork, create_cluster, create_network
 from peer.stewards.invitations import find_code_usage, parse_code
 from peer.stewards.signing import SigningSession
-from peer.storage import Home, create_home
+from peer.storage import Home, create_home, state_keys
 from peer.storage.location import check_home_location
 from peer.storage.mail.quarantine import TRUST_DEPENDENT_RULES
 from peer.storage.paths import (
@@ -225,11 +225,11 @@ def join_network(
         keys.store_key(folder, entropy.random_bytes(limits.seed_bytes), keys.NEXT_KEY_FILE)
     _relocate_mailbox_steward(home, identity, path, roster)
     peer_home = create_home(os.path.join(folder, DATABASE_FILE), entropy.random_bytes)
-    has_ticked = peer_home.state.get_int("tick") > 0
+    has_ticked = peer_home.state.get(state_keys.TICK) > 0
     _store_roots(peer_home, roots, clock)
     if invited:
         with peer_home.transaction():
-            peer_home.state.put_all({"code": 1, "invited": 1})
+            peer_home.state.put_all({state_keys.USES_INVITATION_KEY: 1, state_keys.WAS_INVITED: 1})
     register_peer(identity, peer_home, share, signer, clock, keys.load_next_key(folder))
     if rekey:  # The home must learn that the name has another key to suggest the right command.
         refresh_documents(open_peer(folder, identity, clock=clock, entropy=entropy, home=peer_home))
@@ -456,8 +456,8 @@ def register_peer(
     _, first_root = verify_network_marker(marker, identity.network, identity.cluster)
     with home.transaction():
         home.documents.save(first_root, clock.wall_ms())
-        home.state.put("marker", marker)
-        home.state.delete("left")
+        home.state.put(state_keys.NETWORK_MARKER, marker)
+        home.state.delete(state_keys.HAS_LEFT)
         home.problems.resolve("relocation", clock.wall_ms())
     with get_batching(share).batch():
         peer_folder.ensure_peer_folders(share, identity.name)
@@ -534,7 +534,7 @@ def _adopt_admitted_key(peer: LocalPeer) -> None:
     """Switch to the pending key if it has been admitted, so that its file can be replaced."""
     refresh_documents(peer)
     key_state.reload_signing_key(peer)
-    if key_state.is_rotation_due(peer) and not peer.home.state.get_int("unsettled"):
+    if key_state.is_rotation_due(peer) and not peer.home.state.get(state_keys.KEY_FILES_PENDING):
         key_state.rotate_key(peer)
     key_state.finish_key_rotation(peer)
 
@@ -615,5 +615,5 @@ def leave_network(peer: LocalPeer) -> int:
     # Publish first, so that a peer that could not announce its departure has not left.
     seq = publish_heartbeat(peer, "left", halted=get_authorization(peer).halted)
     with peer.home.transaction():
-        peer.home.state.put("left", 1)
+        peer.home.state.put(state_keys.HAS_LEFT, 1)
     return seq

@@ -26,7 +26,7 @@ from peer.delivery.key_state import load_pending_key
 from peer.delivery.local_epochs import EpochHistory, load_epoch_history, start_new_epoch
 from peer.governance.refresh import refresh_documents
 from peer.governance.verify_documents import refuse_old_marker, verify_network_marker
-from peer.storage import create_home, open_home
+from peer.storage import create_home, open_home, state_keys
 from peer.storage.database import Database
 from peer.storage.paths import (
     DATABASE_FILE,
@@ -148,7 +148,7 @@ def _restore_marker(peer: LocalPeer, *, may_replace_network: bool) -> None:
                 "to replace it, delete the ref at the host and repeat this command",
             )
         obstacles = [layout.MARKER, layout.PEERS, *steward_documents.FOLDERS]
-    marker = peer.home.state.get_bytes("marker")
+    marker = peer.home.state.get(state_keys.NETWORK_MARKER)
     if marker is None:
         raise MissingError("this peer has no copy of NETWORK.json", "ask another member to repair")
     peer.share.remove_many("", obstacles)

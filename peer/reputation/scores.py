@@ -35,7 +35,7 @@ from peer.reputation.evidence import (
     sum_evidence,
     weigh_reports,
 )
-from peer.storage import Home, statistics
+from peer.storage import Home, state_keys, statistics
 from peer.storage.governance.misbehaviour import MisbehaviourProof
 from peer.storage.knowledge.graph import OpinionRecord
 from peer.storage.tasks.results import TaskResult
@@ -296,10 +296,9 @@ class _Ledger:
     @cached_property
     def discredited(self) -> set[str]:
         """The addresses of the discredited peers. A tick may have stored them already."""
-        stored = self.home.state.get_many(statistics.PREPARED_KEY, statistics.DISCREDITED_KEY)
-        prepared = stored.get(statistics.PREPARED_KEY)
+        prepared = self.home.state.get(state_keys.KNOWLEDGE_STAMP)
         if prepared and prepared == statistics.summarize_knowledge(self.home.db):
-            return set(str(stored[statistics.DISCREDITED_KEY]).split())
+            return set((self.home.state.get(state_keys.DISCREDITED_PEERS) or "").split())
         return self._find_discredited(self.reports)
 
     def _find_discredited(self, reports: EvidenceByPeer) -> set[str]:

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 
 from peer.catalog import list_programs
 from peer.core.local_peer import LocalPeer
+from peer.storage import state_keys
 
 _CLOUD_PATH_VARIABLES = (
     "AWS_CONFIG_FILE",
@@ -20,7 +21,6 @@ _CLOUD_PATH_VARIABLES = (
     "CLOUDSDK_CONFIG",
     "GOOGLE_APPLICATION_CREDENTIALS",
 )
-_RECORDED_KEY = "account-paths"
 _MAX_RECORDED_PATHS = 200
 
 
@@ -32,7 +32,7 @@ def list_path_variables() -> list[tuple[str, str]]:
 
 def list_account_paths(peer: LocalPeer, environment: Mapping[str, str]) -> list[str]:
     """Return the recorded paths and those that an environment selects, which need not exist."""
-    recorded = json.loads(peer.home.state.get_text(_RECORDED_KEY) or "[]")
+    recorded = json.loads(peer.home.state.get(state_keys.ACCOUNT_PATHS) or "[]")
     selected = [
         os.path.abspath(os.path.join(environment[name], part))
         for name, part in list_path_variables()
@@ -46,4 +46,4 @@ def record_account_paths(peer: LocalPeer, environment: Mapping[str, str]) -> Non
     if list_account_paths(peer, environment) != list_account_paths(peer, {}):
         with peer.home.transaction(durable=False):
             paths = list_account_paths(peer, environment)[-_MAX_RECORDED_PATHS:]
-            peer.home.state.put(_RECORDED_KEY, json.dumps(paths))
+            peer.home.state.put(state_keys.ACCOUNT_PATHS, json.dumps(paths))

@@ -17,6 +17,7 @@ from contextlib import suppress
 from urllib.parse import urlsplit
 
 from peer.core.local_peer import LocalPeer
+from peer.storage import state_keys
 
 PUBLIC_INDEX_HOSTS = (
     "pypi.org",
@@ -74,7 +75,6 @@ _UV_OPTIONS = {
     "system-certs": "UV_SYSTEM_CERTS",
 }
 _NPM_OPTIONS = {"registry": "NPM_CONFIG_REGISTRY", "cafile": "NPM_CONFIG_CAFILE"}
-_RECORDED_KEY = "package-indexes"
 _URL = re.compile(r"https?://[^\s,|]+")
 _LOCATION = re.compile(rf"{_URL.pattern}|(?<![^\s,|=])(?:file://)?/[^\s,|]+")
 _NPM_OPTION = re.compile(r"^\s*(registry|cafile)\s*=\s*(\S+)", re.MULTILINE)
@@ -104,14 +104,14 @@ def configured_indexes(environment: Mapping[str, str]) -> dict[str, str]:
 def record_index_variables(peer: LocalPeer) -> None:
     """Remember the index variables of the user's shell, which a scheduled worker does not have."""
     encoded = json.dumps(_select_public_values(os.environ), sort_keys=True)
-    if (peer.home.state.get_text(_RECORDED_KEY) or "{}") != encoded:
+    if (peer.home.state.get(state_keys.PACKAGE_INDEXES) or "{}") != encoded:
         with peer.home.transaction(durable=False):
-            peer.home.state.put(_RECORDED_KEY, encoded)
+            peer.home.state.put(state_keys.PACKAGE_INDEXES, encoded)
 
 
 def load_index_variables(peer: LocalPeer) -> dict[str, str]:
     """Return the variables that `record_index_variables` has stored."""
-    return dict(json.loads(peer.home.state.get_text(_RECORDED_KEY) or "{}"))
+    return dict(json.loads(peer.home.state.get(state_keys.PACKAGE_INDEXES) or "{}"))
 
 
 def index_paths(indexes: Mapping[str, str]) -> list[str]:

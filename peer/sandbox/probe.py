@@ -19,6 +19,7 @@ from peer.platform.temporary import open_temporary_directory
 from peer.sandbox.kernel_settings import CORE_PATTERN
 from peer.sandbox.launch import SRT_PACKAGE, find_srt, launch_in_sandbox, tools_directory
 from peer.sandbox.policy import open_sandbox
+from peer.storage import state_keys
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record, replace
@@ -27,7 +28,6 @@ _IS_SUPPORTED = sys.platform in ("linux", "darwin")
 SANDBOX_REMEDY = "run `peer doctor --fix`" if _IS_SUPPORTED else "run the peer in WSL 2"
 _PROBE_TIMEOUT_S = 120
 _INSTALL_TIMEOUT_S = 600
-_LAST_SUCCESS_KEY = "sandbox-probe"
 _SUCCESS_VALID_MS = HOUR_MS
 # Programs and the packages that provide them.
 _LINUX_PACKAGES = {"bwrap": "bubblewrap", "socat": "socat", "rg": "ripgrep"}
@@ -71,13 +71,13 @@ def find_sandbox_problem(peer: LocalPeer) -> SandboxProblem | None:
         return missing[0]
     fingerprint = _compute_fingerprint(peer)
     success = f"{peer.clock.wall_ms() // _SUCCESS_VALID_MS}:{fingerprint}"
-    last_success = peer.home.state.get_text(_LAST_SUCCESS_KEY) or ""
+    last_success = peer.home.state.get(state_keys.SANDBOX_PROBE) or ""
     if last_success == success:
         return None
     if problem := run_probe(peer):
         return replace(problem, has_worked_before=last_success.endswith(fingerprint))
     with peer.home.db.atomic():
-        peer.home.state.put(_LAST_SUCCESS_KEY, success)
+        peer.home.state.put(state_keys.SANDBOX_PROBE, success)
     return None
 
 

@@ -12,6 +12,7 @@ from hashlib import sha256
 from peer.core.local_peer import LocalPeer
 from peer.sessions import EDIT_WINDOW_MS
 from peer.sessions.registry import list_live_sessions
+from peer.storage import state_keys
 from peer.storage.neighbours import Neighbour
 from peer.storage.sessions.presence import FileEdit, RemoteSession
 from soma_protocol import canonical, limits, wire
@@ -22,10 +23,6 @@ from soma_registry.batch import get_batching
 REFRESH_INTERVAL_MS = 2 * 60_000  # A peer with sessions writes a heartbeat at least this often.
 SESSION_TIMEOUT_MS = 3 * REFRESH_INTERVAL_MS
 MAX_ANNOUNCEMENT_BYTES = 16 * 1024
-# Stored keys: a digest of the sessions in the last heartbeat, and the time at which it was written.
-# Both are absent if it listed none.
-_DIGEST_KEY = "sessions_digest"
-_WRITTEN_AT_KEY = "sessions_written"
 
 
 def describe_local_sessions(peer: LocalPeer) -> list[AnnouncedSession]:
@@ -92,12 +89,12 @@ def record_announcement(peer: LocalPeer, sessions: Sequence[AnnouncedSession]) -
     state = peer.home.state
     if sessions:
         with peer.home.transaction(durable=False):
-            state.put(_DIGEST_KEY, _compute_digest(peer, sessions))
-            state.put(_WRITTEN_AT_KEY, peer.clock.wall_ms())
-    elif state.get_bytes(_DIGEST_KEY) is not None:
+            state.put(state_keys.SESSIONS_DIGEST, _compute_digest(peer, sessions))
+            state.put(state_keys.SESSIONS_ANNOUNCED_AT, peer.clock.wall_ms())
+    elif state.get(state_keys.SESSIONS_DIGEST) is not None:
         with peer.home.transaction(durable=False):
-            state.delete(_DIGEST_KEY)
-            state.delete(_WRITTEN_AT_KEY)
+            state.delete(state_keys.SESSIONS_DIGEST)
+            state.delete(state_keys.SESSIONS_ANNOUNCED_AT)
 
 
 def is_announcement_due(peer: LocalPeer) -> bool:
@@ -105,9 +102,13 @@ def is_announcement_due(peer: LocalPeer) -> bool:
     state = peer.home.state
     sessions = describe_local_sessions(peer)
     if not sessions:
-        return state.get_bytes(_DIGEST_KEY) is not None
-    is_fresh = 0 <= peer.clock.wall_ms() - state.get_int(_WRITTEN_AT_KEY) < REFRESH_INTERVAL_MS
-    return not is_fresh or state.get_bytes(_DIGEST_KEY) != _compute_digest(peer, sessions)
+        return state.get(state_keys.SESSIONS_DIGEST) is not None
+    is_fresh = (
+        0
+        <= peer.clock.wall_ms() - state.get(state_keys.SESSIONS_ANNOUNCED_AT)
+        < REFRESH_INTERVAL_MS
+    )
+    return not is_fresh or state.get(state_keys.SESSIONS_DIGEST) != _compute_digest(peer, sessions)
 
 
 def _compute_digest(peer: LocalPeer, sessions: Sequence[AnnouncedSession]) -> bytes:

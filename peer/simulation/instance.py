@@ -24,7 +24,7 @@ from peer.simulation.drive import DriveView
 from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home
 from peer.simulation.parsing import HeartbeatLog, HeartbeatRecord, read_plain_item
 from peer.simulation.rng import SeededRng
-from peer.storage import Home
+from peer.storage import Home, state_keys
 from peer.storage.database import ChangeStamp
 from peer.storage.mail.blobs import MemoryBlobStore
 from peer.storage.paths import Identity
@@ -282,9 +282,9 @@ class Instance:
             return None
         if self.report.required_action is None:
             return "halted" if get_authorization(self._create_context()).halts else None
-        if self.home.state.get_int("left"):
+        if self.home.state.get(state_keys.HAS_LEFT):
             return None
-        if self.home.state.get_text("paused") is not None:
+        if self.home.state.has(state_keys.PAUSE_REASON):
             return "needs-repair"
         is_admitted = get_authorization(self._create_context()).member is not None
         return None if is_admitted else "not-admitted"

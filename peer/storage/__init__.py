@@ -16,6 +16,7 @@ from contextlib import AbstractContextManager
 from importlib import import_module
 from typing import TYPE_CHECKING, Generic, Self, TypeVar, overload
 
+from peer.storage import state_keys
 from peer.storage.database import Database
 from peer.storage.paths import DATABASE_FILE
 
@@ -183,6 +184,6 @@ def create_home(path: str, random_bytes: Callable[[int], bytes]) -> Home:
     """
     home = Home(Database(path, create=True))
     with home.transaction():
-        if home.state.get_text("epoch") is None:
+        if not home.state.has(state_keys.EPOCH):
             home.state.begin_epoch(random_bytes)
     return home

@@ -8,18 +8,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from peer.storage import state_keys
 from peer.storage.database import Database
 from peer.storage.key_value import KeyValueStore
 from soma_protocol import DAY_MS
 
-_COUNTER_PREFIX = "total:"
 _ANY_TASK = "SELECT 1 FROM task LIMIT 1"
 # The reason code in `agent_run.state` for a remote attempt whose worker stopped renewing its lease.
 LEASE_EXPIRED: Final = "lease-expired"
-# The `summarize_knowledge` of the last tick that prepared for hooks, and whom it found discredited.
-PREPARED_KEY = "prepared_knowledge"
-DISCREDITED_KEY = "discredited"
-SESSION_KEY = "session"  # The key for the state and time that an agent hook last reported.
 _SESSION_TIMEOUT_MS = 15 * 60_000  # No hook reports that a window was closed.
 
 
@@ -49,7 +45,7 @@ def summarize_knowledge(db: Database) -> str:
         " (SELECT count(*) || ' ' || total(length(keys)) FROM document),"
         " (SELECT count(*) FROM forwarded_item), (SELECT count(*) FROM misbehaviour),"
         " (SELECT group_concat(name) FROM key_value WHERE name BETWEEN 'muted:' AND 'muted;'),"
-        " (SELECT value / ? FROM key_value WHERE name = 'lived_ms')",
+        " (SELECT value / ? FROM key_value WHERE name = 'age_ms')",
         DAY_MS,
     )
     return repr(tuple(row)) if row[0] else ""
@@ -140,7 +136,7 @@ def get_busiest_lifecycle(db: Database, state: KeyValueStore, now_ms: int) -> st
         " WHERE state = 'running' AND assignee IS NULL UNION ALL"
         f" SELECT 'paused' FROM task WHERE state = 'waiting' AND {latest_state} = 'paused'"
     )
-    hook_state, _, reported_ms = (state.get_text(SESSION_KEY) or "idle 0").partition(" ")
+    hook_state, _, reported_ms = (state.get(state_keys.AGENT_LIFECYCLE) or "idle 0").partition(" ")
     states = [
         *(str(row[0]) for row in rows),
         hook_state if 0 <= now_ms - int(reported_ms) < _SESSION_TIMEOUT_MS else "idle",
@@ -255,7 +251,7 @@ def increment_counters(state: KeyValueStore, increments: Mapping[str, int]) -> N
     """Add to named cumulative counters. Must be called inside a transaction."""
     state.put_all(
         {
-            _COUNTER_PREFIX + name: get_counter(state, name) + amount
+            state_keys.COUNTER[name]: get_counter(state, name) + amount
             for name, amount in increments.items()
             if amount
         }
@@ -264,7 +260,7 @@ def increment_counters(state: KeyValueStore, increments: Mapping[str, int]) -> N
 
 def get_counter(state: KeyValueStore, name: str) -> int:
     """Return the value of a cumulative counter, or 0 if it was never incremented."""
-    return state.get_int(_COUNTER_PREFIX + name)
+    return state.get(state_keys.COUNTER[name])
 
 
 def _query_count(db: Database, sql: str) -> int:

@@ -23,6 +23,7 @@ from peer.gossip.forward import forward_knowledge
 from peer.gossip.link import open_linked_identity, refresh_linked_documents
 from peer.gossip.summaries import exchange_summaries
 from peer.governance.authorization import get_authorization
+from peer.storage import state_keys
 from peer.storage.mail.sent import UnsentMonitor
 from soma_protocol.errors import HumanNeededError, ShareUnavailableError, SomaError
 from soma_protocol.records import replace
@@ -31,7 +32,6 @@ from soma_registry.batch import get_batching
 MAX_LINKED_TICK_MS = 60_000  # Unfinished work is left to the next tick.
 _LOCK_ATTEMPTS = 10
 _LOCK_RETRY_MS = 50
-_HAS_HANDLERS_KEY = "link-handlers"  # Whether the last tick ran an application's handlers.
 
 
 def complete_bridge_tick(
@@ -45,9 +45,9 @@ def complete_bridge_tick(
         tick_linked: Runs the tick of one linked identity alone.
     """
     has_handlers = int(peer.handlers is not None and peer.folder is not None)
-    if peer.home.state.get_int(_HAS_HANDLERS_KEY) != has_handlers:
+    if peer.home.state.get(state_keys.HAS_APPLICATION_HANDLERS) != has_handlers:
         with peer.home.transaction(durable=False):
-            peer.home.state.put(_HAS_HANDLERS_KEY, has_handlers)
+            peer.home.state.put(state_keys.HAS_APPLICATION_HANDLERS, has_handlers)
     for cluster in get_authorization(peer).linked_clusters:
         try:
             with open_linked_identity(peer, cluster) as remote:
@@ -101,7 +101,7 @@ def _sync_linked_identity(
 def _controls_own_ticks(peer: LocalPeer) -> bool:
     return bool(
         peer.settings.schedule.active_hours
-        or peer.home.state.get_int(_HAS_HANDLERS_KEY)
+        or peer.home.state.get(state_keys.HAS_APPLICATION_HANDLERS)
         or lock.is_held(peer.folder, lock.DAEMON_LOCK)
     )
 

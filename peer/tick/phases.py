@@ -21,7 +21,7 @@ from peer.core.autonomy import is_autonomous
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery import key_state
-from peer.delivery.history import TRUNCATION_DUE_KEY, truncate_history
+from peer.delivery.history import truncate_history
 from peer.delivery.pending import deliver_pending
 from peer.delivery.progress import schedule_progress_receipts
 from peer.delivery.read_heartbeats import read_member_heartbeats
@@ -47,13 +47,7 @@ from peer.health.liveness import update_liveness
 from peer.knowledge.indexing import embed_new_items, prepare_for_hooks
 from peer.knowledge.mentoring.search import request_mentor_if_due
 from peer.sessions.withheld import update_wake_problems
-from peer.storage import statistics
-from peer.storage.key_value import (
-    ENGINES_CHECKED_KEY,
-    MEMBERS_SOURCE_PREFIX,
-    REGIONAL_VOTES_KEY,
-    VOTING_BUNDLE_PREFIX,
-)
+from peer.storage import state_keys, statistics
 from peer.tick.question_schedule import is_follow_up_due
 from peer.tick.retention import apply_retention, withdraw_compromised_pages
 from soma_protocol import HOUR_MS, canonical
@@ -236,20 +230,22 @@ def _run_phases(peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
 
 def _start_tick(peer: LocalPeer, report: TickReport) -> None:
     # Both keys are set if the peer paused itself because its invitation was used twice.
-    if len(peer.home.state.get_many("code", "paused")) == 2:
+    if peer.home.state.has(state_keys.USES_INVITATION_KEY) and peer.home.state.has(
+        state_keys.PAUSE_REASON
+    ):
         refresh.refresh_documents(peer)
         key_state.resume_if_invitation_revoked(peer)
     key_state.require_not_paused(peer)
     state = peer.home.state
     now_ms = peer.clock.wall_ms()
-    behind_ms = state.get_int("last_wall") - now_ms
+    behind_ms = state.get(state_keys.LAST_WALL_MS) - now_ms
     if behind_ms > 60_000:
         report.problems.append(
             f"the clock is {behind_ms // 1000} s behind the last tick; check it with `peer doctor`"
         )
     with peer.home.transaction(durable=False):
-        report.tick = state.get_int("tick") + 1
-        state.put_all({"tick": report.tick, "tick_began": now_ms})
+        report.tick = state.get(state_keys.TICK) + 1
+        state.put_all({state_keys.TICK: report.tick, state_keys.TICK_STARTED_AT: now_ms})
 
 
 def _run_preflight_checks(peer: LocalPeer, report: TickReport) -> None:
@@ -329,15 +325,15 @@ def _restore_folders(peer: LocalPeer, report: TickReport) -> None:
 
 def _queue_receipts_for_new_epoch(peer: LocalPeer, authorization: Authorization) -> None:
     """Schedule a receipt to every member in a new epoch, so that they resend missing pages."""
-    if not peer.home.state.get_int("greet") or authorization.roster is None:
+    if not peer.home.state.get(state_keys.RECEIPTS_DUE) or authorization.roster is None:
         return
     with peer.home.transaction():
         for member in authorization.roster.members:
             if member.active and member.name != peer.name:
                 peer.home.received.schedule_receipt(peer.full_address(member.name))
                 # The outbox may still hold mail from the lost epoch.
-                peer.home.state.put(f"mail:{peer.full_address(member.name)}", 1)
-        peer.home.state.delete("greet")
+                peer.home.state.put(state_keys.HAS_OUTBOX_MAIL[peer.full_address(member.name)], 1)
+        peer.home.state.delete(state_keys.RECEIPTS_DUE)
 
 
 def _receive(tick: _Tick) -> None:
@@ -445,15 +441,15 @@ def _advertise_engines(peer: LocalPeer, *, may_act: bool) -> None:
     """
     work = peer.settings.work
     stamp = f"{peer.clock.wall_ms() // HOUR_MS} {may_act} {work.light} {work.normal} {work.hard}"
-    if peer.home.state.get_text(ENGINES_CHECKED_KEY) == stamp:
+    if peer.home.state.get(state_keys.ENGINES_STAMP) == stamp:
         return
     from peer.agents.selection import ranking
     from peer.tasks.dispatch import assignee
 
-    if ranking.list_offered_engines(peer) or peer.home.state.get_bytes(assignee.CAPACITY_KEY):
+    if ranking.list_offered_engines(peer) or peer.home.state.get(state_keys.CAPACITY):
         assignee.record_capacity(peer, may_act=may_act)
     with peer.home.transaction(durable=False):
-        peer.home.state.put(ENGINES_CHECKED_KEY, stamp)
+        peer.home.state.put(state_keys.ENGINES_STAMP, stamp)
 
 
 def _import_markdown(tick: _Tick) -> None:
@@ -472,7 +468,7 @@ def _is_gossip_due(tick: _Tick) -> bool:
     if tick.authorization.linked_clusters:
         return tick.is_alone  # Otherwise the linked identities tick first.
     # The state of a link that was removed must be cleared.
-    return bool(tick.peer.home.state.list_suffixes(key_state.LINK_STARTED_PREFIX))
+    return bool(tick.peer.home.state.list_suffixes(state_keys.LINK_START_ROW_ID))
 
 
 def _gossip(tick: _Tick) -> None:
@@ -493,7 +489,9 @@ def _exchange_summaries(tick: _Tick) -> None:
 
 def _has_regional_votes(tick: _Tick) -> bool:
     state = tick.peer.home.state
-    return bool(state.list_suffixes(VOTING_BUNDLE_PREFIX) or state.get_int(REGIONAL_VOTES_KEY))
+    return bool(
+        state.list_suffixes(state_keys.BUNDLE_HAS_VOTES) or state.get(state_keys.HAS_REGIONAL_VOTES)
+    )
 
 
 def _follow_regional_votes(tick: _Tick) -> None:
@@ -514,7 +512,7 @@ def _write_results(tick: _Tick) -> None:
         return
     if authorization.may_act:
         send_escalations(peer)
-        if peer.home.state.list_suffixes(MEMBERS_SOURCE_PREFIX):
+        if peer.home.state.list_suffixes(state_keys.REMOTE_ROSTER_SOURCE):
             from peer.governance.remote_members import (
                 refresh_remote_rosters,
                 resolve_orphaned_alerts,
@@ -529,7 +527,7 @@ def _write_results(tick: _Tick) -> None:
                 "paused: the charter is missing from the shared folder; any peer that has a copy "
                 "will restore it in its next tick"
             )
-    must_truncate = authorization.may_act and peer.home.state.get_int(TRUNCATION_DUE_KEY)
+    must_truncate = authorization.may_act and peer.home.state.get(state_keys.TRUNCATION_DUE)
     with get_batching(peer.share).batch():
         seq = _write_files(peer, authorization, report, tick.received_pages)
     report.seq = seq
@@ -557,7 +555,7 @@ def _write_files(
         apply_retention(peer, report)
     if is_due or batching.has_deferred_writes():
         return publish_current_heartbeat(peer, halted=authorization.halted)
-    return peer.home.state.get_int("beat_seq")
+    return peer.home.state.get(state_keys.HEARTBEAT_SEQ)
 
 
 def _finish_erasures(tick: _Tick) -> None:
@@ -569,9 +567,11 @@ def _finish_erasures(tick: _Tick) -> None:
 def _save_report(peer: LocalPeer, report: TickReport) -> None:
     with peer.home.transaction(durable=False):
         if peer.home.quarantine.needs_trim:
-            peer.home.quarantine.trim(peer.home.state.get_int("tick"))
+            peer.home.quarantine.trim(peer.home.state.get(state_keys.TICK))
         encoded = canonical.encode(report.to_stored_json())
-        peer.home.state.put_all({"report": encoded, "tick_ended": peer.clock.wall_ms()})
+        peer.home.state.put_all(
+            {state_keys.TICK_REPORT: encoded, state_keys.TICK_ENDED_AT: peer.clock.wall_ms()}
+        )
 
 
 _PHASES = (

@@ -10,10 +10,9 @@ from hashlib import sha256
 
 from peer.core.autonomy import get_enabled_at_ms
 from peer.core.local_peer import LocalPeer
-from peer.storage import statistics
+from peer.storage import state_keys, statistics
 from soma_protocol import limits
 
-_STATE_KEY = "questions_followed_up"  # The last follow-up's inputs, time and waiting period.
 _INTERVAL_STEP_MS = 10 * 60_000  # Smaller changes of a peer's schedule hardly move its deadlines.
 
 
@@ -22,7 +21,7 @@ def is_follow_up_due(peer: LocalPeer) -> bool:
     first_day = peer.home.state.age_days - limits.question_open_days
     if not statistics.has_question_since(peer.home.db, first_day):
         return False
-    inputs, at_ms, wait_ms = (peer.home.state.get_text(_STATE_KEY) or "- 0 0").split()
+    inputs, at_ms, wait_ms = (peer.home.state.get(state_keys.QUESTION_FOLLOW_UP) or "- 0 0").split()
     is_waiting = 0 <= peer.clock.wall_ms() - int(at_ms) < int(wait_ms)
     return not is_waiting or inputs != summarize_inputs(peer)
 
@@ -52,4 +51,4 @@ def record_follow_up(peer: LocalPeer, inputs: str, wait_ms: int) -> None:
         inputs: The result of `summarize_inputs` from before the follow-up.
         wait_ms: The time after which another one is due even if nothing has changed.
     """
-    peer.home.state.put(_STATE_KEY, f"{inputs} {peer.clock.wall_ms()} {wait_ms}")
+    peer.home.state.put(state_keys.QUESTION_FOLLOW_UP, f"{inputs} {peer.clock.wall_ms()} {wait_ms}")

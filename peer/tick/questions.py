@@ -32,6 +32,7 @@ from peer.knowledge.questions.history import QuestionHistory, QuestionLog
 from peer.knowledge.questions.lookup import find_answering_insight
 from peer.knowledge.visibility import is_external, list_reply_readers
 from peer.mail.send import ItemOptions, compose_item
+from peer.storage import state_keys
 from peer.tick import question_schedule
 from peer.tick.effects import MAX_AUTO_DEPTH
 from soma_protocol import DAY_MS, HOUR_MS
@@ -45,7 +46,6 @@ MAX_FOREIGN_LOOKUPS = 30  # Per tick.
 MAX_HOURLY_REPORTS_PER_ASKER = policy.MAX_AUTO_SENDS_PER_HOUR // 2
 _RETRY_MS = 5 * 60_000  # After a limit or a pending approval has prevented a step.
 MAX_REPETITIONS = 5  # Only the newest of one asker's questions with the same words are researched.
-_SEARCHED_KEY = "questions_searched"  # The newest knowledge that open questions were checked with.
 _UNKNOWN_TEXT = "My agent does not know the answer. `peer knowledge ask` tries the other peers."
 
 
@@ -53,7 +53,7 @@ def follow_up_questions(peer: LocalPeer) -> list[str]:
     """Take the next step for each recent question, and return the problems to report."""
     inputs = question_schedule.summarize_inputs(peer)
     knowledge = peer.home.knowledge
-    searched_row_id = peer.home.state.get_int(_SEARCHED_KEY)
+    searched_row_id = peer.home.state.get(state_keys.QUESTION_SEARCH_CURSOR)
     newest_row_id = knowledge.get_newest_row_id()
     has_news = knowledge.count(searched_row_id, newest_row_id, Insight.kind) > 0
     follow_up = _FollowUp(peer, has_news=has_news)
@@ -66,7 +66,7 @@ def follow_up_questions(peer: LocalPeer) -> list[str]:
             problems.append(f"cannot follow up on question {question.id[:8]}: {outcome!r}")
     wait_ms = 0 if problems else follow_up.compute_wait_ms()
     with peer.home.transaction(durable=False):
-        peer.home.state.put(_SEARCHED_KEY, newest_row_id)
+        peer.home.state.put(state_keys.QUESTION_SEARCH_CURSOR, newest_row_id)
         question_schedule.record_follow_up(peer, inputs, wait_ms)
     return problems
 

@@ -19,7 +19,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery.send import publish_feed
 from peer.governance.authorization import get_authorization
-from peer.storage import statistics
+from peer.storage import state_keys, statistics
 from peer.storage.mail.retention import EMPTY_CUTOFF, AgeCutoff, PageRef, RetentionStore
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import (
@@ -41,7 +41,6 @@ RECEIVED_PAGE_DAYS = 60  # Acknowledged pages are kept for a recipient that lose
 FEED_PAGE_DAYS = 90
 MAX_FEED_PAGES = 1_000  # The pages that lasting items need are added to this.
 EARLY_RENEWAL_DAYS = 30  # Items that are due this soon are renewed too, so that they share pages.
-_EXTRA_PAGES_KEY = "feed_extra_pages"
 ITEM_DAYS = 365
 MAX_TRACKED_PAGES = 200  # Pages that are recorded individually, per incoming stream.
 INCOMPLETE_FILE_TICKS = 1_000
@@ -57,9 +56,9 @@ def apply_retention(peer: LocalPeer, report: TickReport) -> None:
     _expire_by_ttl(peer, report)
     retention = peer.home.retention
     day = peer.home.state.age_days
-    if day <= peer.home.state.get_int("retired_day"):
+    if day <= peer.home.state.get(state_keys.LAST_RETENTION_DAY):
         excess_pages = len(peer.home.sent.get_page_sizes(ALL)) - MAX_FEED_PAGES * 5 // 4
-        if excess_pages > 0 and excess_pages > peer.home.state.get_int(_EXTRA_PAGES_KEY):
+        if excess_pages > 0 and excess_pages > peer.home.state.get(state_keys.FEED_EXTRA_PAGES):
             _prune_feed(peer, retention, day, report)
         return
     _report_undelivered(peer, retention.get_cutoff(day - UNDELIVERED_WARNING_DAYS))
@@ -99,7 +98,7 @@ def _prune_home(peer: LocalPeer, retention: RetentionStore, day: int) -> int:
         peer.home.relays.requeue_rejected()
         peer.home.erasures.prune(day - ITEM_DAYS - FEED_PAGE_DAYS, peer.address)
         now_ms = peer.clock.wall_ms()
-        tick = peer.home.state.get_int("tick") - INCOMPLETE_FILE_TICKS
+        tick = peer.home.state.get(state_keys.TICK) - INCOMPLETE_FILE_TICKS
         retention.prune_stale_rows(tick)
         prune_sessions(peer)
         peer.home.attachments.prune()
@@ -107,7 +106,7 @@ def _prune_home(peer: LocalPeer, retention: RetentionStore, day: int) -> int:
         delete_orphaned_blobs(peer, blob_sizes, min_age_days=ORPHAN_BLOB_DAYS)
         _report_lost_attachments(peer, blob_sizes)
         peer.home.problems.prune(now_ms)
-        peer.home.state.put("retired_day", day)
+        peer.home.state.put(state_keys.LAST_RETENTION_DAY, day)
     return unread
 
 
@@ -237,7 +236,7 @@ def _prune_feed(peer: LocalPeer, retention: RetentionStore, day: int, report: Ti
         soon_id = retention.get_cutoff(day - FEED_PAGE_DAYS + EARLY_RENEWAL_DAYS).page_row_id
         due.update(item.row_id for item in lasting if (item.page_id or 0) <= soon_id)
     with peer.home.transaction(durable=False):
-        peer.home.state.put(_EXTRA_PAGES_KEY, extra_pages)
+        peer.home.state.put(state_keys.FEED_EXTRA_PAGES, extra_pages)
         peer.home.lasting.requeue(due)
     try:
         report.published += publish_feed(peer) if due else 0
@@ -253,7 +252,7 @@ def withdraw_compromised_pages(peer: LocalPeer, report: TickReport) -> None:
 
     No reader accepts them, and their items were published again when the key changed (REKEY-2).
     """
-    former_epochs = (peer.home.state.get_text("former_epochs") or "").split()
+    former_epochs = (peer.home.state.get(state_keys.FORMER_KEY_EPOCHS) or "").split()
     member = get_authorization(peer).member if former_epochs else None
     if member is None or all(key.state != "compromised" for key in member.keys):
         return
@@ -283,10 +282,10 @@ def _prune_lost_epochs(peer: LocalPeer, day: int, report: TickReport) -> None:
     """
     state = peer.home.state
     pages = []
-    for path in state.list_suffixes("kept:"):
+    for path in state.list_suffixes(state_keys.RETAINED_PAGE_DAY):
         name = layout.parse_outbox_file_name(path.rpartition("/")[2], peer.name)
         assert name is not None
-        pages.append((state.get_int(f"kept:{path}"), name.seq, name))
+        pages.append((state.get(state_keys.RETAINED_PAGE_DAY[path]), name.seq, name))
     newest = sorted(pages, reverse=True)
     old = [
         name for seen_day, _, name in newest[:MAX_FEED_PAGES] if seen_day <= day - FEED_PAGE_DAYS

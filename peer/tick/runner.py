@@ -17,7 +17,7 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Literal, Self
+from typing import TYPE_CHECKING, Any, Literal, Self
 
 from peer.core import lock
 from peer.core.clock import Clock
@@ -29,7 +29,7 @@ from peer.core.shared_folder import WatchdogShare
 from peer.core.tick_report import TickReport
 from peer.health.log import PeerLog
 from peer.health.self_checks import enable_builtin_checks
-from peer.storage import Home, open_home, open_home_in, statistics
+from peer.storage import Home, open_home, open_home_in, state_keys, statistics
 from peer.storage.paths import DATABASE_FILE
 from peer.storage.problems import Problem
 from peer.tick.phases import run_locked_tick
@@ -333,14 +333,14 @@ class _TickRecorder:
         now_ms = self.peer.clock.wall_ms()
         increments = {name: int(getattr(report, name)) for name in COUNTER_NAMES}
         increments |= {"problems": len(report.problems), f"ticks-{result}": 1}
-        last_tick: dict[str, str | int] = {
-            "last_tick_at": now_ms,
-            "last_tick_ms": duration_ms,
-            "last_tick_result": result,
-            "last_tick_fault": text,
+        last_tick: dict[state_keys.Key[Any], str | int] = {
+            state_keys.LAST_TICK_AT: now_ms,
+            state_keys.LAST_TICK_DURATION_MS: duration_ms,
+            state_keys.LAST_TICK_RESULT: result,
+            state_keys.LAST_TICK_ERROR: text,
         }
         if not text:
-            last_tick["last_success_at"] = now_ms
+            last_tick[state_keys.LAST_SUCCESS_AT] = now_ms
 
         def write() -> None:
             statistics.increment_counters(home.state, increments)
@@ -365,7 +365,7 @@ class _TickRecorder:
         log = self.monitors.log
         counts = {name: getattr(report, name) for name in COUNTER_NAMES}
         try:
-            tick_number = self.peer.home.state.get_int("tick")
+            tick_number = self.peer.home.state.get(state_keys.TICK)
         except HomeError:
             tick_number = 0
         log.write(
@@ -431,6 +431,6 @@ def is_active_here(folder: str) -> bool:
     """
     try:
         with closing(open_home_in(folder)) as home:
-            return not home.state.get_many("left", "moved")
+            return not home.state.has(state_keys.HAS_LEFT, state_keys.EXPORTED_AT)
     except HomeError:
         return True

@@ -30,6 +30,7 @@ from peer.stewards.decisions import list_approval_requests
 from peer.stewards.invitations import InvitationReminder, list_invitation_reminders
 from peer.stewards.store import FolderArchive, load_first_root
 from peer.stewards.verify import list_signed_halts
+from peer.storage import state_keys
 from peer.storage.paths import (
     Identity,
     IdentityRole,
@@ -153,9 +154,9 @@ def find_outage(peer: LocalPeer) -> ActionItem | None:
 
 def _describe_stop(peer: LocalPeer) -> str | None:
     """Return why the peer cannot work, for the causes that are not stored as a problem."""
-    if peer.home.state.get_text("moved") is not None:
+    if peer.home.state.has(state_keys.EXPORTED_AT):
         return "this peer was moved to another machine"
-    if peer.home.state.get_int("left"):
+    if peer.home.state.get(state_keys.HAS_LEFT):
         return "this peer has left the network"
     if list_signed_halts(peer):
         return "a steward has halted this peer"
@@ -310,8 +311,8 @@ def _list_signatures(peer: LocalPeer, folder: str, steward: Identity) -> list[Ac
 def _list_admissions(peer: LocalPeer) -> list[ActionItem]:
     """Return the pending applicants for a steward's mailbox, or an unadmitted peer's own item."""
     auth = get_authorization(peer)
-    has_other_item = peer.home.state.get_many(
-        "left", "moved", "paused"
+    has_other_item = peer.home.state.has(
+        state_keys.HAS_LEFT, state_keys.EXPORTED_AT, state_keys.PAUSE_REASON
     ) or key_state.describe_revoked_key(peer)
     if auth.member is None and not has_other_item:
         remedy = f"ask a steward to run `{key_state.format_admit_command(peer)}`"

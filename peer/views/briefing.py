@@ -33,6 +33,7 @@ from peer.mail.message import Message
 from peer.sessions.inbox import find_hidden_ids, may_read
 from peer.stewards import decisions
 from peer.stewards.verify import list_signed_goals, list_signed_halts
+from peer.storage import state_keys
 from peer.storage.knowledge.graph import KnowledgeNode
 from peer.tasks.dispatch.claims import release_orphaned_tasks
 from peer.views.action_items import list_action_items
@@ -53,8 +54,6 @@ BYTES_PER_TOKEN = 3  # A conservative estimate for UTF-8 text in any language.
 _SEPARATOR_BYTES = 2  # At most a comma and a space separate two entries.
 _SENT_SECTIONS = ("own_questions", "outbox", "sent")
 _INSIGHT_SECTIONS = ("starter", "own_insights", "new_insights")
-_CURSOR_KEY = "restart_node"
-_PEER_STATES_KEY = "restart_peers"
 _CHALLENGE_VERBS = {"refutes": "disputed", "supersedes": "superseded", "retracts": "retracted"}
 
 SectionSpec = tuple[str, str, str]
@@ -213,7 +212,7 @@ def build_briefing(
         raise UsageError(
             f"the limit must be {MIN_BUDGET_TOKENS} to {MAX_BUDGET_TOKENS} tokens, not {max_tokens}"
         )
-    start_cursor = peer.home.state.get_text(_CURSOR_KEY) if since is None else since
+    start_cursor = peer.home.state.get(state_keys.BRIEFING_CURSOR) if since is None else since
     if since is not None and not is_cursor(since):
         raise UsageError(
             f"invalid cursor {since[:40]!r}; copy it from the last line of an earlier briefing"
@@ -243,8 +242,8 @@ def build_briefing(
     with peer.home.transaction(durable=False):
         peer.home.state.put_all(
             {
-                _CURSOR_KEY: end_cursor,
-                _PEER_STATES_KEY: canonical.encode(collector.get_peer_states()),
+                state_keys.BRIEFING_CURSOR: end_cursor,
+                state_keys.BRIEFING_PEER_STATES: canonical.encode(collector.get_peer_states()),
             }
         )
     return briefing
@@ -400,7 +399,7 @@ class _EntryCollector:
         )
         if session := self._home.agent_sessions.get(peer.caller.session_id or UNREGISTERED):
             yield BriefingEntry(f"this session's address is {peer.name}/{session.name}")
-        if (paused := self._home.state.get_text("paused")) is not None:
+        if (paused := self._home.state.get(state_keys.PAUSE_REASON)) is not None:
             yield BriefingEntry(
                 "you are paused and cannot send anything", quote=_to_single_line(paused)
             )
@@ -533,7 +532,7 @@ class _EntryCollector:
                 yield BriefingEntry(text, message.id, message.sender, _to_single_line(message.text))
 
     def _list_member_changes(self) -> Iterator[BriefingEntry]:
-        stored = self._home.state.get_bytes(_PEER_STATES_KEY)
+        stored = self._home.state.get(state_keys.BRIEFING_PEER_STATES)
         if stored is None:
             return
         previous = canonical.decode(stored)

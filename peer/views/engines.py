@@ -8,7 +8,6 @@ from peer.agents.selection import billing
 from peer.agents.selection.login_exposure import find_login_refusal
 from peer.agents.selection.ranking import list_candidates
 from peer.agents.selection.status import (
-    COOLDOWN_KEY_PREFIX,
     clear_cooldown,
     get_cooldown,
     read_cooldown,
@@ -19,6 +18,7 @@ from peer.core.text import format_timestamp
 from peer.governance.authorization import get_authorization
 from peer.governance.coordinators import find_squad_coordinator
 from peer.sandbox.probe import find_sandbox_problem
+from peer.storage import state_keys
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.dispatch import select_engine
 from peer.tasks.dispatch.launcher import start_worker
@@ -32,7 +32,7 @@ def clear_cooldowns(peer: LocalPeer) -> None:
     This also releases the reserve of windows that have reached it, cancels the delays of waiting
     tasks, and starts a worker.
     """
-    for name in [*peer.home.state.list_suffixes(COOLDOWN_KEY_PREFIX)]:
+    for name in [*peer.home.state.list_suffixes(state_keys.ENGINE_COOLDOWN)]:
         clear_cooldown(peer, name)
     release_reserves(peer)
     with peer.home.transaction():
@@ -77,9 +77,11 @@ def _describe_windows(peer: LocalPeer, engine: str) -> list[dict[str, Any]]:
 
 
 def _describe_paused_models(peer: LocalPeer, engine: str) -> list[dict[str, Any]]:
+    names = peer.home.state.list_suffixes(state_keys.ENGINE_COOLDOWN)
+    models = [name.removeprefix(f"{engine}:") for name in names if name.startswith(f"{engine}:")]
     return [
         {"model": model, "paused_until": format_timestamp(cooldown[0]), "reason": cooldown[1]}
-        for model in [*peer.home.state.list_suffixes(f"{COOLDOWN_KEY_PREFIX}{engine}:")]
+        for model in models
         if (cooldown := read_cooldown(peer, f"{engine}:{model}"))
     ]
 

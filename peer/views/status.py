@@ -31,7 +31,7 @@ from peer.stewards.move_network import list_unmoved_members
 from peer.stewards.signing import SigningSession, require_roster
 from peer.stewards.squads import describe_squads
 from peer.stewards.verify import format_halt_row, list_signed_goals, list_signed_halts
-from peer.storage import statistics
+from peer.storage import state_keys, statistics
 from peer.storage.paths import Identity, diagnose_unwritable_disk
 from peer.tasks.budgets.cluster import list_cluster_budgets
 from peer.views import tasks
@@ -68,7 +68,7 @@ def build_status(peer: LocalPeer) -> Status:
     auth = get_authorization(peer)
     last_tick_ms = get_last_tick_ms(peer)
     now_ms = peer.clock.wall_ms()
-    report = state.get_bytes("report")
+    report = state.get(state_keys.TICK_REPORT)
     next_tick_ms = get_next_tick_ms(peer)
     outage = next((item for item in action_items if item.kind == "outage"), None)
     outbox_counts = statistics.count_unacknowledged_messages(home.db)
@@ -81,9 +81,9 @@ def build_status(peer: LocalPeer) -> Status:
         share=peer.identity.share,
         fingerprint=peer.fingerprint,
         admitted=auth.member is not None,
-        left=bool(state.get_int("left")),
-        moved=state.get_text("moved") is not None,
-        paused=state.get_text("paused")
+        left=bool(state.get(state_keys.HAS_LEFT)),
+        moved=state.has(state_keys.EXPORTED_AT),
+        paused=state.get(state_keys.PAUSE_REASON)
         or (diagnose_unwritable_disk(peer.folder) if peer.folder else None),
         halts=tuple(list_signed_halts(peer)),
         goals=tuple(map(Goal.from_row, list_signed_goals(peer))),
@@ -92,10 +92,10 @@ def build_status(peer: LocalPeer) -> Status:
             agreement.to_json() for agreement in tally.get_agreed_values(peer).values()
         ),
         epoch=state.epoch,
-        ticks=state.get_int("tick"),
+        ticks=state.get(state_keys.TICK),
         last_tick=format_timestamp(last_tick_ms) if last_tick_ms else None,
         last_tick_s=max(now_ms - last_tick_ms, 0) // 1000 if last_tick_ms else None,
-        last_tick_duration_ms=state.get_int("last_tick_ms") if last_tick_ms else None,
+        last_tick_duration_ms=state.get(state_keys.LAST_TICK_DURATION_MS) if last_tick_ms else None,
         **_get_last_tick_outcome(peer, last_tick_ms),
         outage_since=outage.since if outage else None,
         outage_error=outage.text if outage else None,
@@ -163,12 +163,12 @@ def _get_last_tick_outcome(peer: LocalPeer, ended_ms: int | None) -> Row:
     """Return the last tick's result and error. "unfinished" means running or killed."""
     state = peer.home.state
     error = None
-    result = state.get_text("last_tick_result") if ended_ms else None
-    started_ms = state.get_int("tick_began")
-    if ended_ms is not None and ended_ms > state.get_int("last_tick_at"):
+    result = state.get(state_keys.LAST_TICK_RESULT) if ended_ms else None
+    started_ms = state.get(state_keys.TICK_STARTED_AT)
+    if ended_ms is not None and ended_ms > state.get(state_keys.LAST_TICK_AT):
         result = "ok"  # The tick was run by a program that does not record results.
     elif result is not None:
-        error = state.get_text("last_tick_fault") or None
+        error = state.get(state_keys.LAST_TICK_ERROR) or None
     if started_ms > (ended_ms or 0):
         result = "unfinished"
         error = f"the tick started at {format_timestamp(started_ms)} and has not finished"

@@ -14,6 +14,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.delivery.key_state import NOT_A_DOCUMENT_ERRORS
 from peer.mail.send import Sent, check_may_send, send_items
+from peer.storage import state_keys
 from peer.storage.governance.votes import StoredProposal
 from peer.voting import tally
 from peer.voting.electorate import (
@@ -400,7 +401,7 @@ def _check_no_conflicting_ballot(
 def _recover_earlier_ballots(peer: LocalPeer) -> None:
     """Read this peer's ballots from earlier epochs back from the shared folder, once per epoch."""
     state = peer.home.state
-    if not state.earlier_epochs or state.get_text("votes_recalled") == state.epoch:
+    if not state.earlier_epochs or state.get(state_keys.BALLOTS_RECOVERED_EPOCH) == state.epoch:
         return
     recovered: list[tuple[Item, SignedBallot]] = []
     for name in outbox.list_pages(peer.share, peer.name, None):
@@ -409,7 +410,7 @@ def _recover_earlier_ballots(peer: LocalPeer) -> None:
     with peer.home.transaction():
         for item, ballot in recovered:
             peer.home.votes.add_ballots([ballot], item.id)
-        state.put("votes_recalled", state.epoch)
+        state.put(state_keys.BALLOTS_RECOVERED_EPOCH, state.epoch)
 
 
 def _extract_ballots(page: bytes, peer: LocalPeer) -> list[tuple[Item, SignedBallot]]:

@@ -10,6 +10,7 @@ from itertools import islice
 
 from peer.core.local_peer import LocalPeer
 from peer.governance.remote_members import count_cluster_resets
+from peer.storage import state_keys
 from peer.voting.electorate import get_votable_keys
 from peer.voting.proposals import get_proposal_state, list_proposals
 from peer.voting.regional import ClusterTally, RegionalVotes
@@ -18,7 +19,6 @@ from soma_protocol.errors import NotFoundError
 from soma_protocol.records import replace
 from soma_protocol.summary import ClusterBallots, RegionalProposal, Summary
 
-_RESETS_PREFIX = "regional_resets:"  # Followed by a proposal's id: the resets known when it passed.
 _ANNOUNCED_STATES = ("open", "agreed", "early", "rejected")  # In order of priority.
 
 
@@ -47,7 +47,9 @@ def tally_regional_votes(peer: LocalPeer) -> bool:
             resets = {name: count_cluster_resets(peer, name) for name in _list_clusters(tally)}
             with peer.home.transaction():
                 peer.home.votes.add_regional_result(vote.proposal, vote.slot)
-                peer.home.state.put(_RESETS_PREFIX + vote.proposal.id, json.dumps(resets))
+                peer.home.state.put(
+                    state_keys.REGIONAL_RESETS[vote.proposal.id], json.dumps(resets)
+                )
     return bool(received or own)
 
 
@@ -61,12 +63,12 @@ def _reopen_after_resets(peer: LocalPeer) -> None:
     """Forget the results that were counted before a reset, because a thief may have voted."""
     state = peer.home.state
     count_resets = cache(partial(count_cluster_resets, peer))
-    for proposal_id in sorted(state.list_suffixes(_RESETS_PREFIX)):
-        resets = json.loads(state.get_text(_RESETS_PREFIX + proposal_id) or "{}")
+    for proposal_id in sorted(state.list_suffixes(state_keys.REGIONAL_RESETS)):
+        resets = json.loads(state.get(state_keys.REGIONAL_RESETS[proposal_id]) or "{}")
         if any(count_resets(cluster) > count for cluster, count in resets.items()):
             with peer.home.transaction():
                 peer.home.votes.delete_regional_result(proposal_id)
-                state.delete(_RESETS_PREFIX + proposal_id)
+                state.delete(state_keys.REGIONAL_RESETS[proposal_id])
 
 
 def add_votes(peer: LocalPeer, summary: Summary) -> Summary:

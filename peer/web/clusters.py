@@ -7,25 +7,29 @@ from collections import Counter
 from peer.api.peer import Peer
 from peer.core.text import Row, format_count
 from peer.formatting.clusters import describe_summary, format_figures, list_sections
+from peer.storage import state_keys
 from peer.web.models import Page, PageRequest
 from soma_protocol.summary import SPENDING_DAYS
 
 # A refresh writes to the home, which reloads an open page. Without a pause, that never ends.
 _REFRESH_PAUSE_MS = 10_000
-_REFRESHED_KEY = "clusters_refreshed"  # The time of the last refresh, followed by any warning.
 
 
 def load_report(peer: Peer) -> Row:
     """Return the report of `Peer.clusters`, reading the shared folder unless it was just read."""
     clock = peer.context.clock
-    refreshed_ms, _, warning = (peer.home.state.get_text(_REFRESHED_KEY) or "0").partition(" ")
+    refreshed_ms, _, warning = (peer.home.state.get(state_keys.CLUSTERS_REFRESH) or "0").partition(
+        " "
+    )
     is_recent = abs(clock.wall_ms() - int(refreshed_ms)) < _REFRESH_PAUSE_MS
     report = peer.clusters(offline=is_recent)
     if is_recent:
         peer.warning = warning or None
     else:
         with peer.home.transaction(durable=False):
-            peer.home.state.put(_REFRESHED_KEY, f"{clock.wall_ms()} {peer.warning or ''}")
+            peer.home.state.put(
+                state_keys.CLUSTERS_REFRESH, f"{clock.wall_ms()} {peer.warning or ''}"
+            )
     return report.to_json()
 
 

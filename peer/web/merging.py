@@ -18,6 +18,7 @@ from typing import NamedTuple
 from peer.api.peer import Peer
 from peer.core.clock import SystemEntropy
 from peer.core.text import format_count
+from peer.storage import state_keys
 from peer.storage.paths import Identity
 from peer.tasks.merging.merge import MergeError, MergeOutcome, select_tasks
 from peer.views.models import TaskSummary
@@ -26,7 +27,6 @@ from peer.web import review
 from peer.web.models import Form, FormResult, Page, PageRequest
 from soma_protocol.errors import SomaError, UsageError
 
-_STATE_KEY = "web_merge"
 _SERVER_ID = SystemEntropy().random_bytes(8).hex()
 _INTERRUPTED = (
     "the merge was interrupted; merge the remaining tasks again, or run `peer task merge`"
@@ -59,7 +59,7 @@ class MergeRun(NamedTuple):
 
 def load_merge_run(peer: Peer) -> MergeRun | None:
     """Return the latest merge that was started in the dashboard, or None."""
-    stored = peer.home.state.get_text(_STATE_KEY)
+    stored = peer.home.state.get(state_keys.WEB_MERGE)
     if not stored:
         return None
     run = MergeRun(*json.loads(stored))
@@ -70,7 +70,7 @@ def load_merge_run(peer: Peer) -> MergeRun | None:
 
 def _store_merge_run(peer: Peer, run: MergeRun) -> None:
     with peer.home.transaction(durable=False):
-        peer.home.state.put_all({_STATE_KEY: json.dumps(run)})
+        peer.home.state.put_all({state_keys.WEB_MERGE: json.dumps(run)})
 
 
 def is_being_merged(peer: Peer, task_id: str) -> bool:

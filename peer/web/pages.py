@@ -21,6 +21,7 @@ from peer.governance.authorization import get_authorization
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.stewards.describe import format_key_fingerprint
+from peer.storage import state_keys
 from peer.views.action_items import summarize_action_items
 from peer.views.models import Neighbour, Status
 from peer.web import charts, clusters, filters, merging, plans, stewards, tasks
@@ -47,8 +48,6 @@ RATED_KINDS = ("insight", "answer")
 _OPPOSING_LINKS = ("refutes", "supersedes")
 _STATES_WORST_FIRST = ("dead", "suspect", "revoked", "halted", "late", "unknown", "alive")
 _UNHEALTHY_STATES = ("dead", "suspect", "revoked")
-_LAST_SEEN_KEY = "web_seen"
-_PREVIOUS_VISIT_KEY = "web_since"
 
 
 def render_page(peer: Peer, build_page: PageBuilder, request: PageRequest) -> str:
@@ -212,14 +211,19 @@ def _record_visit(peer: Peer) -> int:
     """Record a page view, and return the time of the previous visit, or 0 if there was none."""
     state = peer.home.state
     now_ms = peer.context.clock.wall_ms()
-    last_seen_ms = state.get_int(_LAST_SEEN_KEY)
-    previous_visit_ms = state.get_int(_PREVIOUS_VISIT_KEY)
+    last_seen_ms = state.get(state_keys.WEB_LAST_SEEN_AT)
+    previous_visit_ms = state.get(state_keys.WEB_PREVIOUS_VISIT_AT)
     if now_ms - last_seen_ms > VISIT_GAP_MS:
         previous_visit_ms = last_seen_ms
     # Write at most every ten minutes, because each write makes open pages refresh.
     if now_ms - last_seen_ms > HOUR_MS // 6:
         with peer.home.transaction(durable=False):
-            state.put_all({_LAST_SEEN_KEY: now_ms, _PREVIOUS_VISIT_KEY: previous_visit_ms})
+            state.put_all(
+                {
+                    state_keys.WEB_LAST_SEEN_AT: now_ms,
+                    state_keys.WEB_PREVIOUS_VISIT_AT: previous_visit_ms,
+                }
+            )
     return previous_visit_ms
 
 

@@ -22,6 +22,7 @@ from peer.platform.deletion import delete_tree
 from peer.sandbox.launch import Launch, launch_in_sandbox, offline_prefix
 from peer.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxMode, open_sandbox
 from peer.sandbox.process import TaskProcess
+from peer.storage import state_keys
 from peer.storage.paths import get_home_root, list_identities, make_private_folder
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.launcher import start_requested_worker
@@ -261,9 +262,9 @@ class Attempt:
 
         A sleep counts as at most one tick interval, because the coordinator may have slept too.
         """
-        heartbeat_seq = canonical.decode(self.peer.home.state.get_bytes("report") or b"{}").get(
-            "seq", 0
-        )
+        heartbeat_seq = canonical.decode(
+            self.peer.home.state.get(state_keys.TICK_REPORT) or b"{}"
+        ).get("seq", 0)
         self._lease_age_ms += min(elapsed_ms, self.peer.next_tick_ms)
         if heartbeat_seq not in (0, self._heartbeat_seq):
             self._heartbeat_seq = heartbeat_seq
@@ -385,7 +386,7 @@ def find_work_blocker(peer: LocalPeer) -> str:
         return "paused, because a halt or resume order is missing from the shared folder"
     if is_stale_coordinator(peer):
         return "restored or reset, and waiting for its next tick"
-    return "moved to another machine" if peer.home.state.get_text("moved") else ""
+    return "moved to another machine" if peer.home.state.has(state_keys.EXPORTED_AT) else ""
 
 
 def format_attempt_id(peer: LocalPeer, task: Task) -> str:

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.storage import open_home
+from peer.storage import open_home, state_keys
 from soma_protocol import canonical
 from soma_registry import layout
 from tests.support import homes
@@ -373,7 +373,11 @@ def test_peer_restored_from_backup_is_paused_until_repair(peer: PeerCli) -> None
 
 def test_clock_set_back_is_reported_without_stopping_ticks(peer: PeerCli) -> None:
     with closing(open_home(str(peer.get_peer_dir("core") / "home.db"))) as home:
-        homes.set_value(home, "last_wall", homes.get_int(home, "last_wall") + 7_200_000)
+        homes.set_value(
+            home,
+            state_keys.LAST_WALL_MS,
+            homes.get_value(home, state_keys.LAST_WALL_MS) + 7_200_000,
+        )
     checks = peer("doctor", "--as", "core", "--json", code=1).json["checks"]
     assert [row["check"] for row in checks if row["severity"] == "critical"] == ["core: clock"]
     report = peer("tick", "--as", "core", "--json").json

@@ -15,6 +15,7 @@ import pytest
 
 from peer.core.clock import SystemClock
 from peer.core.local_peer import open_peer
+from peer.storage import state_keys
 from peer.storage.paths import select_identity
 from peer.tick.phases import run_tick
 from soma_protocol import peer_documents
@@ -130,7 +131,7 @@ def test_status_reports_killed_tick_as_unfinished(peer: PeerCli) -> None:
     peer("tick", "--as", "core")
     core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
     started_ms = core.clock.wall_ms() + 1_000
-    homes.set_value(core, "tick_began", started_ms)
+    homes.set_value(core, state_keys.TICK_STARTED_AT, started_ms)
     core.home.close()
     status = peer("status", "--as", "core", "--json").json
     assert status["last_tick_result"] == "unfinished"

@@ -14,7 +14,6 @@ import pytest
 
 from peer.core import lock
 from peer.core.config.settings import ScheduleSettings, Settings
-from peer.daemon.due_ticks import LAST_SLOT_KEY
 from peer.daemon.loop import (
     FALLBACK_SCAN_INTERVAL_MS,
     MAX_IDLE_BACKOFF_MS,
@@ -27,6 +26,7 @@ from peer.delivery import download
 from peer.mail.attachments import AttachmentSource
 from peer.simulation.faulty_share import Call, Fault, FaultyShare
 from peer.stewards.halts import sign_halt
+from peer.storage import state_keys
 from soma_protocol import HOUR_MS
 from soma_protocol.messages import Alert
 from soma_registry import layout
@@ -122,7 +122,7 @@ def test_clock_set_back_one_hour_repeats_no_scheduled_tick(network: Network) -> 
         10 * MINUTE_MS,
         (30 + 100) * MINUTE_MS,
     ]
-    assert homes.get_text(harness.peer, LAST_SLOT_KEY) == "2026-11-21T07:00"
+    assert homes.get_value(harness.peer, state_keys.LAST_SCHEDULE_SLOT) == "2026-11-21T07:00"
 
 
 def test_clock_set_back_a_day_delays_ticks_by_at_most_two_intervals(network: Network) -> None:

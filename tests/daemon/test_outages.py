@@ -18,12 +18,12 @@ from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import WatchdogShare
 from peer.core.tick_report import TickReport
 from peer.daemon.bootstrap import run_daemon
-from peer.daemon.due_ticks import LAST_SLOT_KEY
 from peer.daemon.embedded import make_event_handler
 from peer.daemon.outages import record_hang, record_killed_daemon
 from peer.daemon.supervisor import DaemonSpec, Supervisor
 from peer.health import metrics
 from peer.health.log import LogEntry, read_recent_entries
+from peer.storage import state_keys
 from peer.tick import phases
 from peer.tick.runner import run_monitored_tick
 from peer.views.status import build_status
@@ -110,7 +110,7 @@ def test_each_tick_due_during_a_shared_folder_outage_is_recorded_as_one_failure(
     assert (get_metric(core, "last_tick_success"), get_metric(core, "share_unavailable")) == (1, 0)
     (outage_s,) = [entry["outage_s"] for entry in read_log(core, "tick") if "outage_s" in entry]
     assert 22 * 60 <= outage_s <= 24 * 60
-    assert homes.get_text(core, LAST_SLOT_KEY) == "2026-11-21T07:40"
+    assert homes.get_value(core, state_keys.LAST_SCHEDULE_SLOT) == "2026-11-21T07:40"
 
 
 def test_tick_missed_in_an_outage_is_not_recorded_again_after_clock_is_set_back(
@@ -124,7 +124,7 @@ def test_tick_missed_in_an_outage_is_not_recorded_again_after_clock_is_set_back(
     harness.actions[16 * MINUTE_MS] = make_share_mover(network, back=True)  # 07:12
     harness.run_for(20 * MINUTE_MS)
     assert list_failed_slots(harness.peer) == ["07:10"]
-    assert homes.get_text(harness.peer, LAST_SLOT_KEY) == "2026-11-21T07:10"
+    assert homes.get_value(harness.peer, state_keys.LAST_SCHEDULE_SLOT) == "2026-11-21T07:10"
 
 
 def test_read_only_shared_folder_records_one_failure_per_scheduled_tick_not_per_retry(

@@ -12,6 +12,7 @@ from peer.core.config.settings import MessageSettings, Settings
 from peer.delivery import download, upload
 from peer.mail.attachments import AttachmentSource
 from peer.simulation.faulty_share import Fault, FaultyShare
+from peer.storage import state_keys
 from peer.storage.mail.blobs import MemoryBlobStore, PartialBlob
 from soma_protocol import canonical, limits, peer_documents, wire
 from soma_protocol.errors import HomeError, UsageError
@@ -84,7 +85,7 @@ class TestDelivery:
         assert list_inbox(network) == []
         network.tick("core")
         assert list_published_blobs(network) == []
-        assert homes.get_int(network.peers["core"], "blobs") == 0
+        assert homes.get_value(network.peers["core"], state_keys.HAS_PUBLISHED_BLOBS) == 0
         assert network.run_until_idle()
 
     def test_shared_attachment_is_published_once_until_all_recipients_acknowledge(self) -> None:

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from peer.simulation.faulty_share import Fault
+from peer.storage import state_keys
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Question
 from tests.support import homes
@@ -419,7 +420,7 @@ def _assert_number_committed(peer: Any, signed: dict[str, Any] | None) -> None:
         return
     home = peer.home
     if signed["type"] == "soma/heartbeat/1":
-        assert homes.get_int(home, "beat_seq") == signed["seq"]
+        assert homes.get_value(home, state_keys.HEARTBEAT_SEQ) == signed["seq"]
     elif signed["type"] == "soma/receipt/1":
         assert homes.get_receipt_number(home, signed["author"]) == signed["seq"]
     elif signed["type"] == "soma/page/1":

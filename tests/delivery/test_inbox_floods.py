@@ -10,6 +10,7 @@ import pytest
 
 from peer.core import tick_report
 from peer.delivery import receive, send
+from peer.storage import state_keys
 from peer.tick import process
 from soma_protocol.messages import Note
 from soma_registry import inbox, layout, outbox, peer_folder
@@ -243,7 +244,7 @@ def test_junk_files_are_reported_and_removed_once_a_folder_has_too_many(kind: st
     network.tick("scout")
     assert set(nodes) - before == {".core.new"}
     assert not any("junk" in problem for problem in network.tick("scout").problems)
-    assert homes.list_key_suffixes(network.peers["scout"], "junk:") == []
+    assert homes.list_key_suffixes(network.peers["scout"], state_keys.JUNK_HASHES) == []
     assert before <= set(nodes)
 
 

@@ -22,6 +22,7 @@ from peer.membership.repair import repair_home
 from peer.stewards.admission import admit_peer
 from peer.stewards.delegation import revoke_key
 from peer.stewards.squads import update_squad
+from peer.storage import state_keys
 from peer.storage.paths import read_identity, select_identity
 from peer.tasks.policy.permissions import list_shared_squads
 from soma_protocol import canonical, peer_documents
@@ -473,7 +474,7 @@ def test_crash_at_any_key_file_operation_leaves_rotation_recoverable(
                 network.tick("core")
             except RuntimeError:
                 crashes += 1
-        expected_key = homes.get_text(network.peers["core"], "key")
+        expected_key = homes.get_value(network.peers["core"], state_keys.SIGNING_KEY)
         network.open("core")
         network.run_rounds(3)
         folder = network.folder("core")

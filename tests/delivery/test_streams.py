@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from peer.delivery.write_heartbeat import build_heartbeat
+from peer.storage import state_keys
 from peer.tick import routing
 from soma_protocol import canonical, peer_documents
 from soma_protocol.effect import Effect
@@ -21,8 +22,8 @@ def _forge_heartbeat(network: Network, name: str, **fields: object) -> None:
     """Publish a validly signed heartbeat with some fields replaced."""
     peer = network.peers[name]
     with peer.home.transaction():
-        seq = homes.get_int(peer, "beat_seq") + 1
-        homes.set_value(peer, "beat_seq", seq)
+        seq = homes.get_value(peer, state_keys.HEARTBEAT_SEQ) + 1
+        homes.set_value(peer, state_keys.HEARTBEAT_SEQ, seq)
     heartbeat = replace(build_heartbeat(peer, "idle", seq, False), **fields)  # type: ignore[arg-type]
     network.memory.write(
         layout.heartbeat_path(name), peer_documents.sign_peer_document(heartbeat, peer.signer)

@@ -9,6 +9,7 @@ import pytest
 from peer.governance.refresh import refresh_documents
 from peer.mail.mailbox import Mailbox
 from peer.stewards.delegation import revoke_key
+from peer.storage import state_keys
 from peer.storage.problems import Problem
 from peer.views.status import build_status
 from tests.support import homes
@@ -73,7 +74,7 @@ def test_senders_key_is_shown_as_retired_or_compromised_without_waiting_for_a_ti
     def get_trust() -> str:
         return Mailbox(core.home, core.identity).get_key_trust(f"smith@{CLUSTER}", key)
 
-    assert homes.get_text(core, "roster")
+    assert homes.get_value(core, state_keys.ROSTER_CACHE)
     assert get_trust() == "admitted"
     if how == "revoked":
         revoke_key(network.signing, key, CLUSTER, "stolen")
@@ -82,11 +83,11 @@ def test_senders_key_is_shown_as_retired_or_compromised_without_waiting_for_a_ti
         members["smith"] = dict.fromkeys(members["smith"], how)  # type: ignore[arg-type]
         network.sign_roster(members)
     refresh_documents(core)
-    assert homes.get_text(core, "roster") is None
+    assert homes.get_value(core, state_keys.ROSTER_CACHE) is None
     expected = "retired" if how == "retired" else "compromised"
     assert get_trust() == expected
     network.tick("core")
-    assert bool(homes.get_text(core, "roster")) == (how != "revoked")
+    assert bool(homes.get_value(core, state_keys.ROSTER_CACHE)) == (how != "revoked")
     assert get_trust() == expected
 
 

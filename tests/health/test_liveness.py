@@ -11,6 +11,7 @@ from peer.delivery.write_heartbeat import build_heartbeat
 from peer.membership.join import leave_network
 from peer.stewards.delegation import revoke_key
 from peer.stewards.halts import sign_halt, sign_resume
+from peer.storage import state_keys
 from soma_protocol import HOUR_MS, peer_documents
 from soma_registry import layout
 from tests.support import homes
@@ -82,8 +83,8 @@ def test_wrong_timestamp_in_heartbeat_does_not_affect_liveness() -> None:
     scout = network.peers["scout"]
     for timestamp_ms in (0, network.clock.wall - DAY_MS, network.clock.wall + DAY_MS, 2**53 - 1):
         with scout.home.transaction():
-            seq = homes.get_int(scout, "beat_seq") + 1
-            homes.set_value(scout, "beat_seq", seq)
+            seq = homes.get_value(scout, state_keys.HEARTBEAT_SEQ) + 1
+            homes.set_value(scout, state_keys.HEARTBEAT_SEQ, seq)
         heartbeat = replace(build_heartbeat(scout, "idle", seq, False), at=timestamp_ms)
         network.memory.write(
             layout.heartbeat_path("scout"),

@@ -16,6 +16,7 @@ import pytest
 
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.sessions.registry import SessionLock, register_session
+from peer.storage import state_keys
 from peer.storage.paths import select_identity
 from peer.tick.presence import fetch_presence, publish_presence
 from tests.support import homes
@@ -93,7 +94,7 @@ class Workplace:
         peer = open_peer(*select_identity(cli.environment["PEER_HOME"], "peers", name, None))
         self._stack.enter_context(closing(peer.home))
         # With a tick that appears to be recent, no hook starts one in the background.
-        homes.set_value(peer, "hook_tick", peer.clock.wall_ms())
+        homes.set_value(peer, state_keys.HOOK_TICK_AT, peer.clock.wall_ms())
         self._count += 1
         handle = f"conversation-{self._count}"
         directory = directory or self.shop

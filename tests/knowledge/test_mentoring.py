@@ -23,6 +23,7 @@ from peer.knowledge.mentoring.relations import (
     request_mentor,
 )
 from peer.simulation.faulty_share import Fault, Killed
+from peer.storage import state_keys
 from peer.tick import routing
 from peer.views.briefing import build_briefing
 from soma_protocol.effect import Publish, Send
@@ -243,7 +244,7 @@ def test_no_automatic_mentor_request_if_peer_is_old_opted_out_or_not_allowed(
     if condition == "unwanted":
         decline_mentoring(late, None)
     if condition == "old":
-        homes.set_value(late, "lived_ms", 7 * DAY_MS)
+        homes.set_value(late, state_keys.AGE_MS, 7 * DAY_MS)
     network.run_rounds(8)
     assert list_sent_steps(network, "late") == []
     if condition in ("no", "old", "unwanted", "repaired"):

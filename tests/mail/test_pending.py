@@ -8,6 +8,7 @@ from peer.mail.attachments import AttachmentSource
 from peer.mail.pending import list_pending_messages
 from peer.simulation.faulty_share import Fault
 from peer.stewards.halts import sign_halt
+from peer.storage import state_keys
 from peer.tick.runner import run_monitored_tick
 from soma_protocol import HOUR_MS, limits
 from soma_protocol.errors import ShareUnavailableError
@@ -177,12 +178,12 @@ def test_pending_message_reports_halt_of_recipient_or_sender(network: Network) -
 
 def test_pending_message_reports_that_sender_is_paused_has_left_or_moved(network: Network) -> None:
     network.send("core", "librarian", "one")
-    for name, value, reason in (
-        ("paused", "heartbeat 9 is signed by my key", "paused"),
-        ("left", 1, "left"),
-        ("moved", "epoch", "moved"),
+    for key, value, reason in (
+        (state_keys.PAUSE_REASON, "heartbeat 9 is signed by my key", "paused"),
+        (state_keys.HAS_LEFT, 1, "left"),
+        (state_keys.EXPORTED_AT, 1, "moved"),
     ):
-        homes.set_value(network.peers["core"], name, value)
+        homes.set_value(network.peers["core"], key, value)
         assert list_reasons(network) == [reason]
 
 

@@ -13,6 +13,7 @@ import pytest
 from peer.core.local_peer import LocalPeer
 from peer.delivery import key_state
 from peer.membership.export import import_peer
+from peer.storage import state_keys
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError
 from tests.support import homes
@@ -203,12 +204,12 @@ def test_send_racing_with_peer_export_is_refused_and_writes_nothing(
 
     def check_then_move(peer: LocalPeer) -> None:
         real_check(peer)
-        homes.set_value(peer, "moved", 1)
+        homes.set_value(peer, state_keys.EXPORTED_AT, 1)
 
     monkeypatch.setattr(key_state, "require_not_paused", check_then_move)
     files = network.list_files()
     for audience in ("scout", "all"):
-        homes.set_value(network.peers["core"], "moved", None)
+        homes.set_value(network.peers["core"], state_keys.EXPORTED_AT, None)
         with pytest.raises(HumanNeededError, match=r"`peer member export\b"):
             network.send("core", audience, make_insight("no"))
     assert network.list_files() == files

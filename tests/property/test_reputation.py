@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.reputation.scores import PROOF_WEIGHT, ReputationScorer
-from peer.storage import Home, create_home
+from peer.storage import Home, create_home, state_keys
 from soma_protocol import canonical
 from soma_protocol.expertise import Rating, compute_expertise
 from soma_protocol.messages import (
@@ -155,8 +155,8 @@ class World:
 
     def advance_days(self, days: int) -> None:
         with self.home.transaction():
-            age_ms = homes.get_int(self.home, "lived_ms")
-            homes.set_value(self.home, "lived_ms", age_ms + days * DAY_MS)
+            age_ms = homes.get_value(self.home, state_keys.AGE_MS)
+            homes.set_value(self.home, state_keys.AGE_MS, age_ms + days * DAY_MS)
 
     def scores(self) -> list[Reputation]:
         return [self.scorer.get_reputation(author) for author in (GOOD, BAD, *LIARS)]

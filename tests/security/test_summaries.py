@@ -18,7 +18,7 @@ from peer.delivery.write_heartbeat import publish_heartbeat
 from peer.stewards.halts import sign_halt
 from peer.stewards.reset import ResetPlan, sign_reset
 from peer.stewards.reset_evidence import ResetEvidence
-from peer.storage.key_value import ANNOUNCED_BUNDLE_PREFIX, VOTING_BUNDLE_PREFIX
+from peer.storage import state_keys
 from peer.views.clusters import ClusterStatus, build_cluster_report
 from peer.voting.electorate import get_electors
 from peer.voting.proposals import ProposalStatus, list_proposals
@@ -90,8 +90,10 @@ class Region:
         bridge = self.eu.peers["to-lab"]
         data = data or canonical.encode_unchecked({"summaries": list(map(wire.dump, entries))})
         bridge.share.write(layout.summaries_path("to-lab"), data)
-        homes.set_value(bridge, ANNOUNCED_BUNDLE_PREFIX + "to-lab", sha256(data).hexdigest())
-        homes.set_value(bridge, VOTING_BUNDLE_PREFIX + "to-lab", 1)
+        homes.set_value(
+            bridge, state_keys.ANNOUNCED_BUNDLE_HASH["to-lab"], sha256(data).hexdigest()
+        )
+        homes.set_value(bridge, state_keys.BUNDLE_HAS_VOTES["to-lab"], 1)
         publish_heartbeat(bridge, "idle")
         return self.observe()
 
@@ -426,7 +428,9 @@ def test_malformed_proposals_in_a_summary_do_not_fail_a_tick(region: Region) -> 
         bundle = encode_bundle([BundleEntry(cluster="eu", summary=canonical.decode(data))])
         bridge = region.lab.peers["to-eu"]
         bridge.share.write(layout.summaries_path("to-eu"), bundle)
-        homes.set_value(bridge, ANNOUNCED_BUNDLE_PREFIX + "to-eu", sha256(bundle).hexdigest())
+        homes.set_value(
+            bridge, state_keys.ANNOUNCED_BUNDLE_HASH["to-eu"], sha256(bundle).hexdigest()
+        )
         region.eu.clock.advance(2_000)
         publish_heartbeat(bridge, "idle")
         region.lab.tick("core")

@@ -19,6 +19,7 @@ from peer.simulation.plan import BATCH_FAULTS, Plan, Scenario
 from peer.simulation.rng import SeededRng
 from peer.simulation.scenario import parse_scenario
 from peer.simulation.world import World
+from peer.storage import state_keys
 from soma_protocol.errors import (
     MissingError,
     ShareDeniedError,
@@ -328,11 +329,14 @@ def test_power_cut_loses_only_non_durable_commits(worlds: list[World]) -> None:
     inject(world, "power-cut", "in ")
     boots = core.clock.boots
     with core.home.transaction():
-        homes.set_value(core, "kept", 1)
+        homes.set_value(core, state_keys.IntKey("kept"), 1)
     with core.home.transaction(durable=False):
-        homes.set_value(core, "lost", 1)
+        homes.set_value(core, state_keys.IntKey("lost"), 1)
     world.start_quiet_phase()
-    assert (homes.get_int(core, "kept"), homes.get_int(core, "lost")) == (1, 0)
+    assert (
+        homes.get_value(core, state_keys.IntKey("kept")),
+        homes.get_value(core, state_keys.IntKey("lost")),
+    ) == (1, 0)
     assert core.clock.boots == boots + 1
 
 
@@ -577,12 +581,12 @@ def test_simulated_backup_restore_rolls_back_heartbeat_counter_and_counts_as_a_c
     world = make_running_world(worlds)
     core = world.instances["core"]
     inject(world, "restored")
-    seq = homes.get_int(core, "beat_seq")
+    seq = homes.get_value(core, state_keys.HEARTBEAT_SEQ)
     world.tick(core)
-    assert homes.get_int(core, "beat_seq") > seq
+    assert homes.get_value(core, state_keys.HEARTBEAT_SEQ) > seq
     while world.next_event_ms() is not None:
         world.run_next_event()
-    assert homes.get_int(core, "beat_seq") == seq
+    assert homes.get_value(core, state_keys.HEARTBEAT_SEQ) == seq
     assert homes.get_epoch(core) in core.cloned_epochs
 
 

@@ -11,6 +11,7 @@ from typing import Any, cast
 import pytest
 
 from peer.delivery.send import AUDITED_PAGES_PER_TICK
+from peer.storage import state_keys
 from soma_protocol.errors import HumanNeededError, ShareError
 from soma_protocol.messages import Announcement, Insight, Question
 from soma_registry import layout
@@ -75,7 +76,7 @@ def test_invalid_page_in_own_outbox_is_quarantined_and_removed(to: str | None, j
     network.memory.make_folder(folder)
     network.memory.write(path, genuine if junk == b"copied" else junk)
     peer = network.peers["core"]
-    homes.set_value(peer, f"mail:{peer.full_address('scout')}", 1)
+    homes.set_value(peer, state_keys.HAS_OUTBOX_MAIL[peer.full_address("scout")], 1)
     network.run_rounds(3)
     assert path not in network.list_files()
     assert path in [file for _, file in network.quarantined("core")]
@@ -161,7 +162,7 @@ def test_repair_lets_a_home_that_lost_its_epoch_id_send_messages_again() -> None
     """EPOCH-4."""
     network = make_network()
     home = network.peers["core"].home
-    homes.set_value(home, "epoch", None)
+    homes.set_value(home, state_keys.EPOCH, None)
     network.repair("core")
     network.restart("core")
     network.send("core", "scout", "afterwards")
@@ -237,7 +238,7 @@ def test_peers_are_not_declared_dead_at_once_when_many_go_silent_a_second_time()
     network.run_rounds(2)
     offline = ("librarian", "scout", "smith")
     network.run_rounds(3, only=[name for name in names if name not in offline])
-    held = homes.get_text(network.peers["core"], "held")
+    held = homes.get_value(network.peers["core"], state_keys.DEFERRED_PEERS)
     assert held is not None
     assert set(held.split()) == set(offline)
     network.clock.advance(9 * 86_400_000)  # The shared folder is unavailable for this time.

@@ -9,10 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from peer.storage import create_home, open_home, open_home_in
+from peer.storage import create_home, open_home, open_home_in, state_keys
 from peer.storage.paths import DATABASE_FILE
 
 MIB = 1024 * 1024
+FIRST = state_keys.KeyFamily(state_keys.IntKey, "first")
+SECOND = state_keys.KeyFamily(state_keys.IntKey, "second")
 MANY_COMMITS = 50
 
 
@@ -22,9 +24,9 @@ def test_commits_to_a_preallocated_write_ahead_log_survive_a_crash(tmp_path: Pat
     with closing(open_home(path)) as home, closing(open_home(path)) as other:
         for number in range(MANY_COMMITS):
             assert number > 10 or os.path.getsize(f"{path}-wal") < MIB, "too early"
-            for writer, name in ((home, "first"), (other, "second")):
+            for writer, family in ((home, FIRST), (other, SECOND)):
                 with writer.transaction():
-                    writer.state.put(f"{name}:{number}", number)
+                    writer.state.put(family[str(number)], number)
         assert os.path.getsize(f"{path}-wal") == 4 * MIB
         crashed_copy = shutil.copytree(
             tmp_path, tmp_path / "left", ignore=shutil.ignore_patterns("*-shm")
@@ -32,8 +34,8 @@ def test_commits_to_a_preallocated_write_ahead_log_survive_a_crash(tmp_path: Pat
     with closing(open_home_in(str(crashed_copy))) as recovered:
         recovered.db.check_integrity()
         assert (
-            len(recovered.state.list_suffixes("first:"))
-            == len(recovered.state.list_suffixes("second:"))
+            len(recovered.state.list_suffixes(FIRST))
+            == len(recovered.state.list_suffixes(SECOND))
             == MANY_COMMITS
         )
 
@@ -50,11 +52,11 @@ def test_write_ahead_log_grows_normally_if_there_is_no_space_to_preallocate(tmp_
         try:
             for number in range(MANY_COMMITS):
                 with home.transaction():
-                    home.state.put(f"first:{number}", number)
+                    home.state.put(FIRST[str(number)], number)
         finally:
             resource.setrlimit(resource.RLIMIT_FSIZE, previous_limit)
         assert os.path.getsize(f"{path}-wal") < MIB, "the partial preallocation must be undone"
-        assert len(home.state.list_suffixes("first:")) == MANY_COMMITS
+        assert len(home.state.list_suffixes(FIRST)) == MANY_COMMITS
 
 
 @pytest.mark.posix
@@ -71,5 +73,5 @@ def test_preallocating_write_ahead_log_does_not_touch_that_of_a_replacement_data
             size = os.path.getsize(f"{path}-wal")
             for number in range(MANY_COMMITS):
                 with damaged.transaction():
-                    damaged.state.put("first", number)
+                    damaged.state.put(state_keys.TICK, number)
             assert os.path.getsize(f"{path}-wal") == size

@@ -6,6 +6,7 @@ import pytest
 
 from peer.core.local_peer import LocalPeer
 from peer.stewards.decisions import list_approval_requests
+from peer.storage import state_keys
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import transitions
@@ -388,7 +389,7 @@ def test_sleeping_submitter_gets_the_last_record_within_the_page_window(night: N
 
 
 def replace_invitation_key(night: Night, name: str) -> None:
-    homes.set_value(night[name], "code", 1)
+    homes.set_value(night[name], state_keys.USES_INVITATION_KEY, 1)
     night.network.admit_next_key(name, "compromised")
 
 

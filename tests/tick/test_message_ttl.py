@@ -9,6 +9,7 @@ import pytest
 from peer.core.config.settings import MessageSettings, Settings
 from peer.core.local_peer import DEFAULT_TTL_MS
 from peer.mail.mailbox import Mailbox
+from peer.storage import state_keys
 from peer.tick import retention
 from soma_protocol import DAY_MS, HOUR_MS, canonical
 from soma_protocol.limits import stream_pages_unreceipted_max
@@ -225,7 +226,7 @@ def test_automatic_answer_uses_ttl_from_settings() -> None:
     network.send("scout", "core", Question(text="what conducts?", topics=("metal",)))
     network.tick("core")
     (answer,) = homes.list_written(core, "answer")
-    assert answer.due_ms == homes.get_int(core, "lived_ms") + 2 * DAY_MS
+    assert answer.due_ms == homes.get_value(core, state_keys.AGE_MS) + 2 * DAY_MS
 
 
 def test_expired_message_between_two_live_ones_does_not_block_the_later_one() -> None:

@@ -12,6 +12,7 @@ from peer.core.config import settings_editor
 from peer.core.task_paths import get_task_dir
 from peer.mail.mailbox import Mailbox
 from peer.mail.trace import trace_message
+from peer.storage import state_keys
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.lifecycle import transitions
 from peer.tasks.submission import submit
@@ -94,7 +95,7 @@ def test_broadcast_files_orphaned_by_a_backup_restore_are_removed_after_ninety_d
     run_days(network, 10, "core", "smith")
     (remaining,) = network.list_files(layout.feed_folder("core"))
     assert "since" in network.read_file(remaining).decode()
-    assert homes.list_key_suffixes(network.peers["core"], "kept:") == []
+    assert homes.list_key_suffixes(network.peers["core"], state_keys.RETAINED_PAGE_DAY) == []
     run_days(network, 2)
     assert "core: since" in network.processed("scout")
     network.send("core", "all", "goes on")
@@ -308,7 +309,7 @@ def test_undeletable_page_does_not_block_removal_of_other_pages() -> None:
     assert network.list_files("peers/scout/inbox") == [message]
     assert list_feed_seqs(network, "core") == [1, 3]
     assert network.count_open_pages("core", "scout") == 0
-    assert homes.get_int(network.peers["core"], "retired_day") >= 95
+    assert homes.get_value(network.peers["core"], state_keys.LAST_RETENTION_DAY) >= 95
     run_days(network, 2, "core", "smith")
     assert list_feed_seqs(network, "core") == [3]
 

@@ -17,6 +17,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import start_watchdog
 from peer.core.tick_report import TickReport
 from peer.health.log import LogEntry, read_recent_entries
+from peer.storage import state_keys
 from peer.tick import phases
 from peer.tick.runner import MAX_LOGGED_PROBLEMS, run_monitored_tick
 from soma_protocol.errors import ShareError
@@ -106,10 +107,10 @@ def test_error_that_aborts_tick_is_logged_stored_and_raised(network: FolderNetwo
     assert (entry["event"], entry["exit"]) == ("failure", 5)
     assert entry["text"]
     assert read_log(core, "info")[-2]["result"] == "failed"
-    assert homes.get_text(core, "last_tick_fault") == entry["text"]
+    assert homes.get_value(core, state_keys.LAST_TICK_ERROR) == entry["text"]
     os.rename(f"{network.share}.away", network.share)
     run_monitored_tick(core)
-    assert homes.get_text(core, "last_tick_fault") == ""
+    assert homes.get_value(core, state_keys.LAST_TICK_ERROR) == ""
     assert len(read_log(core, "error")) == 1
 
 

@@ -34,7 +34,7 @@ from peer.sandbox.environment import (
     TOOLCHAIN_VARIABLES,
     select_variables,
 )
-from peer.storage.key_value import ENGINES_CHECKED_KEY
+from peer.storage import state_keys
 from peer.storage.tasks.options import TaskOrigin
 from soma_protocol.records import replace
 from soma_protocol.tasks import BUILTIN_METHODS
@@ -78,7 +78,6 @@ _SECRET_NAME = re.compile(
     |AZURE_CLIENT_SECRET""",
     re.VERBOSE,
 )
-_RECORD_KEY = "user-environment"
 _MAX_SEEN_VALUES = 500
 # A fingerprint tells a user's few keys apart, but is too short to confirm a guessed one.
 _FINGERPRINT_DIGITS = 6
@@ -130,10 +129,10 @@ def record_user_environment(peer: LocalPeer) -> None:
     record = _Record(
         general, _encode_account(account), tuple(seen[-_MAX_SEEN_VALUES:]), _is_at_terminal()
     )
-    if record != previous or peer.home.state.get_text(ENGINES_CHECKED_KEY):
+    if record != previous or peer.home.state.get(state_keys.ENGINES_STAMP):
         with peer.home.transaction(durable=False):
-            peer.home.state.put(_RECORD_KEY, json.dumps(record))
-            peer.home.state.delete(ENGINES_CHECKED_KEY)
+            peer.home.state.put(state_keys.USER_ENVIRONMENT, json.dumps(record))
+            peer.home.state.delete(state_keys.ENGINES_STAMP)
 
 
 def add_account(peer: LocalPeer, origin: TaskOrigin, method: str) -> TaskOrigin:
@@ -270,7 +269,7 @@ def _encode_account(account: Account) -> str:
 
 
 def _load_record(peer: LocalPeer) -> _Record:
-    stored = peer.home.state.get_text(_RECORD_KEY)
+    stored = peer.home.state.get(state_keys.USER_ENVIRONMENT)
     if stored is None:
         return _Record({})
     general, account, seen, from_terminal = json.loads(stored)

@@ -17,6 +17,7 @@ from peer.catalog import get_program, list_built_in_engines, list_programs
 from peer.core.config.providers import list_providers
 from peer.core.config.settings import WorkSettings
 from peer.core.local_peer import LocalPeer
+from peer.storage import state_keys
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import AgentRun
 from peer.terminal.state import has_interface
@@ -24,7 +25,6 @@ from soma_protocol import limits
 from soma_protocol.names import engine_pattern, model_pattern
 from soma_protocol.tasks import LEVELS, escalate_level
 
-_CONNECTED_KEY = "connected-programs"
 _DEFAULT_WORK = WorkSettings()
 
 
@@ -76,7 +76,7 @@ def list_connected_engines(peer: LocalPeer) -> list[str]:
 
     A peer that was connected before this was recorded is recognized by its name.
     """
-    recorded = peer.home.state.get_text(_CONNECTED_KEY)
+    recorded = peer.home.state.get(state_keys.CONNECTED_PROGRAMS)
     programs = [peer.name] if recorded is None else recorded.split()
     return [name for name in list_built_in_engines() if name in programs]
 
@@ -86,7 +86,7 @@ def record_connection(peer: LocalPeer, program: str, *, is_connected: bool) -> N
     with peer.home.transaction():
         programs = [name for name in list_connected_engines(peer) if name != program]
         programs += [program] if is_connected else []
-        peer.home.state.put(_CONNECTED_KEY, " ".join(programs))
+        peer.home.state.put(state_keys.CONNECTED_PROGRAMS, " ".join(programs))
 
 
 def list_required_engines(peer: LocalPeer, options: TaskOptions) -> list[str]:

@@ -13,7 +13,6 @@ from peer.agents.base.engine import EngineEvent, ErrorKind, UsageWindow
 from peer.agents.base.error_kinds import MAX_MESSAGE_CHARS, classify_message
 from peer.agents.base.reset_times import find_reset_time
 from peer.agents.selection.status import (
-    COOLDOWN_KEY_PREFIX,
     clear_cooldown,
     format_cooldown_name,
     read_cooldown,
@@ -23,6 +22,7 @@ from peer.catalog import get_program
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_minute, format_timestamp
 from peer.platform.system import LAUNCHD_JOB_VARIABLE
+from peer.storage import state_keys
 from soma_protocol import DAY_MS, HOUR_MS
 
 _DEFAULT_COOLDOWN_MS = {"usage_limit": HOUR_MS // 2, "outage": 5 * 60_000, "login": 10 * 60_000}
@@ -72,7 +72,7 @@ def start_cooldown(
         login_command: The command that logs the engine in, or empty.
         kind: The class of the error. By default, its wording decides.
     """
-    key = f"{COOLDOWN_KEY_PREFIX}{engine}"
+    key = state_keys.ENGINE_COOLDOWN[engine]
     kind = kind or classify_message(error)
     problem = ""
     remedy = ""

@@ -18,9 +18,9 @@ from peer.core.config.providers import list_enabled_providers
 from peer.core.local_peer import LocalPeer
 from peer.platform.programs import find_program
 from peer.platform.shell import split_command
+from peer.storage import state_keys
 from soma_protocol import DAY_MS
 
-COOLDOWN_KEY_PREFIX: Final = "rest:"  # The prefix of an engine's stored key and problem key.
 ALL_PAUSED_REASON: Final = "all engines (agent programs) are temporarily unavailable"
 
 
@@ -47,24 +47,24 @@ def get_cooldown(peer: LocalPeer, engine: str, model: str | None = None) -> tupl
 
 def read_cooldown(peer: LocalPeer, name: str) -> tuple[int, str] | None:
     """Return the end and the reason of the stored cooldown with a name, unless it is over."""
-    stored = peer.home.state.get_text(f"{COOLDOWN_KEY_PREFIX}{name}")
+    stored = peer.home.state.get(state_keys.ENGINE_COOLDOWN[name])
     until_ms, _, reason = (stored or "0").partition(" ")
     return (int(until_ms), reason) if int(until_ms) > peer.clock.wall_ms() else None
 
 
 def clear_cooldown(peer: LocalPeer, engine: str) -> None:
     """Let tasks use an agent program again after a rate limit or logout, and clear the warning."""
-    if peer.home.state.get_text(f"{COOLDOWN_KEY_PREFIX}{engine}") is not None:
+    if peer.home.state.has(state_keys.ENGINE_COOLDOWN[engine]):
         with peer.home.transaction():
-            peer.home.state.delete(f"{COOLDOWN_KEY_PREFIX}{engine}")
+            peer.home.state.delete(state_keys.ENGINE_COOLDOWN[engine])
             peer.home.problems.resolve("engine_cooldown", peer.clock.wall_ms(), engine)
 
 
 def clear_expired_cooldowns(peer: LocalPeer) -> None:
     """Clear the warnings about agent programs whose pause after an error ended over a day ago."""
-    for engine in [*peer.home.state.list_suffixes(COOLDOWN_KEY_PREFIX)]:
+    for engine in [*peer.home.state.list_suffixes(state_keys.ENGINE_COOLDOWN)]:
         until_ms = int(
-            (peer.home.state.get_text(f"{COOLDOWN_KEY_PREFIX}{engine}") or "0").partition(" ")[0]
+            (peer.home.state.get(state_keys.ENGINE_COOLDOWN[engine]) or "0").partition(" ")[0]
         )
         if until_ms + DAY_MS < peer.clock.wall_ms():
             clear_cooldown(peer, engine)

@@ -37,7 +37,7 @@ from peer.platform.files import HAS_PERMISSION_BITS
 from peer.platform.shell import quote_argument
 from peer.scheduling.crontab import is_cron_running
 from peer.scheduling.install import find_tick_runner
-from peer.storage import Home, open_home_in
+from peer.storage import Home, open_home_in, state_keys
 from peer.storage.location import (
     check_home_location,
     diagnose_network_drive,
@@ -315,21 +315,21 @@ def _check_database(folder: str, identity: Identity, clock: Clock) -> Findings:
 
 
 def _check_paused(identity: Identity, home: Home) -> Findings:
-    if home.state.get_text("moved") is not None:
+    if home.state.has(state_keys.EXPORTED_AT):
         remedy = (
             "import the peer on the other machine, or run `peer member repair` to use it here again"
         )
         yield finding_warn(
             f"{identity.name}: moved", "the peer was exported and is disabled here", remedy
         )
-    reason = home.state.get_text("paused")
+    reason = home.state.get(state_keys.PAUSE_REASON)
     if reason is not None:
         yield finding_critical(f"{identity.name}: paused", reason, describe_pause_fix(home))
 
 
 def _check_clock(identity: Identity, home: Home, clock: Clock) -> Findings:
     check = f"{identity.name}: clock"
-    rollback_ms = home.state.get_int("last_wall") - clock.wall_ms()
+    rollback_ms = home.state.get(state_keys.LAST_WALL_MS) - clock.wall_ms()
     skew_ms = _get_median_skew_ms(home)
     if rollback_ms > MAX_CLOCK_ROLLBACK_MS:
         remedy = "correct the clock, for example with `timedatectl set-ntp true`; no data was lost"

@@ -21,7 +21,7 @@ from peer.health.doctor.findings import Findings, finding_critical, finding_ok, 
 from peer.platform.files import HAS_PERMISSION_BITS
 from peer.platform.shell import quote_argument
 from peer.platform.system import get_user_id
-from peer.storage import Home
+from peer.storage import Home, state_keys
 from peer.storage.paths import Identity, is_url
 from soma_protocol import limits
 from soma_protocol.errors import (
@@ -219,7 +219,7 @@ def check_card(share: Share, identity: Identity, folder: str, clock: Clock) -> F
 
 def check_heartbeat(share: Share, identity: Identity, home: Home) -> Findings:
     """Check that the peer's heartbeat file is in the shared folder, if it ever wrote one."""
-    if home.state.get_bytes("beat") is None:
+    if home.state.get(state_keys.HEARTBEAT) is None:
         return
     check = f"{identity.name}: heartbeat"
     remedy = f"rewrite the heartbeat with `peer tick --as {identity.name}`"

@@ -10,12 +10,11 @@ from typing import Literal, NamedTuple
 
 import orjson
 
-from peer.storage import Home
+from peer.storage import Home, state_keys
 
 Kind = Literal["message", "task"]
 MAX_ENTRIES = 1_000
 _MAX_CALLS_PER_ENTRY = 20
-_STATE_KEY = "a2a_ledger"
 
 
 class Entry(NamedTuple):
@@ -43,7 +42,7 @@ class Entry(NamedTuple):
 
 def load_entries(home: Home) -> list[Entry]:
     """Return the recorded requests, oldest first."""
-    return [Entry(*row) for row in orjson.loads(home.state.get_bytes(_STATE_KEY) or b"[]")]
+    return [Entry(*row) for row in orjson.loads(home.state.get(state_keys.A2A_LEDGER) or b"[]")]
 
 
 def is_open_task(home: Home, entry: Entry) -> bool:
@@ -56,4 +55,6 @@ def store_entry(home: Home, entry: Entry) -> None:
     """Add or replace an entry inside a transaction, and forget the oldest that are not running."""
     entries = [*({stored.id: stored for stored in load_entries(home)} | {entry.id: entry}).values()]
     kept = [old for old in entries[:-MAX_ENTRIES] if is_open_task(home, old)]
-    home.state.put(_STATE_KEY, orjson.dumps([[*row] for row in kept + entries[-MAX_ENTRIES:]]))
+    home.state.put(
+        state_keys.A2A_LEDGER, orjson.dumps([[*row] for row in kept + entries[-MAX_ENTRIES:]])
+    )

@@ -29,12 +29,14 @@ _NOW_MS = "(CAST(strftime('%s', 'now') AS INTEGER) * 1000)"
 # session was recorded as busy within five minutes or it belongs to a task, whose worker records
 # that.
 _CLEARANCE_QUERY = f"""
-SELECT began,
-    (SELECT max(value) FROM key_value WHERE name IN ('tick_began', 'hook_tick')) > now - 60000
-    AND (SELECT value FROM key_value WHERE name = 'free_until') > now
-    AND (? OR NOT EXISTS (SELECT 1 FROM key_value WHERE name = 'session'
+SELECT started_at,
+    (SELECT max(value) FROM key_value WHERE name IN ('tick_started_at', 'hook_tick_at'))
+        > now - 60000
+    AND (SELECT value FROM key_value WHERE name = 'no_halt_until') > now
+    AND (? OR NOT EXISTS (SELECT 1 FROM key_value WHERE name = 'agent_lifecycle'
         AND value NOT BETWEEN 'busy ' || (now - 300000) AND 'busy~'))
-FROM (SELECT {_NOW_MS} AS now, (SELECT value FROM key_value WHERE name = 'tick_began') AS began)
+FROM (SELECT {_NOW_MS} AS now,
+    (SELECT value FROM key_value WHERE name = 'tick_started_at') AS started_at)
 """
 # The caller's session, and whether the full hook has nothing to record about it. A subagent, which
 # has an `agent_id`, may run while its session is idle.

@@ -35,9 +35,9 @@ from peer.platform.processes import find_host_pid
 from peer.sessions import registry, waking
 from peer.sessions.inbox import mark_shown_as_read
 from peer.sessions.withheld import take_user_notice
+from peer.storage import state_keys
 from peer.storage.paths import get_home_root
 from peer.storage.sessions.agent_sessions import AgentSession, SessionState
-from peer.storage.statistics import SESSION_KEY
 from soma_protocol.errors import HomeError
 from soma_protocol.records import record
 
@@ -151,9 +151,9 @@ def _record_state(call: HookCall, state: SessionState | None) -> None:
     lifecycle = f"{state or 'warm'} {minute_ms}"
     with _best_effort(peer, "record the session's state"):
         registry.record_activity(peer.context, call.session_id, **changes)
-        if peer.home.state.get_text(SESSION_KEY) != lifecycle:
+        if peer.home.state.get(state_keys.AGENT_LIFECYCLE) != lifecycle:
             with peer.home.transaction(durable=False):
-                peer.home.state.put(SESSION_KEY, lifecycle)
+                peer.home.state.put(state_keys.AGENT_LIFECYCLE, lifecycle)
 
 
 def _handle_session_start(call: HookCall) -> HookResponse:
@@ -397,12 +397,12 @@ def _start_background_tick(peer: InboxApi) -> None:
     now_ms = peer.context.clock.wall_ms()
     if (
         0
-        <= now_ms - max(state.get_int("tick_began"), state.get_int("hook_tick"))
+        <= now_ms - max(state.get(state_keys.TICK_STARTED_AT), state.get(state_keys.HOOK_TICK_AT))
         < SYNC_INTERVAL_MS
     ):
         return
     with peer.home.transaction(durable=False):
-        state.put("hook_tick", now_ms)
+        state.put(state_keys.HOOK_TICK_AT, now_ms)
     home = get_home_root(peer.folder)
     command = [*PEER_COMMAND, "tick", "--home", home, "--as", peer.address]
     # The session may have inherited another agent's name, under which this tick would be refused.

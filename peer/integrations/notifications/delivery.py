@@ -14,6 +14,7 @@ from typing import NamedTuple
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_count, format_minute, format_timestamp
 from peer.integrations.notifications.content import Notification
+from peer.storage import state_keys
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
 
@@ -64,13 +65,13 @@ def deliver_notifications(
         The Unix time in milliseconds at which to continue, or None if everything was sent.
     """
     state = peer.home.state
-    sent_key = f"{channel.state_key}_told"
-    backoff_key = f"{channel.state_key}_backoff"
+    sent_key = state_keys.NOTIFICATIONS_SENT[channel.state_key]
+    backoff_key = state_keys.NOTIFICATION_BACKOFF[channel.state_key]
     by_key = {notification.key: notification for notification in notifications}
     # Forgetting a resolved problem lets it be notified again if it returns.
-    sent = [key for key in canonical.decode(state.get_bytes(sent_key) or b"[]") if key in by_key]
+    sent = [key for key in canonical.decode(state.get(sent_key) or b"[]") if key in by_key]
     unsent = [key for key in by_key if key not in sent]
-    backoff = _Backoff(*canonical.decode(state.get_bytes(backoff_key) or b"[]"))
+    backoff = _Backoff(*canonical.decode(state.get(backoff_key) or b"[]"))
     if backoff.failed_key in unsent:  # The service may reject that one text forever.
         position = unsent.index(backoff.failed_key) + 1
         unsent = unsent[position:] + unsent[:position]

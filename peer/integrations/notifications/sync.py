@@ -20,6 +20,7 @@ from peer.integrations.notifications.delivery import (
     deliver_notifications,
 )
 from peer.integrations.notifications.targets import list_apprise_channels
+from peer.storage import state_keys
 from soma_protocol.errors import UsageError
 
 _LOCK = "notify.lock"
@@ -33,7 +34,7 @@ def sync_notifications(peer: LocalPeer, *, retry_now: bool = False) -> None:
         peer: The local peer.
         retry_now: Whether to retry failed channels before their backoff has ended.
     """
-    if peer.home.state.get_text("moved"):
+    if peer.home.state.has(state_keys.EXPORTED_AT):
         return
     for _ in range(_MAX_CONSECUTIVE_SCANS):
         with lock.try_acquire(peer.folder, _LOCK) as is_locked:

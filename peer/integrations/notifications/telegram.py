@@ -28,6 +28,7 @@ from peer.integrations.notifications.content import (
 from peer.integrations.notifications.delivery import Channel, SendError
 from peer.mail.mailbox import Mailbox
 from peer.mail.replies import send_reply
+from peer.storage import state_keys
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.submission import submit
@@ -39,7 +40,6 @@ from soma_protocol.errors import SomaError
 
 LABEL = "telegram"
 CHAT_CHANNEL = "telegram-chat"  # The subject of a problem with reading the chat.
-_NEXT_UPDATE_KEY = "telegram_next"
 _MAX_MESSAGE_CHARS = 2_000  # Telegram allows 4,096, but counts some characters twice.
 # Clients split a text at this many UTF-16 code units, or at a break in the second half of them.
 _SPLIT_UNITS = 4_096
@@ -114,7 +114,7 @@ def _process_updates(peer: LocalPeer) -> None:
         for entry in inputs:
             answer = entry.refusal or (entry.text and _handle_text(peer, entry))
             with peer.home.transaction():
-                peer.home.state.put(_NEXT_UPDATE_KEY, entry.last_id + 1)
+                peer.home.state.put(state_keys.TELEGRAM_NEXT_UPDATE, entry.last_id + 1)
             _send_text(peer, answer)
         if not is_incomplete:
             return
@@ -123,7 +123,7 @@ def _process_updates(peer: LocalPeer) -> None:
 
 def _fetch_inputs(peer: LocalPeer) -> list[_Input]:
     """Fetch the unhandled updates, and join the parts of each text that Telegram split."""
-    offset = peer.home.state.get_int(_NEXT_UPDATE_KEY)
+    offset = peer.home.state.get(state_keys.TELEGRAM_NEXT_UPDATE)
     updates = _call_bot_api(peer, "getUpdates", offset=offset).get("result")
     if not isinstance(updates, list):
         raise SendError("the server at telegram.url did not answer like Telegram")
@@ -203,7 +203,9 @@ def _handle_text(peer: LocalPeer, entry: _Input) -> str:
                     peer,
                     message_id,
                     reply_text,
-                    in_transaction=lambda: peer.home.state.put(_NEXT_UPDATE_KEY, entry.last_id + 1),
+                    in_transaction=lambda: peer.home.state.put(
+                        state_keys.TELEGRAM_NEXT_UPDATE, entry.last_id + 1
+                    ),
                 )
                 return (
                     "the reply is waiting for a steward's approval"

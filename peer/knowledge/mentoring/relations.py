@@ -8,8 +8,9 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.governance.authorization import get_authorization
 from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.mentoring.search import OPT_OUT_KEY, build_mentor_request, find_best_mentor
+from peer.knowledge.mentoring.search import build_mentor_request, find_best_mentor
 from peer.mail.send import Sent, send_items
+from peer.storage import state_keys
 from peer.storage.mail.messages import StoredMessage
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import NotFoundError, UsageError
@@ -91,7 +92,8 @@ def get_mentoring_status(peer: LocalPeer) -> MentoringStatus:
         mentees=tuple(_summarize_relation(peer, relation) for relation in mentees),
         past=tuple(_summarize_relation(peer, relation) for relation in past),
         free_slots=count_free_mentee_slots(relations, peer.settings.mentor.mentees_max),
-        wanted=peer.settings.mentor.wanted == "auto" and not peer.home.state.get_int(OPT_OUT_KEY),
+        wanted=peer.settings.mentor.wanted == "auto"
+        and not peer.home.state.get(state_keys.MENTOR_DECLINED),
         digest=_load_onboarding_digest(peer, mentor),
     )
 
@@ -169,7 +171,10 @@ def request_mentor(peer: LocalPeer, name: str | None) -> Sent:
             "an agent"
         )
     return _send_step(
-        peer, address, build_mentor_request(beliefs), lambda: peer.home.state.delete(OPT_OUT_KEY)
+        peer,
+        address,
+        build_mentor_request(beliefs),
+        lambda: peer.home.state.delete(state_keys.MENTOR_DECLINED),
     )
 
 
@@ -195,7 +200,7 @@ def decline_mentoring(peer: LocalPeer, name: str | None) -> Sent | None:
 
     def record_refusal() -> None:
         if address is None:
-            peer.home.state.put(OPT_OUT_KEY, 1)
+            peer.home.state.put(state_keys.MENTOR_DECLINED, 1)
             return
         for role in _ROLES:
             peer.home.mentoring.put(Mentorship(address, role, "refused", peer.age_ms))

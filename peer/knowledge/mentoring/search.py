@@ -17,6 +17,7 @@ from peer.governance import policy
 from peer.governance.approval_requests import compose_automatic
 from peer.governance.authorization import Authorization, list_live_members
 from peer.governance.trusted_peers import is_trusted_name
+from peer.storage import state_keys
 from soma_protocol import DAY_MS
 from soma_protocol.mentoring import (
     MAX_AUTOMATIC_REQUESTS,
@@ -31,13 +32,12 @@ if TYPE_CHECKING:
     from peer.knowledge.beliefs import Beliefs
     from peer.storage.neighbours import Neighbour
 
-OPT_OUT_KEY = "mentor_unwanted"  # Set when the user declines to have a mentor.
 REQUEST_TEXT = "I am new here; would you be my mentor?"
 
 
 def request_mentor_if_due(peer: LocalPeer, authorization: Authorization) -> None:
     """Queue a mentoring request to the best candidate if this new peer needs a mentor."""
-    ticks = peer.home.state.get_int("tick")
+    ticks = peer.home.state.get(state_keys.TICK)
     if not _should_request_mentor(peer, authorization):
         return
     highest_tick = max(
@@ -121,12 +121,12 @@ def _should_request_mentor(peer: LocalPeer, authorization: Authorization) -> boo
     if peer.age_ms >= NEWCOMER_DAYS * DAY_MS or peer.settings.mentor.wanted != "auto":
         return False
     # An invited peer ends its first epoch at once, by replacing the invitation's key.
-    if len(peer.home.state.earlier_epochs) > peer.home.state.get_int("invited"):
+    if len(peer.home.state.earlier_epochs) > peer.home.state.get(state_keys.WAS_INVITED):
         return False  # The peer may already have asked in an earlier epoch.
     if (
         authorization.member is None
         or authorization.is_mailbox
-        or peer.home.state.get_int(OPT_OUT_KEY)
+        or peer.home.state.get(state_keys.MENTOR_DECLINED)
     ):
         return False
     return _needs_mentor(peer.home.mentoring.list_current(peer.age_ms))

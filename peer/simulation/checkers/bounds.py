@@ -18,8 +18,7 @@ from peer.simulation.parsing import (
     parse_receipt_path,
 )
 from peer.simulation.world import World
-from peer.storage.key_value import ANNOUNCED_BUNDLE_PREFIX, MEMBERS_SOURCE_PREFIX
-from peer.storage.remote_peers import PUBLISHED_MEMBERS_PREFIX
+from peer.storage import state_keys
 from soma_protocol import DAY_MS
 
 WINDOW_PAGES = 100
@@ -269,17 +268,17 @@ class QuiescenceChecker(Checker):
             )
             # A damaged page of an ended epoch cannot be repaired. Its feed is listed and the page
             # is reread until it expires (ERASE-4).
-            unread = 2 * len(instance.home.state.list_suffixes("feed:"))
+            unread = 2 * len(instance.home.state.list_suffixes(state_keys.UNREAD_FEED))
             # Once a day, a peer checks the remote member lists that it publishes or reads.
             remote_member_checks = sum(
-                len(instance.home.state.list_suffixes(prefix))
-                for prefix in (PUBLISHED_MEMBERS_PREFIX, MEMBERS_SOURCE_PREFIX)
+                len(instance.home.state.list_suffixes(family))
+                for family in (state_keys.PUBLISHED_ROSTER, state_keys.REMOTE_ROSTER_SOURCE)
             )
             remaining = self.world.drive.list_files(f"peers/{instance.name}").keys()
             expired = len(self._expirable_paths[instance.name] - remaining)
             bound = 14 + members + documents + feed + attached + unread + expired
             bound += remote_member_checks + CALLS_PER_RENEWAL * len(self._renewal_rounds)
-            bridges = instance.home.state.list_suffixes(ANNOUNCED_BUNDLE_PREFIX)
+            bridges = instance.home.state.list_suffixes(state_keys.ANNOUNCED_BUNDLE_HASH)
             if instance.name in bridges:  # It reads renewed bundles, then writes and announces one.
                 bound += len(bridges) + 2
             if calls > bound + 40 * (members - len(self.world.list_honest_members())):

@@ -328,6 +328,6 @@ class MentoringChecker(Checker):
 
     def _read_age_ms(self, instance: Instance) -> int:
         row: tuple[Any, ...] | None = instance.home.db.read_one(
-            "SELECT value FROM key_value WHERE name = 'lived_ms'"
+            "SELECT value FROM key_value WHERE name = 'age_ms'"
         )
         return 0 if row is None else int(row[0])

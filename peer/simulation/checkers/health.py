@@ -140,7 +140,9 @@ class FalseDeathChecker(Checker):
 
     def _read_last_scan(self, instance: Instance) -> object:
         """Return the time of the peer's last heartbeat scan on its own monotonic clock."""
-        return instance.home.db.read_one("SELECT value FROM key_value WHERE name = 'last_mono'")
+        return instance.home.db.read_one(
+            "SELECT value FROM key_value WHERE name = 'last_monotonic_ms'"
+        )
 
     def _check_no_recent_heartbeat(
         self, instance: Instance, observer: _Observer, name: str

@@ -11,7 +11,7 @@ from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.parsing import strip_cluster
 from peer.simulation.world import World
-from peer.storage import Home
+from peer.storage import Home, state_keys
 from soma_protocol.messages import Item
 from soma_protocol.task_messages import TaskEvent, TaskState
 
@@ -94,7 +94,7 @@ class FencingChecker(Checker):
         row = _read_task_row(instance, body.task if isinstance(body, TaskEvent) else body.task.id)
         # The first message in a new epoch makes the peer give up its tasks.
         state = instance.home.state
-        if row is None or state.get_text("task-epoch") != state.epoch:
+        if row is None or state.get(state_keys.TASK_EPOCH) != state.epoch:
             return
         if description := self._describe_if_stale(instance, item.head.author, body, row):
             self._stale[instance] = (description, row)

@@ -486,7 +486,7 @@ class FalseAccusationChecker(Checker):
         if operation != "tick" or not instance.honest:
             return
         db = instance.home.db
-        paused = db.read_one("SELECT value FROM key_value WHERE name = 'paused'")
+        paused = db.read_one("SELECT value FROM key_value WHERE name = 'pause_reason'")
         if paused is not None and instance.home.state.epoch not in instance.cloned_epochs:
             self.fail(
                 instance.name,
@@ -574,7 +574,7 @@ class WriteAheadChecker(Checker):
         heartbeat = parse_document(data)
         counters = self._read_counters(instance)
         epoch = counters.get("epoch")
-        seq = counters.get("beat_seq")
+        seq = counters.get("heartbeat_seq")
         if (
             heartbeat is None
             or heartbeat.body["epoch"] != epoch
@@ -614,4 +614,4 @@ class WriteAheadChecker(Checker):
 
     def _read_counters(self, instance: Instance) -> dict[str, Any]:
         query = "SELECT name, value FROM key_value WHERE name = ?"
-        return dict(instance.home.db.read(f"{query} UNION ALL {query}", "epoch", "beat_seq"))
+        return dict(instance.home.db.read(f"{query} UNION ALL {query}", "epoch", "heartbeat_seq"))

@@ -17,7 +17,7 @@ from peer.simulation.faults.membership import is_admitted
 from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
-from peer.storage.remote_peers import FORWARD_CURSOR_PREFIX
+from peer.storage import state_keys
 from soma_protocol import canonical, peer_documents, wire
 from soma_protocol.governance.documents import HEAD, ORDER, ROSTER, DocumentHead
 from soma_protocol.messages import (
@@ -93,13 +93,13 @@ def write_false_heartbeat(
     """
     state = attacker.home.state
     with attacker.suspend_armed_actions(), attacker.home.transaction():
-        seq = state.get_int("beat_seq") + 1
+        seq = state.get(state_keys.HEARTBEAT_SEQ) + 1
         data = peer_documents.sign_peer_document(
             falsify(build_heartbeat(attacker.get_context(), "idle", seq, False)),
             Signer(attacker.signer.seed),
         )
         if record_locally:
-            state.put_all({"beat_seq": seq, "beat": data})
+            state.put_all({state_keys.HEARTBEAT_SEQ: seq, state_keys.HEARTBEAT: data})
     write_node(
         world, get_visible_store(world, attacker), layout.heartbeat_path(attacker.name), data
     )
@@ -513,14 +513,14 @@ def inject_withheld_mail(world: World, instance: Instance, rng: SeededRng) -> st
     """
     attacker = get_or_create_attacker(world, instance) if instance.remote_identities else None
     if attacker is None or not (
-        cursors := attacker.home.state.list_suffixes(FORWARD_CURSOR_PREFIX)
+        cursors := attacker.home.state.list_suffixes(state_keys.LINK_MAIL_CURSOR)
     ):
         return None
     with attacker.suspend_armed_actions(), attacker.home.transaction():
         for source in list(cursors):
-            cursor = attacker.home.state.get_text(FORWARD_CURSOR_PREFIX + source) or ""
+            cursor = attacker.home.state.get(state_keys.LINK_MAIL_CURSOR[source]) or ""
             epoch = cursor.partition(" ")[0]
-            attacker.home.state.put(FORWARD_CURSOR_PREFIX + source, f"{epoch} {2**50}")
+            attacker.home.state.put(state_keys.LINK_MAIL_CURSOR[source], f"{epoch} {2**50}")
     return f"{attacker.name} stops relaying messages"
 
 

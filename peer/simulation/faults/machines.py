@@ -12,7 +12,7 @@ from peer.simulation.instance import Backup, Instance, StepAction
 from peer.simulation.machine import ObservedDatabase
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
-from peer.storage import Home
+from peer.storage import Home, state_keys
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import RuleError
 from soma_protocol.health_issues import HealthIssue
@@ -373,7 +373,7 @@ def _is_rollback_detectable(world: World, instance: Instance) -> bool:
     except RuleError:
         return False
     epoch = instance.home.state.epoch
-    seq = instance.home.state.get_int("beat_seq")
+    seq = instance.home.state.get(state_keys.HEARTBEAT_SEQ)
     is_newer = heartbeat.epoch == epoch and heartbeat.seq > seq
     return heartbeat.key == instance.signer.key and (is_newer or epoch in heartbeat.earlier_epochs)
 

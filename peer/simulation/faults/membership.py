@@ -13,6 +13,7 @@ from peer.simulation.faults.machines import make_kill_action, make_power_cut_act
 from peer.simulation.instance import Instance, StepAction
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
+from peer.storage import state_keys
 from soma_protocol import canonical, wire
 from soma_protocol.effect import Effect, Publish, Send
 from soma_protocol.governance.documents import ORDER, Order, find_active_halts, scope_contains
@@ -45,7 +46,7 @@ def can_leave(world: World, instance: Instance) -> bool:
 def leave_network(world: World, instance: Instance) -> bool:
     """Run `peer member leave` for a peer; return False if a drive error or a crash prevented it."""
     world.run_operation(instance, "leave", lambda: join.leave_network(instance.get_context()))
-    if not instance.home.state.get_int("left"):
+    if not instance.home.state.get(state_keys.HAS_LEFT):
         return False
     instance.is_member = False
     instance.kill_processes()
@@ -58,7 +59,9 @@ def try_admit(world: World, instance: Instance) -> object:
     If the peer's join crashed or its card (the file with its name and key) was replaced, the peer
     joins again first.
     """
-    if world.instances.get(instance.name) is not instance or instance.home.state.get_int("left"):
+    if world.instances.get(instance.name) is not instance or instance.home.state.get(
+        state_keys.HAS_LEFT
+    ):
         return True
     if instance.is_member and world.steward.admit(
         instance.name, instance.signer, reuse=instance.reuses_name
@@ -72,7 +75,7 @@ def try_admit(world: World, instance: Instance) -> object:
 
 def is_admitted(instance: Instance) -> bool:
     """Return whether a peer has written a heartbeat, which it does only once admitted."""
-    return instance.home.state.get_int("beat_seq") > 0
+    return instance.home.state.get(state_keys.HEARTBEAT_SEQ) > 0
 
 
 JOIN_CRASH_PERMILLE = 200  # The share of joins that crash.

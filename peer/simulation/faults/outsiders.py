@@ -35,6 +35,7 @@ from peer.simulation.faults.forgeries import (
 from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
+from peer.storage import state_keys
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError
 from soma_protocol.messages import Body, Insight, Note, Question
@@ -160,7 +161,9 @@ def inject_foreign_card(world: World, instance: Instance, rng: SeededRng) -> str
     """
     names = [member.name for member in world.list_members()]
     waiting = [
-        member.name for member in world.list_members() if not member.home.state.get_int("beat_seq")
+        member.name
+        for member in world.list_members()
+        if not member.home.state.get(state_keys.HEARTBEAT_SEQ)
     ]
     name = rng.choice(waiting) if waiting else rng.choice([*names, "mallory"])
     data = forge_card(world, Signer(rng.random_bytes(32)), name)

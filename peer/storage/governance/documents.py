@@ -83,7 +83,7 @@ class DocumentStore:
             " ".join(sorted(document.keys)),
         )
         # The effective documents may change, so drop the values cached from them.
-        self._db.write("DELETE FROM key_value WHERE name IN ('roster', 'free_until')")
+        self._db.write("DELETE FROM key_value WHERE name IN ('roster_cache', 'no_halt_until')")
         superseded = (
             " FROM withheld_document WHERE digest = ?1"
             " OR (type = ?2 AND scope = ?3 AND number > 0 AND number <= ?4)"

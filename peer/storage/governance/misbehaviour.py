@@ -44,7 +44,7 @@ class MisbehaviourStore:
         self._db.write(
             "INSERT OR IGNORE INTO misbehaviour (offender, kind, key, data, stored_at, day)"
             " VALUES (?, ?, ?, ?, ?, coalesce((SELECT CAST(value AS INTEGER) / ? FROM key_value"
-            " WHERE name = 'lived_ms'), 0))",
+            " WHERE name = 'age_ms'), 0))",
             offender,
             kind,
             key,

@@ -11,13 +11,13 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable
 
+from peer.storage import state_keys
 from peer.storage.database import Database
 from soma_protocol import canonical
 from soma_protocol.messages import id_of_hash
 from soma_protocol.page import ALL, erase_items
 
 MAX_ERASURES_PER_AUTHOR = 20_000  # Further erasures from another peer are ignored.
-_PURGE_PENDING_KEY = "unscrubbed"
 _INSERT_ERASURE = "INSERT OR IGNORE INTO erased_item VALUES (?, ?, ?)"
 _SET_FLAG = "INSERT OR REPLACE INTO key_value (name, value) VALUES (?, 1)"
 _CONTENT_FIELDS = ("attachments", "body", "salt")
@@ -90,7 +90,7 @@ class ErasureStore:
                 node = knowledge.get(item_id)
                 if node is not None and knowledge.erase(node.author, item_id, strip_content):
                     self._delete_private_records(item_id)
-                    self._db.write(_SET_FLAG, _PURGE_PENDING_KEY)
+                    self._db.write(_SET_FLAG, state_keys.PURGE_PENDING.name)
                     digest = hashlib.sha256(node.data).hexdigest()
                     # A bridge that forwarded the item further needs this to withdraw it too.
                     self._db.write(_INSERT_ERASURE, node.author, digest, day)
@@ -111,11 +111,18 @@ class ErasureStore:
 
     def purge_if_needed(self) -> None:
         """Overwrite recently erased content on disk. Must be called outside a transaction."""
-        if self._db.read_one("SELECT 1 FROM key_value WHERE name = ?", _PURGE_PENDING_KEY) is None:
+        if (
+            self._db.read_one(
+                "SELECT 1 FROM key_value WHERE name = ?", state_keys.PURGE_PENDING.name
+            )
+            is None
+        ):
             return
         if self._db.purge_deleted(("knowledge_fts", "mail_fts", "private_record_fts")):
             with self._db.transaction(durable=False):
-                self._db.write("DELETE FROM key_value WHERE name = ?", _PURGE_PENDING_KEY)
+                self._db.write(
+                    "DELETE FROM key_value WHERE name = ?", state_keys.PURGE_PENDING.name
+                )
 
     def _erase_content(self, author: str, item_id: str) -> None:
         """Remove a published item's content from every table. An opinion keeps its effect."""
@@ -131,7 +138,7 @@ class ErasureStore:
         )
         if was_known or row is not None:
             self._delete_private_records(item_id)
-            self._db.write(_SET_FLAG, _PURGE_PENDING_KEY)
+            self._db.write(_SET_FLAG, state_keys.PURGE_PENDING.name)
         if row is None:
             return
         row_id, data = row

@@ -12,6 +12,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.validation import validate_topics
 from peer.governance.answering import has_answering_agent
 from peer.governance.authorization import get_authorization
+from peer.storage import state_keys
 from peer.storage.tasks.rows import LOCAL_WORKERS, ResultMetadata, Task
 from peer.tasks.budgets.portions import has_local_portion, set_local_portion
 from peer.tasks.dispatch.announcements import tally_results
@@ -28,8 +29,6 @@ from soma_protocol.records import replace
 from soma_protocol.task_messages import Assignment, TaskEvent, TaskRecord
 from soma_protocol.task_records import RepositoryConfig
 from soma_protocol.tasks import BUILTIN_METHODS, SHELL, WORK_VERSION
-
-CAPACITY_KEY = "work"  # The stored `Capacity` that heartbeats advertise.
 
 
 def start_assignment(
@@ -208,9 +207,9 @@ def record_capacity(peer: LocalPeer, *, may_act: bool) -> None:
     if may_act:
         capacity = replace(get_local_capacity(peer), results=tally_results(peer))
     encoded = canonical.encode(wire.dump(capacity))
-    if peer.home.state.get_bytes(CAPACITY_KEY) != encoded:
+    if peer.home.state.get(state_keys.CAPACITY) != encoded:
         with peer.home.transaction(durable=False):
-            peer.home.state.put(CAPACITY_KEY, encoded)
+            peer.home.state.put(state_keys.CAPACITY, encoded)
 
 
 def get_local_capacity(peer: LocalPeer, *, is_own_task: bool = False) -> Capacity:

@@ -10,10 +10,10 @@ from contextlib import suppress
 
 from peer.core.local_peer import LocalPeer
 from peer.platform.sleep import SleepInhibitor, is_inhibitor_installed
+from peer.storage import state_keys
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HomeError
 
-_REFUSAL_KEY = "awake-refused"  # The Unix time in milliseconds of the system's last refusal.
 _RETRY_INTERVAL_MS = HOUR_MS
 
 
@@ -21,7 +21,7 @@ def is_awake_worker_needed(peer: LocalPeer) -> bool:
     """Return whether it is worth starting a worker only to keep the machine awake."""
     if not _should_stay_awake(peer) or not is_inhibitor_installed():
         return False
-    refused_ms = int(peer.home.state.get_text(_REFUSAL_KEY) or 0)
+    refused_ms = peer.home.state.get(state_keys.INHIBITOR_REFUSED_AT)
     return not 0 <= peer.clock.wall_ms() - refused_ms < _RETRY_INTERVAL_MS
 
 
@@ -35,7 +35,7 @@ def update_inhibitor(peer: LocalPeer, inhibitor: SleepInhibitor) -> bool:
         return True
     if is_awake_worker_needed(peer):  # Otherwise every tick would start a worker to try again.
         with suppress(HomeError), peer.home.transaction(durable=False):
-            peer.home.state.put(_REFUSAL_KEY, str(peer.clock.wall_ms()))
+            peer.home.state.put(state_keys.INHIBITOR_REFUSED_AT, peer.clock.wall_ms())
     return False
 
 

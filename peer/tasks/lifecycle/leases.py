@@ -10,6 +10,7 @@ from collections.abc import Mapping
 
 from peer.core.clock import read_clock
 from peer.core.local_peer import LocalPeer
+from peer.storage import state_keys
 from peer.storage.neighbours import Neighbour
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import transitions
@@ -19,8 +20,6 @@ from soma_protocol.peer_documents import Capacity
 MIN_LEASE_MS = 30 * 60_000
 HEARTBEATS_PER_LEASE = 3
 _CROSS_CLUSTER_LEASE_MS = 7 * DAY_MS
-OWN_EPOCH_KEY = "task-epoch"  # The epoch in which this peer last handled tasks.
-_LEASE_AGES_KEY = "silent"  # Stored in existing databases; do not rename without a migration.
 
 
 def lease_duration_ms(peer: LocalPeer, neighbour: Neighbour | None, name: str = "") -> int:
@@ -67,7 +66,7 @@ def is_lost_epoch(peer: LocalPeer, epoch: str | None) -> bool:
 
 def is_stale_coordinator(peer: LocalPeer) -> bool:
     """Return whether this peer has a new epoch, and no tick has given up other peers' tasks yet."""
-    is_new_epoch = is_lost_epoch(peer, peer.home.state.get_text(OWN_EPOCH_KEY))
+    is_new_epoch = is_lost_epoch(peer, peer.home.state.get(state_keys.TASK_EPOCH))
     return is_new_epoch and bool(peer.home.tasks.list_coordinated_for_others())
 
 
@@ -96,7 +95,7 @@ def expire_leases(peer: LocalPeer) -> list[str]:
         neighbour = neighbours.get(peer.short_name(task.assignee or ""))
         is_held = task.lease_id in get_advertised_capacity(neighbour).leases
         renewals[task.lease_id] = (neighbour, is_held)
-    ages = update_ages(peer, _LEASE_AGES_KEY, renewals) if tasks else {}
+    ages = update_ages(peer, state_keys.WORKER_LEASE_AGES, renewals) if tasks else {}
     reports = []
     for task in tasks:
         name = peer.short_name(task.assignee or "")
@@ -116,7 +115,7 @@ def expire_leases(peer: LocalPeer) -> list[str]:
 
 
 def update_ages(
-    peer: LocalPeer, key: str, renewals: Mapping[str, tuple[Neighbour | None, bool]]
+    peer: LocalPeer, key: state_keys.BytesKey, renewals: Mapping[str, tuple[Neighbour | None, bool]]
 ) -> dict[str, int]:
     """Return the milliseconds since a new heartbeat last renewed each of some leases.
 
@@ -130,15 +129,15 @@ def update_ages(
     """
     state = peer.home.state
     now = read_clock(peer.clock)
-    stored = canonical.decode(state.get_bytes(key) or b'{"mono":0,"of":{}}')
+    stored = canonical.decode(state.get(key) or b'{"monotonic_ms":0,"ages":{}}')
     # The monotonic clock restarts at boot, so the difference can be negative.
-    elapsed_ms = min(abs(now.monotonic_ms - stored["mono"]), peer.next_tick_ms)
+    elapsed_ms = min(abs(now.monotonic_ms - stored["monotonic_ms"]), peer.next_tick_ms)
     ages = dict[str, tuple[int, str]]()
     for lease_id, (neighbour, is_held) in renewals.items():
         heartbeat = f"{neighbour.epoch}:{neighbour.seq}" if neighbour else ""
-        age_ms, last_heartbeat = stored["of"].get(lease_id, (-elapsed_ms, ""))
+        age_ms, last_heartbeat = stored["ages"].get(lease_id, (-elapsed_ms, ""))
         is_renewed = is_held and heartbeat != last_heartbeat
         ages[lease_id] = (0 if is_renewed else age_ms + elapsed_ms, heartbeat)
     with peer.home.transaction(durable=False):
-        state.put(key, canonical.encode({"mono": now.monotonic_ms, "of": ages}))
+        state.put(key, canonical.encode({"monotonic_ms": now.monotonic_ms, "ages": ages}))
     return {lease_id: age_ms for lease_id, (age_ms, _) in ages.items()}

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
-
-_SIGNER_PREFIX = "task-signer:"  # Followed by a full address, a space and a key.
+from peer.storage import state_keys
 
 
 def is_stolen_key(peer: LocalPeer, address: str, key: str) -> bool:
@@ -30,16 +29,16 @@ def describe_stolen_key(peer: LocalPeer, address: str) -> str:
 
 def record_signer(peer: LocalPeer, address: str, key: str) -> None:
     """Remember that a member's key signed a task message. Call inside a transaction."""
-    peer.home.state.put(f"{_SIGNER_PREFIX}{address} {key}", 1)
+    peer.home.state.put(state_keys.TASK_SIGNER[f"{address} {key}"], 1)
 
 
 def list_stolen_signers(peer: LocalPeer) -> list[tuple[str, str]]:
     """Return the address and key of each recorded signer whose key now counts as stolen."""
-    signers = map(str.split, peer.home.state.list_suffixes(_SIGNER_PREFIX))
+    signers = map(str.split, peer.home.state.list_suffixes(state_keys.TASK_SIGNER))
     return [(address, key) for address, key in signers if is_stolen_key(peer, address, key)]
 
 
 def forget_signer(peer: LocalPeer, address: str, key: str) -> None:
     """Stop tracking a key whose tasks have ended."""
     with peer.home.db.atomic():
-        peer.home.state.delete(f"{_SIGNER_PREFIX}{address} {key}")
+        peer.home.state.delete(state_keys.TASK_SIGNER[f"{address} {key}"])

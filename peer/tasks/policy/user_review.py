@@ -13,10 +13,9 @@ from typing import Literal, NamedTuple
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.governance.authorization import get_authorization
+from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
 from peer.tasks.policy.permissions import list_involved_peers
-
-_STATE_KEY = "user-reviews"
 
 ReviewedCommits = Mapping[str, Sequence[str]]  # By task ID.
 
@@ -116,10 +115,12 @@ def _load_reviews(peer: LocalPeer) -> dict[str, _Review]:
     store = peer.home.tasks
     return {
         task_id: _Review(*fields)
-        for task_id, fields in json.loads(peer.home.state.get_text(_STATE_KEY) or "{}").items()
+        for task_id, fields in json.loads(
+            peer.home.state.get(state_keys.USER_REVIEWS) or "{}"
+        ).items()
         if store.exists(task_id) and not store.get(task_id).is_merged
     }
 
 
 def _store_reviews(peer: LocalPeer, reviews: Mapping[str, _Review]) -> None:
-    peer.home.state.put(_STATE_KEY, json.dumps(reviews))
+    peer.home.state.put(state_keys.USER_REVIEWS, json.dumps(reviews))

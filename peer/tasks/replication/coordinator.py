@@ -12,6 +12,7 @@ from collections.abc import Sequence
 
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
+from peer.storage import state_keys
 from peer.storage.tasks.rows import (
     HELD,
     LOCAL_PEER,
@@ -33,7 +34,6 @@ from soma_protocol.records import project, replace
 from soma_protocol.task_messages import TaskEvent, TaskSubmission
 from soma_protocol.tasks import State
 
-_BATCH_KEY_PREFIX = "batch:"  # Followed by a submitter: the items of its incomplete batches.
 _MAX_INCOMPLETE_BATCHES = 4
 _PROGRESS_ACTIONS = ("note", "hold", "start")
 _FINAL_ACTIONS = ("result", "question", "error", "give-up", "refuse", "decline")
@@ -47,8 +47,8 @@ def receive_submission(peer: LocalPeer, item: Item, submission: TaskSubmission) 
         The reason if the batch was refused, otherwise None.
     """
     submitter = item.head.author
-    key = _BATCH_KEY_PREFIX + submitter
-    batches: dict[str, list[str]] = json.loads(peer.home.state.get_text(key) or "{}")
+    key = state_keys.INCOMPLETE_BATCHES[submitter]
+    batches: dict[str, list[str]] = json.loads(peer.home.state.get(key) or "{}")
     earlier_ids = batches.pop(submission.batch, [])
     is_complete = len(earlier_ids) + 1 >= submission.size
     if not is_complete:

@@ -12,6 +12,7 @@ import re
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.governance.authorization import get_authorization
+from peer.storage import state_keys
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import LOCAL_PEER, UNASSIGNED, Task, TaskChanges
@@ -25,7 +26,6 @@ from soma_protocol.names import address_pattern
 from soma_protocol.records import replace
 from soma_protocol.task_messages import TaskEvent, TaskRecord, TaskState
 
-_EARLY_TERMS_KEY_PREFIX = "terms:"  # Followed by a submitter: new terms of tasks not known here.
 _MAX_EARLY_TERMS = 500
 _MAX_COUNTER_STEP = 2**16  # Between two records. A counter at its limit could never be raised.
 
@@ -162,8 +162,8 @@ def _confirm_commands(peer: LocalPeer, task: Task, message: TaskState) -> None:
     peer.home.tasks.update(task.row_id, pending_commands=tuple(pending))
     if task.revision < 0:  # The commands may have overtaken the submission.
         submissions.send_pending_commands(peer, peer.home.tasks.get_by_row_id(task.row_id))
-    key = submissions.EPOCH_KEY_PREFIX + task.coordinator
-    if peer.home.state.get_text(key) is None:
+    key = state_keys.COORDINATOR_EPOCH[task.coordinator]
+    if peer.home.state.get(key) is None:
         peer.home.state.put(key, message.epoch)
 
 
@@ -217,7 +217,7 @@ def begin_term(peer: LocalPeer, submitter: str, event: TaskEvent) -> str | None:
         terms = _load_early_terms(peer, submitter)
         if get_authorization(peer).admits(submitter) and event.term > terms.get(event.task, [0])[0]:
             latest = [*terms.items(), (event.task, (event.term, coordinator))][-_MAX_EARLY_TERMS:]
-            peer.home.state.put(_EARLY_TERMS_KEY_PREFIX + submitter, json.dumps(dict(latest)))
+            peer.home.state.put(state_keys.EARLY_TERMS[submitter], json.dumps(dict(latest)))
         return None
     task = store.get(event.task)
     if task.submitter != submitter:
@@ -259,7 +259,7 @@ def abandon_task(peer: LocalPeer, task: Task, coordinator: str, term: int, reaso
 
 
 def _load_early_terms(peer: LocalPeer, submitter: str) -> dict[str, tuple[int, str]]:
-    return dict(json.loads(peer.home.state.get_text(_EARLY_TERMS_KEY_PREFIX + submitter) or "{}"))
+    return dict(json.loads(peer.home.state.get(state_keys.EARLY_TERMS[submitter]) or "{}"))
 
 
 def handle_denial(peer: LocalPeer, task: Task, event: TaskEvent) -> None:

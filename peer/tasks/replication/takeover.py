@@ -14,6 +14,7 @@ from peer.core.task_environment import is_called_by_agent
 from peer.governance.authorization import get_authorization
 from peer.governance.squads import list_squad_members
 from peer.mail.recipients import resolve_recipient
+from peer.storage import state_keys
 from peer.storage.tasks.rows import LOCAL_PEER, LOCAL_WORKERS, Task
 from peer.tasks.budgets.portions import set_local_portion
 from peer.tasks.dispatch import assign
@@ -27,8 +28,6 @@ from soma_protocol.records import replace
 from soma_protocol.task_messages import TaskEvent
 from soma_protocol.tasks import State
 
-_SILENCE_KEY = "coordinator-silence"
-_RESIGNED_KEY_PREFIX = "resigned:"  # Followed by a coordinator: the highest term that it knows.
 _MAX_RESIGNED_TERM = 2**39  # Half the range of a term, so that the tasks can still be moved.
 _ACTIVE_STATES: tuple[State, ...] = (
     "submitted",
@@ -270,10 +269,8 @@ def record_resignation(peer: LocalPeer, task: Task, known_term: int) -> None:
     if not _select_movable(peer, [task]):
         peer.home.tasks.update(task.row_id, pending_commands=())
         return
-    key = _RESIGNED_KEY_PREFIX + task.coordinator
-    peer.home.state.put(
-        key, max(peer.home.state.get_int(key), min(known_term, _MAX_RESIGNED_TERM), 1)
-    )
+    key = state_keys.RESIGNED_TERM[task.coordinator]
+    peer.home.state.put(key, max(peer.home.state.get(key), min(known_term, _MAX_RESIGNED_TERM), 1))
 
 
 def check_own_epoch(peer: LocalPeer) -> None:
@@ -283,13 +280,13 @@ def check_own_epoch(peer: LocalPeer) -> None:
     coordinates them, and otherwise their coordinators are asked for the current records.
     """
     state = peer.home.state
-    known_epoch = state.get_text(leases.OWN_EPOCH_KEY)
+    known_epoch = state.get(state_keys.TASK_EPOCH)
     if known_epoch == state.task_epoch:
         return
     may_send = get_authorization(peer).may_act
     with peer.home.db.atomic(durable=True):
         if known_epoch is None or may_send:
-            state.put(leases.OWN_EPOCH_KEY, state.task_epoch)
+            state.put(state_keys.TASK_EPOCH, state.task_epoch)
         if known_epoch is None:
             return
         for task in peer.home.tasks.list_coordinated_for_others():
@@ -339,9 +336,11 @@ def supervise_coordinators(peer: LocalPeer) -> list[str]:
         elif any(_needs_coordinator(task) and task.options.squad for task in tasks):
             neighbour = neighbours.get(peer.short_name(address))
             renewals[address] = (neighbour, neighbour is not None and neighbour.state != "halted")
-    if not renewals and not peer.home.state.get_bytes(_SILENCE_KEY):
+    if not renewals and not peer.home.state.get(state_keys.COORDINATOR_LEASE_AGES):
         return reports
-    for address, age_ms in leases.update_ages(peer, _SILENCE_KEY, renewals).items():
+    for address, age_ms in leases.update_ages(
+        peer, state_keys.COORDINATOR_LEASE_AGES, renewals
+    ).items():
         name = peer.short_name(address)
         is_removed = "@" not in name and not get_authorization(peer).admits(address)
         if is_removed or age_ms > leases.lease_duration_ms(peer, neighbours.get(name), name):
@@ -351,7 +350,7 @@ def supervise_coordinators(peer: LocalPeer) -> list[str]:
             reports.append(f"{name} has stopped coordinating; this peer took over your tasks")
     if not renewals:
         with peer.home.transaction(durable=False):
-            peer.home.state.delete(_SILENCE_KEY)
+            peer.home.state.delete(state_keys.COORDINATOR_LEASE_AGES)
     return reports
 
 
@@ -364,15 +363,15 @@ def _resubmit_if_lost(peer: LocalPeer, address: str, tasks: Sequence[Task]) -> s
     """Submit the user's tasks again if their coordinator has a new epoch or has resigned."""
     state = peer.home.state
     neighbour = peer.home.neighbours.all().get(peer.short_name(address))
-    known_epoch = state.get_text(submissions.EPOCH_KEY_PREFIX + address)
+    known_epoch = state.get(state_keys.COORDINATOR_EPOCH[address])
     kept_epoch = leases.get_advertised_capacity(neighbour).epoch
     is_reset = neighbour is not None and known_epoch not in (None, neighbour.epoch, kept_epoch)
-    known_term = state.get_int(_RESIGNED_KEY_PREFIX + address)
+    known_term = state.get(state_keys.RESIGNED_TERM[address])
     if not is_reset and not known_term:
         return None
     with peer.home.transaction():
-        state.delete(submissions.EPOCH_KEY_PREFIX + address)
-        state.delete(_RESIGNED_KEY_PREFIX + address)
+        state.delete(state_keys.COORDINATOR_EPOCH[address])
+        state.delete(state_keys.RESIGNED_TERM[address])
         movable = _select_movable(peer, tasks)
         hand_over(peer, movable, address, known_term)
     name = peer.short_name(address)

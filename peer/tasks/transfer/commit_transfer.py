@@ -26,6 +26,7 @@ from peer.git.bundles import Bundle
 from peer.git.mirror import StagingRepository, TaskMirror, open_staging_repository
 from peer.git.rules import GitRules
 from peer.mail.attachments import AttachmentSource
+from peer.storage import state_keys
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.transfers import Channel, PendingTransfer, SentBundle
@@ -46,8 +47,6 @@ _BUNDLE_PREFIX = "commits/"  # Followed by a name for the bundle, a slash and th
 _MIN_REUSED_BYTES = 256 << 10  # Smaller bundles are merged into the next one, to save attachments.
 _FOLDER = "transfers"  # In the identity's directory: the lock and the staging repository.
 _REFS = "refs/transfers/"
-_REQUESTED_KEY_PREFIX = "commits-requested:"  # The home's age in ms at a channel's open request.
-_RESENT_KEY_PREFIX = "commits-resent:"  # A day, and the number of a channel's responses on it.
 _REQUEST_INTERVAL_MS = HOUR_MS
 _MAX_DAILY_RESPONSES = 4
 
@@ -250,9 +249,9 @@ def record_shared_commits(
 
 def request_commits(peer: LocalPeer, channel: Channel) -> SomaError:
     """Ask another peer for all commits of a channel, and return the error to raise meanwhile."""
-    key = _REQUESTED_KEY_PREFIX + channel.key
+    key = state_keys.COMMIT_REQUEST_AGE_MS[channel.key]
     with peer.home.transaction():
-        requested_ms = peer.home.state.get_int(key)
+        requested_ms = peer.home.state.get(key)
         is_due = not requested_ms or peer.age_ms - requested_ms >= _REQUEST_INTERVAL_MS
         if is_due:
             peer.home.state.put(key, max(peer.age_ms, 1))
@@ -279,7 +278,7 @@ def handle_commits_message(peer: LocalPeer, item: Item) -> str | None:
     state = peer.home.state
     channel = Channel(item.head.author, body.coordinator, body.submitter, body.repository)
     transfer = PendingTransfer(item.id, item.head.author, "request", channel)
-    if body.is_response and state.get_int(_REQUESTED_KEY_PREFIX + channel.key):
+    if body.is_response and state.get(state_keys.COMMIT_REQUEST_AGE_MS[channel.key]):
         # The request stays open until the response has been imported, so that it is not repeated.
         transfer = transfer._replace(purpose="response", attachments=item.head.attachments)
     elif body.is_response or not _count_response(peer, channel):
@@ -292,8 +291,8 @@ def handle_commits_message(peer: LocalPeer, item: Item) -> str | None:
 def _count_response(peer: LocalPeer, channel: Channel) -> bool:
     """Count a response to a request for commits, and return whether it may be sent."""
     state = peer.home.state
-    key = _RESENT_KEY_PREFIX + channel.key
-    day, count = map(int, (state.get_text(key) or "0 0").split())
+    key = state_keys.COMMIT_RESENDS[channel.key]
+    day, count = map(int, (state.get(key) or "0 0").split())
     count = count + 1 if day == state.age_days else 1
     if count > _MAX_DAILY_RESPONSES or not peer.home.transfers.list_commits(channel):
         return False
@@ -303,7 +302,7 @@ def _count_response(peer: LocalPeer, channel: Channel) -> bool:
 
 def close_request(peer: LocalPeer, channel: Channel) -> None:
     """Record that a request for commits has been answered. Must be called inside a transaction."""
-    peer.home.state.delete(_REQUESTED_KEY_PREFIX + channel.key)
+    peer.home.state.delete(state_keys.COMMIT_REQUEST_AGE_MS[channel.key])
 
 
 def resend_commits(

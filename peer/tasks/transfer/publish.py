@@ -16,6 +16,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.governance.authorization import get_authorization
 from peer.mail.encryption import find_encryption_key
+from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.portions import get_reserved_portion
 from peer.tasks.lifecycle import leases, transitions, updates
@@ -29,8 +30,6 @@ from soma_protocol.task_messages import Assignment, SharedMetadata, TaskState
 
 THROTTLE_PAGES = limits.stream_pages_unreceipted_max // 2
 THROTTLED_INTERVAL_MS = 30 * 60_000
-_LAST_SENT_KEY_PREFIX = "published:"  # Followed by an address.
-_AWAITING_ENCRYPTION_KEY = "awaiting-encryption"  # Task IDs, separated by spaces.
 _MAX_CONTEXT_FILES = 50
 
 
@@ -62,11 +61,11 @@ def list_due_records(peer: LocalPeer) -> list[tuple[Task, str]]:
 
 
 def _list_awaiting_encryption(peer: LocalPeer) -> set[str]:
-    return set((peer.home.state.get_text(_AWAITING_ENCRYPTION_KEY) or "").split())
+    return set((peer.home.state.get(state_keys.TASKS_AWAITING_ENCRYPTION) or "").split())
 
 
 def _store_awaiting_encryption(peer: LocalPeer, task_ids: set[str]) -> None:
-    peer.home.state.put(_AWAITING_ENCRYPTION_KEY, " ".join(sorted(task_ids)))
+    peer.home.state.put(state_keys.TASKS_AWAITING_ENCRYPTION, " ".join(sorted(task_ids)))
 
 
 def _revise_incomplete_records(peer: LocalPeer) -> None:
@@ -89,7 +88,7 @@ def _may_send_to(peer: LocalPeer, address: str) -> bool:
         return True
     if open_pages >= limits.stream_pages_unreceipted_max:
         return False
-    elapsed_ms = peer.clock.wall_ms() - peer.home.state.get_int(_LAST_SENT_KEY_PREFIX + address)
+    elapsed_ms = peer.clock.wall_ms() - peer.home.state.get(state_keys.RECORDS_SENT_AT[address])
     return abs(elapsed_ms) >= THROTTLED_INTERVAL_MS or not peer.home.tasks.has_active_task()
 
 
@@ -134,7 +133,7 @@ def _send_record(peer: LocalPeer, task: Task, address: str, *, may_pack: bool) -
             return False
         updates.send_update(peer, address, message, files=files)
         peer.home.task_sync.subscribe(task.row_id, address, task.revision)
-        peer.home.state.put(_LAST_SENT_KEY_PREFIX + address, peer.clock.wall_ms())
+        peer.home.state.put(state_keys.RECORDS_SENT_AT[address], peer.clock.wall_ms())
         if message.assignment is not None:
             peer.home.tasks.mark_notes_delivered(peer.home.tasks.list_notes(task, undelivered=True))
     return True

@@ -13,6 +13,7 @@ from typing import Any
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.governance.authorization import get_authorization
+from peer.storage import state_keys
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import UNASSIGNED, PendingCommand, Task
 from peer.tasks.budgets import limits
@@ -25,8 +26,6 @@ from soma_protocol.records import project, replace
 from soma_protocol.task_messages import MAX_BATCH_TASKS, TaskEvent, TaskSubmission
 from soma_protocol.task_records import MergeQueueState
 from soma_protocol.tasks import State
-
-EPOCH_KEY_PREFIX = "coordinator-epoch:"  # Followed by a coordinator: the epoch that has our tasks.
 
 
 def mark_submitted(peer: LocalPeer, task: Task, coordinator: str, state: State = "waiting") -> None:
@@ -145,12 +144,12 @@ def _record_epoch(
     peer: LocalPeer, coordinator: str, epoch: str | None, new_ids: Container[str]
 ) -> None:
     """Store a coordinator's epoch, unless earlier tasks were sent to it in another one."""
-    key = EPOCH_KEY_PREFIX + coordinator
+    key = state_keys.COORDINATOR_EPOCH[coordinator]
     has_earlier_tasks = any(
         task.coordinator == coordinator and task.id not in new_ids
         for task in peer.home.tasks.list_own_replicas()
     )
-    if epoch is not None and not (has_earlier_tasks and peer.home.state.get_text(key)):
+    if epoch is not None and not (has_earlier_tasks and peer.home.state.get(key)):
         peer.home.state.put(key, epoch)
 
 

@@ -17,6 +17,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.core.text import one_line
 from peer.sandbox.ports import CAN_FORWARD_PORTS
+from peer.storage import state_keys
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.workspace.repo_config import CONFIG_FILE, find_host_problem, find_port_problem
@@ -26,7 +27,6 @@ from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import record, replace
 from soma_protocol.tasks import ReasonCode
 
-_APPROVAL_PREFIX = "access:"  # Followed by the repository's key.
 _ID_CHARS = 16
 _COMMAND = "peer task allow"
 
@@ -108,7 +108,7 @@ def find_attempt_blocker(peer: LocalPeer, task: Task) -> AccessBlocker | None:
 
 def list_access_requests(peer: LocalPeer) -> list[AccessRequest]:
     """Return the approved requests, then the pending ones."""
-    keys = peer.home.state.list_suffixes(_APPROVAL_PREFIX)
+    keys = peer.home.state.list_suffixes(state_keys.ACCESS_APPROVAL)
     approvals = [approval for key in keys if (approval := _load_approval(peer, key))]
     requests = [_build_request(peer, queue) for queue in peer.home.merge_queues.list_all()]
     pending = {request.id: request for request in requests if not request.is_approved}
@@ -133,7 +133,7 @@ def decide_access(peer: LocalPeer, request_id: str, *, is_approved: bool) -> Acc
                 f"no repository has the request {one_line(request_id, 40)}; list the current"
                 " requests with `peer task allow`"
             )
-        key = f"{_APPROVAL_PREFIX}{request.key}"
+        key = state_keys.ACCESS_APPROVAL[request.key]
         if is_approved:
             approval = [request.id, request.origin, list(request.hosts), list(request.ports)]
             peer.home.state.put(key, canonical.encode({"request": approval}))
@@ -204,7 +204,7 @@ def _build_request(peer: LocalPeer, queue: MergeQueue) -> AccessRequest:
 
 
 def _load_approval(peer: LocalPeer, key: str) -> AccessRequest | None:
-    stored = peer.home.state.get_bytes(f"{_APPROVAL_PREFIX}{key}")
+    stored = peer.home.state.get(state_keys.ACCESS_APPROVAL[key])
     if stored is None:
         return None
     request_id, origin, hosts, ports = canonical.decode(stored)["request"]

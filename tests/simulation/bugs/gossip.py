@@ -23,7 +23,7 @@ BUGS = (
         (
             Edit(
                 "peer.gossip.forward:_queue_new_items",
-                'if home.state.get_text(f"{cursor_key}:epoch") == epoch:',
+                "if home.state.get(epoch_key) == epoch:",
                 "if epoch:",
             ),
         ),

@@ -98,8 +98,8 @@ BUGS = (
         (
             Edit(
                 "peer.delivery.write_heartbeat:publish_heartbeat",
-                'state.get_int("beat_seq") + 1',
-                'state.get_int("tick")',
+                "state.get(state_keys.HEARTBEAT_SEQ) + 1",
+                "state.get(state_keys.TICK)",
             ),
         ),
     ),

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from peer.simulation.faulty_share import Killed
-from peer.storage import Home, create_home
+from peer.storage import Home, create_home, state_keys
 from peer.storage.database import Database
 from soma_protocol.governance.verify import StewardDocument
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows
@@ -57,7 +57,7 @@ def make_home(
     home = create_home(":memory:", random_bytes)
     with home.transaction():
         home.documents.save(root, now_ms)
-        home.state.put("marker", marker)
+        home.state.put(state_keys.NETWORK_MARKER, marker)
     return home
 
 

@@ -83,7 +83,7 @@ def backdate_last_tick(file: Path, offset_ms: int) -> None:
     """Move the start time of the last tick into the past."""
     with open_database(file) as database:
         database.execute(
-            "UPDATE key_value SET value = value - ? WHERE name = 'tick_began'", [offset_ms]
+            "UPDATE key_value SET value = value - ? WHERE name = 'tick_started_at'", [offset_ms]
         )
 
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from peer.storage import statistics
+from peer.storage import state_keys, statistics
 from peer.storage.problems import Problem, ProblemKind
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Severity
@@ -45,19 +45,14 @@ def get_earlier_epochs(owner: HomeOwner) -> tuple[str, ...]:
     return _get_home(owner).state.earlier_epochs
 
 
-def get_text(owner: HomeOwner, name: str) -> str | None:
-    """Return the value of a key as text, or None."""
-    return _get_home(owner).state.get_text(name)
+def get_value(owner: HomeOwner, key: state_keys.IntKey | state_keys.TextKey) -> Any:
+    """Return the value of a key."""
+    return _get_home(owner).state.get(key)
 
 
-def get_int(owner: HomeOwner, name: str) -> int:
-    """Return the value of a key as an integer, or 0."""
-    return _get_home(owner).state.get_int(name)
-
-
-def list_key_suffixes(owner: HomeOwner, prefix: str) -> list[str]:
-    """Return the remainders of all keys that start with a prefix."""
-    return _get_home(owner).state.list_suffixes(prefix)
+def list_key_suffixes(owner: HomeOwner, family: state_keys.KeyFamily[Any]) -> list[str]:
+    """Return the suffixes of a family's stored keys."""
+    return _get_home(owner).state.list_suffixes(family)
 
 
 def list_keys(owner: ReadableHome) -> list[str]:
@@ -65,26 +60,23 @@ def list_keys(owner: ReadableHome) -> list[str]:
     return [name for (name,) in _read_rows(owner, "SELECT name FROM key_value")]
 
 
-def set_value(owner: HomeOwner, name: str, value: str | int | bytes | None) -> None:
+def set_value(owner: HomeOwner, key: state_keys.Key[Any], value: str | int | bytes | None) -> None:
     """Set a key, or delete it if the value is None."""
     home = _get_home(owner)
     with home.db.atomic():
-        if value is None:
-            home.state.delete(name)
-        else:
-            home.state.put(name, value)
+        home.state.put_all({key: value})
 
 
 def get_pause_reason(owner: ReadableHome) -> str | None:
     """Return the reason why the peer paused itself, or None if it is running."""
-    for (reason,) in _read_rows(owner, "SELECT value FROM key_value WHERE name = 'paused'"):
+    for (reason,) in _read_rows(owner, "SELECT value FROM key_value WHERE name = 'pause_reason'"):
         return str(reason)
     return None
 
 
 def pause_peer(owner: HomeOwner, reason: str) -> None:
     """Pause the peer with a reason."""
-    set_value(owner, "paused", reason)
+    set_value(owner, state_keys.PAUSE_REASON, reason)
 
 
 def list_problems(owner: HomeOwner) -> list[Problem]:

@@ -1,0 +1,256 @@
+"""Every key of the key-value table, with its type, under the package that owns it.
+
+Other packages may read a key, but only its owner decides the format. A *flag* is 1 when set. A
+*stamp* summarises the inputs of some work, which is skipped while they are unchanged. Names that
+end in `_at` are wall-clock times in milliseconds, and `_day` and `_age_ms` give the home's age.
+A few SQL statements, such as those of the fast hook, name a key directly.
+"""
+
+from __future__ import annotations
+
+from typing import Any, ClassVar, Generic, TypeVar
+
+T = TypeVar("T")
+KeyT = TypeVar("KeyT", bound="Key[Any]")
+
+
+class Key(Generic[T]):
+    """The name of a stored value, which is read as `T`."""
+
+    stored_type: ClassVar[type]
+    default: ClassVar[int | None] = None
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+
+
+class IntKey(Key[int]):
+    """An integer, which is 0 if absent."""
+
+    stored_type = int
+    default = 0
+
+
+class TextKey(Key[str | None]):
+    """A text, which is None if absent."""
+
+    stored_type = str
+
+
+class BytesKey(Key[bytes | None]):
+    """A byte string, which is None if absent."""
+
+    stored_type = bytes
+
+
+class KeyFamily(Generic[KeyT]):
+    """Keys of one type, such as one for each peer. `family[suffix]` is stored as `NAME:SUFFIX`."""
+
+    def __init__(self, key_type: type[KeyT], name: str) -> None:
+        self._key_type = key_type
+        self.prefix = f"{name}:"
+
+    def __getitem__(self, suffix: str) -> KeyT:
+        """Return the key for one suffix."""
+        return self._key_type(self.prefix + suffix)
+
+
+# Owned by peer.storage.
+EPOCH = TextKey("epoch")
+EARLIER_EPOCHS = TextKey("earlier_epochs")  # Separated by spaces, oldest first.
+PURGE_PENDING = IntKey("purge_pending")  # A flag: erased text may still be in the file.
+COUNTER = KeyFamily(IntKey, "counter")  # By counter name.
+REMOTE_PEER = KeyFamily(TextKey, "remote_peer")  # By address: a `RemotePeer`.
+
+# Owned by peer.membership.
+NETWORK_MARKER = BytesKey("network_marker")  # A copy of NETWORK.json.
+WAS_INVITED = IntKey("was_invited")  # A flag.
+USES_INVITATION_KEY = IntKey("uses_invitation_key")  # A flag.
+HAS_LEFT = IntKey("has_left")  # A flag.
+EXPORTED_AT = IntKey("exported_at")  # When the identity was moved to another machine.
+
+# Owned by peer.tick and peer.daemon.
+TICK = IntKey("tick")  # The number of the latest tick.
+TICK_STARTED_AT = IntKey("tick_started_at")
+TICK_ENDED_AT = IntKey("tick_ended_at")
+TICK_REPORT = BytesKey("tick_report")
+LAST_TICK_AT = IntKey("last_tick_at")  # Unlike `TICK_ENDED_AT`, also set by a failed tick.
+LAST_TICK_DURATION_MS = IntKey("last_tick_duration_ms")
+LAST_TICK_RESULT = TextKey("last_tick_result")
+LAST_TICK_ERROR = TextKey("last_tick_error")
+LAST_SUCCESS_AT = IntKey("last_success_at")
+LAST_SCHEDULE_SLOT = TextKey("last_schedule_slot")  # A local time.
+LAST_RETENTION_DAY = IntKey("last_retention_day")
+FEED_EXTRA_PAGES = IntKey("feed_extra_pages")  # Allowed beyond the limit, for lasting items.
+ENGINES_STAMP = TextKey("engines_stamp")  # Without it, an idle tick searches for engines.
+HAS_APPLICATION_HANDLERS = IntKey("has_application_handlers")  # As of the last tick.
+QUESTION_FOLLOW_UP = TextKey("question_follow_up")  # The last one's stamp, time and delay.
+QUESTION_SEARCH_CURSOR = IntKey("question_search_cursor")  # A node's row id.
+HAS_REGIONAL_VOTES = IntKey("has_regional_votes")  # A flag.
+REGIONAL_VOTES_STAMP = TextKey("regional_votes_stamp")
+
+# Owned by peer.health. The clocks are as of the last tick.
+AGE_MS = IntKey("age_ms")
+LAST_WALL_MS = IntKey("last_wall_ms")
+LAST_MONOTONIC_MS = IntKey("last_monotonic_ms")
+LAST_BOOT_ID = TextKey("last_boot_id")
+DEFERRED_PEERS = TextKey("deferred_peers")  # Unresponsive peers that are not yet reported.
+DEFERRAL_CHECKS_LEFT = IntKey("deferral_checks_left")
+
+# Owned by peer.delivery: the local peer.
+SIGNING_KEY = TextKey("signing_key")  # The public key, once it has been rotated.
+KEY_FILES_PENDING = IntKey("key_files_pending")  # A flag: a rotation has yet to update them.
+FORMER_KEY_EPOCHS = TextKey("former_key_epochs")  # The epochs that earlier keys signed.
+INVITATION_EPOCH = TextKey("invitation_epoch")  # Set if it ended only to replace its key.
+PAUSE_REASON = TextKey("pause_reason")
+HEARTBEAT = BytesKey("heartbeat")  # The last one that was signed.
+HEARTBEAT_SEQ = IntKey("heartbeat_seq")
+RECEIPTS_DUE = IntKey("receipts_due")  # A flag: a new epoch owes every member a receipt.
+RENEWAL_DUE = IntKey("renewal_due")  # A flag: a new epoch must republish the lasting items.
+TRUNCATION_DUE = IntKey("truncation_due")  # A flag for the history of a git remote.
+FEED_FULL_DAY = IntKey("feed_full_day")  # Since when the lasting items exceed their limit.
+TASKS_UNPUBLISHED = IntKey("tasks_unpublished")  # A flag: no heartbeat has the list yet.
+RETAINED_PAGE_DAY = KeyFamily(IntKey, "retained_page_day")  # By path, for lost epochs.
+JUNK_HASHES = KeyFamily(BytesKey, "junk_hashes")  # By folder: files to be removed.
+HAS_PUBLISHED_BLOBS = IntKey("has_published_blobs")  # A flag.
+LOST_BLOB_DAY = KeyFamily(IntKey, "lost_blob_day")  # By hash: the local file is missing.
+ORPHAN_BLOB_DAY = KeyFamily(IntKey, "orphan_blob_day")  # By name: no item refers to it.
+STRAY_BLOB_DAY = KeyFamily(IntKey, "stray_blob_day")  # By hash, counted from 1.
+SUMMARY_REVISION = IntKey("summary_revision")  # Increases when a stored summary changes.
+
+# Owned by peer.delivery: other peers, by address.
+ENDED_EPOCHS = KeyFamily(TextKey, "ended_epochs")
+ENDED_EPOCH_HEARTBEATS = KeyFamily(TextKey, "ended_epoch_heartbeats")  # Epoch, seq, count.
+RECEIPT_RECHECK = KeyFamily(TextKey, "receipt_recheck")  # An epoch, and the checks so far.
+HAS_OUTBOX_MAIL = KeyFamily(IntKey, "has_outbox_mail")  # A flag.
+INBOX_CONGESTED = KeyFamily(IntKey, "inbox_congested")  # A flag.
+DOWNLOAD_BLOCKED_TICK = KeyFamily(IntKey, "download_blocked_tick")
+UNREAD_FEED = KeyFamily(IntKey, "unread_feed")  # A flag: the next tick must read it.
+DEPARTED_FEED_READ = KeyFamily(IntKey, "departed_feed_read")  # A flag.
+ROUTE_RETRY = KeyFamily(TextKey, "route_retry")  # Attempts, due time and last row id.
+
+# Owned by peer.delivery: other peers, by short name.
+LAST_RECEIPT = KeyFamily(BytesKey, "last_receipt")
+ANNOUNCED_TASKS = KeyFamily(BytesKey, "announced_tasks")  # Also for the local peer.
+CONFIRMED_ORDERS = KeyFamily(TextKey, "confirmed_orders")  # Their digests.
+SPENDING_REPORT = KeyFamily(BytesKey, "spending_report")
+SPENDING_SIGNER = KeyFamily(TextKey, "spending_signer")
+SPENDING_CLOCK_SHIFT_MS = KeyFamily(IntKey, "spending_clock_shift_ms")
+SUMMARY_BUNDLE = KeyFamily(BytesKey, "summary_bundle")
+ANNOUNCED_BUNDLE_HASH = KeyFamily(TextKey, "announced_bundle_hash")
+BUNDLE_HAS_VOTES = KeyFamily(IntKey, "bundle_has_votes")  # A flag.
+BUNDLE_REJECTIONS = KeyFamily(BytesKey, "bundle_rejections")
+BUNDLE_FETCH = KeyFamily(TextKey, "bundle_fetch")  # A stamp, the next tick and the delay.
+BRIDGE_ROUTES = KeyFamily(TextKey, "bridge_routes")  # Each as `LINK>CLUSTER`.
+
+# Owned by peer.mail.
+RECEIVED_CHANGES = BytesKey("received_changes")  # A digest, until a tick removes their files.
+
+# Owned by peer.governance and peer.voting.
+ROSTER_CACHE = TextKey("roster_cache")  # Deleted whenever a document is stored.
+NO_HALT_UNTIL = IntKey("no_halt_until")  # A wall-clock time, deleted like the above.
+APPLIED_RULES_HASH = TextKey("applied_rules_hash")
+GOAL_IDS = TextKey("goal_ids")
+STALE_APPROVAL_COUNT = IntKey("stale_approval_count")
+LAST_DIGEST_AGE_MS = IntKey("last_digest_age_ms")
+RESET_GENERATION = IntKey("reset_generation")
+VOID_DOCUMENT = KeyFamily(TextKey, "void_document")  # By path: its digest.
+PAUSE_START_AGE_MS = KeyFamily(IntKey, "pause_start_age_ms")  # By the order's digest.
+MUTED = KeyFamily(IntKey, "muted")  # By topic, peer or cluster: a flag.
+HAS_SCAN_BACKLOG = IntKey("has_scan_backlog")  # A flag: junk files kept a scan from ending.
+UNKNOWN_FILE_CURSOR = TextKey("unknown_file_cursor")
+QUARANTINED_FILE_CURSOR = TextKey("quarantined_file_cursor")
+REMOTE_ROSTER = KeyFamily(BytesKey, "remote_roster")  # By cluster: the proving documents.
+REMOTE_ROSTER_AT = KeyFamily(IntKey, "remote_roster_at")  # By cluster.
+REMOTE_ROSTER_SOURCE = KeyFamily(TextKey, "remote_roster_source")  # By cluster: bridge, day.
+PUBLISHED_ROSTER = KeyFamily(TextKey, "published_roster")  # By cluster and linked cluster.
+BALLOTS_RECOVERED_EPOCH = TextKey("ballots_recovered_epoch")
+REGIONAL_RESETS = KeyFamily(TextKey, "regional_resets")  # By proposal id, when it passed.
+
+# Owned by peer.gossip. Families are by linked cluster.
+OWN_SUMMARY = BytesKey("own_summary")
+SUMMARY_STAMP = TextKey("summary_stamp")
+BUNDLE_STAMP = TextKey("bundle_stamp")
+PENDING_LINK = KeyFamily(TextKey, "pending_link")  # Its root, until a steward approves.
+LINK_START_ROW_ID = KeyFamily(IntKey, "link_start_row_id")  # The last item before the link.
+LINK_CURSOR = KeyFamily(IntKey, "link_cursor")
+LINK_CURSOR_EPOCH = KeyFamily(TextKey, "link_cursor_epoch")
+LINK_ALERT_CURSOR = KeyFamily(TextKey, "link_alert_cursor")
+LINK_AUDIT_CURSOR = KeyFamily(IntKey, "link_audit_cursor")
+LINK_ERASURE_DAY = KeyFamily(IntKey, "link_erasure_day")
+LINK_PRIORITY_COUNTS = KeyFamily(BytesKey, "link_priority_counts")
+LINK_PULL_COUNTS = KeyFamily(BytesKey, "link_pull_counts")
+LINK_MAIL_CURSOR = KeyFamily(TextKey, "link_mail_cursor")  # An epoch and a row id.
+FORWARD_COUNT = KeyFamily(TextKey, "forward_count")  # By address: a day and its messages.
+LAST_FORWARD_DAY = TextKey("last_forward_day")  # Also the days for which its quota counts.
+
+# Owned by peer.knowledge.
+KNOWLEDGE_STAMP = TextKey("knowledge_stamp")  # As of the last preparation for hooks.
+DISCREDITED_PEERS = TextKey("discredited_peers")  # Valid while that stamp is current.
+VECTOR_DELETION_FAILED_AT = IntKey("vector_deletion_failed_at")
+MENTOR_DECLINED = IntKey("mentor_declined")  # A flag.
+
+# Owned by peer.tasks.
+CAPACITY = BytesKey("capacity")  # The `Capacity` that heartbeats advertise.
+TASK_EPOCH = TextKey("task_epoch")  # The epoch in which this peer last handled tasks.
+WORKER_LEASE_AGES = BytesKey("worker_lease_ages")
+COORDINATOR_LEASE_AGES = BytesKey("coordinator_lease_ages")
+COORDINATOR_EPOCH = KeyFamily(TextKey, "coordinator_epoch")  # By coordinator.
+RESIGNED_TERM = KeyFamily(IntKey, "resigned_term")  # By coordinator: its highest term.
+INCOMPLETE_BATCHES = KeyFamily(TextKey, "incomplete_batches")  # By submitter.
+EARLY_TERMS = KeyFamily(TextKey, "early_terms")  # By submitter, for tasks not yet known.
+RECORDS_SENT_AT = KeyFamily(IntKey, "records_sent_at")  # By address.
+TASKS_AWAITING_ENCRYPTION = TextKey("tasks_awaiting_encryption")
+TASK_SIGNER = KeyFamily(IntKey, "task_signer")  # By address and key: a flag.
+COMMIT_REQUEST_AGE_MS = KeyFamily(IntKey, "commit_request_age_ms")  # By channel.
+COMMIT_RESENDS = KeyFamily(TextKey, "commit_resends")  # By channel: a day and a count.
+ACCESS_APPROVAL = KeyFamily(BytesKey, "access_approval")  # By repository key.
+USER_REVIEWS = TextKey("user_reviews")
+INHIBITOR_REFUSED_AT = IntKey("inhibitor_refused_at")
+
+# Owned by peer.agents and peer.sandbox.
+USER_ENVIRONMENT = TextKey("user_environment")
+CONNECTED_PROGRAMS = TextKey("connected_programs")
+ENGINE_COOLDOWN = KeyFamily(TextKey, "engine_cooldown")  # By engine: its end and the error.
+USAGE_WINDOWS = KeyFamily(TextKey, "usage_windows")  # By engine.
+ACCOUNT_PATHS = TextKey("account_paths")
+PACKAGE_INDEXES = TextKey("package_indexes")
+SANDBOX_PROBE = TextKey("sandbox_probe")  # The last successful one.
+
+# Owned by peer.autonomy.
+AUTONOMY_ENABLED_AT = IntKey("autonomy_enabled_at")
+AUTONOMY_BUDGET = IntKey("autonomy_budget")  # In millionths of a dollar.
+AUTONOMY_REPOSITORY = TextKey("autonomy_repository")
+BRAIN_CURSOR = TextKey("brain_cursor")
+VOTE_TASK_ID = KeyFamily(TextKey, "vote_task_id")  # By proposal id; outlives the task.
+
+# Owned by peer.sessions: the sessions in the last heartbeat, if it listed any.
+SESSIONS_DIGEST = BytesKey("sessions_digest")
+SESSIONS_ANNOUNCED_AT = IntKey("sessions_announced_at")
+
+# Owned by peer.integrations.
+AGENT_LIFECYCLE = TextKey("agent_lifecycle")  # The state and time that a hook last reported.
+HOOK_TICK_AT = IntKey("hook_tick_at")  # When a hook last started a tick.
+NOTIFICATION_DUE_AT = IntKey("notification_due_at")
+NOTIFICATION_STAMP = TextKey("notification_stamp")
+NOTIFICATION_CURSOR = IntKey("notification_cursor")  # An item's row id.
+NOTIFICATIONS_SENT = KeyFamily(BytesKey, "notifications_sent")  # By channel.
+NOTIFICATION_BACKOFF = KeyFamily(BytesKey, "notification_backoff")  # By channel.
+TELEGRAM_NEXT_UPDATE = IntKey("telegram_next_update")
+A2A_LEDGER = BytesKey("a2a_ledger")
+
+# Owned by peer.views.
+BRIEFING_CURSOR = TextKey("briefing_cursor")
+BRIEFING_PEER_STATES = BytesKey("briefing_peer_states")
+
+# Owned by peer.web. Families are by the hash of a secret, and hold its expiry time.
+WEB_HOST = TextKey("web_host")
+WEB_ADDRESS = TextKey("web_address")
+WEB_LOGIN = KeyFamily(IntKey, "web_login")
+WEB_SESSION = KeyFamily(IntKey, "web_session")
+WEB_MERGE = TextKey("web_merge")
+WEB_LAST_SEEN_AT = IntKey("web_last_seen_at")
+WEB_PREVIOUS_VISIT_AT = IntKey("web_previous_visit_at")
+CLUSTERS_REFRESH = TextKey("clusters_refresh")  # Its time, followed by any warning.
+A2A_URL = TextKey("a2a_url")
+A2A_TOKEN = KeyFamily(IntKey, "a2a_token")
