@@ -18,7 +18,7 @@ _NAMES = "|".join([*cli.list_commands(click.Context(cli)), *filter(str.isalpha, 
 # Outside of code markup, "peer" may be a noun, so a command's name has to follow it.
 _MENTION = re.compile(
     r"`peer\s+([a-z-][^`]*)`|<code>peer ([^<]+)<"
-    rf"|(?:^|(?<=[:·$&;|] )|(?<=  )|(?<=[(>]))peer ((?:{_NAMES})(?![\w-])[^`·\n<]*?)"
+    rf"|(?:^|(?<=[:·$&;|] )|(?<=  )|(?<=\$\()|(?<=>))peer ((?:{_NAMES})(?![\w-])[^`·\n<]*?)"
     r"(?=$|[`·<;|&)]|  )",
     re.MULTILINE,
 )

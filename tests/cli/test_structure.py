@@ -295,7 +295,7 @@ def test_completion_script_is_printed_for_each_shell(peer: PeerCli, shell: str) 
         ("peer in", 1, "inbox"),
         ("peer network c", 2, "create"),
         ("peer send --rep", 2, "--reply-to"),
-        ("peer config completion z", 2, "zsh"),
+        ("peer config completion z", 3, "zsh"),
         ("peer send --kind q", 3, "question"),
     ],
 )
