@@ -1,21 +1,24 @@
 -- The database of one identity. It is a single file that never leaves its machine.
 --
 -- Wall-clock times are milliseconds since 1970. The home's *age* is the monotonic time for which it
--- has existed; columns named `day` hold it in days.
+-- has existed; columns named `day` hold it in days. A column named `item` holds an item's id.
+--
+-- The full-text indexes (`*_fts`) and the vector tables can be rebuilt from these tables, and their
+-- stores create them on first use.
 
 
 -- === The home ====================================================================================
 
--- The key-value table: the epoch, counters, flags and the times of the last tick.
+-- Single values, such as the epoch and counters. `peer.storage.state_keys` declares them.
 CREATE TABLE key_value (
     name  TEXT PRIMARY KEY,
     value NOT NULL
 ) WITHOUT ROWID;
 
--- The highest row ids of `item` and `outgoing_page` on each day of the home's age. Retention uses these,
--- so that a wrong clock never makes rows look old.
+-- The highest row ids of `item` and `outgoing_page` on each day of the home's age. Retention uses
+-- these, so that a wrong clock never makes rows look old.
 CREATE TABLE age_cutoff (
-    day  INTEGER PRIMARY KEY,
+    day         INTEGER PRIMARY KEY,
     item_row_id INTEGER NOT NULL,
     page_row_id INTEGER NOT NULL
 );
@@ -23,39 +26,40 @@ CREATE TABLE age_cutoff (
 
 -- === Items =======================================================================================
 
--- Every sent (`mine` = 1) or received item. `stream`, `seq` and `place` locate it in a page.
+-- Every sent (`is_local` = 1) or received item. `stream_row_id`, `seq` and `position` locate it in
+-- a page.
 --
--- `state` of a sent item: `asked` (awaits approval), `waiting` (awaits a page), `paged`, `expired`,
--- `dropped` or `cancelled`. Of a received item: `new`, `processed` or `set-aside` (quarantined).
--- Either can be `erased` by its author.
+-- `state` of a sent item: `held` (awaits approval), `waiting` (awaits a page), `paged`, `expired`,
+-- `dropped` or `cancelled`. Of a received item: `new`, `processed` or `quarantined`. Either can be
+-- `erased` by its author.
 --
 -- `due_ms`: the home's age at which it expires, or NULL for the default. `priority`: 0 is the most
 -- urgent. `cancelled_at`: when it was cancelled, or dismissed after it expired.
 CREATE TABLE item (
     row_id          INTEGER PRIMARY KEY,
-    id         TEXT NOT NULL UNIQUE,
-    is_local       INTEGER NOT NULL,
-    author     TEXT NOT NULL,
-    audience   TEXT NOT NULL,
-    kind       TEXT NOT NULL,
-    thread     TEXT NOT NULL,
-    auto       INTEGER NOT NULL,
-    depth      INTEGER NOT NULL,
-    understood INTEGER NOT NULL,
-    data       BLOB NOT NULL,
-    epoch      TEXT,
-    stream_row_id     INTEGER,
-    seq        INTEGER,
-    position      INTEGER,
-    state      TEXT NOT NULL,
-    failed_attempts      INTEGER NOT NULL DEFAULT 0,
-    stored_at  INTEGER NOT NULL,
-    processed_at   INTEGER,
-    read_at    INTEGER,
-    due_ms     INTEGER,
-    priority   INTEGER NOT NULL DEFAULT 2,
-    expired_at INTEGER,
-    cancelled_at INTEGER
+    id              TEXT NOT NULL UNIQUE,
+    is_local        INTEGER NOT NULL,
+    author          TEXT NOT NULL,
+    audience        TEXT NOT NULL,
+    kind            TEXT NOT NULL,
+    thread          TEXT NOT NULL,
+    auto            INTEGER NOT NULL,
+    depth           INTEGER NOT NULL,
+    understood      INTEGER NOT NULL,
+    data            BLOB NOT NULL,
+    epoch           TEXT,
+    stream_row_id   INTEGER,
+    seq             INTEGER,
+    position        INTEGER,
+    state           TEXT NOT NULL,
+    failed_attempts INTEGER NOT NULL DEFAULT 0,
+    stored_at       INTEGER NOT NULL,
+    processed_at    INTEGER,
+    read_at         INTEGER,
+    due_ms          INTEGER,
+    priority        INTEGER NOT NULL DEFAULT 2,
+    expired_at      INTEGER,
+    cancelled_at    INTEGER
 );
 CREATE INDEX item_waiting ON item (audience, row_id) WHERE state = 'waiting';
 CREATE INDEX item_new ON item (stream_row_id, seq, position, priority) WHERE state = 'new';
@@ -78,7 +82,7 @@ CREATE INDEX item_question ON item (row_id)
 
 -- The plaintext of outgoing encrypted items, which only their recipient can decrypt.
 CREATE TABLE sent_plaintext (
-    item  TEXT PRIMARY KEY,
+    item      TEXT PRIMARY KEY,
     plaintext BLOB NOT NULL
 ) WITHOUT ROWID;
 
@@ -117,70 +121,73 @@ CREATE INDEX message_event_unreported ON message_event (report_to) WHERE unrepor
 -- === Sending =====================================================================================
 
 -- Outgoing streams of the current and earlier epochs. Their counters must never decrease. `floor`:
--- the lowest seq still offered. `told`: the floor stated in the latest page. `owes`: the recipient
--- may be waiting for expired pages, so the floor must be announced. `gone`: the highest seq that
--- expired unacknowledged; the floor rises past it once all lower pages are acknowledged or expired.
+-- the lowest seq still offered. `announced_floor`: the floor stated in the latest page.
+-- `must_announce_floor`: the recipient may be waiting for expired pages, so the floor must be
+-- announced. `last_expired_seq`: the highest seq that expired unacknowledged; the floor rises past
+-- it once all lower pages are acknowledged or expired.
 CREATE TABLE outgoing_stream (
-    epoch    TEXT NOT NULL,
-    audience TEXT NOT NULL,
-    seq      INTEGER NOT NULL,
-    digest   TEXT NOT NULL,
-    stop_reason  TEXT,
-    floor    INTEGER NOT NULL DEFAULT 1,
+    epoch               TEXT NOT NULL,
+    audience            TEXT NOT NULL,
+    seq                 INTEGER NOT NULL,
+    digest              TEXT NOT NULL,
+    stop_reason         TEXT,
+    floor               INTEGER NOT NULL DEFAULT 1,
     announced_floor     INTEGER NOT NULL DEFAULT 1,
-    must_announce_floor     INTEGER NOT NULL DEFAULT 0,
-    last_expired_seq     INTEGER NOT NULL DEFAULT 0,
+    must_announce_floor INTEGER NOT NULL DEFAULT 0,
+    last_expired_seq    INTEGER NOT NULL DEFAULT 0,
     PRIMARY KEY (epoch, audience)
 ) WITHOUT ROWID;
 
--- Outgoing pages. `delivered_at`: when it was written to the shared folder. `acknowledged_at`: when a
--- receipt acknowledged it. `due_ms`: the latest deadline of its items.
+-- Outgoing pages. `delivered_at`: when it was written to the shared folder. `in_outbox`: the
+-- recipient must pull it. `refused`: the rule under which the recipient rejected it. `due_ms`: the
+-- latest deadline of its items.
 CREATE TABLE outgoing_page (
     row_id          INTEGER PRIMARY KEY,
-    epoch      TEXT NOT NULL,
-    audience   TEXT NOT NULL,
-    seq        INTEGER NOT NULL,
-    digest     TEXT NOT NULL,
-    built_at  INTEGER NOT NULL,
-    delivered_at  INTEGER,
+    epoch           TEXT NOT NULL,
+    audience        TEXT NOT NULL,
+    seq             INTEGER NOT NULL,
+    digest          TEXT NOT NULL,
+    built_at        INTEGER NOT NULL,
+    delivered_at    INTEGER,
     acknowledged_at INTEGER,
-    processed_at   INTEGER,
-    refused    TEXT,
-    in_outbox     INTEGER NOT NULL DEFAULT 0,
-    due_ms     INTEGER,
+    processed_at    INTEGER,
+    refused         TEXT,
+    in_outbox       INTEGER NOT NULL DEFAULT 0,
+    due_ms          INTEGER,
     UNIQUE (epoch, audience, seq)
 );
 CREATE INDEX outgoing_page_open ON outgoing_page (audience, row_id) WHERE acknowledged_at IS NULL;
 CREATE INDEX outgoing_page_unprocessed ON outgoing_page (epoch, audience, seq)
     WHERE processed_at IS NULL AND acknowledged_at IS NOT NULL;
-CREATE INDEX outgoing_page_due ON outgoing_page (due_ms) WHERE due_ms IS NOT NULL AND acknowledged_at IS NULL;
+CREATE INDEX outgoing_page_due ON outgoing_page (due_ms)
+    WHERE due_ms IS NOT NULL AND acknowledged_at IS NULL;
 
 -- The bytes of outgoing pages, up to 512 KB each. They are separate so that an acknowledgement does
 -- not rewrite them.
 CREATE TABLE outgoing_page_data (
-    row_id    INTEGER PRIMARY KEY,
-    data BLOB NOT NULL
+    row_id INTEGER PRIMARY KEY,
+    data   BLOB NOT NULL
 );
 
 -- The latest receipt from each recipient (`reader`) and each of its epochs.
 CREATE TABLE incoming_receipt (
-    reader TEXT NOT NULL,
-    epoch  TEXT NOT NULL,
-    seq      INTEGER NOT NULL,
-    data   BLOB NOT NULL,
-    stored_at     INTEGER NOT NULL,
-    epoch_ended   INTEGER NOT NULL DEFAULT 0,
+    reader      TEXT NOT NULL,
+    epoch       TEXT NOT NULL,
+    seq         INTEGER NOT NULL,
+    data        BLOB NOT NULL,
+    stored_at   INTEGER NOT NULL,
+    epoch_ended INTEGER NOT NULL DEFAULT 0,
     PRIMARY KEY (reader, epoch)
 ) WITHOUT ROWID;
 
--- The attachments of items. Their content is in `blobs/`, beside the database. `open`, for an
--- outgoing file: 1 while it may be needed in the shared folder, 2 if it must be uploaded again.
+-- The attachments of items. Their content is in `blobs/`, beside the database. `upload_state`, for
+-- an outgoing file: 1 while it may be needed in the shared folder, 2 if it must be uploaded again.
 CREATE TABLE attachment (
-    item   TEXT NOT NULL,
-    sha256 TEXT NOT NULL,
-    size   INTEGER NOT NULL,
-    is_local   INTEGER NOT NULL,
-    upload_state   INTEGER NOT NULL,
+    item         TEXT NOT NULL,
+    sha256       TEXT NOT NULL,
+    size         INTEGER NOT NULL,
+    is_local     INTEGER NOT NULL,
+    upload_state INTEGER NOT NULL,
     PRIMARY KEY (item, sha256)
 ) WITHOUT ROWID;
 CREATE INDEX attachment_file ON attachment (sha256);
@@ -197,60 +204,64 @@ END;
 CREATE TRIGGER attachment_waiting AFTER UPDATE OF state ON item
 WHEN OLD.state <> 'waiting' AND NEW.state = 'waiting'
 BEGIN
-    UPDATE attachment SET upload_state = 1 WHERE item = NEW.id AND is_local = 1 AND upload_state = 0;
+    UPDATE attachment SET upload_state = 1
+    WHERE item = NEW.id AND is_local = 1 AND upload_state = 0;
 END;
 
 
 -- === Receiving ===================================================================================
 
 -- Incoming streams. `received`: the highest seq without a gap. `frozen`: the rule that stopped the
--- stream. `over`: the home's age in days, counted from 1, when its epoch ended. `kept`: pages below
--- this seq were received and pruned. `announced`: a feed's latest page, according to heartbeats.
+-- stream. `ended_day`: the home's age in days, counted from 1, when its epoch ended.
+-- `first_kept_seq`: pages below this seq were received and pruned. `announced_seq`: a feed's latest
+-- page, according to heartbeats.
 CREATE TABLE incoming_stream (
-    row_id        INTEGER PRIMARY KEY,
-    author   TEXT NOT NULL,
-    key      TEXT NOT NULL,
-    epoch    TEXT NOT NULL,
-    audience TEXT NOT NULL,
-    received INTEGER NOT NULL DEFAULT 0,
-    head     TEXT,
-    floor    INTEGER NOT NULL DEFAULT 1,
-    frozen   TEXT,
-    ended_day     INTEGER NOT NULL DEFAULT 0,
-    first_kept_seq     INTEGER NOT NULL DEFAULT 1,
-    announced_seq      INTEGER NOT NULL DEFAULT 0,
+    row_id         INTEGER PRIMARY KEY,
+    author         TEXT NOT NULL,
+    key            TEXT NOT NULL,
+    epoch          TEXT NOT NULL,
+    audience       TEXT NOT NULL,
+    received       INTEGER NOT NULL DEFAULT 0,
+    head           TEXT,
+    floor          INTEGER NOT NULL DEFAULT 1,
+    frozen         TEXT,
+    ended_day      INTEGER NOT NULL DEFAULT 0,
+    first_kept_seq INTEGER NOT NULL DEFAULT 1,
+    announced_seq  INTEGER NOT NULL DEFAULT 0,
     announced_hash TEXT,
     UNIQUE (author, key, epoch, audience)
 );
 -- A condition on `audience` here would make SQLite recompile every lookup of a stream.
-CREATE INDEX incoming_stream_ahead ON incoming_stream (author) WHERE announced_seq > received AND frozen IS NULL;
+CREATE INDEX incoming_stream_ahead ON incoming_stream (author)
+    WHERE announced_seq > received AND frozen IS NULL;
 
--- Received pages. `bare` is the signed header, which suffices as proof of a fork.
+-- Received pages. The signed header suffices as proof of a fork.
 CREATE TABLE incoming_page (
-    stream_row_id  INTEGER NOT NULL,
-    seq     INTEGER NOT NULL,
-    digest  TEXT NOT NULL,
-    prev    TEXT,
-    signed_header    BLOB NOT NULL,
-    refused TEXT,
+    stream_row_id INTEGER NOT NULL,
+    seq           INTEGER NOT NULL,
+    digest        TEXT NOT NULL,
+    prev          TEXT,
+    signed_header BLOB NOT NULL,
+    refused       TEXT,
     PRIMARY KEY (stream_row_id, seq)
 ) WITHOUT ROWID;
 CREATE INDEX incoming_page_refused ON incoming_page (stream_row_id, seq) WHERE refused IS NOT NULL;
 
--- The local peer's receipts, one per author. `placed`: the digest of the latest published one.
+-- The local peer's receipts, one per author. `published_digest`: the digest of the latest published
+-- one.
 CREATE TABLE outgoing_receipt (
-    author TEXT PRIMARY KEY,
-    seq      INTEGER NOT NULL DEFAULT 0,
-    is_due    INTEGER NOT NULL DEFAULT 0,
+    author           TEXT PRIMARY KEY,
+    seq              INTEGER NOT NULL DEFAULT 0,
+    is_due           INTEGER NOT NULL DEFAULT 0,
     published_digest BLOB
 ) WITHOUT ROWID;
 
 -- Pages whose file in the author's own folder is unreadable.
 CREATE TABLE damaged_page (
-    author   TEXT NOT NULL,
-    epoch_prefix   TEXT NOT NULL,
-    audience TEXT NOT NULL,
-    seq      INTEGER NOT NULL,
+    author       TEXT NOT NULL,
+    epoch_prefix TEXT NOT NULL,
+    audience     TEXT NOT NULL,
+    seq          INTEGER NOT NULL,
     PRIMARY KEY (author, epoch_prefix, audience, seq)
 ) WITHOUT ROWID;
 
@@ -264,16 +275,16 @@ CREATE TABLE incomplete_file (
 -- Invalid files from other peers and items whose processing failed, with the rule that each broke.
 CREATE TABLE quarantine (
     row_id      INTEGER PRIMARY KEY,
-    file   TEXT NOT NULL,
-    digest TEXT NOT NULL,
-    author TEXT,
-    rule   TEXT NOT NULL,
-    reason TEXT NOT NULL,
-    size   INTEGER NOT NULL,
-    data   BLOB NOT NULL,
-    item   TEXT,
-    at     INTEGER NOT NULL,
-    occurrences  INTEGER NOT NULL DEFAULT 1,
+    file        TEXT NOT NULL,
+    digest      TEXT NOT NULL,
+    author      TEXT,
+    rule        TEXT NOT NULL,
+    reason      TEXT NOT NULL,
+    size        INTEGER NOT NULL,
+    data        BLOB NOT NULL,
+    item        TEXT,
+    at          INTEGER NOT NULL,
+    occurrences INTEGER NOT NULL DEFAULT 1,
     UNIQUE (file, digest, rule)
 );
 
@@ -283,25 +294,25 @@ CREATE TABLE quarantine (
 -- Each neighbour's latest heartbeat, and when it was first seen. Only a digest of the file is kept,
 -- so that 1,000 homes do not store 1,000 heartbeats each.
 CREATE TABLE neighbour (
-    name        TEXT PRIMARY KEY,
-    digest      BLOB NOT NULL,
-    epoch       TEXT NOT NULL,
-    seq         INTEGER NOT NULL,
-    tick        INTEGER NOT NULL,
-    at          INTEGER NOT NULL,
-    lifecycle   TEXT NOT NULL,
-    next_tick_ms     INTEGER NOT NULL,
-    mean_interval_ms     INTEGER NOT NULL,
-    seen_boot_id   TEXT NOT NULL,
-    seen_monotonic_ms   INTEGER NOT NULL,
-    seen_wall_ms   INTEGER NOT NULL,
-    has_mail        INTEGER NOT NULL,
-    state       TEXT NOT NULL,
-    -- A neighbour's advertised task capacity as JSON (`soma_protocol.peer_documents.Capacity`), or ''.
-    work        TEXT NOT NULL DEFAULT ''
+    name              TEXT PRIMARY KEY,
+    digest            BLOB NOT NULL,
+    epoch             TEXT NOT NULL,
+    seq               INTEGER NOT NULL,
+    tick              INTEGER NOT NULL,
+    at                INTEGER NOT NULL,
+    lifecycle         TEXT NOT NULL,
+    next_tick_ms      INTEGER NOT NULL,
+    mean_interval_ms  INTEGER NOT NULL,
+    seen_boot_id      TEXT NOT NULL,
+    seen_monotonic_ms INTEGER NOT NULL,
+    seen_wall_ms      INTEGER NOT NULL,
+    has_mail          INTEGER NOT NULL,
+    state             TEXT NOT NULL,
+    -- Its advertised `Capacity` as JSON, or ''.
+    work              TEXT NOT NULL DEFAULT ''
 ) WITHOUT ROWID;
 
--- Liveness history. `letters` has one symbol per six hours (see `peer.storage.neighbours`), and
+-- Liveness history. `symbols` has one symbol per six hours (see `peer.storage.neighbours`), and
 -- `slot` is the number since 1970 of the period that the last symbol describes.
 CREATE TABLE liveness_history (
     name    TEXT PRIMARY KEY,
@@ -309,15 +320,14 @@ CREATE TABLE liveness_history (
     symbols TEXT NOT NULL
 ) WITHOUT ROWID;
 
--- Proofs of misbehaviour by the peer `about` with the key `by`. They fade with the home's age, so
--- changing the clock forgives nothing.
+-- Proofs of misbehaviour. They fade with the home's age, so changing the clock forgives nothing.
 CREATE TABLE misbehaviour (
-    offender TEXT NOT NULL,
-    kind  TEXT NOT NULL,
-    key    TEXT NOT NULL,
-    data  BLOB NOT NULL,
-    stored_at    INTEGER NOT NULL,
-    day   INTEGER NOT NULL DEFAULT 0,
+    offender  TEXT NOT NULL,
+    kind      TEXT NOT NULL,
+    key       TEXT NOT NULL,
+    data      BLOB NOT NULL,
+    stored_at INTEGER NOT NULL,
+    day       INTEGER NOT NULL DEFAULT 0,
     PRIMARY KEY (offender, kind, key)
 ) WITHOUT ROWID;
 
@@ -350,13 +360,13 @@ CREATE INDEX remote_edit_path ON remote_edit (path);
 -- the sorted, space-separated signers, with which validity is recomputed when signing rights
 -- change.
 CREATE TABLE document (
-    digest TEXT PRIMARY KEY,
-    type   TEXT NOT NULL,
-    scope  TEXT NOT NULL,
-    number INTEGER NOT NULL,
-    data   BLOB NOT NULL,
-    stored_at     INTEGER NOT NULL,
-    keys   TEXT NOT NULL DEFAULT ''
+    digest    TEXT PRIMARY KEY,
+    type      TEXT NOT NULL,
+    scope     TEXT NOT NULL,
+    number    INTEGER NOT NULL,
+    data      BLOB NOT NULL,
+    stored_at INTEGER NOT NULL,
+    keys      TEXT NOT NULL DEFAULT ''
 ) WITHOUT ROWID;
 -- A home keeps every roster that it has seen. With this index, listing the documents and finding
 -- conflicting versions reads none of their contents.
@@ -364,15 +374,15 @@ CREATE INDEX document_version ON document (type, scope, number, digest, keys, st
 
 -- Withheld documents: signed heads whose document is in neither the home nor the shared folder.
 CREATE TABLE withheld_document (
-    digest TEXT PRIMARY KEY,
-    type   TEXT NOT NULL,
-    scope  TEXT NOT NULL,
-    number INTEGER NOT NULL,
-    data   BLOB NOT NULL,
-    stored_at     INTEGER NOT NULL
+    digest    TEXT PRIMARY KEY,
+    type      TEXT NOT NULL,
+    scope     TEXT NOT NULL,
+    number    INTEGER NOT NULL,
+    data      BLOB NOT NULL,
+    stored_at INTEGER NOT NULL
 ) WITHOUT ROWID;
 
--- Proposals, by the hash of their item. `because`: the proposer's reason.
+-- Proposals, by the hash of their item.
 CREATE TABLE proposal (
     hash    TEXT PRIMARY KEY,
     id      TEXT NOT NULL,
@@ -381,61 +391,62 @@ CREATE TABLE proposal (
     roster  INTEGER NOT NULL,
     version INTEGER NOT NULL,
     value   TEXT NOT NULL,
-    reason TEXT NOT NULL,
+    reason  TEXT NOT NULL,
     at      INTEGER NOT NULL
 ) WITHOUT ROWID;
 
 -- Ballots with valid signatures, and the item in which each first arrived. The voter's eligibility
 -- is checked when they are counted.
 CREATE TABLE ballot (
-    key      TEXT NOT NULL,
-    roster   INTEGER NOT NULL,
-    roster_hash  TEXT NOT NULL,
-    version  INTEGER NOT NULL,
-    proposal TEXT NOT NULL,
-    value    TEXT NOT NULL,
-    yes      INTEGER NOT NULL,
-    voter    TEXT NOT NULL,
-    sig      TEXT NOT NULL,
-    item     TEXT NOT NULL,
+    key         TEXT NOT NULL,
+    roster      INTEGER NOT NULL,
+    roster_hash TEXT NOT NULL,
+    version     INTEGER NOT NULL,
+    proposal    TEXT NOT NULL,
+    value       TEXT NOT NULL,
+    yes         INTEGER NOT NULL,
+    voter       TEXT NOT NULL,
+    sig         TEXT NOT NULL,
+    item        TEXT NOT NULL,
     PRIMARY KEY (key, roster, roster_hash, version, voter, proposal, value, yes)
 ) WITHOUT ROWID;
 
--- Certificates of agreed values. `taken`: 0 until verified. `data`: the item's body, kept for the
--- latest verified certificates of each key. `day`: when it was last published.
+-- Certificates of agreed values. `data`: the item's body, kept for the latest verified certificates
+-- of each key. `day`: when it was last published.
 CREATE TABLE certificate (
-    item     TEXT PRIMARY KEY,
+    item        TEXT PRIMARY KEY,
     verified    INTEGER NOT NULL,
-    key      TEXT NOT NULL,
-    roster   INTEGER NOT NULL,
-    roster_hash  TEXT NOT NULL,
-    version  INTEGER NOT NULL,
-    proposal TEXT NOT NULL,
-    value    TEXT NOT NULL,
-    data     BLOB,
-    day      INTEGER NOT NULL
+    key         TEXT NOT NULL,
+    roster      INTEGER NOT NULL,
+    roster_hash TEXT NOT NULL,
+    version     INTEGER NOT NULL,
+    proposal    TEXT NOT NULL,
+    value       TEXT NOT NULL,
+    data        BLOB,
+    day         INTEGER NOT NULL
 ) WITHOUT ROWID;
 
--- Approval requests for outgoing items in the state `asked`. `hash`: the value that a decision must
--- name. `cause`: the trigger, which prevents duplicate requests. `until`: the wall-clock deadline
--- shown to stewards. `due_ms`: the home's age at which the request lapses. `state`: open, approved,
--- denied, lapsed, forbidden or withdrawn.
+-- Approval requests for outgoing items in the state `held`. `hash`: the value that a decision must
+-- name. `cause`: the trigger, which prevents duplicate requests. `deadline_ms`: the wall-clock
+-- deadline shown to stewards. `due_ms`: the home's age at which the request lapses. `state`: open,
+-- approved, denied, lapsed, forbidden or withdrawn.
 CREATE TABLE approval_request (
-    item     TEXT PRIMARY KEY,
-    hash     TEXT NOT NULL UNIQUE,
-    cause    TEXT UNIQUE,
-    effect   TEXT NOT NULL,
-    audience TEXT NOT NULL,
-    kind     TEXT NOT NULL,
-    rule     TEXT NOT NULL,
-    requested_ms       INTEGER NOT NULL,
-    deadline_ms    INTEGER NOT NULL,
-    due_ms   INTEGER NOT NULL,
-    state    TEXT NOT NULL DEFAULT 'open',
-    reason  TEXT NOT NULL DEFAULT '',
-    ended_ms    INTEGER
+    item         TEXT PRIMARY KEY,
+    hash         TEXT NOT NULL UNIQUE,
+    cause        TEXT UNIQUE,
+    effect       TEXT NOT NULL,
+    audience     TEXT NOT NULL,
+    kind         TEXT NOT NULL,
+    rule         TEXT NOT NULL,
+    requested_ms INTEGER NOT NULL,
+    deadline_ms  INTEGER NOT NULL,
+    due_ms       INTEGER NOT NULL,
+    state        TEXT NOT NULL DEFAULT 'open',
+    reason       TEXT NOT NULL DEFAULT '',
+    ended_ms     INTEGER
 ) WITHOUT ROWID;
-CREATE INDEX approval_request_pending ON approval_request (state) WHERE state IN ('open', 'approved');
+CREATE INDEX approval_request_pending ON approval_request (state)
+    WHERE state IN ('open', 'approved');
 
 -- The stewards' mailboxes to which each approval request was sent.
 CREATE TABLE approval_recipient (
@@ -446,10 +457,10 @@ CREATE TABLE approval_recipient (
 
 -- Counts of the reportable and forbidden actions since the last digest.
 CREATE TABLE action_count (
-    verdict TEXT NOT NULL,
-    effect  TEXT NOT NULL,
-    kind    TEXT NOT NULL,
-    occurrences   INTEGER NOT NULL,
+    verdict     TEXT NOT NULL,
+    effect      TEXT NOT NULL,
+    kind        TEXT NOT NULL,
+    occurrences INTEGER NOT NULL,
     PRIMARY KEY (verdict, effect, kind)
 ) WITHOUT ROWID;
 
@@ -498,18 +509,18 @@ CREATE INDEX received_escalation_item ON received_escalation (item);
 
 -- === Knowledge ===================================================================================
 
--- The nodes of the knowledge graph. `seen`: the home's age in days on arrival. `supporters`: the
--- number of other peers that endorsed it. Row ids are never reused, because the full-text and
--- vector indexes refer to them.
+-- The nodes of the knowledge graph. `received_day`: the home's age in days on arrival.
+-- `supporter_count`: the number of other peers that endorsed it. Row ids are never reused, because
+-- the full-text and vector indexes refer to them.
 CREATE TABLE node (
-    row_id        INTEGER PRIMARY KEY AUTOINCREMENT,
-    id       TEXT NOT NULL UNIQUE,
-    kind     TEXT NOT NULL,
-    author   TEXT NOT NULL,
-    audience TEXT NOT NULL,
-    at       INTEGER NOT NULL,
-    received_day     INTEGER NOT NULL,
-    data     BLOB NOT NULL,
+    row_id          INTEGER PRIMARY KEY AUTOINCREMENT,
+    id              TEXT NOT NULL UNIQUE,
+    kind            TEXT NOT NULL,
+    author          TEXT NOT NULL,
+    audience        TEXT NOT NULL,
+    at              INTEGER NOT NULL,
+    received_day    INTEGER NOT NULL,
+    data            BLOB NOT NULL,
     supporter_count INTEGER NOT NULL DEFAULT 0
 );
 CREATE INDEX node_kind ON node (kind, row_id) WHERE kind <> 'insight';
@@ -521,8 +532,8 @@ CREATE INDEX node_supported ON node (supporter_count, row_id) WHERE supporter_co
 CREATE INDEX node_squad ON node (row_id) WHERE instr(data, CAST('"squad":' AS BLOB)) > 0;
 
 CREATE TABLE node_topic (
-    topic TEXT NOT NULL,
-    node_row_id  INTEGER NOT NULL,
+    topic       TEXT NOT NULL,
+    node_row_id INTEGER NOT NULL,
     PRIMARY KEY (topic, node_row_id)
 ) WITHOUT ROWID;
 CREATE INDEX node_topic_node ON node_topic (node_row_id);
@@ -555,41 +566,43 @@ CREATE TABLE mentoring (
     PRIMARY KEY (peer, role)
 ) WITHOUT ROWID;
 
--- `digest` identifies an insight's text, because equal texts of several authors are shown once.
+-- The insights that each conversation has seen. `digest` identifies an insight's text, because
+-- equal texts of several authors are shown once.
 CREATE TABLE shown_insight (
     conversation TEXT NOT NULL,
-    digest TEXT NOT NULL,
-    shown_at INTEGER NOT NULL,
+    digest       TEXT NOT NULL,
+    shown_at     INTEGER NOT NULL,
     PRIMARY KEY (conversation, digest)
 ) WITHOUT ROWID;
 
--- The tables of `peer.storage.knowledge.imports`.
+-- The Markdown files and directories that the user imported.
 CREATE TABLE imported_path (
     path        TEXT PRIMARY KEY,
     options     TEXT NOT NULL,
-    is_followed    INTEGER NOT NULL,
+    is_followed INTEGER NOT NULL,
     fingerprint TEXT NOT NULL
 ) WITHOUT ROWID;
 
+-- The sections of imported files, and the insight that each became.
 CREATE TABLE imported_part (
-    file    TEXT NOT NULL,
-    digest  TEXT NOT NULL,
-    key     TEXT NOT NULL,
+    file       TEXT NOT NULL,
+    digest     TEXT NOT NULL,
+    key        TEXT NOT NULL,
     insight_id TEXT NOT NULL,
     PRIMARY KEY (file, digest)
 );
 CREATE INDEX imported_part_insight ON imported_part (insight_id);
 
--- Items forwarded from other clusters. `relay`: the relay that contained the item, or '' or 'gone'
--- if it was withdrawn. `by`: the bridge. `source`: the cluster that it came from last. `key`: the
--- key with which its author signed it.
+-- Items forwarded from other clusters. `relay`: the relay that contained the item, or '' or
+-- 'withdrawn' if it was withdrawn. `source`: the cluster that it came from last. `key`: the key
+-- with which its author signed it.
 CREATE TABLE forwarded_item (
-    id    TEXT NOT NULL,
-    relay TEXT NOT NULL,
-    bridge    TEXT NOT NULL,
+    id     TEXT NOT NULL,
+    relay  TEXT NOT NULL,
+    bridge TEXT NOT NULL,
     source TEXT NOT NULL,
-    key   TEXT NOT NULL,
-    day   INTEGER NOT NULL,
+    key    TEXT NOT NULL,
+    day    INTEGER NOT NULL,
     PRIMARY KEY (id, relay)
 ) WITHOUT ROWID;
 CREATE INDEX forwarded_item_relay ON forwarded_item (relay);
@@ -597,13 +610,12 @@ CREATE INDEX forwarded_item_day ON forwarded_item (bridge, day);
 
 -- For a bridge: the items in its cluster `source` that may still be forwarded into this one.
 -- `since_ms`, `due_ms`: the home's age when the item was found and when it is next considered.
--- `why`: the reason for waiting.
 CREATE TABLE forward_queue (
     source   TEXT NOT NULL,
     id       TEXT NOT NULL,
     since_ms INTEGER NOT NULL,
     due_ms   INTEGER NOT NULL,
-    reason      TEXT NOT NULL DEFAULT '',
+    reason   TEXT NOT NULL DEFAULT '',
     PRIMARY KEY (source, id)
 ) WITHOUT ROWID;
 CREATE INDEX forward_queue_due ON forward_queue (source, due_ms);
@@ -611,9 +623,9 @@ CREATE INDEX forward_queue_due ON forward_queue (source, due_ms);
 
 -- === Tasks =======================================================================================
 
--- The task queue. Up to `lease_ms`, the columns are the fields of `rows.Task`, which
--- describes them. Records are stored as JSON. The row of a task's coordinator is authoritative;
--- every other row is a replica of the highest (`term`, `revision`) seen.
+-- The task queue. Up to `lease_ms`, the columns are the fields of `rows.Task`, which describes
+-- them. Records are stored as JSON. The row of a task's coordinator is authoritative; every other
+-- row is a replica of the highest (`term`, `revision`) seen.
 CREATE TABLE task (
     row_id             INTEGER PRIMARY KEY,
     id                 TEXT NOT NULL UNIQUE,
@@ -672,8 +684,7 @@ CREATE INDEX task_plan ON task (plan) WHERE plan IS NOT NULL;
 CREATE INDEX task_needs_user ON task (since_ms)
     WHERE state = 'review' OR state = 'needs_input' OR state = 'failed';
 CREATE INDEX task_foreign ON task (state) WHERE submitter <> '' OR coordinator <> '';
-CREATE INDEX task_merging ON task (since_ms)
-    WHERE state = 'merging';
+CREATE INDEX task_merging ON task (since_ms) WHERE state = 'merging';
 -- Every idle tick looks for tasks in these states.
 CREATE INDEX task_awaiting_peer ON task (state) WHERE state = 'submitted' OR state = 'reviewing';
 
@@ -713,44 +724,45 @@ CREATE INDEX task_note_task ON task_note (task_row_id, delivered);
 
 -- `worker` is a full address, or '' for the local peer. `outcome` is NULL while undecided.
 CREATE TABLE task_attempt (
-    task_row_id    INTEGER NOT NULL,
-    attempt INTEGER NOT NULL,
-    worker  TEXT NOT NULL,
-    outcome TEXT,
+    task_row_id INTEGER NOT NULL,
+    attempt     INTEGER NOT NULL,
+    worker      TEXT NOT NULL,
+    outcome     TEXT,
     PRIMARY KEY (task_row_id, attempt)
 ) WITHOUT ROWID;
 
 -- Why the coordinator chose the worker of an attempt.
 CREATE TABLE task_choice (
-    task_row_id    INTEGER NOT NULL,
-    attempt INTEGER NOT NULL,
-    reason  TEXT NOT NULL,
+    task_row_id INTEGER NOT NULL,
+    attempt     INTEGER NOT NULL,
+    reason      TEXT NOT NULL,
     PRIMARY KEY (task_row_id, attempt)
 ) WITHOUT ROWID;
 
--- The peers to which a coordinator sends a task's record, and the `revision` that each was sent last.
+-- The peers to which a coordinator sends a task's record, and the `revision` that each was sent
+-- last.
 CREATE TABLE task_subscriber (
-    task_row_id     INTEGER NOT NULL,
-    address  TEXT NOT NULL,
+    task_row_id   INTEGER NOT NULL,
+    address       TEXT NOT NULL,
     sent_revision INTEGER NOT NULL DEFAULT -1,
     PRIMARY KEY (task_row_id, address)
 ) WITHOUT ROWID;
 
--- `state` is a `MergeQueueState`. `path` is the user's repository, or '' on other peers.
--- On a submitter whose queue runs elsewhere, `origin` is the state that it submitted last.
+-- `state` is a `MergeQueueState`. `path` is the user's repository, or '' on other peers. On a
+-- submitter whose queue runs elsewhere, `submitted_state` is the state that it submitted last.
 CREATE TABLE merge_queue (
-    id          TEXT PRIMARY KEY,
-    submitter   TEXT NOT NULL,
-    coordinator TEXT NOT NULL,
-    path        TEXT NOT NULL,
-    state       TEXT NOT NULL,
-    origin      TEXT
+    id              TEXT PRIMARY KEY,
+    submitter       TEXT NOT NULL,
+    coordinator     TEXT NOT NULL,
+    path            TEXT NOT NULL,
+    state           TEXT NOT NULL,
+    submitted_state TEXT
 ) WITHOUT ROWID;
 
 -- The merge queues whose branch in the user's repository, or whose working directories, may be out
--- of date on this machine. `changes` grows with every change.
+-- of date on this machine. `change_count` grows with every change.
 CREATE TABLE merge_queue_change (
-    queue   TEXT PRIMARY KEY,
+    queue        TEXT PRIMARY KEY,
     change_count INTEGER NOT NULL DEFAULT 1
 ) WITHOUT ROWID;
 
@@ -789,8 +801,8 @@ CREATE INDEX agent_run_start ON agent_run (started_at);
 CREATE INDEX agent_run_allowance ON agent_run (allowance_row_id) WHERE allowance_row_id IS NOT NULL;
 CREATE INDEX agent_run_last ON agent_run (coalesce(ended_at, started_at));
 
--- The tables of `peer.storage.tasks.allowances`. `terms` is an `Allowance`. Agent runs refer to
--- `row_id`, so it is never reused.
+-- The spending that a submitter permits its coordinator. `terms` is an `Allowance`. Agent runs
+-- refer to `row_id`, so it is never reused.
 CREATE TABLE task_allowance (
     row_id      INTEGER PRIMARY KEY AUTOINCREMENT,
     submitter   TEXT NOT NULL,
@@ -799,6 +811,7 @@ CREATE TABLE task_allowance (
     UNIQUE (submitter, coordinator)
 );
 
+-- The portion of the budgets that each attempt holds.
 CREATE TABLE task_reservation (
     task_row_id      INTEGER NOT NULL,
     term             INTEGER NOT NULL,
@@ -814,20 +827,21 @@ CREATE TABLE task_reservation (
 
 -- === Learning from tasks =========================================================================
 
--- The lessons of local attempts. `insight` and `digest` are set once a lesson is published.
+-- The lessons of local attempts. `insight_id` and `digest` are set once a lesson is published.
 CREATE TABLE lesson (
-    task_row_id    INTEGER NOT NULL,
-    attempt INTEGER NOT NULL,
-    text    TEXT NOT NULL,
-    insight_id TEXT,
-    digest  TEXT,
+    task_row_id INTEGER NOT NULL,
+    attempt     INTEGER NOT NULL,
+    text        TEXT NOT NULL,
+    insight_id  TEXT,
+    digest      TEXT,
     PRIMARY KEY (task_row_id, attempt)
 ) WITHOUT ROWID;
 
--- See `PrivateRecord`. `cause` is the task's cause. The index refers to `n`, so it is never reused.
+-- See `PrivateRecord`. `cause` is the task's cause. The index refers to `row_id`, so it is never
+-- reused.
 CREATE TABLE private_record (
-    row_id       INTEGER PRIMARY KEY AUTOINCREMENT,
-    task_id    TEXT NOT NULL,
+    row_id  INTEGER PRIMARY KEY AUTOINCREMENT,
+    task_id TEXT NOT NULL,
     kind    TEXT NOT NULL,
     cause   TEXT,
     worker  TEXT NOT NULL,
@@ -840,11 +854,11 @@ CREATE TABLE private_record (
 CREATE INDEX private_record_kind ON private_record (kind);
 CREATE INDEX private_record_cause ON private_record (cause) WHERE cause IS NOT NULL;
 
--- Accepted and rejected results, which outlive their tasks. `worker`: '' for the local peer.
--- `key`: its newest key, if known. `labels`, `keywords`: one per line. `day`: the home's age.
+-- Accepted and rejected results, which outlive their tasks. `worker`: '' for the local peer. `key`:
+-- its newest key, if known. `labels`, `keywords`: one per line. `day`: the home's age.
 CREATE TABLE task_result (
-    row_id        INTEGER PRIMARY KEY,
-    task_id     TEXT NOT NULL,
+    row_id   INTEGER PRIMARY KEY,
+    task_id  TEXT NOT NULL,
     attempt  INTEGER NOT NULL,
     worker   TEXT NOT NULL,
     key      TEXT,
@@ -858,18 +872,19 @@ CREATE INDEX task_result_worker ON task_result (worker, row_id);
 
 -- The id prefixes of the insights that a task's agent has seen. `verdict`: helped, wrong or NULL.
 CREATE TABLE task_insight (
-    task_row_id    INTEGER NOT NULL,
-    insight_id TEXT NOT NULL,
-    verdict TEXT,
+    task_row_id INTEGER NOT NULL,
+    insight_id  TEXT NOT NULL,
+    verdict     TEXT,
     PRIMARY KEY (task_row_id, insight_id)
 ) WITHOUT ROWID;
 
 
 -- === Commit transfers ============================================================================
 
--- The tables of `peer.storage.tasks.transfers`. A `channel` is another peer and a repository.
+-- Received commits and files that have not been unpacked; see `peer.storage.tasks.transfers`. A
+-- `channel` is another peer and a repository.
 CREATE TABLE transfer_pending (
-    row_id           INTEGER PRIMARY KEY,
+    row_id      INTEGER PRIMARY KEY,
     item        TEXT NOT NULL,
     sender      TEXT NOT NULL,
     purpose     TEXT NOT NULL,
@@ -881,25 +896,28 @@ CREATE TABLE transfer_pending (
     attachments TEXT NOT NULL
 );
 
+-- The commits known on each channel. `last_use` is a counter; the lowest is evicted first.
 CREATE TABLE transfer_commit (
     channel   TEXT NOT NULL,
     hash      TEXT NOT NULL,
     sent      INTEGER NOT NULL DEFAULT 0,
     confirmed INTEGER NOT NULL DEFAULT 0,
     verified  INTEGER NOT NULL DEFAULT 0,
-    last_use      INTEGER NOT NULL,
+    last_use  INTEGER NOT NULL,
     PRIMARY KEY (channel, hash)
 ) WITHOUT ROWID;
 
+-- The git bundles that were sent on each channel.
 CREATE TABLE transfer_bundle (
-    row_id        INTEGER PRIMARY KEY,
-    channel  TEXT NOT NULL,
-    heads    TEXT NOT NULL,
-    parts    TEXT NOT NULL,
+    row_id      INTEGER PRIMARY KEY,
+    channel     TEXT NOT NULL,
+    heads       TEXT NOT NULL,
+    parts       TEXT NOT NULL,
     is_reusable INTEGER NOT NULL
 );
 
--- `subject` is the id of a task or a merge queue.
+-- Commits that another peer named and that await verification. `subject` is the id of a task or a
+-- merge queue.
 CREATE TABLE transfer_claim (
     subject TEXT NOT NULL,
     hash    TEXT NOT NULL,
@@ -908,21 +926,22 @@ CREATE TABLE transfer_claim (
     PRIMARY KEY (subject, hash, role)
 ) WITHOUT ROWID;
 
--- `subject` is the id of a task, or a channel.
+-- Refused transfers. `subject` is the id of a task, or a channel.
 CREATE TABLE transfer_error (
-    subject  TEXT PRIMARY KEY,
-    attempt  INTEGER NOT NULL,
-    reason   TEXT NOT NULL,
-    is_fixable  INTEGER NOT NULL
+    subject    TEXT PRIMARY KEY,
+    attempt    INTEGER NOT NULL,
+    reason     TEXT NOT NULL,
+    is_fixable INTEGER NOT NULL
 ) WITHOUT ROWID;
 
 
 -- === Interactive sessions ========================================================================
 
--- Interactive runs of agent programs; see `peer.storage.sessions.agent_sessions`. A session is live while
--- `ended_at` is NULL and a process holds the file lock named `lock`. Row ids are never reused.
+-- Interactive runs of agent programs; see `peer.storage.sessions.agent_sessions`. A session is live
+-- while `ended_at` is NULL and a process holds the file lock named `lock`. Row ids are never
+-- reused.
 CREATE TABLE agent_session (
-    id             INTEGER PRIMARY KEY AUTOINCREMENT,
+    id            INTEGER PRIMARY KEY AUTOINCREMENT,
     name          TEXT NOT NULL,
     program       TEXT NOT NULL,
     instance      TEXT NOT NULL,
@@ -943,18 +962,19 @@ CREATE TABLE agent_session (
 );
 CREATE UNIQUE INDEX agent_session_name ON agent_session (name) WHERE ended_at IS NULL;
 
--- The messages that agents sent. `session` is 0 for an agent that is not a registered session.
+-- The messages that agents sent. `session_id` is 0 for an agent that is not a registered session.
 CREATE TABLE agent_sent (
     item        TEXT PRIMARY KEY,
-    session_id     INTEGER NOT NULL,
+    session_id  INTEGER NOT NULL,
     is_question INTEGER NOT NULL,
     wake_depth  INTEGER NOT NULL
 ) WITHOUT ROWID;
 
 -- The routing of inbox messages. `kind` to `wake_depth` are copied from the decrypted head.
--- `session`: the session that receives it, if any. `shown_to`: the session that has been shown its
--- text but has not yet confirmed reading it. A message that is sent within the home is stored as a
--- received item with the state `internal`. `reserved_for`: the session that a notification is for.
+-- `session_id`: the session that receives it, if any. `shown_to`: the session that has been shown
+-- its text but has not yet confirmed reading it. A message that is sent within the home is stored
+-- as a received item with the state `internal`. `reserved_for`: the session that a notification is
+-- for.
 CREATE TABLE agent_inbox (
     item         TEXT PRIMARY KEY,
     kind         TEXT NOT NULL DEFAULT '',
@@ -963,7 +983,7 @@ CREATE TABLE agent_inbox (
     from_session TEXT,
     repository   TEXT,
     wake_depth   INTEGER NOT NULL DEFAULT 0,
-    session_id      INTEGER,
+    session_id   INTEGER,
     routed_at    INTEGER,
     reserved_for INTEGER,
     shown_to     INTEGER
@@ -971,10 +991,10 @@ CREATE TABLE agent_inbox (
 
 -- The tasks that sessions submitted. `seen_cause`: the end of the task that the session was shown.
 CREATE TABLE agent_task (
-    task_id         TEXT PRIMARY KEY,
-    session_id      INTEGER NOT NULL,
-    wake_depth   INTEGER NOT NULL,
-    seen_cause   TEXT
+    task_id    TEXT PRIMARY KEY,
+    session_id INTEGER NOT NULL,
+    wake_depth INTEGER NOT NULL,
+    seen_cause TEXT
 ) WITHOUT ROWID;
 CREATE INDEX agent_task_session ON agent_task (session_id);
 
@@ -987,8 +1007,8 @@ CREATE TABLE agent_claim (
 -- Wake-ups and continued turns. `state`: `pending`, `confirmed` once a turn began, or `failed`.
 -- `age_ms`: the home's age, on which the rate limits are measured.
 CREATE TABLE agent_wake (
-    id          INTEGER PRIMARY KEY AUTOINCREMENT,
-    session_id    INTEGER NOT NULL,
+    id         INTEGER PRIMARY KEY AUTOINCREMENT,
+    session_id INTEGER NOT NULL,
     mechanism  TEXT NOT NULL,
     wake_depth INTEGER NOT NULL,
     sent_at    INTEGER NOT NULL,
@@ -999,13 +1019,13 @@ CREATE TABLE agent_wake (
 CREATE INDEX agent_wake_age ON agent_wake (age_ms);
 CREATE INDEX agent_wake_pending ON agent_wake (session_id) WHERE state = 'pending';
 
--- The latest decision about each cause of a wake-up: either the `wake` that it is part of, or the
+-- The latest decision about each cause of a wake-up: either the wake-up that it is part of, or the
 -- reason why it was `withheld`. `cause` is an item id, or `FinishedTask.cause` for a task.
 -- `reported`: the reason has been shown in the agent program.
 CREATE TABLE agent_wake_cause (
     cause      TEXT NOT NULL,
-    session_id    INTEGER NOT NULL,
-    wake_id       INTEGER,
+    session_id INTEGER NOT NULL,
+    wake_id    INTEGER,
     withheld   TEXT,
     decided_at INTEGER NOT NULL,
     reported   INTEGER NOT NULL DEFAULT 0,
@@ -1015,7 +1035,7 @@ CREATE INDEX agent_wake_cause_withheld ON agent_wake_cause (session_id) WHERE wi
 
 -- The files that local sessions edited recently. `path` is relative to the working tree `root`.
 CREATE TABLE agent_edit (
-    session_id     INTEGER NOT NULL,
+    session_id  INTEGER NOT NULL,
     root        TEXT NOT NULL,
     repository  TEXT NOT NULL,
     root_commit TEXT NOT NULL,

@@ -93,7 +93,7 @@ class MergeQueueStore:
         sql = "DELETE FROM merge_queue_change WHERE queue = ? AND change_count = ?"
         self._db.write(sql, queue_id, changes)
 
-    def set_origin(self, state: MergeQueueState) -> None:
+    def set_submitted_state(self, state: MergeQueueState) -> None:
         """Record the user's latest commit and settings for all the user's queues of a branch.
 
         Tasks move between those queues, and must never continue from an earlier commit.
@@ -102,11 +102,13 @@ class MergeQueueStore:
             branch = (queue.state.repository, queue.state.target)
             if not queue.submitter and branch == (state.repository, state.target):
                 encoded = canonical.encode(wire.dump(replace(state, id=queue.id))).decode()
-                self._db.write("UPDATE merge_queue SET origin = ? WHERE id = ?", encoded, queue.id)
+                self._db.write(
+                    "UPDATE merge_queue SET submitted_state = ? WHERE id = ?", encoded, queue.id
+                )
 
-    def find_origin(self, queue_id: str | None) -> MergeQueueState | None:
+    def find_submitted_state(self, queue_id: str | None) -> MergeQueueState | None:
         """Return what `set_origin` stored, or else the queue's state; None if it is unknown."""
-        sql = "SELECT coalesce(origin, state) FROM merge_queue WHERE id = ?"
+        sql = "SELECT coalesce(submitted_state, state) FROM merge_queue WHERE id = ?"
         row = self._db.read_one(sql, queue_id)
         return None if row is None else _load_queue("", "", "", row[0]).state
 

@@ -47,7 +47,7 @@ def digest_repository(identifier: str | None) -> str | None:
 
 def _digest_task_repository(peer: LocalPeer, task: Task) -> str | None:
     """Apply `digest_repository` to a task's repository, without running git."""
-    state = peer.home.merge_queues.find_origin(task.code.queue)
+    state = peer.home.merge_queues.find_submitted_state(task.code.queue)
     return digest_repository(state.scope if state else None)
 
 

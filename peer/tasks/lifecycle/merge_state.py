@@ -58,7 +58,7 @@ def accept_submission(peer: LocalPeer, submitter: str, state: MergeQueueState, p
         peer.home.merge_queues.put(queue._replace(coordinator="", path=path, state=current))
         rebase_queue(peer, state)
     if not submitter:
-        peer.home.merge_queues.set_origin(state)
+        peer.home.merge_queues.set_submitted_state(state)
 
 
 def admit_task(peer: LocalPeer, task: Task, *, skip_baseline: bool = False) -> None:

@@ -219,7 +219,7 @@ def _list_untrusted_ranges(
     the user's branch.
     """
     separate = [(step.parent, step.commit) for step in commits]
-    origin = peer.home.merge_queues.find_origin(commits[0].task.code.queue)
+    origin = peer.home.merge_queues.find_submitted_state(commits[0].task.code.queue)
     if origin is None or not mirror.git.resolve_commit(origin.root):
         return separate
     tip = origin.root

@@ -95,7 +95,9 @@ def stage_command(
     if task.is_coordinated_here:
         apply_command(peer, task, action, text, data or {}, sender)
         if "queue" in (data or {}):  # The tasks continue from this commit if they move.
-            peer.home.merge_queues.set_origin(wire.trusted(MergeQueueState, (data or {})["queue"]))
+            peer.home.merge_queues.set_submitted_state(
+                wire.trusted(MergeQueueState, (data or {})["queue"])
+            )
     elif submissions.is_unaccepted(task):
         _apply_to_unaccepted_task(peer, task, action)
     else:

@@ -142,7 +142,9 @@ def pack_artifacts(
     task = unpack_received(peer, task) if is_input else unpack_pending(peer, task)
     queue = peer.home.merge_queues.find(task.code.queue)
     if queue is not None and purpose == "submission":
-        queue = queue._replace(state=peer.home.merge_queues.find_origin(queue.id) or queue.state)
+        queue = queue._replace(
+            state=peer.home.merge_queues.find_submitted_state(queue.id) or queue.state
+        )
     sources = _list_file_sources(peer, task, is_input=is_input)
     if is_input and queue is not None:
         sources += [_pack_attributes(peer, queue), *_pack_copies(peer, task, queue)]

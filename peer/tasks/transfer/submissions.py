@@ -67,7 +67,7 @@ def store_own_queue(peer: LocalPeer, coordinator: str, state: MergeQueueState, p
     known = peer.home.merge_queues.find(state.id)
     replica = state if known is None else replace(known.state, config=state.config)
     peer.home.merge_queues.put(MergeQueue("", coordinator, path, replica))
-    peer.home.merge_queues.set_origin(state)
+    peer.home.merge_queues.set_submitted_state(state)
 
 
 def list_unsent_batches(peer: LocalPeer) -> dict[str, list[Task]]:
@@ -114,7 +114,7 @@ def _send_batch(peer: LocalPeer, coordinator: str, tasks: Sequence[Task]) -> boo
             task = artifacts.unpack_received(peer, task)  # noqa: PLW2901
             files = artifacts.pack_artifacts(peer, task, coordinator, "submission")
         state = peer.home.task_sync.get_resume_state(task.row_id)
-        origin = peer.home.merge_queues.find_origin(task.code.queue)
+        origin = peer.home.merge_queues.find_submitted_state(task.code.queue)
         predecessors = peer.home.tasks.list_dependencies(task)
         submission = TaskSubmission(
             task=replace(records.build_record(peer, task), state=state, revision=0, queue=origin),

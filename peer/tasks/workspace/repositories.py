@@ -100,7 +100,7 @@ def identify_task_repository(peer: LocalPeer, task: Task) -> str | None:
     without a repository has that of the task that created it.
     """
     for relative in peer.home.tasks.list_ancestry(task):
-        if state := peer.home.merge_queues.find_origin(relative.code.queue):
+        if state := peer.home.merge_queues.find_submitted_state(relative.code.queue):
             path = peer.home.merge_queues.get(state.id).path
             return state.scope or (identify_repository(path) if path else None)
     return None

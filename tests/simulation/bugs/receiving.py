@@ -138,8 +138,8 @@ BUGS = (
         (
             Edit(
                 "peer.storage.mail.received:ReceivedStore.list_feeds_ahead",
-                'announced_seq > received AND',
-                'announced_seq > received + 1 AND',
+                "announced_seq > received AND",
+                "announced_seq > received + 1 AND",
             ),
         ),
     ),
