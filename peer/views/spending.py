@@ -125,7 +125,7 @@ def summarize_spending(peer: LocalPeer, members: Sequence[MemberUsage], by: str)
     Args:
         peer: The local peer.
         members: The result of `collect_usage`.
-        by: One of `GROUPINGS`. A session counts towards each of its labels.
+        by: One of `GROUPINGS`. An agent run counts towards each of its labels.
 
     Returns:
         The JSON of `peer status spend`; see `Peer.spending`.

@@ -80,7 +80,7 @@ Verdict = Literal["accept", "reject", "unclear", "failed"]
 Level = Literal["light", "normal", "hard"]
 # An agent's access: it may only answer, use its task's folder, or do whatever local tasks may.
 AccessLevel = Literal["answer", "folder", "own"]
-# An agent session has started, is working, has ended its turn, waits for a rate limit or halt to
+# An agent run has started, is working, has ended its turn, waits for a rate limit or halt to
 # end, has exited, has been inactive for long, or has had its context compacted.
 Lifecycle = Literal["warm", "busy", "idle", "paused", "dead", "stuck", "compacted"]
 

@@ -326,8 +326,8 @@ def test_remote_task_can_be_looked_up_on_the_executing_peer_by_the_submitters_id
     assert id_ in peer("task", "show", id_, "--as", "scout").stdout
     with open_peer_context(peer, "core") as core:
         task = homes.get_task(core, id_)
-        session_id = homes.start_run(core, task, "scout@other", core.clock.wall_ms())
-        homes.set_run_usage(core, session_id, 10, 10)
+        run_id = homes.start_run(core, task, "scout@other", core.clock.wall_ms())
+        homes.set_run_usage(core, run_id, 10, 10)
     assert "unknown, run by scout" in peer("status", "spend", *CORE).stdout
 
 

@@ -225,8 +225,8 @@ def test_summary_adds_up_spending_and_counts_silent_members(region: Region) -> N
     for network in (region.lab, region.plant):
         ada = network.peers["ada"]
         task = homes.add_task(ada, "a" * 26, "Write it.", now_ms)
-        session_id = homes.start_run(ada, task, "claude", now_ms)
-        homes.set_run_usage(ada, session_id, tokens=1_000, micro_usd=1_500_000)
+        run_id = homes.start_run(ada, task, "claude", now_ms)
+        homes.set_run_usage(ada, run_id, tokens=1_000, micro_usd=1_500_000)
     region.sync()
     del region.lab.peers["core"]
     region.eu.clock.advance(3 * DAY_MS)
@@ -404,8 +404,8 @@ def test_members_exaggerated_spending_cannot_invalidate_the_summary(region: Regi
     for name in MEMBERS:
         member = region.lab.peers[name]
         task = homes.add_task(member, "a" * 26, "Write it.", now_ms)
-        session_id = homes.start_run(member, task, "claude", now_ms)
-        homes.set_run_usage(member, session_id, tokens=limits.int_abs_max, micro_usd=1)
+        run_id = homes.start_run(member, task, "claude", now_ms)
+        homes.set_run_usage(member, run_id, tokens=limits.int_abs_max, micro_usd=1)
     region.sync()
     totals = region.observe()["lab.eu"].totals
     assert totals is not None

@@ -91,9 +91,9 @@ def test_statistics_list_expired_task_leases_by_their_code(
 ) -> None:
     home = network.peers["core"].home
     task = homes.add_task(home, "t" * 26, "a task", 1_000)
-    session_id = homes.start_run(home, task, "scout@lab.eu", 1_000)
+    run_id = homes.start_run(home, task, "scout@lab.eu", 1_000)
     with home.transaction():
-        home.tasks.end_run(session_id, reason, 2_000)
+        home.tasks.end_run(run_id, reason, 2_000)
         if has_code:
             home.tasks.mark_lease_expired(task)
     expected = [(task.row_id, "scout@lab.eu", 2_000)] if is_listed else []

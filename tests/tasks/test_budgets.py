@@ -93,9 +93,9 @@ def list_attempts(peer: LocalPeer) -> list[Task]:
 
 
 def spend(peer: LocalPeer, task: Task, amount: int) -> None:
-    """Record a local session that used an amount of both tokens and money."""
-    session_id = homes.start_run(peer, homes.get_task(peer, task.id), "mine", peer.clock.wall_ms())
-    homes.set_run_usage(peer, session_id, amount, amount)
+    """Record a local run that used an amount of both tokens and money."""
+    run_id = homes.start_run(peer, homes.get_task(peer, task.id), "mine", peer.clock.wall_ms())
+    homes.set_run_usage(peer, run_id, amount, amount)
 
 
 def run_agents(peer: LocalPeer, amount: int | None = None) -> None:

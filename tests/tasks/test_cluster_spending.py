@@ -53,9 +53,9 @@ def exchange(network: Network, *names: str) -> None:
 
 def record_session(peer: LocalPeer, task: Task, micro_usd: int, at_ms: int | None = None) -> int:
     """Record a session of 100 tokens, and return its row id."""
-    session_id = homes.start_run(peer, task, "mine", at_ms or peer.clock.wall_ms())
-    homes.set_run_usage(peer, session_id, 100, micro_usd)
-    return session_id
+    run_id = homes.start_run(peer, task, "mine", at_ms or peer.clock.wall_ms())
+    homes.set_run_usage(peer, run_id, 100, micro_usd)
+    return run_id
 
 
 def run_agents(peer: LocalPeer, micro_usd: int = DOLLAR) -> int:
@@ -164,8 +164,8 @@ def test_missing_cost_is_distinguished_from_a_cost_of_zero() -> None:
     network = make_team()
     spend(network.peers["scout"], 0)
     librarian = network.peers["librarian"]
-    session_id = record_session(librarian, start_task(librarian), 0)
-    homes.mark_run_free(librarian, session_id)
+    run_id = record_session(librarian, start_task(librarian), 0)
+    homes.mark_run_free(librarian, run_id)
     exchange(network)
     rows = {row["peer"]: row for row in summarize(network.peers["core"])["groups"]}
     assert [rows[name]["unpriced_runs"] for name in ("scout@lab.eu", "librarian@lab.eu")] == [1, 0]

@@ -142,8 +142,8 @@ def test_tasks_share_the_budget_and_only_the_user_raises_it(
 ) -> None:
     last, first, _ = submit_source(core, "budget = 1\n" + CHAIN)
     with core.home.transaction():
-        session_id = homes.start_run(core, first, "mine", core.clock.wall_ms())
-        homes.set_run_usage(core, session_id, 0, 1_000_000)
+        run_id = homes.start_run(core, first, "mine", core.clock.wall_ms())
+        homes.set_run_usage(core, run_id, 0, 1_000_000)
     exhausted = limits.find_exhausted_budget(core, last)
     assert exhausted is not None
     assert not exhausted.refills

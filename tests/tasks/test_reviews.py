@@ -78,8 +78,8 @@ def run_agent(network: Network, name: str, outcome: AttemptOutcome, micro_usd: i
 
     def run_stub(peer: LocalPeer, task: Task) -> AttemptOutcome:
         with peer.home.transaction():
-            session_id = homes.start_run(peer, task, "mine", peer.clock.wall_ms())
-            homes.set_run_usage(peer, session_id, 0, micro_usd)
+            run_id = homes.start_run(peer, task, "mine", peer.clock.wall_ms())
+            homes.set_run_usage(peer, run_id, 0, micro_usd)
         return outcome
 
     count = run_slot(network.peers[name], 0, run_stub)

@@ -407,8 +407,8 @@ def test_spending_total_counts_a_task_with_several_labels_once(
         now_ms = peer.context.clock.wall_ms()
         options = TaskOptions(labels=("docs", "urgent"))
         task = homes.add_task(peer.home, "a" * 26, "Write it.", now_ms, options)
-        session_id = homes.start_run(peer.home, task, "claude", now_ms)
-        homes.set_run_usage(peer.home, session_id, tokens=1_111, micro_usd=1)
+        run_id = homes.start_run(peer.home, task, "claude", now_ms)
+        homes.set_run_usage(peer.home, run_id, tokens=1_111, micro_usd=1)
     page = kay.get("/spending")
     assert page.count("1,111 tokens") == 6  # The total, peer, project, engine and two labels.
 

@@ -13,8 +13,7 @@ from soma_protocol.tasks import Lifecycle, Outcome
 
 _SELECT_RUNS = (
     "SELECT row_id, task_row_id, attempt, engine, model, session_id, started_at, ended_at,"
-    " tokens, micro_usd, reason, state,"
-    " coalesce(requested_model, model) FROM agent_run"
+    " tokens, micro_usd, reason, state, coalesce(requested_model, model) FROM agent_run"
 )
 
 
@@ -120,9 +119,7 @@ class TaskHistory:
         """Return a task's notes, oldest first, or with `undelivered` only those its agent lacks."""
         rows = self._db.read_cached(
             "SELECT row_id, sender, text, at, delivered, question FROM task_note"
-            " WHERE task_row_id = ?"
-            " AND delivered <= ?"
-            " ORDER BY row_id",
+            " WHERE task_row_id = ? AND delivered <= ? ORDER BY row_id",
             task.row_id,
             0 if undelivered else 1,
         )
@@ -191,11 +188,9 @@ class TaskHistory:
         """Have the records sent again that show the usage of a task to its submitter."""
         self._db.write(
             "UPDATE task SET revision = revision + 1 WHERE submitter <> '' AND coordinator = ''"
-            " AND row_id IN"
-            " (WITH RECURSIVE chain (row_id, cause) AS (SELECT row_id, cause FROM task"
-            " WHERE row_id = ? UNION"
-            " SELECT task.row_id, task.cause FROM task JOIN chain ON task.id = chain.cause)"
-            " SELECT row_id FROM chain)",
+            " AND row_id IN (WITH RECURSIVE chain (row_id, cause) AS (SELECT row_id, cause"
+            " FROM task WHERE row_id = ? UNION SELECT task.row_id, task.cause FROM task"
+            " JOIN chain ON task.id = chain.cause) SELECT row_id FROM chain)",
             row_id,
         )
 
@@ -221,8 +216,8 @@ class TaskHistory:
         """
         rows = self._db.read_cached(
             "SELECT coalesce(sum(tokens), 0), coalesce(sum(micro_usd), 0) FROM agent_run"
-            " WHERE started_at >= ? AND is_own"
-            " AND (? OR task_row_id NOT IN (SELECT row_id FROM task WHERE submitter <> ''))",
+            " WHERE started_at >= ? AND is_own AND (? OR task_row_id NOT IN (SELECT row_id"
+            " FROM task WHERE submitter <> ''))",
             since_ms,
             include_received,
         )
@@ -237,8 +232,8 @@ class TaskHistory:
             "SELECT task.row_id, sum(micro_usd) FROM agent_run"
             " JOIN task ON task.row_id = agent_run.task_row_id"
             " WHERE (started_at >= ?1 OR ended_at >= ?1) AND started_at <= ?2"
-            " AND task.submitter = ''"
-            " AND json_extract(origin, '$.autonomous') GROUP BY task.row_id",
+            " AND task.submitter = '' AND json_extract(origin, '$.autonomous') GROUP BY"
+            " task.row_id",
             since_ms,
             until_ms,
         )
@@ -259,9 +254,8 @@ class TaskHistory:
         rows = self._db.read_cached(
             "WITH RECURSIVE tree (row_id, id) AS (SELECT row_id, id FROM task WHERE row_id = ?1"
             " UNION SELECT task.row_id, task.id FROM task JOIN tree ON task.cause = tree.id"
-            f" WHERE {subtasks})"
-            " SELECT coalesce(sum(tokens), 0), coalesce(sum(micro_usd), 0) FROM agent_run"
-            f" WHERE task_row_id IN (SELECT row_id FROM tree) AND {runs}",
+            f" WHERE {subtasks}) SELECT coalesce(sum(tokens), 0), coalesce(sum(micro_usd), 0)"
+            f" FROM agent_run WHERE task_row_id IN (SELECT row_id FROM tree) AND {runs}",
             task.row_id,
         )
         return rows[0][0], rows[0][1]

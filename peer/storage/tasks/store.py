@@ -44,6 +44,7 @@ _SET_OPEN_DEPENDENCIES = (
     " AND NOT (task.method = 'aggregate' AND other.state IN ('failed', 'cancelled')))"
 )
 _NEEDS_BASELINE = "json_extract(code, '$.needs_baseline') IS 1"
+_UNBLOCKED = "open_dependencies + awaiting_approval = 0"  # Must match the index `task_due`.
 _OPEN_LOCALLY = "state = 'open' AND assignee IS NULL"
 _FOREIGN = "(submitter <> '' OR coordinator <> '')"  # Must match the index `task_foreign`.
 # A replica changes locally only while it is assigned to a local worker.
@@ -53,8 +54,8 @@ _FINISHED = "(state = 'done' OR state = 'failed' OR state = 'cancelled')"
 _HAS_LABEL = "(? = '' OR EXISTS (SELECT 1 FROM json_each(options, '$.labels') WHERE value = ?))"
 _HELD_BY_ASSIGNEE = (
     "state = 'running' AND EXISTS (SELECT 1 FROM agent_run"
-    " WHERE agent_run.task_row_id = task.row_id"
-    f" AND agent_run.attempt = task.attempt AND agent_run.state = '{HELD}')"
+    " WHERE agent_run.task_row_id = task.row_id AND agent_run.attempt = task.attempt"
+    f" AND agent_run.state = '{HELD}')"
 )
 _RETRY_CHANGES: TaskChanges = {
     "finished_day": None,
@@ -118,8 +119,8 @@ class TaskStore(TaskHistory):
         state: State = "waiting" if awaiting_approval or not_before_ms > now_ms else "open"
         row_id = self._db.insert(
             "INSERT INTO task (id, key, text, method, options, priority, state,"
-            " open_dependencies, awaiting_approval,"
-            " not_before_ms, since_ms, cause, depth, added_at, assignee, name, plan, origin)"
+            " open_dependencies, awaiting_approval, not_before_ms, since_ms, cause, depth,"
+            " added_at, assignee, name, plan, origin)"
             " VALUES (?, ?, ?, ?, ?, ?, ?, 0, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
             task_id,
             key,
@@ -185,6 +186,11 @@ class TaskStore(TaskHistory):
         """Return the current state of the task with this row id, which must exist."""
         return load_task(self._db.read(f"{_SELECT_TASKS} WHERE row_id = ?", row_id)[0])
 
+    def _select(self, condition: str, *values: object, cached: bool = False) -> list[Task]:
+        """Return the tasks that meet an SQL condition, which may end with an order and a limit."""
+        read = self._db.read_cached if cached else self._db.read
+        return list(map(load_task, read(f"{_SELECT_TASKS} WHERE {condition}", *values)))
+
     def list_by_state(
         self, states: Iterable[State], label: str = "", limit: int = -1
     ) -> list[Task]:
@@ -196,21 +202,18 @@ class TaskStore(TaskHistory):
             limit: The maximum number of tasks, or -1 for all.
         """
         state_list = ", ".join(f"'{state}'" for state in states)
-        rows = self._db.read(
-            f"{_SELECT_TASKS} WHERE state IN ({state_list}) AND {_HAS_LABEL} ORDER BY row_id DESC "
-            "LIMIT ?",
+        return self._select(
+            f"state IN ({state_list}) AND {_HAS_LABEL} ORDER BY row_id DESC LIMIT ?",
             label,
             label,
             limit,
         )
-        return [load_task(row) for row in rows]
 
     def list_recent(self, since_ms: int) -> list[Task]:
         """Return the tasks completed since a time and all queued or running ones, newest first."""
         where = "(state = 'done' AND since_ms >= ?) OR state IN"
         where += " ('submitted', 'waiting', 'open', 'running', 'merging', 'reviewing')"
-        rows = self._db.read(f"{_SELECT_TASKS} WHERE {where} ORDER BY row_id DESC", since_ms)
-        return [load_task(row) for row in rows]
+        return self._select(f"{where} ORDER BY row_id DESC", since_ms)
 
     def list_announceable(self, since_ms: int) -> list[Task]:
         """Return candidates for announcements: started tasks, then queued, then completed ones.
@@ -273,9 +276,9 @@ class TaskStore(TaskHistory):
         """
         rows = self._db.read_cached(
             "SELECT min(not_before_ms), max(since_ms) FROM task WHERE state = 'waiting'"
-            f" AND open_dependencies + awaiting_approval = 0 AND NOT {_NEEDS_BASELINE}"
-            f" AND {_CHANGES_LOCALLY} UNION ALL"
-            " SELECT min(not_before_ms), max(since_ms) FROM task WHERE state = 'scheduled'"
+            f" AND {_UNBLOCKED} AND NOT {_NEEDS_BASELINE} AND {_CHANGES_LOCALLY}"
+            " UNION ALL SELECT min(not_before_ms), max(since_ms) FROM task"
+            " WHERE state = 'scheduled'"
         )
         return min(
             (
@@ -293,8 +296,7 @@ class TaskStore(TaskHistory):
         """
         return self._db.write(
             "UPDATE task SET state = 'open', since_ms = ? WHERE state = 'waiting'"
-            " AND open_dependencies + awaiting_approval = 0"
-            f" AND NOT {_NEEDS_BASELINE} AND {_CHANGES_LOCALLY}"
+            f" AND {_UNBLOCKED} AND NOT {_NEEDS_BASELINE} AND {_CHANGES_LOCALLY}"
             " AND (not_before_ms <= ? OR since_ms > ?)",
             now_ms,
             now_ms,
@@ -308,9 +310,7 @@ class TaskStore(TaskHistory):
 
     def list_recurring(self) -> list[Task]:
         """Return the recurring tasks."""
-        return [
-            load_task(row) for row in self._db.read(f"{_SELECT_TASKS} WHERE state = 'scheduled'")
-        ]
+        return self._select("state = 'scheduled'")
 
     def has_queued_occurrence(self, recurring: Task) -> bool:
         """Return whether a recurring task has a queued occurrence that needs no approval."""
@@ -328,12 +328,7 @@ class TaskStore(TaskHistory):
             next_run_ms: The time of the next occurrence.
             now_ms: The current time.
         """
-        self._db.write(
-            "UPDATE task SET not_before_ms = ?, since_ms = ? WHERE row_id = ?",
-            next_run_ms,
-            now_ms,
-            row_id,
-        )
+        self.update(row_id, not_before_ms=next_run_ms, since_ms=now_ms)
 
     def has_open_task(self) -> bool:
         """Return whether any task is ready for a local worker."""
@@ -349,7 +344,7 @@ class TaskStore(TaskHistory):
             f"SELECT 1 FROM task WHERE {condition} AND {_CHANGES_LOCALLY}"
             for condition in (
                 *conditions,
-                "state = 'waiting' AND open_dependencies + awaiting_approval = 0",
+                f"state = 'waiting' AND {_UNBLOCKED}",
             )
         ]
         return self._db.read_one(f"{' UNION ALL '.join(queries)} LIMIT 1") is not None
@@ -379,8 +374,8 @@ class TaskStore(TaskHistory):
     def count_waiting_for_subtasks(self) -> int:
         """Count the running tasks that have unfinished subtasks."""
         rows = self._db.read_cached(
-            "SELECT count(*) FROM task WHERE state = 'running' AND EXISTS"
-            " (SELECT 1 FROM task AS subtask WHERE subtask.cause = task.id"
+            "SELECT count(*) FROM task WHERE state = 'running' AND EXISTS (SELECT 1"
+            " FROM task AS subtask WHERE subtask.cause = task.id"
             " AND subtask.state IN ('waiting', 'open', 'running'))"
         )
         return int(rows[0][0])
@@ -390,53 +385,47 @@ class TaskStore(TaskHistory):
 
         This includes tasks whose worker has died.
         """
-        rows = self._db.read(
-            f"{_SELECT_TASKS} WHERE state = 'running' AND assignee IS NULL"
-            " AND (? IS NULL OR slot = ?)"
+        return self._select(
+            "state = 'running' AND assignee IS NULL AND (? IS NULL OR slot = ?)"
             " ORDER BY slot, row_id",
             slot,
             slot,
         )
-        return [load_task(row) for row in rows]
 
     def list_awaiting_dispatch(self) -> list[Task]:
         """Return the remote tasks that are ready but have no worker, most urgent first."""
         condition = "state = 'open' AND assignee = '' AND coordinator = ''"
-        rows = self._db.read(f"{_SELECT_TASKS} WHERE {condition} ORDER BY priority, row_id")
-        return [load_task(row) for row in rows]
+        return self._select(f"{condition} ORDER BY priority, row_id")
 
     def list_dispatched(self) -> list[Task]:
         """Return the tasks that are running on another peer rather than on this one."""
-        sql = f"{_SELECT_TASKS} WHERE state = 'running' AND assignee IS NOT NULL ORDER BY row_id"
-        return [load_task(row) for row in self._db.read(sql)]
+        return self._select("state = 'running' AND assignee IS NOT NULL ORDER BY row_id")
 
     def list_foreign(self, local_address: str) -> list[Task]:
         """Return the unfinished tasks that this peer coordinates or runs for another peer."""
-        rows = self._db.read_cached(
-            f"{_SELECT_TASKS} WHERE {_FOREIGN} AND NOT {_FINISHED}"
-            f" AND ({_CHANGES_LOCALLY} OR (state = 'running' AND assignee = ?)) ORDER BY row_id",
+        return self._select(
+            f"{_FOREIGN} AND NOT {_FINISHED} AND ({_CHANGES_LOCALLY} OR (state = 'running'"
+            " AND assignee = ?)) ORDER BY row_id",
             local_address,
+            cached=True,
         )
-        return [load_task(row) for row in rows]
 
     def list_coordinated_for_others(self) -> list[Task]:
         """Return all tasks of other peers that this peer coordinates."""
-        sql = f"{_SELECT_TASKS} WHERE {_FOREIGN} AND coordinator = '' ORDER BY row_id"
-        return [load_task(row) for row in self._db.read(sql)]
+        return self._select(f"{_FOREIGN} AND coordinator = '' ORDER BY row_id")
 
     def list_own_remote(self) -> list[Task]:
         """Return the user's tasks for other peers, each after its dependencies; none recurring."""
-        rows = self._db.read_cached(
-            f"{_SELECT_TASKS} WHERE submitter = '' AND json_extract(options, '$.every') IS NULL AND"
-            " coalesce(json_extract(options, '$.on'), json_extract(options, '$.squad')) IS NOT NULL"
-            " ORDER BY row_id"
+        return self._select(
+            "submitter = '' AND json_extract(options, '$.every') IS NULL"
+            " AND coalesce(json_extract(options, '$.on'), json_extract(options, '$.squad')) IS"
+            " NOT NULL ORDER BY row_id",
+            cached=True,
         )
-        return [load_task(row) for row in rows]
 
     def list_own_replicas(self) -> list[Task]:
         """Return the user's tasks that other peers coordinate, each after its dependencies."""
-        sql = f"{_SELECT_TASKS} WHERE {_FOREIGN} AND submitter = '' ORDER BY row_id"
-        return [load_task(row) for row in self._db.read_cached(sql)]
+        return self._select(f"{_FOREIGN} AND submitter = '' ORDER BY row_id", cached=True)
 
     def count_local_active(self) -> int:
         """Count the tasks that are running locally or waiting only for a free worker.
@@ -446,8 +435,8 @@ class TaskStore(TaskHistory):
         """
         sql = (
             f"SELECT count(*) FROM task WHERE (({_OPEN_LOCALLY}) OR (state = 'running'"
-            " AND assignee "
-            "IS NULL)) AND method <> 'think' AND json_extract(origin, '$.question_id') IS NULL"
+            " AND assignee IS NULL)) AND method <> 'think'"
+            " AND json_extract(origin, '$.question_id') IS NULL"
             " AND json_extract(origin, '$.proposal_id') IS NULL"
         )
         return int(self._db.read_cached(sql)[0][0])
@@ -472,8 +461,8 @@ class TaskStore(TaskHistory):
             False if another process changed the task first.
         """
         changed = self._db.write(
-            "UPDATE task SET state = 'running', attempt = attempt + 1, assignee = ?, since_ms = ?"
-            " WHERE row_id = ? AND state = 'open' AND attempt = ? AND coordinator = ''",
+            "UPDATE task SET state = 'running', attempt = attempt + 1, assignee = ?, since_ms ="
+            " ? WHERE row_id = ? AND state = 'open' AND attempt = ? AND coordinator = ''",
             assignee,
             now_ms,
             task.row_id,
@@ -494,19 +483,16 @@ class TaskStore(TaskHistory):
 
     def list_by_queue(self, queue_id: str) -> list[Task]:
         """Return the tasks of a merge queue, each after its dependencies."""
-        sql = f"{_SELECT_TASKS} WHERE json_extract(code, '$.queue') = ? ORDER BY row_id"
-        return [load_task(row) for row in self._db.read(sql, queue_id)]
+        return self._select("json_extract(code, '$.queue') = ? ORDER BY row_id", queue_id)
 
     def list_awaiting_merge_queue(self) -> list[Task]:
         """Return the coordinated tasks that are `merging` or ready for a baseline, oldest first."""
-        rows = self._db.read_cached(
-            f"{_SELECT_TASKS} WHERE state = 'merging' AND awaiting_approval = 0"
-            " AND coordinator = '' UNION ALL"
-            f" {_SELECT_TASKS} WHERE state = 'waiting'"
-            " AND open_dependencies + awaiting_approval = 0 AND coordinator = ''"
-            f" AND {_NEEDS_BASELINE} ORDER BY since_ms, row_id"
+        return self._select(
+            "state = 'merging' AND awaiting_approval = 0 AND coordinator = ''"
+            f" UNION ALL {_SELECT_TASKS} WHERE state = 'waiting' AND {_UNBLOCKED}"
+            f" AND coordinator = '' AND {_NEEDS_BASELINE} ORDER BY since_ms, row_id",
+            cached=True,
         )
-        return [load_task(row) for row in rows]
 
     def apply_event(
         self, task: Task, event: Event, now_ms: int, **changes: Unpack[TaskChanges]
@@ -544,8 +530,8 @@ class TaskStore(TaskHistory):
             {"slot": None, "question": None, "assignee": assignee, **changes}
         )
         changed = self._db.write(
-            f"UPDATE task SET state = ?, since_ms = ?, {assignments}"
-            " WHERE row_id = ? AND state = ? AND term = ? AND attempt = ? AND coordinator = ''",
+            f"UPDATE task SET state = ?, since_ms = ?, {assignments} WHERE row_id = ?"
+            " AND state = ? AND term = ? AND attempt = ? AND coordinator = ''",
             state,
             now_ms,
             *values,
@@ -613,14 +599,12 @@ class TaskStore(TaskHistory):
         )
 
     def _list_dependents(self, task: Task, state: State) -> list[Task]:
-        rows = self._db.read(
-            f"{_SELECT_TASKS} WHERE row_id IN (SELECT task_row_id FROM task_dependency"
-            " WHERE dependency_row_id = ?) AND state "
-            "= ? AND coordinator = ''",
+        return self._select(
+            "row_id IN (SELECT task_row_id FROM task_dependency WHERE dependency_row_id = ?)"
+            " AND state = ? AND coordinator = ''",
             task.row_id,
             state,
         )
-        return [load_task(row) for row in rows]
 
     def retry(self, task: Task, now_ms: int) -> list[Task]:
         """Requeue a finished task with fresh attempts, and the dependents that failed with it.
@@ -645,8 +629,7 @@ class TaskStore(TaskHistory):
         # The task may have unmet dependencies, and an aggregate that was ready has one again.
         self._db.write(
             "UPDATE task SET state = 'waiting' WHERE state = 'open'"
-            " AND open_dependencies + awaiting_approval > 0"
-            " AND coordinator = ''"
+            " AND open_dependencies + awaiting_approval > 0 AND coordinator = ''"
         )
         return [
             dependent
@@ -662,8 +645,7 @@ class TaskStore(TaskHistory):
         """Release a task that was waiting for a steward's approval."""
         self._db.write(
             "UPDATE task SET awaiting_approval = 0, reason = iif(submitter = '', reason, ''),"
-            " reason_code = iif(submitter = '', reason_code, '')"
-            " WHERE id = ?",
+            " reason_code = iif(submitter = '', reason_code, '') WHERE id = ?",
             task_id,
         )
         self.promote_due(now_ms)
@@ -715,9 +697,8 @@ class TaskStore(TaskHistory):
         """
         return bool(
             self._db.write(
-                "UPDATE task SET result = ?1, result_metadata = ?2,"
-                " question = CASE WHEN ?1 IS NULL THEN question END"
-                " WHERE id = ?3 AND attempt = ?4 AND state = 'running'",
+                "UPDATE task SET result = ?1, result_metadata = ?2, question = CASE WHEN ?1 IS"
+                " NULL THEN question END WHERE id = ?3 AND attempt = ?4 AND state = 'running'",
                 result,
                 encode_column(metadata),
                 task_id,
@@ -797,10 +778,9 @@ class TaskStore(TaskHistory):
         origins = (MergeQueueStore(self._db).find_origin(each.code.queue) for each in named)
         return self._db.insert(
             "INSERT INTO agent_run (task_row_id, attempt, engine, model, session_id, started_at,"
-            " is_own, project,"
-            " labels, is_private, submitter, allowance_row_id)"
-            " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?,"
-            " (SELECT row_id FROM task_allowance WHERE submitter = ? AND coordinator = ?))",
+            " is_own, project, labels, is_private, submitter, allowance_row_id)"
+            " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, (SELECT row_id FROM task_allowance"
+            " WHERE submitter = ? AND coordinator = ?))",
             task.row_id,
             task.attempt,
             engine,
@@ -818,8 +798,7 @@ class TaskStore(TaskHistory):
 
     def list_by_plan(self, plan: str) -> list[Task]:
         """Return the tasks of a plan, each after its dependencies."""
-        rows = self._db.read_cached(f"{_SELECT_TASKS} WHERE plan = ? ORDER BY row_id", plan)
-        return [load_task(row) for row in rows]
+        return self._select("plan = ? ORDER BY row_id", plan, cached=True)
 
     def set_plan_budget(self, plan: str, micro_usd: int) -> None:
         """Replace the spending limit that the tasks of a plan share."""
@@ -828,30 +807,27 @@ class TaskStore(TaskHistory):
 
     def list_reviewing(self) -> list[Task]:
         """Return the tasks coordinated here whose results wait for another agent's verdict."""
-        sql = f"{_SELECT_TASKS} WHERE state = 'reviewing' AND coordinator = '' ORDER BY row_id"
-        return [load_task(row) for row in self._db.read_cached(sql)]
+        return self._select("state = 'reviewing' AND coordinator = '' ORDER BY row_id", cached=True)
 
     def list_open_reviews(self) -> list[Task]:
         """Return the unfinished or failed reviews that this peer coordinates or has asked for."""
-        rows = self._db.read_cached(
-            f"{_SELECT_TASKS} WHERE cause IS NOT NULL AND state NOT IN ('done', 'cancelled')"
-            " AND json_extract(origin, '$.review_of') IS NOT NULL ORDER BY row_id"
+        return self._select(
+            "cause IS NOT NULL AND state NOT IN ('done', 'cancelled')"
+            " AND json_extract(origin, '$.review_of') IS NOT NULL ORDER BY row_id",
+            cached=True,
         )
-        return [load_task(row) for row in rows]
 
     def list_subtasks(self, task: Task) -> list[Task]:
         """Return the tasks that a task created, oldest first."""
-        rows = self._db.read(f"{_SELECT_TASKS} WHERE cause = ? ORDER BY row_id", task.id)
-        return [load_task(row) for row in rows]
+        return self._select("cause = ? ORDER BY row_id", task.id)
 
     def list_dependencies(self, task: Task) -> list[Task]:
         """Return the tasks that a task depends on, finished or not, oldest first."""
-        rows = self._db.read(
-            f"{_SELECT_TASKS} WHERE row_id IN (SELECT dependency_row_id FROM task_dependency"
-            " WHERE task_row_id = ?) ORDER BY row_id",
+        return self._select(
+            "row_id IN (SELECT dependency_row_id FROM task_dependency WHERE task_row_id = ?)"
+            " ORDER BY row_id",
             task.row_id,
         )
-        return [load_task(row) for row in rows]
 
     def cancel_delays(self, now_ms: int) -> None:
         """Cancel the start delays and retry backoff of all waiting tasks.
@@ -869,15 +845,13 @@ class TaskStore(TaskHistory):
 
     def list_prunable(self, day: int) -> list[Task]:
         """Return the tasks finished by a home age in days that no unfinished task depends on."""
-        rows = self._db.read(
-            f"{_SELECT_TASKS} WHERE {_FINISHED} AND finished_day <= ? AND NOT EXISTS"
-            " (SELECT 1 FROM task_dependency"
-            " JOIN task AS later ON later.row_id = task_dependency.task_row_id WHERE"
-            " dependency_row_id = task.row_id"
+        return self._select(
+            f"{_FINISHED} AND finished_day <= ? AND NOT EXISTS (SELECT 1 FROM task_dependency"
+            " JOIN task AS later ON later.row_id = task_dependency.task_row_id"
+            " WHERE dependency_row_id = task.row_id"
             " AND later.state NOT IN ('done', 'failed', 'cancelled'))",
             day,
         )
-        return [load_task(row) for row in rows]
 
     def delete(self, finished: Iterable[Task]) -> None:
         """Delete tasks and their notes. Their runs are kept for usage accounting."""

@@ -100,8 +100,8 @@ BUGS = (
         (
             Edit(
                 "peer.tasks.lifecycle.transitions:end_assignment",
-                "report_to_coordinator(peer, task, action, text, reason_code)",
-                'action == "result" or report_to_coordinator(peer, task, action, text, reason_code)',
+                "report_to_coordinator(",
+                'action == "result" or report_to_coordinator(',
             ),
         ),
         scenario="squads",
