@@ -129,7 +129,7 @@ def update_ages(
     """
     state = peer.home.state
     now = read_clock(peer.clock)
-    stored = canonical.decode(state.get(key) or b'{"monotonic_ms":0,"ages":{}}')
+    stored = canonical.decode(state.get(key) or b'{"ages":{},"monotonic_ms":0}')
     # The monotonic clock restarts at boot, so the difference can be negative.
     elapsed_ms = min(abs(now.monotonic_ms - stored["monotonic_ms"]), peer.next_tick_ms)
     ages = dict[str, tuple[int, str]]()
