@@ -215,7 +215,8 @@ def test_risky_planned_task_awaits_approval_and_shows_in_peers_and_stewards_repo
     assert [task.id for task in harness.open_tasks] == [planned.id]
     assert not harness.start_ready_tasks()
     harness.network.tick("kay")
-    [item] = list_action_items(harness.network.peers["kay"])
+    items = list_action_items(harness.network.peers["kay"])
+    [item] = [item for item in items if item.kind == "approval"]
     short_id = item.subject[:8]
     for name in ("core", "kay"):
         assert f"`peer steward approve {short_id}`" in str(

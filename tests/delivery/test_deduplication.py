@@ -292,7 +292,11 @@ def test_failed_handler_leaves_no_partial_effects(monkeypatch: pytest.MonkeyPatc
     network.send("core", "scout", "poison")
     network.run_rounds(process.MAX_ATTEMPTS + 1)
     assert network.processed("scout") == []
-    assert not [key for key in network.problem_keys("scout") if key.startswith("message:")]
+    assert not [
+        key
+        for key in network.problem_keys("scout")
+        if key.startswith(("message:", "unverified_alert:"))
+    ]
 
 
 def test_stale_reads_cause_no_duplicate_processing() -> None:

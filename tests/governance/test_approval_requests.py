@@ -172,7 +172,7 @@ def test_denial_overrides_earlier_approval_and_drops_item_with_problem() -> None
     network.run_rounds(3)
     assert list_from_core(network) == []
     assert (get_request(network).state, get_request(network).reason) == ("denied", "not now")
-    assert f"message:approval:{item_id}" in network.problem_keys("core")
+    assert f"denied_item:{item_id}" in network.problem_keys("core")
     assert homes.get_message(network.peers["core"], item_id).state == "dropped"
 
 
@@ -189,7 +189,7 @@ def test_unanswered_request_expires_after_seven_days_of_monotonic_time() -> None
     assert get_request(network).state == "open"
     network.run_rounds(2, hours=24)
     assert get_request(network).state == "lapsed"
-    assert f"message:approval:{item_id}" in network.problem_keys("core")
+    assert f"denied_item:{item_id}" in network.problem_keys("core")
     sign_verdict(network, item_id)
     network.run_rounds(3)
     assert list_from_core(network) == []
@@ -387,7 +387,7 @@ def test_stewards_denial_still_applies_after_restoring_backup_from_before_the_re
     network.run_rounds(3)
     assert list_from_core(network) == []
     assert get_request(network).state == "denied"
-    assert f"message:approval:{item_id}" in network.problem_keys("core")
+    assert f"denied_item:{item_id}" in network.problem_keys("core")
 
 
 def test_insight_held_for_approval_is_not_used_to_answer_questions() -> None:

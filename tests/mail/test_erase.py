@@ -351,7 +351,9 @@ def test_erasing_alert_removes_its_problem_on_other_peers() -> None:
     erase_item(network.peers["core"], secret)
     network.run_rounds(2)
     assert find_secret(network) == []
-    assert not any(key.startswith("message:") for key in network.problem_keys("scout"))
+    assert not any(
+        key.startswith(("message:", "unverified_alert:")) for key in network.problem_keys("scout")
+    )
 
 
 @pytest.mark.parametrize("erased", ["last", "first"])
@@ -367,7 +369,9 @@ def test_erasing_one_update_of_an_alert_removes_only_that_text(erased: str) -> N
     erase_item(network.peers["core"], update if erased == "last" else first)
     network.run_rounds(2)
     assert find_secret(network) == []
-    has_problem = any(key.startswith("message:") for key in network.problem_keys("scout"))
+    has_problem = any(
+        key.startswith(("message:", "unverified_alert:")) for key in network.problem_keys("scout")
+    )
     assert has_problem == (erased == "first"), (
         "the problem remains only if the update was not erased"
     )

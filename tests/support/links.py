@@ -192,4 +192,8 @@ def find_admit_commands(text: str) -> list[list[str]]:
 
 def list_alert_problems(network: Network) -> list[str]:
     """Return the keys of an ordinary member's problems about alerts."""
-    return [key for key in network.problem_keys("core") if key.startswith("message:")]
+    return [
+        key
+        for key in network.problem_keys("core")
+        if key.startswith(("message:", "unverified_alert:"))
+    ]

@@ -201,7 +201,7 @@ def test_failed_task_is_reported_until_retry_succeeds(peer: PeerCli) -> None:
     peer("do", "--wait", "echo fine")
     status = peer("status").stdout
     assert "1 done, 1 failed since yesterday" in status
-    assert "1 issue needs your attention" in status.splitlines()[0]
+    assert "1 item needs your attention" in status.splitlines()[0]
     assert f"peer task retry {short_id}" in peer("status", "attention").stdout
     peer("config", "set", "methods.count", "echo 12")
     peer("task", "retry", short_id)
