@@ -76,7 +76,7 @@ def test_erase_removes_own_published_item_everywhere(peer: PeerCli) -> None:
     (message,) = peer("send", "--as", "core", "scout", "hello", "--json").json["ids"]
     peer.tick_all(2)
     peer("message", "erase", "--as", "core", "zzzzzz", code=3)
-    assert "outbox cancel" in peer("message", "erase", "--as", "core", message, code=2).stderr
+    assert "message cancel" in peer("message", "erase", "--as", "core", message, code=2).stderr
     peer("message", "erase", "--as", "scout", id, code=2)
     erasure = peer("message", "erase", "--as", "core", id[:8], "--json").json
     assert (erasure["id"], erasure["state"], erasure["share"]) == (id, "erased", "delivered")

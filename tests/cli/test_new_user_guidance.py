@@ -264,7 +264,7 @@ def test_status_of_the_default_peer_points_to_items_of_the_steward_in_the_same_h
 
 
 def test_short_help_mentions_halt_command(laptop: PeerCli) -> None:
-    assert "tasks, report, halt" in laptop("--help").stdout
+    assert "run, config, halt" in laptop("--help").stdout
 
 
 def test_inbox_receives_messages_right_after_rekey_admission(peer: PeerCli) -> None:

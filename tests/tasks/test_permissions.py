@@ -85,7 +85,7 @@ def test_task_agent_cannot_run_privileged_commands_or_use_another_identity(
         ("member", "export", "x"),
         ("charter", "goal", "add", "mine", "More for me."),
         ("charter", "sign", "x"),
-        ("steward", "create", "x"),
+        ("steward", "create", "x", "--name", "eve"),
         ("connect", "claude"),
         ("join", "x", "--name", "y"),
         ("config", "schedule", "install"),
