@@ -151,7 +151,7 @@ def test_planner_sees_whole_descriptions_and_no_manual_skills(cli: PeerCli) -> N
     Path(cli("autonomy", "brain", "--json").json["folder"], "GOALS.md").write_text(
         "- Keep the books."
     )
-    prompt = cli("autonomy", "plan", "--dry-run", "--json").json["page"]
+    prompt = cli("autonomy", "plan", "--dry-run", "--json").json["prompt"]
     assert "Sorts invoices by month." in prompt
     assert "rockets" not in prompt
 
