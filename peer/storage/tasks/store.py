@@ -775,7 +775,7 @@ class TaskStore(TaskHistory):
         # An agent chooses the labels of its subtasks, so their cost is reported as its own task's.
         public = [each for each in ancestry if not each.options.private]
         named = public or ancestry
-        origins = (MergeQueueStore(self._db).find_origin(each.code.queue) for each in named)
+        queues = (MergeQueueStore(self._db).find_submitted_state(each.code.queue) for each in named)
         return self._db.insert(
             "INSERT INTO agent_run (task_row_id, attempt, engine, model, session_id, started_at,"
             " is_own, project, labels, is_private, submitter, allowance_row_id)"
@@ -788,7 +788,7 @@ class TaskStore(TaskHistory):
             session_id,
             now_ms,
             not (task.is_foreign and "@" in engine),
-            next((origin.project or "" for origin in origins if origin), ""),
+            next((queue.project or "" for queue in queues if queue), ""),
             " ".join(named[0].options.labels),
             not public,
             owner.submitter,
