@@ -232,7 +232,7 @@ def get_open_page_positions(db: Database, audience: str) -> dict[int, OpenPagePo
         " AND item.audience = page.audience AND item.seq = page.seq",
         audience,
     )
-    return {row_id: OpenPagePosition(rank, bool(pulled)) for row_id, rank, pulled in rows}
+    return {row_id: OpenPagePosition(rank, bool(in_outbox)) for row_id, rank, in_outbox in rows}
 
 
 def count_built_pages(db: Database) -> dict[str, int]:
