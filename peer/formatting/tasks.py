@@ -355,7 +355,7 @@ def _format_attempt(attempt: Row) -> str:
             parts[0] += f" on {attempt['worker']}"
     if attempt["started_at"]:
         label = "reported " if attempt["reported"] else ""
-        parts.append(f"{label}{format_minute(attempt['started'])} UTC")
+        parts.append(f"{label}{format_minute(attempt['started_at'])} UTC")
         parts.append(format_count(attempt["tokens"], "token"))
     if attempt["cost"]:
         parts.append(format_usd(attempt["cost"]))
