@@ -52,7 +52,8 @@ def start_task(peer: PeerCli, name: str, text: str = "Count the copper.", **opti
     """Add a task and mark it as running."""
     with open_peer_context(peer, name) as context:
         submitter = options.pop("submitter", "")
-        task = submit.add_task(context, text, options=TaskOptions(**options))
+        origin = TaskOrigin(question_id=options.pop("question", ""))
+        task = submit.add_task(context, text, options=TaskOptions(**options), origin=origin)
         homes.set_submitter(context, task, submitter)
         return claim_next_task(context)
 

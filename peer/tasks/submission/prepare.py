@@ -119,7 +119,8 @@ def prepare_tasks(
         HumanNeededError: A program that a task needs is not installed.
     """
     check_utf8(key or "", "the key")
-    if not origin.is_reply:  # A reply belongs to no task, even if a task's command runs the tick.
+    # A reply belongs to no task, even if a task's command runs the tick.
+    if not (channel == "internal" and origin.is_reply):
         parent = parent or get_calling_task(peer)
     if channel == "agent":
         origin = replace(origin, by_agent=True)
