@@ -887,10 +887,10 @@ def test_repair_archives_corrupt_database_and_salvages_readable_rows(
             path.write_bytes(data[: len(data) // 2])
         case "empty":
             path.write_bytes(b"")
-        case "text":  # Corrupt one cell and one page.
+        case "text":  # Corrupt one cell and one page of the messages.
             homes.corrupt_item_text(path, 3)
             data = path.read_bytes()
-            half = len(data) // 2 // 4096 * 4096
+            half = data.index(b"20 " + b"x" * 500) // 4096 * 4096
             path.write_bytes(data[:half] + b"\xff" * 4096 + data[half + 4096 :])
     result = repair_home(str(path.parent), core.identity, network.clock, core.entropy)
     assert damage in {"gone", "empty"} or result.archived_database is not None

@@ -107,7 +107,7 @@ class MergeQueueStore:
                 )
 
     def find_submitted_state(self, queue_id: str | None) -> MergeQueueState | None:
-        """Return what `set_origin` stored, or else the queue's state; None if it is unknown."""
+        """Return the state submitted last, or else the current one; None for an unknown queue."""
         sql = "SELECT coalesce(submitted_state, state) FROM merge_queue WHERE id = ?"
         row = self._db.read_one(sql, queue_id)
         return None if row is None else _load_queue("", "", "", row[0]).state
