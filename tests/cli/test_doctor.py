@@ -378,7 +378,7 @@ def test_doctor_detects_a_second_copy_of_a_package_shadowing_the_real_one(tmp_pa
     result = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, cwd="/"
     )
-    assert "level='bad'" in result.stdout, result.stderr
+    assert "severity='critical'" in result.stdout, result.stderr
     assert "pip uninstall" in result.stdout
 
 

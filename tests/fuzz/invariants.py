@@ -26,6 +26,7 @@ ALARM_PREFIXES = (
     "conflicting_documents:",
     "ended_epoch:",
     "expired_messages:",
+    "discarded_items",
 )
 
 
