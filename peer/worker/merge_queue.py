@@ -41,6 +41,8 @@ from peer.tasks.transfer.result_files import locate_working_directory
 from peer.tasks.workspace import checks
 from peer.tasks.workspace.repositories import (
     find_user_repository,
+    join_merge_queue,
+    lacks_merge_queue,
     open_mirror,
     require_mirror,
 )
@@ -48,7 +50,7 @@ from peer.tasks.workspace.runner import AccessNeededError
 from peer.tasks.workspace.worktree import delete_workspace
 from peer.worker.attempt import MAX_LOG_BYTES, find_work_blocker
 from peer.worker.methods import reload_settings
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_messages import CheckSummary
 from soma_protocol.tasks import ReasonCode
@@ -200,6 +202,13 @@ class _Step:
         """Import what other peers have sent for the task, and return whether it can continue."""
         peer = self._peer
         task = self.task
+        if lacks_merge_queue(task):
+            try:
+                join_merge_queue(peer, task)
+            except UsageError as error:
+                with peer.home.transaction():
+                    merge_state.fail_task(peer, task, str(error))
+            return False  # The task now belongs under its queue's lock.
         if task.code.queue is not None:
             self._queue = artifacts.unpack_queue(peer, peer.home.merge_queues.get(task.code.queue))
         try:
