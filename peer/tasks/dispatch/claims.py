@@ -90,8 +90,9 @@ def _start_claimed_task(peer: LocalPeer, task: Task) -> bool:
         # Retrying a task also requeues the tasks that failed because of it.
         if task.state in ("failed", "cancelled") and task.is_own and tasks.retry(task, now_ms):
             task = tasks.get_by_row_id(task.row_id)
-        changes = {"attempt": task.attempt + 1, "assignee": peer.address, "reason": ""}
-        if not tasks.apply_event(task, "claimed", now_ms, **changes):
+        if not tasks.apply_event(
+            task, "claimed", now_ms, attempt=task.attempt + 1, assignee=peer.address, reason=""
+        ):
             return False
     task = tasks.get_by_row_id(task.row_id)
     tasks.record_attempt(task, TaskAttempt(task.attempt, "", None))
