@@ -25,7 +25,7 @@ from peer.views.report import build_report
 from peer.web.models import PageRequest
 from peer.web.pages import build_overview_page, render_page
 from peer.worker.loop import run_slot
-from soma_protocol.messages import Question
+from soma_protocol.messages import Question, Severity
 from tests.support import homes
 from tests.support.governance.votes import make_voting_network, propose_value
 from tests.support.network import make_network
@@ -77,7 +77,7 @@ def read_as_agent(peer: LocalPeer) -> str:
 @pytest.mark.parametrize("kind", STORED_KINDS)
 def test_every_view_shows_a_problem_until_it_is_resolved(kind: ProblemKind) -> None:
     core = make_network().peers["core"]
-    for severity in ("info", "critical"):
+    for severity in get_args(Severity):
         homes.open_problem(core, "subject", severity, "it broke", "repair it", kind=kind)
         assert_views_agree(core, kind)
     homes.resolve_problem(core, "subject", kind=kind)
