@@ -103,7 +103,9 @@ def test_answer_resumes_a_task_in_the_same_directory(
     wait_for_state("done")
     shown = kay("task", "show", task_id, "--json").json
     assert (shown["question"], shown["result"], shown["failed_attempts"]) == (None, "painted", 0)
-    assert run_git(repo, "show", f"{shown['made']['branch']}:draft.txt").strip() == "blue"
+    assert (
+        run_git(repo, "show", f"{shown['result_metadata']['branch']}:draft.txt").strip() == "blue"
+    )
     if runner == "core":
         entries, _ = read_transcript(shown["folder"], 1 << 20)
         assert ["ANSWER:blue" in entry.text for entry in entries if entry.kind == "note"] == [True]
