@@ -34,7 +34,7 @@ def test_task_result_that_fails_its_check_returns_to_the_same_agent_session_for_
     assert (task.state, task.result) == ("done", "Fixed.")
     assert (first["outcome"], second["outcome"]) == ("check_failed", "landed")
     assert details["result_metadata"]["changed"] == ["price"]
-    assert run_git(shop, "show", f"{details['made']['branch']}:price") == "right"
+    assert run_git(shop, "show", f"{details['result_metadata']['branch']}:price") == "right"
     assert first["session_id"] == second["session_id"]
 
 

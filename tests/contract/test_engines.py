@@ -78,7 +78,7 @@ def test_engine_edits_a_file_until_the_check_passes(rig: EngineRig) -> None:
     assert [attempt["outcome"] for attempt in task["attempts"]] == ["check_failed", "landed"]
     assert {attempt["engine"] for attempt in task["attempts"]} == {rig.engine}
     assert task["result_metadata"]["changed"] == ["price"]
-    assert run_git(shop, "show", f"{task['made']['branch']}:price") == "right"
+    assert run_git(shop, "show", f"{task['result_metadata']['branch']}:price") == "right"
 
 
 @for_engines_with_sessions
