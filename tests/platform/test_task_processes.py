@@ -1,4 +1,4 @@
-"""A task's descendants end after `task stop`, a halt or the death of its worker."""
+"""A task's descendants end after `task cancel`, a halt or the death of its worker."""
 
 from __future__ import annotations
 

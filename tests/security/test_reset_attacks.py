@@ -40,8 +40,8 @@ def test_reset_does_not_adopt_unused_key_that_was_stolen_with_the_home(team: Tea
     team.run("kay", "steward rotate --new-key", code=6)
     shutil.copytree(team.base / "kay", team.base / "thief")
     team.run("kay", "steward reset kay --root-key", stick)
-    team.run("thief", "invite mallory", code=6)
-    team.run("kay", "invite bob")
+    team.run("thief", "member invite mallory", code=6)
+    team.run("kay", "member invite bob")
 
 
 @pytest.mark.parametrize("replaced_by", ["thief", "owner"])
@@ -51,7 +51,7 @@ def test_reset_covers_stolen_key_that_has_been_replaced(team: Team, replaced_by:
     else:
         team.delegate_to_ann()
     team.admit("ann", "mallory")
-    team.run("kay", "invite bob")
+    team.run("kay", "member invite bob")
     if replaced_by == "thief":
         team.run("ann", "steward rotate --new-key")
     else:
@@ -71,7 +71,7 @@ def test_reset_does_not_trust_roster_built_on_a_hidden_one(team: Team, is_restor
     team.admit("bob", "honest")
     roster = find_file(team, "3.roster.*")
     hidden = roster.rename(team.base / "hidden")
-    team.run("kay", "charter waiting")
+    team.run("kay", "charter pending")
     if is_restored:
         hidden.rename(roster)
     team.run("kay", "steward reset ann", code=6)
@@ -139,14 +139,14 @@ def test_reset_signed_as_file_is_placed_unless_it_voids_a_later_halt(
     team.run("bob", f"charter sign {part} --to {signed}")
     if is_outdated:
         team.run("kay", "halt")
-    team.run("bob", f"charter place {signed}", code=6 if is_outdated else 0)
+    team.run("bob", f"charter publish {signed}", code=6 if is_outdated else 0)
     assert ("eve" in team.list_stewards()) == bool(team.show()["halts"]) == is_outdated
 
 
 def test_directory_in_place_of_pending_root_does_not_block_reset(team: Team) -> None:
     require_two_of_three(team)
     team.run("kay", "steward reset eve", code=6)
-    (reset,) = team.run("bob", "charter waiting --json").json
+    (reset,) = team.run("bob", "charter pending --json").json
     Path(team.net, "charter", f"3.root.{reset['hash'][:8]}.json").mkdir()
     team.run("bob", "charter sign")
     assert team.list_stewards() == {"kay", "bob"}
@@ -184,7 +184,7 @@ def test_repeated_reset_of_own_key_replaces_its_draft(team: Team) -> None:
     for _ in range(2):
         team.run("kay", "steward reset kay", code=6)
     assert len(team.run("bob", "charter sign --json").json) == 1
-    team.run("kay", "invite guest")
+    team.run("kay", "member invite guest")
 
 
 def test_reset_reports_folder_that_it_could_not_read(team: Team) -> None:
@@ -222,7 +222,7 @@ def test_interrupted_switch_to_daily_key_is_finished_later(
     team.run("kay", "steward offline", str(stick), code=None)
     assert copy.read_bytes() == root_key
     assert all(path.read_bytes() != root_key for path in Path(folder).glob("key*"))
-    team.run("kay", "invite guest")
+    team.run("kay", "member invite guest")
 
 
 @pytest.mark.parametrize("folder", ["orders", "charter"])
@@ -263,39 +263,39 @@ def steal_peers(team: Team) -> None:
 def test_key_reported_as_stolen_is_not_merely_retired(team: Team, option: str) -> None:
     """CARD-5."""
     steal_peers(team)
-    team.run("kay", "rekey --compromised --as core")
+    team.run("kay", "member rekey --compromised --as core")
     team.run("kay", "join", team.net, "--name", "core")  # This writes the card again.
-    team.run("kay", f"admit core {option}")
+    team.run("kay", f"member admit core {option}")
     assert "obey" not in list_texts_after_thief_sends(team)
 
 
 def test_pending_key_that_was_stolen_with_the_home_is_replaced(team: Team) -> None:
     """CARD-5: a peer has a pending key from the moment that it joins with a code."""
     team.join_newcomer()
-    stolen = team.run("new", "rekey --json").json["fingerprint"]
-    request = team.run("new", "rekey --compromised --json").json
+    stolen = team.run("new", "member rekey --json").json["fingerprint"]
+    request = team.run("new", "member rekey --compromised --json").json
     assert request["fingerprint"] != stolen
     assert (
-        team.run("new", "rekey --compromised --json").json["admit_command"]
+        team.run("new", "member rekey --compromised --json").json["admit_command"]
         == request["admit_command"]
     )
-    team.run("kay", "admit new --rekey", code=6)
+    team.run("kay", "member admit new --rekey", code=6)
     team.run("kay", request["admit_command"].removeprefix("peer "))
     team.run("new", "tick")
     assert team.run("new", "status --json").json["fingerprint"] == request["fingerprint"]
 
 
 def test_admitted_pending_key_is_not_lost_when_it_is_reported_as_stolen(team: Team) -> None:
-    admitted = team.run("kay", "rekey --json --as core").json["fingerprint"]
-    team.run("kay", "admit core --rekey")
-    request = team.run("kay", "rekey --compromised --json --as core").json
+    admitted = team.run("kay", "member rekey --json --as core").json["fingerprint"]
+    team.run("kay", "member admit core --rekey")
+    request = team.run("kay", "member rekey --compromised --json --as core").json
     assert request["old_fingerprint"] == admitted != request["fingerprint"]
     team.run("kay", "tick --as core")
 
 
 def test_revoked_member_cannot_go_on_with_a_retired_key(team: Team) -> None:
     steal_peers(team)
-    team.run("kay", "rekey --as core")
-    team.run("kay", "admit core --rekey")
-    team.run("kay", "revoke core")
+    team.run("kay", "member rekey --as core")
+    team.run("kay", "member admit core --rekey")
+    team.run("kay", "member revoke core")
     assert "obey" not in list_texts_after_thief_sends(team)
