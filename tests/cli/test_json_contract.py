@@ -331,9 +331,9 @@ def test_guessed_command_name_suggests_real_command(peer: PeerCli) -> None:
         "setup": "init",
         "ls": "inbox",
         "whoami": "status",
-        "list": "peers",
+        "list": "member list",
         "add": "join",
-        "remove": "leave",
+        "remove": "member leave",
         "stop": "halt",
     }.items():
         assert f"`peer {command}" in peer(guess, code=2).stderr

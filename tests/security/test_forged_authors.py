@@ -74,8 +74,8 @@ def test_forged_author_is_marked_as_unverified_in_every_view(tmp_path: Path) -> 
     views |= {path: browser.get(path) for path in ("/", "/messages")}
     unmarked = re.compile(r".{0,30}pia@plant(?!\s+\(unverified\)).{0,30}")
     assert {name: hits for name, text in views.items() if (hits := unmarked.findall(text))} == {}
-    for command in ("read", "trace"):  # Scripts rely on these commands' `from` being an address.
-        fields = lab(command, forged, "--json", "--as", "reader").json
+    for command in ("show", "trace"):  # Scripts rely on these commands' `from` being an address.
+        fields = lab("message", command, forged, "--json", "--as", "reader").json
         assert (fields["from"], fields["unverified"]) == ("pia@plant", True)
     assert "setup.sh" not in lab("hook", "SessionStart", "--as", "reader", stdin="{}").stdout
 

@@ -114,7 +114,7 @@ def test_roster_of_reset_survives_when_thief_cosigns_and_deletes_it(team: Team) 
     assert team.list_members("bob") == {"core"}
 
 
-@pytest.mark.parametrize("command", ["halt", "revoke core core@lab"])
+@pytest.mark.parametrize("command", ["halt", "member revoke core core@lab"])
 def test_only_honest_restriction_makes_pending_reset_outdated(team: Team, command: str) -> None:
     require_two_of_three(team)
     team.run("kay", "steward reset eve", code=6)
