@@ -377,7 +377,7 @@ def test_long_chain_fails_and_is_retried_as_a_whole(outsider: Network) -> None:
     assert homes.count_tasks(scout) == {"open": 1, "waiting": 999}
 
 
-@pytest.mark.parametrize("counter", ["attempt", "commands"])
+@pytest.mark.parametrize("counter", ["attempt", "processed_commands"])
 def test_coordinator_cannot_use_up_a_tasks_counters(squad: Network, counter: str) -> None:
     """TEAM-75: every later record or command would be invalid, also under a new coordinator."""
     core = squad.peers["core"]
