@@ -395,7 +395,7 @@ def test_decision_on_a_stale_task_or_branch_changes_nothing(
     assert (shop.reload(task), shop.get_queue(task)) == before
 
 
-@pytest.mark.parametrize("step", ["integration.record_landing", "update_user_branch"])
+@pytest.mark.parametrize("step", ["merge_state.record_landing", "update_user_branch"])
 def test_task_lands_once_if_the_worker_dies_before_or_after_recording_it(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:

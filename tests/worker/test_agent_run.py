@@ -96,7 +96,7 @@ class WorkerHarness:
         return [
             problem.text
             for problem in homes.list_problems(self.peer)
-            if problem.key.startswith("rest:")
+            if problem.kind == "engine_cooldown"
         ]
 
     def read_lifecycle(self) -> str:

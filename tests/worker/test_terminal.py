@@ -64,7 +64,7 @@ def enter(terminal: Terminal, line: str) -> None:
 def test_attach_opens_the_running_session_and_the_task_continues_after_it(cli: PeerCli) -> None:
     task = start_hanging_task(cli)
     with task.attach() as terminal:
-        terminal.wait_for_text(f"interface of {task.run('show')['attempts'][0]['session']}")
+        terminal.wait_for_text(f"interface of {task.run('show')['attempts'][0]['session_id']}")
         assert [row["attached"] for row in cli("task", "list", "--as", "core", "--json").json] == [
             True
         ]
@@ -236,7 +236,7 @@ def test_terminal_task_resumes_in_a_new_session_after_its_worker_is_killed(cli: 
             process.kill()
     task.wait_until(lambda: not task.tmux.is_running())
     with task.attach() as terminal:
-        terminal.wait_for_text(f"interface of {task.run('show')['attempts'][0]['session']}")
+        terminal.wait_for_text(f"interface of {task.run('show')['attempts'][0]['session_id']}")
         enter(terminal, "finish")
         enter(terminal, "quit")
         assert task.wait_for_state("done")["result"] == "by hand"
