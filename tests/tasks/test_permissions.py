@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import limits
 from peer.tasks.lifecycle.methods import list_skills
@@ -44,15 +44,17 @@ class UserHome:
         return Peer.open(home=str(self.kay.home), name=name)
 
     def start_task(
-        self, name: str = "core", submitter: str = "", **options: str
+        self, name: str = "core", submitter: str = "", question: str = ""
     ) -> tuple[Task, dict[str, str]]:
         """Start a task, and return it with the environment variables of its agent."""
         with self.open(name) as peer:
-            task = submit.add_task(peer.context, "mind the shop", options=TaskOptions(**options))  # type: ignore[arg-type]
+            task = submit.add_task(
+                peer.context, "mind the shop", origin=TaskOrigin(question_id=question)
+            )
             homes.set_submitter(peer, task, submitter)
             with peer.home.transaction():
                 task = homes.claim_task(peer, 9, peer.context.clock.wall_ms()) or task
-            sender = peer.address if name != "kay" and not (options or submitter) else ""
+            sender = peer.address if name != "kay" and not (question or submitter) else ""
             name = f"{peer.address}/{task.id}:{task.attempt}"
             return task, {"PEER_TASK": name, "PEER_AGENT": sender}
 
