@@ -15,7 +15,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection
 
-from peer.autonomy import answers as auto_answer
+from peer.autonomy.answers import (
+    accept_assignment,
+    find_reusable_answer,
+    is_answer_disputed,
+    is_researched_elsewhere,
+    is_unknown_to_agent,
+    list_agent_answers,
+)
 from peer.core import ingest
 from peer.core.local_peer import LocalPeer
 from peer.core.safe_call import call_safely
@@ -239,7 +246,7 @@ class _FollowUp:
         peer = self._peer
         if question.node.is_public and is_external(peer, question.asker):
             return
-        if auto_answer.list_agent_answers(peer, question) or question.is_declared_closed:
+        if list_agent_answers(peer, question) or question.is_declared_closed:
             return
         # Each copy is compared with all others, so a flood would take quadratic time.
         self._repetitions[question.asker, question.words] += 1
@@ -248,28 +255,28 @@ class _FollowUp:
         equivalent = self.log.list_equivalent(question.body, question.asker)
         assignment = question.pending_assignment
         is_assigned = assignment is not None and assignment.researcher == peer.address
-        if answer := auto_answer.find_reusable_answer(peer, question, equivalent):
+        if answer := find_reusable_answer(peer, question, equivalent):
             # An asker that knows a copy of this answer has already put it into its own inbox.
             known = peer.home.knowledge.get(question.body.known_answer or "")
             is_known = known is not None and known.kind == Answer.kind and not is_assigned
             if not is_known and self._send(question, question.asker, answer):
                 self._report(question, "answered")
-        elif auto_answer.is_unknown_to_agent(peer, equivalent):
+        elif is_unknown_to_agent(peer, equivalent):
             if is_assigned:
                 self._report(question, "unknown")
             elif not question.node.is_public and not question.has_own_note:
                 self._send(question, question.asker, Note(text=_UNKNOWN_TEXT))
-        elif is_assigned and not auto_answer.is_researched_elsewhere(peer, question, equivalent):
-            is_accepted = auto_answer.accept_assignment(peer, question, self.log)
+        elif is_assigned and not is_researched_elsewhere(peer, question, equivalent):
+            is_accepted = accept_assignment(peer, question, self.log)
             if not is_accepted:
                 self._report(question, "busy")
 
     def _report_answer(self, question: QuestionHistory) -> None:
         """Publish that this peer's agent has answered a question, or that it was disputed."""
-        answers = auto_answer.list_agent_answers(self._peer, question)
+        answers = list_agent_answers(self._peer, question)
         if answers and question.node.is_public:
             equivalent = self.log.list_equivalent(question.body, question.asker)
-            is_void = auto_answer.is_answer_disputed(self._peer, answers[-1], equivalent)
+            is_void = is_answer_disputed(self._peer, answers[-1], equivalent)
             self._report(question, "withdrawn" if is_void else "answered")
 
     def _report(self, question: QuestionHistory, outcome: str) -> None:
