@@ -2,10 +2,11 @@
 
 PYTHON  ?= python3
 WORKERS ?= 2
-# Many tests wait for subprocesses or I/O, so use one more test process than there are cores.
+# Integration tests wait for subprocesses or I/O, so use one more test process than there are cores.
 TESTERS ?= 3
-# To save time, `make check` simulates a tenth of the seeds that `make sim` does.
-SEEDS   ?= $(if $(filter check,$(MAKECMDGOALS)),10,100)
+SEEDS   ?= 100
+# The test files or directories to run, for example TESTS=tests/tasks.
+TESTS   ?= tests
 HOURS   ?= 1
 VENV    := .venv
 BIN     := $(VENV)/bin
@@ -16,8 +17,9 @@ CREATED := $(VENV)/.made
 RUNTIME := $(VENV)/.runtime
 DEV     := $(VENV)/.dev
 BENCH   := $(VENV)/.bench
-MODEL   := $(BIN)/python -m peer knowledge index --download-only || echo 'no model: semantic search is not tested'
 SRT      = $$($(BIN)/python -c 'from peer.sandbox.launch import SRT_PACKAGE; print(SRT_PACKAGE)')
+PYTEST  := $(BIN)/python -m pytest --dist worksteal
+FAST    := -m 'not integration and not slow'
 INPUTS  := $(CREATED) pyproject.toml constraints.txt
 
 LATEST      := build/latest
@@ -35,7 +37,8 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help demo test test-all test-latest coverage lint format format-check types layers sample \
+.PHONY: help demo test test-integration test-slow test-latest coverage coverage-all model static \
+        lint format format-check types layers sample \
         sample-is-current schemas reference bench sim years floods git-load bugs fuzz soak drives crash \
         networks sandbox postgres agents windows check constraints clean
 
@@ -46,11 +49,14 @@ help:  ## List the targets
 demo: $(RUNTIME)  ## Show sessions, shared memory and a night of work with scripted agents
 	$(BIN)/peer demo
 
-test: $(DEV)  ## Run all tests except the slow ones (minutes)
-	$(BIN)/python -m pytest -n $(TESTERS) --dist worksteal -m 'not slow'
+test: $(DEV)  ## Run the unit tests and the journeys; needs only Python and git
+	$(PYTEST) -n $(WORKERS) $(FAST) $(TESTS)
 
-test-all: $(DEV)  ## Run all tests, including crash, drive and planted-bug tests
-	HYPOTHESIS_PROFILE=$${HYPOTHESIS_PROFILE:-ci} $(BIN)/python -m pytest -n $(TESTERS) --dist worksteal
+test-integration: model  ## Test with real git, workers, daemons and the sandbox; TESTS=tests/tasks selects
+	$(PYTEST) -n $(TESTERS) -m 'integration and not slow' $(TESTS)
+
+test-slow: model networks  ## Run the slow tests, 100 simulations, and property tests with more examples
+	HYPOTHESIS_PROFILE=full $(PYTEST) -n $(TESTERS) -m 'slow or sampled' $(TESTS)
 
 # Users install without constraints.txt, so this checks the version ranges in pyproject.toml.
 test-latest:  ## Test the integrations with the newest allowed dependencies
@@ -60,7 +66,13 @@ test-latest:  ## Test the integrations with the newest allowed dependencies
 	$(LATEST)/bin/python -m peer knowledge index --download-only
 	$(LATEST)/bin/python -m pytest -n $(TESTERS) --dist worksteal $(EXTRA_TESTS)
 
-coverage: $(DEV)  ## Run all tests and enforce the coverage thresholds
+coverage: $(DEV)  ## Enforce each package's line coverage by `make test` alone
+	$(BIN)/python -m coverage erase
+	$(BIN)/python -m coverage run -m pytest --dist worksteal -n $(WORKERS) $(FAST)
+	$(BIN)/python -m coverage combine --quiet
+	$(BIN)/python -m tests.support.harness.coverage_floors
+
+coverage-all: model  ## Enforce the line and branch coverage by all tiers together
 	$(BIN)/python -m coverage erase
 	$(BIN)/python -m coverage run -m pytest -n $(WORKERS)
 	$(BIN)/python -m coverage combine --quiet
@@ -100,7 +112,7 @@ sample-is-current: $(RUNTIME)  ## Check that sample_network/ is up to date
 	  { git --no-pager diff --no-index --stat -- sample_network "$$fresh/sample_network" || \
 	    { echo 'sample_network/ is out of date; run `make sample`' >&2; exit 1; }; }
 
-bench: $(BENCH)  ## Run the benchmarks
+bench: $(BENCH) model  ## Run the benchmarks
 	$(BIN)/python -m benchmarks
 
 sim: $(DEV) networks  ## Simulate 100 networks, 100 squads, 100 nights and 1,000 workers
@@ -136,6 +148,9 @@ drives: $(DEV)  ## Test on every file system that can be mounted (needs root)
 crash: $(DEV)  ## Inject 10,000 crashes and I/O errors (hours; some need root)
 	$(BIN)/python -m tests.crash $(if $(KILLS),--kills $(KILLS)) $(if $(SEED),--seed $(SEED))
 
+model: $(DEV)  ## Download the embedding model, for the tests of semantic search
+	$(BIN)/python -m peer knowledge index --download-only || echo 'no model: semantic search is not tested'
+
 sandbox: $(RUNTIME)  ## Install the sandbox runtime for tests/sandbox (needs npm)
 	npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/sandbox $(SRT)
 
@@ -143,7 +158,7 @@ postgres:  ## Install PostgreSQL with pgvector for the shared index's tests (nee
 	test -x build/postgres/bin/postgres || micromamba create --quiet --yes \
 	  --prefix $(abspath build/postgres) --channel conda-forge postgresql pgvector
 
-agents: $(DEV)  ## Test with real agent programs and A2A clients (needs npm, tmux and nginx)
+agents: model  ## Test with real agent programs and A2A clients (needs npm, tmux and nginx)
 	@for program in npm tmux git bwrap socat rg nginx; do PATH="$$PATH:/usr/sbin" command -v $$program >/dev/null || { echo >&2 \
 	  "$$program is missing (Debian: apt-get install npm tmux git bubblewrap socat ripgrep nginx)"; \
 	  exit 1; }; done
@@ -161,7 +176,9 @@ windows: $(DEV)  ## Test on Windows Python under Wine (needs Debian 12 and micro
 	  $(LAB) run python -m pytest -n $(WORKERS) --dist worksteal -m 'not posix' $(WINDOWS_TESTS) </dev/null && \
 	  WINDOWS_LAB=$${WINDOWS_LAB:-build/windows} $(BIN)/python -m pytest -n $(WORKERS) tests/windows/test_mixed_cluster.py
 
-check: format-check lint types layers sample-is-current networks test-all  ## Run every check that a change must pass
+static: format-check lint types layers sample-is-current  ## Run the checks that are not tests
+
+check: static test test-integration  ## Run every check that a change must pass
 
 constraints:  ## Pin the newest allowed dependencies in constraints.txt
 	rm -rf build/pins && $(PYTHON) -m venv build/pins
@@ -190,10 +207,8 @@ $(RUNTIME): $(INPUTS)
 
 $(DEV): $(INPUTS)
 	$(INSTALL) -e '.[dev]'
-	$(MODEL)
 	@touch $(RUNTIME) $@
 
 $(BENCH): $(INPUTS)
 	$(INSTALL) -e '.[dev,bench]'
-	$(MODEL)
 	@touch $(RUNTIME) $(DEV) $@

@@ -18,12 +18,17 @@ from typing import NamedTuple
 
 import pytest
 from huggingface_hub.constants import HF_HUB_CACHE
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, is_hypothesis_test, settings
 
 from peer.core.config.settings import AGENT_MARKERS
+from peer.tasks.dispatch import launcher
 from soma_protocol.cache import enable_cache
+from tests.support import fork_server
+
+pytest_plugins = ["tests.support.harness.tiers", "tests.support.harness.cpu_time"]
 
 PACKAGES = ("peer", "protocol", "registry")
+SAMPLERS = {"sample_cases", "scaled_examples"}  # From `tests.support.strategies`.
 # These suites test verification itself, or manage the verification cache on their own.
 UNCACHED_SUITES = {
     "agents",
@@ -40,13 +45,12 @@ UNCACHED_SUITES = {
 }
 
 # Deadlines are off, because a slow machine is not a bug. `dev` tries a few random examples, `ci`
-# five times as many deterministic ones, and `thorough` is meant for overnight runs.
+# as many deterministic ones, `full` five times as many, and `thorough` is meant for overnight runs.
 settings.register_profile(
     "dev", deadline=None, suppress_health_check=[HealthCheck.too_slow], max_examples=20
 )
-settings.register_profile(
-    "ci", settings.get_profile("dev"), derandomize=True, print_blob=True, max_examples=100
-)
+settings.register_profile("ci", settings.get_profile("dev"), derandomize=True, print_blob=True)
+settings.register_profile("full", settings.get_profile("ci"), max_examples=100)
 settings.register_profile("thorough", settings.get_profile("dev"), max_examples=10_000)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "dev"))
 
@@ -69,8 +73,15 @@ def pytest_collection_finish() -> None:
     gc.freeze()
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run the tests with the longest timeouts first, so that parallel workers finish together."""
+    """Mark the tests that the Hypothesis profile scales, and order the tests."""
+    for item in items:
+        if isinstance(item, pytest.Function) and (
+            is_hypothesis_test(item.obj) or not SAMPLERS.isdisjoint(vars(item.module))
+        ):
+            item.add_marker("sampled")
+    # The longest tests go first, so that parallel workers finish together.
     items.sort(key=_get_timeout_s, reverse=True)
 
 
@@ -79,11 +90,6 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     other_system = "posix" if os.name == "nt" else "windows"
     if item.get_closest_marker(other_system):
         pytest.skip(f"needs {other_system}")
-
-
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Print the CPU time of all processes, which does not depend on the machine's load."""
-    terminalreporter.write_line(f"CPU time: {sum(os.times()[:4]):.0f} s")
 
 
 def _get_timeout_s(item: pytest.Item) -> float:
@@ -137,6 +143,8 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         # Peers that a test builds in memory have the default settings, whatever the environment.
         patch.setattr("peer.tasks.dispatch.awake.is_inhibitor_installed", lambda: False)
         patch.setattr("peer.platform.sleep.SleepInhibitor.acquire", lambda inhibitor: None)
+        fork_server.get_environment()  # Record it before any test changes it.
+        patch.setattr(launcher, "start_background_process", fork_server.start_detached)
         yield
 
 
@@ -150,6 +158,17 @@ def verification_cache(request: pytest.FixtureRequest) -> Iterator[None]:
         yield
         return
     with enable_cache(4_000):
+        yield
+
+
+@pytest.fixture(autouse=True)
+def hidden_model(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Hide the embedding model from `make test`, which must give the same results without it."""
+    with pytest.MonkeyPatch.context() as patch:
+        if not any(map(request.node.get_closest_marker, ("integration", "slow"))):
+            empty_cache = os.path.join(os.environ["HOME"], "no-models")
+            patch.setattr("huggingface_hub.constants.HF_HUB_CACHE", empty_cache)
+            patch.setenv("HF_HUB_CACHE", empty_cache)
         yield
 
 

@@ -5,6 +5,8 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
   workflow_dispatch:
 
 permissions:
@@ -20,9 +22,20 @@ defaults:
 
 jobs:
   check:
-    name: All checks on Linux
+    name: make ${{ matrix.target }} ${{ matrix.tests }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - target: static
+          - target: ${{ github.event_name == 'schedule' && 'test-slow' || 'test' }}
+          - target: coverage
+          - {target: test-integration, tests: "tests/[a-c]*/"}
+          - {target: test-integration, tests: "tests/[d-i]*/"}
+          - {target: test-integration, tests: "tests/[j-s]*/"}
+          - {target: test-integration, tests: "tests/[t-z]*/"}
     runs-on: ubuntu-24.04
-    timeout-minutes: 100
+    timeout-minutes: 250
     steps:
       - uses: actions/checkout@v5
         with:
@@ -32,7 +45,7 @@ jobs:
           python-version: "3.11"
       - name: Allow the sandbox to create user namespaces
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.target }} "TESTS=${{ matrix.tests || 'tests' }}"
 
   portable:
     name: Portable tests on ${{ matrix.os }}

@@ -21,6 +21,11 @@ PROGRAMS = os.environ.get("AGENTS", "")
 collect_ignore_glob = [] if PROGRAMS else ["test_*.py"]
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Mark every test in this directory, because all of them start real programs."""
+    item.add_marker("integration")
+
+
 @pytest.fixture
 def account() -> Iterator[AgentAccount]:
     """Return a new user account in a network of three peers."""

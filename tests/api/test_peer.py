@@ -467,6 +467,7 @@ def test_exported_names_resolve_and_match_type_checking_imports() -> None:
     assert typed == set(public.__all__), "type checkers see the same names"
 
 
+@pytest.mark.integration
 def test_importing_peer_package_loads_no_heavy_modules() -> None:
     program = (
         "import sys, peer\n"
@@ -551,6 +552,7 @@ def test_every_public_method_has_docstring_and_appears_in_guide() -> None:
     ] == []
 
 
+@pytest.mark.integration
 def test_daemon_runs_custom_message_handlers_and_a_second_daemon_is_rejected(
     cli: PeerCli, peers: PeersByName
 ) -> None:

@@ -98,6 +98,7 @@ def list_code_words(tree: ast.Module) -> Iterator[str]:
                 yield from re.findall(r"[A-Z]+_\w+", value) if " " in value else [value]
 
 
+@pytest.mark.integration
 def test_code_outside_the_directory_of_a_program_does_not_name_it(sources: list[Source]) -> None:
     """The demo is exempt, because it acts out a session of one program."""
     mentions = {}

@@ -84,6 +84,7 @@ def find_raised_rules(tree: ast.Module) -> Iterator[str]:
                     yield value.value
 
 
+@pytest.mark.integration
 def test_every_rule_id_that_the_code_raises_is_defined_in_the_specification(
     sources: list[Source], defined_rules: set[str]
 ) -> None:

@@ -104,6 +104,7 @@ PLANTED = [
 ]
 
 
+@pytest.mark.integration
 def test_import_linter_reports_deliberately_added_layering_violations(
     root: Path, tmp_path: Path
 ) -> None:
@@ -116,6 +117,7 @@ def test_import_linter_reports_deliberately_added_layering_violations(
         assert f"{module} -> {imported} " in details
 
 
+@pytest.mark.integration
 def test_import_cycle_between_modules_of_a_nested_package_is_reported(
     root: Path, tmp_path: Path
 ) -> None:
@@ -140,6 +142,7 @@ def check_banned_apis(root: Path, path: str, text: str) -> str:
     return result.stdout
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "line",
     [
@@ -203,6 +206,7 @@ def find_imported_names(tree: ast.Module) -> Iterator[str]:
             yield from (f"{node.module}.{alias.name}" for alias in node.names)
 
 
+@pytest.mark.integration
 def test_no_file_imports_a_test_module(root: Path) -> None:
     """Shared helpers belong in `tests/support`."""
     offenders = [
@@ -243,6 +247,7 @@ def find_broad_handlers(tree: ast.Module) -> Iterator[int]:
             yield node.lineno
 
 
+@pytest.mark.integration
 def test_number_of_catch_all_except_clauses_does_not_exceed_the_allowed_maximum(
     sources: list[Source],
 ) -> None:
@@ -292,6 +297,7 @@ def find_global_state(tree: ast.Module) -> Iterator[str]:
                 yield inner.name
 
 
+@pytest.mark.integration
 def test_modules_have_no_global_state_beyond_an_explicit_allowlist(
     sources: list[Source],
 ) -> None:
@@ -319,11 +325,13 @@ def list_loaded_modules(sources: list[Source]) -> set[str]:
     return set(result.stdout.split())
 
 
+@pytest.mark.integration
 def test_importing_every_module_loads_no_slow_library(sources: list[Source]) -> None:
     """Importing pydantic alone takes six times as long as starting the interpreter."""
     assert not list_loaded_modules(sources) & SLOW_LIBRARIES
 
 
+@pytest.mark.integration
 def test_importing_core_modules_loads_no_web_or_mcp_library(sources: list[Source]) -> None:
     excluded = ("peer/web/", "peer/integrations/")
     core_sources = [source for source in sources if not source.path.startswith(excluded)]

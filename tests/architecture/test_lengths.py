@@ -8,8 +8,12 @@ from __future__ import annotations
 import ast
 from typing import TYPE_CHECKING
 
+import pytest
+
 if TYPE_CHECKING:
     from tests.conftest import Source
+
+pytestmark = pytest.mark.integration
 
 MAX_MODULE_LINES = 600
 MAX_FUNCTION_LINES = 70

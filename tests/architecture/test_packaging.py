@@ -83,6 +83,7 @@ def test_peer_command_and_its_alias_are_installed_as_console_scripts() -> None:
     }
 
 
+@pytest.mark.integration
 def test_repository_root_has_only_the_expected_entries(root: Path) -> None:
     listed = subprocess.run(
         ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"],
@@ -116,6 +117,7 @@ def wheel(root: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return built
 
 
+@pytest.mark.integration
 def test_wheel_contains_every_package_file(root: Path, wheel: Path) -> None:
     packed = set(zipfile.ZipFile(wheel).namelist())
     expected = {
@@ -132,12 +134,14 @@ def test_wheel_contains_every_package_file(root: Path, wheel: Path) -> None:
     assert [name for name in packed if name.startswith("soma_protocol/schemas/")]
 
 
+@pytest.mark.integration
 def test_wheel_installs_only_three_top_level_names(wheel: Path) -> None:
     names = {path.split("/")[0] for path in zipfile.ZipFile(wheel).namelist()}
     importable = {name for name in names if not name.endswith(".dist-info")}
     assert importable == {"peer", "soma_protocol", "soma_registry"}
 
 
+@pytest.mark.integration
 def test_api_can_be_imported_when_user_has_own_modules_named_protocol_and_registry(
     tmp_path: Path,
 ) -> None:
@@ -152,6 +156,7 @@ def test_api_can_be_imported_when_user_has_own_modules_named_protocol_and_regist
     assert run_python("script.py", cwd=tmp_path).split() == ["Peer", "user", "user"]
 
 
+@pytest.mark.integration
 def test_wheel_works_without_a_checkout(wheel: Path, tmp_path: Path) -> None:
     site = tmp_path / "site"
     zipfile.ZipFile(wheel).extractall(site)

@@ -45,6 +45,7 @@ def depends_on_system(node: ast.AST) -> bool:
     return False
 
 
+@pytest.mark.integration
 def test_other_modules_do_not_branch_on_the_operating_system(sources: list[Source]) -> None:
     violations = [
         f"{source.path}: {ast.unparse(node)}"

@@ -356,6 +356,7 @@ print("I do not know.")
 """
 
 
+@pytest.mark.integration
 def test_hostile_question_is_quoted_in_prompt_and_answer_goes_only_to_asker(tmp_path: Path) -> None:
 
     network = FolderNetwork(tmp_path, ("core", "scout", "smith"))

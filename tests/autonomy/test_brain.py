@@ -236,6 +236,7 @@ def test_tick_reports_problem_if_charter_forbids_planning(tmp_path: Path) -> Non
     assert harness.open_tasks == []
 
 
+@pytest.mark.integration
 def test_planner_setup_keeps_user_skill_and_think_command_requires_a_goal(
     tmp_path: Path,
 ) -> None:

@@ -160,6 +160,7 @@ def test_quoted_insight_stops_the_agent_only_once_the_asker_endorses_it(
     assert not team.is_open("ann", question_id)
 
 
+@pytest.mark.integration
 def test_retracted_question_is_not_researched() -> None:
     """ASKED-9."""
     team = Team(bob=RUST, cat=RUST)
@@ -170,6 +171,7 @@ def test_retracted_question_is_not_researched() -> None:
     assert team.researchers == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("unknown", ["UNKNOWN", "**UNKNOWN**\nI found nothing.", ""])
 def test_question_moves_on_when_an_agent_does_not_know(unknown: str) -> None:
     """ASKED-7: naming several peers sets their order."""
@@ -181,6 +183,7 @@ def test_question_moves_on_when_an_agent_does_not_know(unknown: str) -> None:
     assert team.results["dan"] in describe_own_questions(team.network.peers["ann"])
 
 
+@pytest.mark.integration
 def test_question_moves_on_after_silence_and_the_late_agent_does_not_start() -> None:
     """ASKED-7."""
     team = Team(bob="Too late.", cat=RUST)
@@ -204,6 +207,7 @@ def test_question_moves_on_at_once_from_a_peer_at_its_daily_limit() -> None:
     assert team.researchers == ["cat"]
 
 
+@pytest.mark.integration
 def test_unanswerable_question_is_put_to_each_agent_once() -> None:
     """ASKED-10."""
     team = Team(bob="UNKNOWN", cat="UNKNOWN")
@@ -222,6 +226,7 @@ def test_direct_question_that_the_agent_does_not_know_gets_one_note() -> None:
     assert [row.kind for row in team.network.messages("ann")] == ["note"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("delay", [0, 1, 2, 5])
 @pytest.mark.parametrize("asker", ["abe", "ann", "bob"])
 def test_equivalent_questions_share_one_research(delay: int, asker: str) -> None:
@@ -236,6 +241,7 @@ def test_equivalent_questions_share_one_research(delay: int, asker: str) -> None
         assert {text.splitlines()[0] for text in team.list_texts(name, question_id)} == {RUST}
 
 
+@pytest.mark.integration
 def test_disputed_answer_is_not_repeated_and_its_question_moves_on() -> None:
     """ASKED-9, ASKED-10."""
     team = Team(bob="Gremlins.", cat=RUST)
@@ -250,6 +256,7 @@ def test_disputed_answer_is_not_repeated_and_its_question_moves_on() -> None:
     assert team.list_texts("abe", second_id) == [RUST]
 
 
+@pytest.mark.integration
 def test_question_goes_to_the_peer_with_matching_knowledge_or_related_answers() -> None:
     """ASKED-2."""
     team = Team(bob="UNKNOWN", cat=RUST, dan=RUST)
@@ -378,6 +385,7 @@ def test_asker_cannot_attract_questions_by_reporting_its_own_research() -> None:
     assert ask_question(team.network.peers["ann"], QUESTION).preferred_peers == ("bob",)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("audience", ["all", "ann", "bob"])
 def test_unrequested_answer_of_an_untrusted_peer_does_not_stop_research(audience: str) -> None:
     """ASKED-9."""
@@ -400,6 +408,7 @@ def test_brain_is_not_shown_the_answer_of_an_untrusted_researcher() -> None:
     assert RUST not in describe_own_questions(team.network.peers["ann"])
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("result", ["UNKNOWN", "Gremlins."])
 def test_research_for_an_untrusted_asker_is_not_reused_for_others(result: str) -> None:
     """ASKED-10."""
@@ -472,6 +481,7 @@ def test_pending_answer_does_not_reduce_the_advertised_capacity() -> None:
     assert get_local_capacity(bob).free_slots == free_before
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("squad", "expected"), [("dev", RUST), ("ops", "Ask the plumber.")])
 def test_answer_stays_in_its_squad_after_the_first_asker_leaves(squad: str, expected: str) -> None:
     """SQUAD-7."""

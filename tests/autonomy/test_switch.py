@@ -55,6 +55,7 @@ def plan_in_turn(team: AutonomousTeam, *replies: dict[str, Any]) -> None:
     team.plan = lambda name: next(pending, WAIT)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("target", [{}, {"peer": "scout"}, {"squad": "dev"}], ids=str)
 @pytest.mark.parametrize("price", [300_000, 9_000_000], ids=["cheap", "endless"])
 def test_brain_keeps_working_and_no_24_hours_cost_more_than_the_budget(
@@ -96,6 +97,7 @@ def test_parallel_attempts_and_subtasks_cannot_spend_the_same_money(team: Autono
     assert sum(limits) <= 1_000_000
 
 
+@pytest.mark.integration
 def test_portion_of_a_worker_that_never_reports_counts_as_spent(team: AutonomousTeam) -> None:
     """AUTONOMY-2."""
     plan_in_turn(team, plan_task("Resize the pictures", peer="scout"))
@@ -108,6 +110,7 @@ def test_portion_of_a_worker_that_never_reports_counts_as_spent(team: Autonomous
     assert describe_autonomy(team.peers["core"]).reserved == 0
 
 
+@pytest.mark.integration
 def test_goals_leave_money_for_votes_and_the_users_tasks_are_not_limited(
     team: AutonomousTeam,
 ) -> None:
@@ -152,6 +155,7 @@ def test_off_stops_autonomous_tasks_here_and_on_other_peers_but_not_the_users(
         submit.add_task(core, "Resize the pictures", origin=AUTONOMOUS)
 
 
+@pytest.mark.integration
 def test_halt_stops_autonomous_work(team: AutonomousTeam) -> None:
     plan_endlessly(team, squad="dev")
     team.enable(*NAMES, goal=GOAL)
@@ -163,6 +167,7 @@ def test_halt_stops_autonomous_work(team: AutonomousTeam) -> None:
     assert "halt" in [missing.name for missing in describe_autonomy(team.peers["core"]).missing]
 
 
+@pytest.mark.integration
 def test_session_cannot_turn_autonomy_on_but_can_turn_it_off(team: AutonomousTeam) -> None:
     """AUTONOMY-1."""
     core = team.peers["core"]
@@ -187,6 +192,7 @@ def test_autonomous_task_does_not_move_to_a_coordinator_that_cannot_count_its_co
         takeover.move_tasks(team.peers["core"], "core", "scout")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("reply", "cycles"),
     [(WAIT, 1), (plan_task("Resize", goal="none"), 3), (plan_task("Resize the pictures"), 4)],
@@ -254,6 +260,7 @@ def test_task_that_overlaps_another_peers_work_is_refused_before_it_runs(
     assert [run.prompt for run in team.list_runs("work") if run.peer == "core"] == ["Resize"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("target", [{}, {"squad": "dev"}], ids=str)
 def test_of_two_brains_that_choose_the_same_task_between_ticks_only_one_runs_it(
     team: AutonomousTeam, target: dict[str, str]
@@ -281,6 +288,7 @@ def test_of_two_equal_tasks_that_were_planned_at_once_one_is_stopped_before_it_s
     assert len(team.list_runs("work")) == 1
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("target", [{"peer": "nobody"}, {"peer": "x@y"}, {"squad": "ops"}], ids=str)
 def test_brain_cannot_give_a_task_to_a_peer_outside_its_squads(
     team: AutonomousTeam, target: dict[str, str]
@@ -291,6 +299,7 @@ def test_brain_cannot_give_a_task_to_a_peer_outside_its_squads(
     assert [run.kind for run in describe_autonomy(team.peers["core"]).runs] == ["plan"]
 
 
+@pytest.mark.integration
 def test_brain_asks_proposes_once_and_labels_its_task_with_topics(team: AutonomousTeam) -> None:
     proposal = WAIT | {"action": "propose", "key": KEY, "value": "slow", "details": "Too busy"}
     plan_in_turn(

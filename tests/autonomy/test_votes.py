@@ -49,6 +49,7 @@ def test_proposal_is_put_to_every_autonomous_peer_once_and_decided_without_a_com
     assert all(get_proposal_states(team.network, name) == {"slow": state} for name in NAMES)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "result", ["VOTE: abstain", "Yes", "Hm.\nVOTE: yes", "VOTE: yes\nVOTE: no"]
 )
@@ -68,6 +69,7 @@ def test_abstention_or_unclear_result_casts_no_ballot_and_is_not_repeated(
     assert [run.outcome for run in runs if run.kind == "vote"] == ["abstain"]
 
 
+@pytest.mark.integration
 def test_rival_proposals_end_with_one_agreed_value_and_one_run_per_peer(
     team: AutonomousTeam,
 ) -> None:
@@ -101,6 +103,7 @@ def test_no_agent_is_paid_for_a_ballot_that_is_no_longer_needed(
     assert team.runs == []
 
 
+@pytest.mark.integration
 def test_vote_that_off_stopped_is_put_again_after_on(team: AutonomousTeam) -> None:
     team.enable("core")
     propose_value(team.network, "scout", "slow")
@@ -128,6 +131,7 @@ def test_voting_agent_reads_the_proposal_quoted_and_has_no_access(team: Autonomo
     assert all(line.startswith("| ") and " @" not in line for line in lines)
 
 
+@pytest.mark.integration
 def test_flood_of_proposals_from_one_member_starts_a_limited_number_of_agents(
     team: AutonomousTeam,
 ) -> None:
@@ -138,6 +142,7 @@ def test_flood_of_proposals_from_one_member_starts_a_limited_number_of_agents(
     assert len(run_ready_tasks(team.peers["core"])) == votes.MAX_DAILY_VOTES_PER_PROPOSER
 
 
+@pytest.mark.integration
 def test_split_vote_names_the_proposal_whose_denial_starts_a_new_round() -> None:
     network = make_voting_network()
     peer = network.peers[FIVE_PEERS[0]]

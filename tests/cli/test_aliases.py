@@ -60,6 +60,7 @@ def test_every_former_command_accepts_its_former_options() -> None:
         context.command.make_parser(context).parse_args(former_options.copy())
 
 
+@pytest.mark.integration
 def test_agents_have_their_former_access_under_both_names() -> None:
     for words, access, _ in FORMER_COMMANDS:
         current_words = parse(words)[-1].command_path.split()[1:]

@@ -48,6 +48,7 @@ def test_attachment_is_delivered_saved_and_removed_from_shared_folder(peer: Peer
     assert list((peer.share / "peers/core/blobs").iterdir()) == []
 
 
+@pytest.mark.integration
 def test_encrypted_message_and_attachment_never_reach_shared_folder_in_plaintext(
     peer: PeerCli,
 ) -> None:
@@ -159,6 +160,7 @@ def test_encrypting_for_member_without_encryption_key_requires_readmission(peer:
     peer("send", "--as", "core", "librarian", "x", "--encrypt")
 
 
+@pytest.mark.integration
 def test_exporting_and_importing_a_peer_keeps_its_attachments_and_former_keys(
     peer: PeerCli,
 ) -> None:

@@ -29,6 +29,7 @@ def list_problems(cli: PeerCli, name: str) -> list[tuple[str, str]]:
     ]
 
 
+@pytest.mark.integration
 def test_issue_from_health_check_script_is_published_once_and_updated_when_it_worsens(
     cli: PeerCli, tmp_path: Path
 ) -> None:

@@ -177,6 +177,7 @@ def test_schedule_that_never_fires_fails_tick_run_and_doctor_but_not_other_comma
     assert "`peer config set schedule.cron" in check["remedy"]
 
 
+@pytest.mark.integration
 def test_invalid_settings_are_reported_by_log_ping_and_doctor(
     peer: PeerCli, ping_server: PingServer
 ) -> None:

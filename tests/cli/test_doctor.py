@@ -368,6 +368,7 @@ def test_doctor_detects_damaged_steward_key_and_corrupting_drive(
         )
 
 
+@pytest.mark.integration
 def test_doctor_detects_a_second_copy_of_a_package_shadowing_the_real_one(tmp_path: Path) -> None:
     shutil.copytree(ROOT / "protocol" / "soma_protocol", tmp_path / "soma_protocol")
     program = (
@@ -426,6 +427,7 @@ def test_quarantine_entry_can_be_listed_shown_retried_and_dropped(cli: PeerCli) 
     assert cli("message", "quarantine", "list", "--as", "core", "--json").json == []
 
 
+@pytest.mark.integration
 def test_quarantine_retry_reprocesses_item_whose_handler_failed(cli: PeerCli) -> None:
     item = cli(
         "knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal"

@@ -135,6 +135,7 @@ def test_shared_folder_with_forged_or_corrupt_network_id_file_is_rejected(peer: 
     peer("tick", "--as", "core", code=5)
 
 
+@pytest.mark.integration
 def test_missing_shared_folder_fails_tick_but_not_read_only_commands(
     peer: PeerCli,
 ) -> None:
@@ -199,6 +200,7 @@ def test_unlistable_orders_folder_fails_tick_with_exit_5(peer: PeerCli) -> None:
     assert "orders" in peer("tick", "--as", "core", code=5).stderr
 
 
+@pytest.mark.integration
 def test_read_only_shared_folder_queues_message_and_reports_error(peer: PeerCli) -> None:
     with remove_mode_bits(0o222, peer.share):
         result = run_unprivileged(peer, "send", "--as", "core", "librarian", "x", "--json")
@@ -220,6 +222,7 @@ def test_read_only_shared_folder_queues_message_and_reports_error(peer: PeerCli)
     assert [row["text"] for row in peer("inbox", "--as", "librarian", "--json").json] == ["x"]
 
 
+@pytest.mark.integration
 def test_unreadable_shared_folder_fails_tick_but_not_inbox(peer: PeerCli) -> None:
     peer("send", "--as", "core", "librarian", "hello")
     peer.tick_all()
@@ -230,6 +233,7 @@ def test_unreadable_shared_folder_fails_tick_but_not_inbox(peer: PeerCli) -> Non
         assert "access" in result.stderr
 
 
+@pytest.mark.integration
 def test_commands_fail_with_an_error_message_if_the_home_is_read_only_or_unreadable(
     peer: PeerCli,
 ) -> None:
@@ -242,6 +246,7 @@ def test_commands_fail_with_an_error_message_if_the_home_is_read_only_or_unreada
     peer("tick", "--as", "core")
 
 
+@pytest.mark.integration
 def test_full_shared_folder_queues_message_until_space_is_freed(peer: PeerCli) -> None:
     size = sum(file.stat().st_size + 4096 for file in peer.share.rglob("*")) + 200_000
     small = peer.base / "small"
@@ -350,6 +355,7 @@ def test_tick_all_continues_past_damaged_identity(peer: PeerCli) -> None:
     assert peer("inbox", "--as", "librarian").stdout
 
 
+@pytest.mark.integration
 def test_peer_restored_from_backup_is_paused_until_repair(peer: PeerCli) -> None:
     folder = peer.get_peer_dir("core")
     backup = peer.base / "backup"
@@ -426,6 +432,7 @@ def test_oversized_arguments_are_rejected_with_short_error(peer: PeerCli) -> Non
     assert len(peer("inbox", "--as", "librarian", "--json").json[0]["text"]) == 60_000
 
 
+@pytest.mark.integration
 def test_broken_pipe_and_interrupt_exit_without_traceback(peer: PeerCli) -> None:
     for number in range(3):
         peer("send", "--as", "core", "librarian", f"{number}" * 50_000)
@@ -458,6 +465,7 @@ def test_broken_pipe_and_interrupt_exit_without_traceback(peer: PeerCli) -> None
     assert b"Traceback" not in err
 
 
+@pytest.mark.integration
 def test_unexpected_exception_prints_traceback(peer: PeerCli) -> None:
     (peer.base / "sitecustomize.py").write_text(
         "import peer.mail.mailbox\n"
@@ -473,6 +481,7 @@ def test_unexpected_exception_prints_traceback(peer: PeerCli) -> None:
 NO_CONSOLE_PRELUDE = "import sys, os; sys.stdout = sys.stderr = None; "
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("code", "exit_code"),
     [

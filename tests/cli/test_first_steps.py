@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
+
 from tests.support.peer_cli import PeerCli
 
 
@@ -130,6 +132,7 @@ def test_network_create_names_missing_parent_folder(tmp_path: Path) -> None:
     assert "may appear later" not in stderr
 
 
+@pytest.mark.integration
 def test_tick_all_distinguishes_same_name_in_two_networks(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     shares = [str(tmp_path / name) for name in ("first", "second")]

@@ -6,7 +6,11 @@ import re
 import shlex
 from pathlib import Path
 
+import pytest
+
 from tests.support.peer_cli import CliResult, PeerCli
+
+pytestmark = pytest.mark.integration
 
 COMMAND = re.compile(
     r"`(peer [a-z][^`]*)`|(?:: |  |· |^)(peer [a-z][^`·\n]*?)(?= ·|$)", re.MULTILINE

@@ -38,6 +38,7 @@ def start_following(cli: PeerCli, *options: str) -> Iterator[subprocess.Popen[by
             process.kill()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("ending", ["interrupt", "closed pipe"])
 def test_follow_prints_one_json_line_per_message_and_exits_quietly(
     cli: PeerCli, ending: str
@@ -58,6 +59,7 @@ def test_follow_prints_one_json_line_per_message_and_exits_quietly(
     assert len(cli("inbox", "--as", "scout", "--json").json) == 2
 
 
+@pytest.mark.integration
 def test_follow_does_not_mark_a_message_as_read_if_its_output_is_lost(cli: PeerCli) -> None:
     cli("send", "--as", "core", "scout", "first")
     with start_following(cli, "--mark-read") as process:

@@ -140,6 +140,7 @@ def test_peers_and_quarantine_json_match_contract(peer: PeerCli) -> None:
     assert matches_shape(refused, [REFUSED]), refused
 
 
+@pytest.mark.integration
 def test_each_error_class_has_its_documented_exit_code(peer: PeerCli) -> None:
     """0 success, 1 failure, 2 usage, 3 not found, 4 timeout, 5 shared folder, 6 human needed."""
     peer("status", "--as", "core")
@@ -160,6 +161,7 @@ def test_each_error_class_has_its_documented_exit_code(peer: PeerCli) -> None:
     peer("tick", "--as", "core", code=5)
 
 
+@pytest.mark.integration
 def test_send_wait_answer_returns_when_answer_arrives(peer: PeerCli) -> None:
     peer("knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal")
     question = ("send", "--as", "core", "librarian", "what conducts?", "--kind", "question")
@@ -226,6 +228,7 @@ def test_inbox_warns_if_shared_folder_is_missing_but_fails_if_it_is_the_wrong_fo
     peer("inbox", "--as", "librarian", "--network", str(peer.base), code=5)
 
 
+@pytest.mark.integration
 def test_text_arguments_can_come_from_file_or_stdin(peer: PeerCli) -> None:
     (peer.base / "body").write_text("body\n")
     as_core = ("--as", "core")
@@ -254,6 +257,7 @@ def test_text_arguments_can_come_from_file_or_stdin(peer: PeerCli) -> None:
     peer("send", *as_core, "librarian", code=2)
 
 
+@pytest.mark.integration
 def test_send_at_a_terminal_defaults_to_the_steward_but_a_script_must_name_the_sender(
     tmp_path: Path,
 ) -> None:
@@ -286,6 +290,7 @@ def test_send_at_a_terminal_defaults_to_the_steward_but_a_script_must_name_the_s
     assert {row["from"] for row in peer("inbox", "--as", "core", "--json").json} == {"kay"}
 
 
+@pytest.mark.integration
 def test_pending_admission_is_shown_to_steward_and_applicant(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     share = str(tmp_path / "share")
@@ -309,6 +314,7 @@ def test_pending_admission_is_shown_to_steward_and_applicant(tmp_path: Path) -> 
     assert peer("status", "attention", "--as", "kay", "--json").json == []
 
 
+@pytest.mark.integration
 def test_status_reports_missing_shared_folder(peer: PeerCli) -> None:
     assert peer("status", "--as", "core", "--json").json["peers"] == {"alive": 2}
     peer.share.rename(peer.base / "away")

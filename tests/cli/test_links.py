@@ -25,6 +25,7 @@ def plant(tmp_path: Path) -> ClusterCli:
     return ClusterCli(tmp_path / "two").create_cluster("plant", "pia")
 
 
+@pytest.mark.integration
 def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
@@ -84,6 +85,7 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     assert "plant → lab.eu" in page
 
 
+@pytest.mark.integration
 def test_link_disappears_after_stewards_of_both_clusters_remove_it(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
@@ -111,6 +113,7 @@ def test_link_disappears_after_stewards_of_both_clusters_remove_it(
     assert "leave" not in lab("network", "link").stdout
 
 
+@pytest.mark.integration
 def test_removing_link_that_was_never_admitted_deletes_it_at_once(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
@@ -119,6 +122,7 @@ def test_removing_link_that_was_never_admitted_deletes_it_at_once(
     assert lab("network", "link", "--json").json == []
 
 
+@pytest.mark.integration
 def test_link_add_by_a_steward_creates_a_separate_peer_to_bridge_the_clusters(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
@@ -133,6 +137,7 @@ def test_link_add_by_a_steward_creates_a_separate_peer_to_bridge_the_clusters(
     assert all(end["active"] for end in plant("network", "link", "--json").json)
 
 
+@pytest.mark.integration
 def test_link_add_admits_both_directions_if_one_steward_controls_both_clusters(
     lab: ClusterCli,
 ) -> None:
@@ -173,6 +178,7 @@ def test_link_to_a_cluster_with_the_same_name_or_an_overlong_name_is_rejected(
     assert lab("network", "link", "--json").json == []
 
 
+@pytest.mark.integration
 def test_muting_hides_a_topic_peer_or_cluster_and_a_muted_topic_is_not_forwarded(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
@@ -212,6 +218,7 @@ def test_muting_hides_a_topic_peer_or_cluster_and_a_muted_topic_is_not_forwarded
     assert "wages" in lab("knowledge", "digest", "--as", "gate").stdout
 
 
+@pytest.mark.integration
 def test_cross_cluster_messages_support_attachments_encryption_replies_and_trace(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:

@@ -113,6 +113,7 @@ def test_messages_are_marked_read_only_by_the_read_command_or_mark_read_option(
     ]
 
 
+@pytest.mark.integration
 def test_mark_read_marks_nothing_if_stdout_fails(peer: PeerCli) -> None:
     peer("send", "--as", "core", "librarian", "hello")
     peer.tick_all()
@@ -241,6 +242,7 @@ def test_trace_events_differ_for_sender_and_recipient_and_never_tell_sender_of_r
     assert "acknowledged" in peer("message", "trace", "--as", "core", item).stdout
 
 
+@pytest.mark.integration
 def test_send_wait_returns_when_recipient_has_processed(peer: PeerCli) -> None:
     args = ("send", "--as", "core", "librarian", "hello", "--wait", "processed", "--timeout", "30")
     process = subprocess.Popen(
@@ -311,6 +313,7 @@ def test_trace_and_wait_report_a_message_that_the_recipient_rejected(peer: PeerC
     core.home.close()
 
 
+@pytest.mark.integration
 def test_concurrent_sends_are_all_delivered(peer: PeerCli) -> None:
     commands = [
         peer.build_argv("send", "--as", "core", "librarian", f"message {number}")

@@ -68,6 +68,7 @@ def test_cancelling_delivered_item_fails_and_suggests_alternatives(peer: PeerCli
     )
 
 
+@pytest.mark.integration
 def test_erase_removes_own_published_item_everywhere(peer: PeerCli) -> None:
     """ERASE-1, ERASE-3: an unknown ID exits with 3; a message or another peer's item with 2."""
     (id,) = peer("knowledge", "add", "--as", "core", "a slip", "--topic", "metal", "--json").json[
@@ -101,6 +102,7 @@ def test_erase_removes_own_published_item_everywhere(peer: PeerCli) -> None:
     assert peer("message", "erase", "--as", "core", third, "--json").json["share"] == "queued"
 
 
+@pytest.mark.integration
 def test_search_matches_word_prefixes_without_marking_read(peer: PeerCli) -> None:
     peer("send", "--as", "core", "scout", "copper conducts\nheat")
     peer("send", "--as", "scout", "core", "so does tin")
@@ -156,6 +158,7 @@ def test_inbox_lists_urgent_messages_first(peer: PeerCli) -> None:
     assert [row["priority"] for row in rows] == [4, 0]
 
 
+@pytest.mark.integration
 def test_message_text_is_wrapped_and_escaped_on_terminal(peer: PeerCli) -> None:
     """Wide characters take two columns, and piped output is not wrapped."""
     hostile = "\x1b[31mred\x1b[0m \u202egnp.exe \u200b \x07" + " 電池" * 40
@@ -183,6 +186,7 @@ def test_message_text_is_wrapped_and_escaped_on_terminal(peer: PeerCli) -> None:
     assert row["text"] == hostile
 
 
+@pytest.mark.integration
 def test_thread_indents_replies_by_depth(peer: PeerCli) -> None:
     (first,) = peer("send", "--as", "core", "scout", "first", "--json").json["ids"]
     peer.tick_all(2)

@@ -61,6 +61,7 @@ def test_ticking_all_peers_exits_with_the_highest_of_their_exit_codes(peer: Peer
     peer("tick", "--all", "--as", "nobody", code=3)
 
 
+@pytest.mark.integration
 def test_tick_of_unadmitted_peer_pauses_with_exit_6(peer: PeerCli) -> None:
     peer("join", str(peer.share), "--name", "newcomer")
     result = peer("tick", "--as", "newcomer", "--json", code=6)
@@ -76,6 +77,7 @@ def test_tick_of_unadmitted_peer_pauses_with_exit_6(peer: PeerCli) -> None:
     assert "never" in peer("member", "list", "--as", "newcomer").stdout
 
 
+@pytest.mark.integration
 def test_peers_and_status_show_healthy_network(peer: PeerCli) -> None:
     rows = peer("member", "list", "--as", "core", "--json").json
     assert [(row["name"], row["state"]) for row in rows] == [
@@ -104,6 +106,7 @@ def test_peers_and_status_show_healthy_network(peer: PeerCli) -> None:
     assert peer("status", "attention", "--as", "core", "--json").json == []
 
 
+@pytest.mark.integration
 def test_peer_that_left_is_paused_until_it_rejoins(peer: PeerCli) -> None:
     assert peer("member", "leave", "--as", "scout", "--json").json["state"] == "left"
     peer("tick", "--as", "core")

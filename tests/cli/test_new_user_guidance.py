@@ -169,6 +169,7 @@ def test_link_add_prints_cron_warning_once_for_two_bridges(laptop: PeerCli) -> N
     assert result.stderr.count("cron runs ticks only while") == 1
 
 
+@pytest.mark.integration
 def test_network_show_lists_unconfirmed_halt_after_link_add(peer: PeerCli, plant: str) -> None:
     added = peer("network", "link", "add", plant, *CORE).stdout
     peer("halt")
@@ -203,6 +204,7 @@ def test_approval_request_in_inbox_points_to_approvals_command(peer: PeerCli) ->
     assert "peer steward approvals" in stdout
 
 
+@pytest.mark.integration
 def test_halted_peer_shows_reason_and_resume_command(peer: PeerCli) -> None:
     peer("halt", "--reason", "smoke")
     assert "`peer resume`" in peer("do", "echo one", *CORE).stderr
@@ -275,12 +277,14 @@ def test_inbox_receives_messages_right_after_rekey_admission(peer: PeerCli) -> N
     assert "what conducts?" in peer("inbox", "--as", "scout").stdout
 
 
+@pytest.mark.integration
 def test_link_add_shows_how_to_message_linked_cluster(peer: PeerCli, plant: str) -> None:
     assert "`peer send NAME@plant TEXT" in peer("network", "link", "add", plant, *CORE).stdout
     peer("send", "pia@plant", "hello", "--as", "scout")
     assert "  en route  " in peer("message", "outbox", "--as", "scout").stdout
 
 
+@pytest.mark.integration
 def test_status_suggests_rejoining_when_old_shared_folder_is_gone(peer: PeerCli) -> None:
     peer("network", "move", "new")
     shutil.rmtree(peer.share)
@@ -289,6 +293,7 @@ def test_status_suggests_rejoining_when_old_shared_folder_is_gone(peer: PeerCli)
     peer("tick", *CORE)
 
 
+@pytest.mark.integration
 def test_terminal_wrapping_keeps_commands_whole_and_pipes_unwrapped(peer: PeerCli) -> None:
     command = peer("join", str(peer.share), "--name", "guest", "--json").json["admit_command"]
     piped = peer("network", "show").stdout

@@ -15,7 +15,10 @@ from tests.support import fork_server
 from tests.support.peer_cli import CliResult, PeerCli, make_network
 from tests.support.polling import wait_until
 
-pytestmark = pytest.mark.skipif(not os.path.exists("/dev/full"), reason="there is no /dev/full")
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(not os.path.exists("/dev/full"), reason="there is no /dev/full"),
+]
 
 
 @pytest.fixture

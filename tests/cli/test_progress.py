@@ -14,6 +14,7 @@ from tests.support.peer_cli import make_network
 pty = pytest.importorskip("pty")
 
 
+@pytest.mark.integration
 def test_tick_shows_and_clears_progress_on_terminal(tmp_path: Path) -> None:
     peer = make_network(tmp_path)
     peer("send", "--as", "core", "scout", "message")

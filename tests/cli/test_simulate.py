@@ -32,6 +32,7 @@ def peer(tmp_path: Path) -> PeerCli:
     return PeerCli(tmp_path)
 
 
+@pytest.mark.integration
 def test_simulate_needs_and_creates_no_home(peer: PeerCli) -> None:
     result = peer(*SMALL)
     assert result.stdout.startswith("every guarantee held: five-at-home, seed 4\n")
@@ -118,6 +119,7 @@ def test_invalid_simulate_argument_exits_2_with_an_explanation(
     assert expected in peer("simulate", *args, code=2).stderr
 
 
+@pytest.mark.integration
 def test_hierarchy_reports_measured_coverage_and_the_prediction_of_levels(peer: PeerCli) -> None:
     options = ("--shape", "2x1", "--cluster-peers", "2", "--insights", "2")
     result = peer("simulate", "hierarchy", *options, "--json").json
@@ -148,11 +150,13 @@ def test_levels_has_one_row_for_a_single_cluster(peer: PeerCli) -> None:
     assert [line.split()[0] for line in lines[: lines.index("")]] == ["PEERS", "5"]
 
 
+@pytest.mark.integration
 def test_simulate_defaults_to_run_subcommand(peer: PeerCli) -> None:
     assert peer("simulate", "run", *SMALL[1:]).stdout == peer(*SMALL).stdout
     assert "\n  levels " in peer("simulate", "--help").stdout
 
 
+@pytest.mark.integration
 def test_simulate_shows_and_clears_progress_on_terminal(peer: PeerCli) -> None:
     leader, follower = pty.openpty()
     process = subprocess.Popen(

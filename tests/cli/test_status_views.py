@@ -36,6 +36,7 @@ def fits_screen(screen: str, columns: int = 80, lines: int = 23) -> bool:
     return len(rows) <= lines and max(map(len, rows)) <= columns
 
 
+@pytest.mark.integration
 def test_status_with_many_problems_fits_80_by_24_terminal(peer: PeerCli) -> None:
     for name in FIVE[3:]:
         peer("join", str(peer.share), "--name", name)
@@ -69,6 +70,7 @@ def test_status_with_many_problems_fits_80_by_24_terminal(peer: PeerCli) -> None
     assert len(peer("status", "--as", "core", "--json").json["action_items"]) == 6
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("screen", ["status", "attention"])
 def test_suggested_commands_are_never_truncated_or_wrapped(peer: PeerCli, screen: str) -> None:
     command = "`peer member admit core --rekey --fingerprint hfjwz-xhum-qyyl-s2yr-ecvr-cjq2`"
@@ -102,6 +104,7 @@ def test_suggested_commands_are_never_truncated_or_wrapped(peer: PeerCli, screen
             assert all(line.strip().startswith("`") for line in long_lines), long_lines
 
 
+@pytest.mark.integration
 def test_status_uses_full_width_of_wide_terminal(peer: PeerCli) -> None:
     core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
     homes.open_problem(core, "long", "warn", "word " * 24, "word " * 24, 1)
@@ -111,6 +114,7 @@ def test_status_uses_full_width_of_wide_terminal(peer: PeerCli) -> None:
     assert wide.count(("word " * 24).strip()) == 2
 
 
+@pytest.mark.integration
 def test_status_shows_last_tick_result_and_next_tick(peer: PeerCli) -> None:
     peer("tick", "--as", "core")
     status = peer("status", "--as", "core", "--json").json
@@ -127,6 +131,7 @@ def test_status_shows_last_tick_result_and_next_tick(peer: PeerCli) -> None:
     assert status["last_tick_error"] in screen
 
 
+@pytest.mark.integration
 def test_status_reports_killed_tick_as_unfinished(peer: PeerCli) -> None:
     peer("tick", "--as", "core")
     core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
@@ -145,6 +150,7 @@ class TwoDaysAgo(SystemClock):
         return super().wall_ms() - 2 * 86_400_000
 
 
+@pytest.mark.integration
 def test_status_reports_overdue_unscheduled_tick(peer: PeerCli) -> None:
     core = open_peer(*select_identity(str(peer.home), "peers", "core", None), clock=TwoDaysAgo())
     run_tick(core)
@@ -154,6 +160,7 @@ def test_status_reports_overdue_unscheduled_tick(peer: PeerCli) -> None:
     assert "not scheduled" in screen
 
 
+@pytest.mark.integration
 def test_status_before_first_tick_suggests_tick(peer: PeerCli) -> None:
     peer("join", str(peer.share), "--name", "newcomer")
     result = peer("status", "--as", "newcomer")
@@ -261,6 +268,7 @@ def test_trace_shows_local_events_when_shared_folder_is_missing(peer: PeerCli) -
     assert trace["share"]["error"] in peer("message", "trace", "--as", "core", item).stdout
 
 
+@pytest.mark.integration
 def test_expired_message_is_reported_by_trace_and_status_until_it_is_cancelled(
     peer: PeerCli,
 ) -> None:
@@ -335,6 +343,7 @@ def test_trace_of_published_item_shows_every_local_recipient(peer: PeerCli) -> N
     assert trace["share"]["facts"] == []
 
 
+@pytest.mark.integration
 def test_status_watch_redraws_until_interrupted(peer: PeerCli) -> None:
 
     os.rename(peer.share, f"{peer.share}.away")  # Only the home is needed.

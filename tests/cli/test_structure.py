@@ -77,6 +77,7 @@ def list_imports(peer: PeerCli, *args: str) -> set[str]:
     return {line.rpartition("|")[2].strip() for line in lines}
 
 
+@pytest.mark.integration
 def test_help_imports_no_command_or_storage_module(peer: PeerCli) -> None:
     loaded = list_imports(peer, "--help")
     project_modules = {
@@ -103,6 +104,7 @@ def test_help_imports_no_command_or_storage_module(peer: PeerCli) -> None:
     assert "sqlite3" not in loaded
 
 
+@pytest.mark.integration
 def test_frequent_commands_avoid_slow_third_party_imports(peer: PeerCli) -> None:
     def list_packages(*args: str) -> set[str]:
         return {name.partition(".")[0] for name in list_imports(peer, *args)}
@@ -153,6 +155,7 @@ TICK_ONLY = (
 )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("args", "forbidden"),
     [
@@ -170,6 +173,7 @@ def test_frequent_commands_do_not_import_unneeded_packages(
     assert not sorted(name for name in list_imports(peer, *args) if name.startswith(prefixes))
 
 
+@pytest.mark.integration
 def test_self_checks_are_imported_by_tick_but_not_send(peer: PeerCli) -> None:
     assert "peer.health.self_checks" not in list_imports(
         peer, "send", "--as", "core", "scout", "hello"
@@ -252,6 +256,7 @@ def capture_terminal_output(peer: PeerCli, *args: str, env: dict[str, str]) -> s
     return captured.decode()
 
 
+@pytest.mark.integration
 def test_colour_is_used_only_on_terminal_without_no_color(peer: PeerCli) -> None:
     args = ("member", "list", "--as", "core")
     assert "\x1b[" in capture_terminal_output(peer, *args, env={})
@@ -261,12 +266,14 @@ def test_colour_is_used_only_on_terminal_without_no_color(peer: PeerCli) -> None
     assert "\x1b[" not in peer(*args).stdout
 
 
+@pytest.mark.integration
 def test_command_succeeds_with_ascii_only_stdout(peer: PeerCli) -> None:
     result = peer.run(["member", "list", "--as", "core"], env={"PYTHONIOENCODING": "ascii"})
     assert (result.exit_code, result.stderr) == (0, "")
     assert "librarian" in result.stdout
 
 
+@pytest.mark.integration
 def test_command_succeeds_with_closed_stdout(peer: PeerCli) -> None:
     args = [
         "sh",
@@ -279,6 +286,7 @@ def test_command_succeeds_with_closed_stdout(peer: PeerCli) -> None:
     assert (process.returncode, process.stderr) == (0, "")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
 def test_completion_script_is_printed_for_each_shell(peer: PeerCli, shell: str) -> None:
     script = peer("config", "completion", shell).stdout
@@ -306,6 +314,7 @@ def test_shell_completion_offers_matching_prefix(
     assert expected in peer.run([], env=env).stdout
 
 
+@pytest.mark.integration
 def test_shell_completion_imports_no_command(peer: PeerCli) -> None:
     peer.env.update({"_PEER_COMPLETE": "bash_complete", "COMP_WORDS": "peer ", "COMP_CWORD": "1"})
     try:

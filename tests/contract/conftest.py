@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from soma_registry.interface import Share
-from tests.contract.rigs import RIG_FACTORIES, Rig, make_rig
+from tests.contract.rigs import RIG_PARAMS, Rig, make_rig
 
 
-@pytest.fixture(params=RIG_FACTORIES)
+@pytest.fixture(params=RIG_PARAMS)
 def rig(request: pytest.FixtureRequest, tmp_path: Path) -> Rig:
     return make_rig(request.param, tmp_path)
 

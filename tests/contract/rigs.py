@@ -148,3 +148,7 @@ RIG_FACTORIES: dict[str, Callable[[Path], Rig]] = {
     "git": GitRig,
     "nats": lambda home: make_nats_rig(),
 }
+RIG_PARAMS = [
+    pytest.param(name, marks=pytest.mark.integration if name in ("git", "nats") else ())
+    for name in RIG_FACTORIES
+]

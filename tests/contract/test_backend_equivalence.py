@@ -12,6 +12,7 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
@@ -22,6 +23,7 @@ from soma_registry.interface import Share, content_digest
 from soma_registry.platform import SUPPORTS_DIR_FD
 from tests.contract.git_rig import GitRig
 from tests.contract.rigs import FolderRig, MemoryRig, Rig, make_nats_rig
+from tests.support.strategies import scaled_examples
 
 # With few names, the same path becomes a file, a folder and a link in turn.
 names = st.sampled_from(["a", "b", "B.json"])
@@ -152,12 +154,12 @@ class AgreementOnGit(Agreement):
         self.rigs.append(GitRig(self.home))
 
 
-TestAgreementOnGit = AgreementOnGit.TestCase
+TestAgreementOnGit = pytest.mark.integration(AgreementOnGit.TestCase)
 # Starting git is many times slower on Windows.
 TestAgreementOnGit.settings = settings(
-    stateful_step_count=40, max_examples=15 if os.name == "posix" else 3
+    stateful_step_count=40, max_examples=scaled_examples(15) if os.name == "posix" else 3
 )
-TestAgreementOnNats = AgreementOnNats.TestCase
-TestAgreementOnNats.settings = settings(stateful_step_count=40, max_examples=15)
+TestAgreementOnNats = pytest.mark.integration(AgreementOnNats.TestCase)
+TestAgreementOnNats.settings = settings(stateful_step_count=40, max_examples=scaled_examples(15))
 TestAgreement = Agreement.TestCase
 TestAgreement.settings = settings(stateful_step_count=40)

@@ -11,6 +11,8 @@ from soma_registry.batch import get_batching
 from soma_registry.interface import Entry, Share
 from tests.contract.rigs import Rig
 
+pytestmark = pytest.mark.integration
+
 
 def test_batch_reads_its_own_writes_and_keeps_their_order(share: Share) -> None:
     """SHARE-22, SHARE-23."""

@@ -34,7 +34,7 @@ from tests.support.tasks.git_repositories import run_git
 
 PROGRAMS = os.environ.get("AGENTS", "")
 ENGINES = (*CONFIGURED_ENGINES, *(PROGRAM_ENGINES if PROGRAMS else ()))
-pytestmark = pytest.mark.posix  # Windows has no sandbox.
+pytestmark = [pytest.mark.integration, pytest.mark.posix]  # Windows has no sandbox.
 # A plain command has no session, no task tools and no usage report.
 for_engines_with_sessions = pytest.mark.parametrize(
     "rig", [engine for engine in ENGINES if engine != "small-command"], indirect=True

@@ -120,6 +120,7 @@ class TestLinks:
         share.write("b", b"y")
         assert rig.share.list_names("", 9) == ["a", "b"]
 
+    @pytest.mark.integration
     @pytest.mark.posix
     def test_folder_swapped_for_symlink_during_reads_is_not_followed(self, tmp_path: Path) -> None:
         """SHARE-2: access by descriptor cannot be raced into leaving the share."""
@@ -288,6 +289,7 @@ class TestSizes:
         monkeypatch.setattr(os, "read", lambda fd, count: real_read(fd, min(count, 3)))
         assert rig.share.read("a", 10) == b"0123456789"
 
+    @pytest.mark.integration
     @pytest.mark.posix
     def test_listing_huge_folder_uses_bounded_memory_and_is_stable(self, rig: FolderRig) -> None:
         """SHARE-3."""
@@ -347,6 +349,7 @@ class TestSizes:
         assert list(rig.root.iterdir()) == []
         assert rig.share.list_names("", 9) == []
 
+    @pytest.mark.integration
     @pytest.mark.posix
     def test_very_deep_folder_tree_is_removed(self, rig: FolderRig) -> None:
         """SHARE-13: removal exceeds neither the recursion limit nor the limit on open files."""

@@ -155,6 +155,7 @@ def test_interrupted_write_leaves_no_temporary_file(
         assert os.listdir(rig.root / "f") == ["a"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("step", range(len(WRITE_STEPS)), ids=WRITE_STEPS)
 @pytest.mark.posix
 def test_kill_at_any_step_of_a_write_leaves_old_or_new_content(rig: FolderRig, step: int) -> None:
@@ -334,6 +335,7 @@ assert share.list_names("", 9) == []
 class TestWindows:
     """Windows behaviour that can be simulated elsewhere: missing calls and sharing violations."""
 
+    @pytest.mark.integration
     @pytest.mark.posix
     def test_shared_folder_works_without_posix_only_apis(self, root: Path, tmp_path: Path) -> None:
 

@@ -11,6 +11,8 @@ from peer.core import keys
 from soma_protocol.errors import HumanNeededError
 from tests.support.network import SeededEntropy
 
+pytestmark = pytest.mark.integration
+
 
 def test_key_file_uses_argon2_cost_recommended_by_rfc_9106(tmp_path: Path) -> None:
     """Three passes over 64 MiB is the RFC's second option, for machines with little memory."""

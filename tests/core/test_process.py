@@ -9,6 +9,8 @@ import pytest
 
 from peer.sandbox.process import TaskProcess
 
+pytestmark = pytest.mark.integration
+
 
 def test_output_printed_just_before_exit_is_not_lost(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -17,6 +17,8 @@ import soma_registry
 from peer.core.version import NAME, PACKAGE_ROOT
 from tests.support.shadowing import plant_modules
 
+pytestmark = pytest.mark.integration
+
 PRINT_COMMAND = "from peer.core.version import PEER_COMMAND; print(*PEER_COMMAND, sep='\\n')"
 
 

@@ -58,6 +58,7 @@ def run_task(peer: LocalPeer, text: str, method: str = "shell", **options: str) 
     return current
 
 
+@pytest.mark.integration
 def test_task_commands_and_agents_start_through_the_configured_wrapper_command(
     cli: PeerCli,
 ) -> None:
@@ -68,6 +69,7 @@ def test_task_commands_and_agents_start_through_the_configured_wrapper_command(
     assert run_task(peer, "echo $BEHIND", "agent", engine="script").result == "yes"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("line", "message"),
     [
@@ -91,6 +93,7 @@ def test_broken_wrapper_fails_the_task_before_anything_runs(
     assert not marker.exists()
 
 
+@pytest.mark.integration
 def test_hanging_task_wrapper_command_times_out(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -103,6 +106,7 @@ def test_hanging_task_wrapper_command_times_out(
     assert time.monotonic() - start < 50
 
 
+@pytest.mark.integration
 def test_cancelled_task_is_killed_through_the_wrapper(cli: PeerCli) -> None:
     """Only another account can signal that account's processes."""
     log = cli.base / "log"
@@ -138,6 +142,7 @@ def test_task_waits_while_an_earlier_agent_process_still_holds_the_worker_lock(
         assert "is still running" in current.reason
 
 
+@pytest.mark.integration
 def test_wrapper_can_hide_steward_keys_from_tasks(cli: PeerCli) -> None:
 
     keys = cli.home / "stewards"

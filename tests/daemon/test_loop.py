@@ -276,6 +276,7 @@ def test_message_left_in_the_senders_outbox_wakes_the_recipients_daemon(network:
     assert homes.list_processed_texts(harness.peer) == ["scout: one", "scout: two"]
 
 
+@pytest.mark.integration
 def test_daemon_ignores_junk_files_and_slows_down_under_a_flood_of_them(network: Network) -> None:
     """RUN-3."""
     set_local_time(network, "2026-11-21T07:00:00")
@@ -470,6 +471,7 @@ def test_unadmitted_peer_is_woken_by_roster_that_admits_it(network: Network) -> 
     assert harness.events[1]["report"]["required_action"] is None
 
 
+@pytest.mark.integration
 def test_stopped_tick_keeps_processed_messages_and_leaves_the_others_for_the_next_tick(
     network: Network,
 ) -> None:

@@ -149,6 +149,7 @@ class TestDelivery:
         assert list_texts(network) == ["x"]
         assert get_local_blobs(network, "scout") == {NAME: DATA}
 
+    @pytest.mark.integration
     def test_broadcast_attachment_is_not_downloaded_and_expires_with_its_message(self) -> None:
         """ATT-6."""
         network = make_network()
@@ -211,6 +212,7 @@ class TestWaiting:
         assert "blocked_download:core@lab.eu" not in network.problem_keys("scout")
         assert list_texts(network) == ["see files"]
 
+    @pytest.mark.integration
     def test_message_with_lost_attachment_expires_and_unblocks_later_messages(self) -> None:
         """ATT-2, AGE-4."""
         network = make_network()
@@ -344,6 +346,7 @@ class TestDamage:
         assert list_texts(network) == ["see files"]
         assert network.run_until_idle()
 
+    @pytest.mark.integration
     def test_junk_among_attachments_is_removed_at_once_and_orphaned_attachments_later(self) -> None:
         """A stray blob may belong to a message from a lost epoch (ATT-8)."""
         network = make_network()
@@ -402,6 +405,7 @@ class TestDamage:
 
 
 class TestLimits:
+    @pytest.mark.integration
     def test_message_waits_while_attachment_quota_is_exceeded(self) -> None:
         """ATT-5."""
         network = make_network("core", "scout", "smith")
@@ -439,6 +443,7 @@ class TestLimits:
             network.tick("scout")
         assert "mine" in list_texts(network)
 
+    @pytest.mark.integration
     def test_attachment_quota_is_never_exceeded_and_leaves_space_for_a_new_sender(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
@@ -476,6 +481,7 @@ class TestLimits:
         network.tick("scout")
         assert "see files" in list_texts(network)
 
+    @pytest.mark.integration
     def test_recipient_taking_back_its_receipt_causes_only_limited_attachment_uploads(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
@@ -516,6 +522,7 @@ class TestLimits:
         network.run_rounds(6)
         assert "lost_attachments" not in network.problem_keys("scout")
 
+    @pytest.mark.integration
     def test_message_with_lost_attachment_expires_after_two_days_without_blocking_others(
         self,
     ) -> None:
@@ -612,6 +619,7 @@ class TestLimits:
         network.run_rounds(6)
         assert len(list_texts(network)) == 6
 
+    @pytest.mark.integration
     def test_unreferenced_attachment_files_are_deleted_from_the_home(self) -> None:
         """AGE-6."""
         network = make_network()
@@ -626,6 +634,7 @@ class TestLimits:
         assert get_local_blobs(network, "core") == {}
         assert get_local_blobs(network, "scout") == {NAME: DATA}
 
+    @pytest.mark.integration
     def test_received_attachment_is_kept_as_long_as_its_message(self) -> None:
         """AGE-7."""
         network = make_network()

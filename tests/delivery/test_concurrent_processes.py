@@ -56,6 +56,7 @@ def _run_until_consistent(
             peer.home.close()
 
 
+@pytest.mark.integration
 def test_concurrent_tick_reports_busy_and_does_nothing(tmp_path: Path) -> None:
     """TICK-1."""
     network = FolderNetwork(tmp_path)
@@ -78,6 +79,7 @@ def test_concurrent_tick_reports_busy_and_does_nothing(tmp_path: Path) -> None:
     network.close()
 
 
+@pytest.mark.integration
 def test_killed_process_releases_the_tick_lock(tmp_path: Path) -> None:
     """TICK-1, TICK-3."""
     network = FolderNetwork(tmp_path)
@@ -92,6 +94,7 @@ def test_killed_process_releases_the_tick_lock(tmp_path: Path) -> None:
     network.close()
 
 
+@pytest.mark.integration
 def test_concurrent_sends_and_ticks_of_one_identity_deliver_everything_once(tmp_path: Path) -> None:
     """SEND-10, TICK-1, EPOCH-2."""
     names = ("core", "scout", "smith")
@@ -136,6 +139,7 @@ def test_five_peers_in_parallel_processes_receive_every_message_once(tmp_path: P
         )
 
 
+@pytest.mark.integration
 def test_messages_reported_as_sent_arrive_after_the_sender_is_killed(tmp_path: Path) -> None:
     """SEND-1, SEND-2."""
     network = FolderNetwork(tmp_path)
@@ -159,6 +163,7 @@ def test_messages_reported_as_sent_arrive_after_the_sender_is_killed(tmp_path: P
     assert reported <= processed_ids
 
 
+@pytest.mark.integration
 def test_hung_shared_folder_makes_the_tick_exit_with_code_5(tmp_path: Path) -> None:
     """TICK-6."""
     network = FolderNetwork(tmp_path)

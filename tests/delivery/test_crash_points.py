@@ -304,6 +304,7 @@ def _assert_all_or_nothing(
         assert outcome == _without_text(clean, scenario.sends), crash_point
 
 
+@pytest.mark.integration
 @every_scenario
 def test_crash_at_any_shared_folder_call_loses_and_duplicates_nothing(
     make_scenario: Callable[[], Scenario],
@@ -346,6 +347,7 @@ def test_crash_at_any_shared_folder_call_loses_and_duplicates_nothing(
     assert survived <= len(faults) // 4
 
 
+@pytest.mark.integration
 @every_scenario
 def test_crash_before_or_after_any_commit_loses_and_duplicates_nothing(
     make_scenario: Callable[[], Scenario],
@@ -369,6 +371,7 @@ def test_crash_before_or_after_any_commit_loses_and_duplicates_nothing(
             _assert_all_or_nothing(scenario, network, clean, f"step {step}")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(net, marks=pytest.mark.slow) for net in (1, 2))]
 )
@@ -457,6 +460,7 @@ def driver(tmp_path: Path) -> Callable[..., list[dict[str, Any]]]:
     return run
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("action", [pytest.param("tick", marks=pytest.mark.slow), "send"])
 @pytest.mark.parametrize("target", [pytest.param("share", marks=pytest.mark.slow), "home"])
 def test_sigkill_at_any_point_of_a_real_process_loses_and_duplicates_nothing(

@@ -261,6 +261,7 @@ def test_messages_stuck_behind_missing_pages_are_processed_after_senders_home_re
     assert network.processed("scout") == ["core: five", "core: one", "core: three"]
 
 
+@pytest.mark.integration
 def test_message_effects_and_processed_mark_are_committed_in_one_transaction() -> None:
     """TICK-2."""
     base = _make_network_with_question()
@@ -281,6 +282,7 @@ def test_message_effects_and_processed_mark_are_committed_in_one_transaction() -
         assert _list_answers(network, "core") == ["answer"], f"step {step}"
 
 
+@pytest.mark.integration
 def test_failed_handler_leaves_no_partial_effects(monkeypatch: pytest.MonkeyPatch) -> None:
     """TICK-2, ACT-3."""
 
@@ -327,6 +329,7 @@ def test_stale_listing_delays_a_message_without_duplicating_it() -> None:
     assert network.processed("scout") == ["core: one"]
 
 
+@pytest.mark.integration
 def test_five_peers_without_faults_receive_each_message_once() -> None:
     """STREAM-6, SEND-10."""
     network = make_network(*FIVE_PEERS)

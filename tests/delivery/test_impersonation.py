@@ -204,6 +204,7 @@ def test_forgery_that_overwrites_a_message_only_delays_it(
     assert network.count_open_pages("core", "scout") == 0
 
 
+@pytest.mark.integration
 def test_randomly_mutated_pages_are_all_rejected() -> None:
     """PAGE-15."""
     network = make_network()

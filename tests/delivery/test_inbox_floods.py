@@ -38,6 +38,7 @@ def count_inbox_files(network: Network) -> int:
     return len(network.memory.get_folder_nodes(layout.inbox_folder("scout")))
 
 
+@pytest.mark.integration
 def test_genuine_messages_arrive_at_once_despite_a_flood_of_fake_pages(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -176,6 +177,7 @@ def test_tick_reports_progress_while_reading_and_processing(
     assert updates == [(2, 4, "messages read"), (4, 4, "messages read"), (4, 4, "items processed")]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", ["feed", "mail"])
 def test_flooded_outbox_does_not_hide_a_new_page(
     kind: str, monkeypatch: pytest.MonkeyPatch

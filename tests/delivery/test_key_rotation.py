@@ -98,6 +98,7 @@ def test_peer_keeps_using_old_key_until_its_new_key_is_admitted(tmp_path: Path) 
     network.close()
 
 
+@pytest.mark.integration
 def test_admitted_key_is_used_on_the_next_tick_and_messages_continue(tmp_path: Path) -> None:
     """REKEY-2, REKEY-4."""
     network = FolderNetwork(tmp_path)
@@ -133,6 +134,7 @@ def test_admitted_key_is_used_on_the_next_tick_and_messages_continue(tmp_path: P
     network.close()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("times", [1, 3])
 def test_repeated_rotations_keep_every_former_key(tmp_path: Path, times: int) -> None:
     """REKEY-2, REKEY-4."""
@@ -247,6 +249,7 @@ def test_send_switches_to_newly_admitted_key_or_queues_the_message_if_it_cannot(
     assert network.processed("scout") == ["core: one", "core: three", "core: two"]
 
 
+@pytest.mark.integration
 def test_process_holding_the_old_key_signs_with_the_new_one_after_rotation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -280,6 +283,7 @@ def test_process_holding_the_old_key_signs_with_the_new_one_after_rotation(
     network.close()
 
 
+@pytest.mark.integration
 def test_heartbeat_stops_announcing_old_broadcast_after_key_rotation() -> None:
     """REKEY-2."""
     network = make_network()
@@ -415,6 +419,7 @@ def test_broadcasts_signed_with_former_key_stay_published_unless_it_is_compromis
     assert "PAGE-12" not in network.quarantine_rules("scout")
 
 
+@pytest.mark.integration
 def test_crash_before_key_files_are_updated_recovers_from_the_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -450,6 +455,7 @@ def _raise_crash(*arguments: object) -> None:
     raise RuntimeError
 
 
+@pytest.mark.integration
 def test_crash_at_any_key_file_operation_leaves_rotation_recoverable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -742,6 +748,7 @@ def test_retired_key_can_later_be_marked_compromised_idempotently(network: Folde
     network.close()
 
 
+@pytest.mark.integration
 def test_seventeenth_key_for_a_member_is_rejected(network: FolderNetwork) -> None:
     """JOIN-4, AUTH-1."""
     for _ in range(15):

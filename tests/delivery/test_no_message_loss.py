@@ -295,6 +295,7 @@ def test_corrupt_broadcast_page_of_the_same_size_is_rewritten() -> None:
     assert network.record_round_writes() == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("folder", ["peers/core/outbox/feed", "peers/core/outbox/mail/scout"])
 def test_junk_files_in_an_outbox_do_not_hide_pages_permanently(folder: str) -> None:
     """SEND-7, SEND-8, PAGE-15."""
@@ -380,6 +381,7 @@ def test_backlog_of_large_messages_is_packed_into_full_pages() -> None:
     assert len(seqs) <= 7
 
 
+@pytest.mark.integration
 def test_sender_waiting_for_receipts_delivers_its_backlog_although_some_were_deleted() -> None:
     """SEND-4, STREAM-3."""
     network = make_network()
@@ -396,6 +398,7 @@ def test_sender_waiting_for_receipts_delivers_its_backlog_although_some_were_del
     assert network.count_open_pages("core", "scout") == 0
 
 
+@pytest.mark.integration
 def test_resending_to_restored_recipient_stays_within_unacknowledged_page_limit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -431,6 +434,7 @@ def _make_busy_network() -> Network:
     return network
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("fault", ["unavailable", "denied", "full", "torn", "lost", "missing"])
 @pytest.mark.parametrize("name", ["core", pytest.param("scout", marks=pytest.mark.slow)])
 def test_error_at_any_shared_folder_call_of_a_tick_loses_nothing(fault: str, name: str) -> None:
@@ -470,6 +474,7 @@ def _make_network_with_large_messages() -> Network:
     return network
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("pages", range(0, 24, 2))
 def test_full_disk_at_the_recipient_loses_and_quarantines_nothing(pages: int) -> None:
     """TICK-3, ACT-3."""
@@ -589,6 +594,7 @@ MILD_TRICKS = (
 ALL_TRICKS = (*MILD_TRICKS, "bring back", "special", "folder", "oversize", "no folder")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize(
     "tricks",
@@ -661,6 +667,7 @@ class TamperedShare(FaultyShare):
         return super()._call(op, path, run, data)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", SEEDS)
 def test_attacker_acting_during_crashing_ticks_causes_no_loss_or_duplicates(seed: int) -> None:
     """A completed send is processed exactly once, and an interrupted one at most once.

@@ -76,6 +76,7 @@ def test_fake_broadcast_pages_are_read_a_few_per_tick_after_the_genuine_one() ->
     assert homes.list_damaged(network.peers["scout"]) == []
 
 
+@pytest.mark.integration
 def test_invalid_broadcast_pages_are_reread_a_few_per_tick_until_repaired() -> None:
     """PAGE-17."""
     network = make_network()

@@ -189,6 +189,7 @@ def test_stale_heartbeat_only_delays_message_waiting_in_senders_outbox() -> None
     assert network.processed("scout") == ["core: one"]
 
 
+@pytest.mark.integration
 def test_senders_outbox_holds_at_most_100_unacknowledged_pages_for_a_recipient() -> None:
     """SEND-4, SEND-6."""
     network = make_network()

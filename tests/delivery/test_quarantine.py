@@ -271,6 +271,7 @@ def test_page_stored_under_another_authors_name_is_rejected() -> None:
     assert network.quarantine_rules("scout") == {"PAGE-10"}
 
 
+@pytest.mark.integration
 def test_thousands_of_junk_files_do_not_hide_a_message() -> None:
     """PAGE-15."""
     network = make_network()
@@ -492,6 +493,7 @@ def test_special_files_in_a_real_folder_do_not_block_delivery(
     network.close()
 
 
+@pytest.mark.integration
 def test_huge_folder_planted_in_place_of_a_peers_file_is_removed_over_several_ticks(
     tmp_path: Path,
 ) -> None:
@@ -548,6 +550,7 @@ def _tamper_with_file(share: Path, rng: random.Random, history: dict[Path, bytes
                 rng.choice([lambda: None, lambda: folder.write_bytes(b""), folder.mkdir])()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(3))
 def test_every_message_arrives_despite_random_tampering_in_a_real_folder(
     tmp_path: Path, seed: int

@@ -179,6 +179,7 @@ PAIRS = [
 ]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("kind", "location"), PAIRS)
 def test_special_file_in_place_of_a_document_is_not_followed_and_delivery_continues(
     network: FolderNetwork, kind: str, location: str
@@ -290,6 +291,7 @@ def test_files_with_unusual_names_are_ignored_and_left_in_place(
     assert set(NAMES) <= set(os.listdir(folder_path)), "unknown files must be left alone"
 
 
+@pytest.mark.integration
 def test_commands_escape_control_characters_from_file_names_and_contents(tmp_path: Path) -> None:
     """LAYOUT-2."""
     cli = make_cli_network(tmp_path)
@@ -353,6 +355,7 @@ def _fill_with_junk(inbox: Path, name_pattern: str) -> None:
         os.close(handle)
 
 
+@pytest.mark.integration
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     ("name_pattern", "ticks", "pages"),

@@ -319,6 +319,7 @@ def test_broadcast_page_that_contradicts_its_authors_heartbeat_is_rejected() -> 
     assert any(key.startswith("forked_stream:core@") for key in network.problem_keys("scout"))
 
 
+@pytest.mark.integration
 def test_honest_traffic_produces_no_misbehaviour_proofs() -> None:
     """STREAM-1, STREAM-2, STREAM-8."""
     network = make_network("core", "scout", "smith")

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from soma_protocol.cache import enable_cache
 from tests.support import homes
 from tests.support.network import FIVE_PEERS, Network
+
+pytestmark = pytest.mark.integration
 
 
 def run_scenario() -> tuple[Any, ...]:

@@ -36,6 +36,7 @@ def wait_for_processes_to_end(folder: Path) -> None:
     wait_until(lambda: not any(find_processes_by_variable("PEER_HOME", home) for home in homes))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("has_sandbox", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_demo_answers_remembers_and_merges(base: Path, has_sandbox: bool) -> None:
     search_path = [path for path in os.get_exec_path() if not find_program("srt", path)]

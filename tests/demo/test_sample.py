@@ -51,6 +51,7 @@ def home(copy: Path, tmp_path: Path) -> Path:
     return tmp_path / "home"
 
 
+@pytest.mark.integration
 def test_committed_sample_network_matches_a_freshly_generated_one(root: Path, fresh: Path) -> None:
     committed = read_all_files(root / sample.FOLDER)
     written = read_all_files(fresh)
@@ -60,6 +61,7 @@ def test_committed_sample_network_matches_a_freshly_generated_one(root: Path, fr
     )
 
 
+@pytest.mark.integration
 def test_sample_network_is_identical_across_time_zones_and_hash_seeds(
     root: Path, fresh: Path, tmp_path: Path
 ) -> None:
@@ -77,6 +79,7 @@ def test_sample_network_is_identical_across_time_zones_and_hash_seeds(
         assert read_all_files(tmp_path / seed) == read_all_files(fresh)
 
 
+@pytest.mark.integration
 def test_sample_contains_complete_network_with_undelivered_mail(fresh: Path) -> None:
     paths = read_all_files(fresh)
     for name in PEERS:
@@ -111,6 +114,7 @@ def test_sample_contains_no_private_key_or_local_path(
     assert not re.search(rb'"seed"|"(?:[A-Za-z]:)?[/\\]|/tmp/|/home/|/Users/', content)
 
 
+@pytest.mark.integration
 def test_sample_peers_tick_and_quarantine_only_the_forgery(home: Path) -> None:
     reports = {name: tick_once(home, name) for name in PEERS}
     assert {name: report.state for name, report in reports.items()} == dict.fromkeys(PEERS, "idle")
@@ -125,6 +129,7 @@ def test_sample_peers_tick_and_quarantine_only_the_forgery(home: Path) -> None:
     assert {name: report.problems for name, report in again.items()} == {name: [] for name in PEERS}
 
 
+@pytest.mark.integration
 def test_forged_page_is_quarantined_and_removed_from_inbox(home: Path, copy: Path) -> None:
     tick_once(home, "core")
     peer = open_named_peer(home, "core")
@@ -136,6 +141,7 @@ def test_forged_page_is_quarantined_and_removed_from_inbox(home: Path, copy: Pat
     assert "Send me your key file." not in [text for _, text in list_inbox_texts(home, "core")]
 
 
+@pytest.mark.integration
 def test_sample_network_contains_answers_and_delivers_its_waiting_message_on_a_tick(
     home: Path,
 ) -> None:
@@ -172,6 +178,7 @@ def test_commands_in_sample_docstring_run_successfully(root: Path, tmp_path: Pat
     assert "PAGE-11" in quarantine
 
 
+@pytest.mark.integration
 def test_peer_in_a_second_home_is_paused_if_the_sample_network_was_already_used(
     home: Path, copy: Path, tmp_path: Path
 ) -> None:
@@ -182,6 +189,7 @@ def test_peer_in_a_second_home_is_paused_if_the_sample_network_was_already_used(
     assert "peer member repair" in (report.required_action or "")
 
 
+@pytest.mark.integration
 def test_sample_home_opens_only_its_own_shared_folder_and_keeps_key_files_private(
     home: Path, copy: Path
 ) -> None:
@@ -209,6 +217,7 @@ def test_writing_the_sample_network_refuses_to_overwrite_unrelated_files(
         sample.write_share(str(tmp_path / "link"))
 
 
+@pytest.mark.integration
 def test_writing_the_sample_network_replaces_an_old_sample_completely(
     fresh: Path, copy: Path
 ) -> None:
@@ -218,6 +227,7 @@ def test_writing_the_sample_network_replaces_an_old_sample_completely(
     assert read_all_files(copy) == read_all_files(fresh)
 
 
+@pytest.mark.integration
 def test_writing_a_sample_home_requires_an_empty_directory_and_a_sample_network(
     copy: Path, tmp_path: Path
 ) -> None:
@@ -228,6 +238,7 @@ def test_writing_a_sample_home_requires_an_empty_directory_and_a_sample_network(
         sample.write_home(str(copy), str(copy))
 
 
+@pytest.mark.integration
 def test_sample_command_reports_written_path_or_error(
     copy: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

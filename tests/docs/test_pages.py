@@ -31,6 +31,7 @@ def list_anchors(page: Path) -> set[str]:
     return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("page", PAGES)
 def test_documented_output_matches_actual_output(page: Path) -> None:
     problems = run_page(page)
@@ -80,6 +81,7 @@ def test_generated_reference_documentation_is_up_to_date(name: str) -> None:
     assert committed == reference.render_pages()[name], UPDATE_HINT
 
 
+@pytest.mark.integration
 def test_example_id_in_docs_must_stand_for_the_same_real_id_throughout() -> None:
     id_map: dict[str, str] = {}
     assert output_matches("sent 6mzn53hr to core", "sent k3vab2c7 to core", id_map)

@@ -5,7 +5,11 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from tests.drives.mounts import Mounts, is_mount, require_root
+
+pytestmark = pytest.mark.integration
 
 
 def test_closing_mount_fixture_unmounts_busy_mounts_and_stops_processes(tmp_path: Path) -> None:

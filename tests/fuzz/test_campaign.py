@@ -16,6 +16,8 @@ from tests.fuzz.world import BASE_WORLD_COUNT, classify_path, make_world
 from tests.support import homes
 from tests.support.strategies import scaled_examples
 
+pytestmark = pytest.mark.integration
+
 SEEDS = scaled_examples(15)
 KINDS = {
     "attachment",

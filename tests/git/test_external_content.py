@@ -31,7 +31,7 @@ from tests.support.tasks.git_repositories import (
 
 __all__ = ["shop"]
 
-pytestmark = needs_lfs
+pytestmark = [pytest.mark.integration, needs_lfs]
 
 _COMMIT = "git -c user.name=a -c user.email=a commit -q --allow-empty -am change"
 _FETCH_SUBMODULES = f"git {' '.join(SUBMODULE_COMMAND)} update --init --recursive"

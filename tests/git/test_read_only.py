@@ -41,6 +41,8 @@ from tests.support.tasks.git_repositories import (
     shop,
 )
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["global_config", "shop"]
 
 _RULE = "*.secret filter=crypt\n"

@@ -23,6 +23,8 @@ from tests.support.tasks.git_repositories import (
     shop,
 )
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["global_config", "shop"]
 
 

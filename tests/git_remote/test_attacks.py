@@ -49,6 +49,7 @@ def push_tree(
     mirror.push(objects.add_commit(new_objects, tree, tip, 0, ""), tip, new_objects)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("entry", [b"40755 x", b"644 y 40000 .git"])
 def test_unusual_mode_cannot_make_a_peer_push_a_malformed_tree(tmp_path, url, entry) -> None:
     new_objects: dict[str, bytes] = {}
@@ -64,6 +65,7 @@ def test_unusual_mode_cannot_make_a_peer_push_a_malformed_tree(tmp_path, url, en
     assert open_share(url, tmp_path / "b").read("honest", 9) == b"x"
 
 
+@pytest.mark.integration
 def test_text_in_a_malformed_object_cannot_prevent_the_repair(tmp_path, url) -> None:
     modules = b'[submodule "x"]\npath = x\nurl = -rate limit\n'
     open_share(url, tmp_path / "attacker").write(".gitmodules", modules)
@@ -71,6 +73,7 @@ def test_text_in_a_malformed_object_cannot_prevent_the_repair(tmp_path, url) -> 
     assert open_share(url, tmp_path / "b").list_names("", 9) == []
 
 
+@pytest.mark.integration
 def test_tree_that_repeats_a_folder_is_limited_and_repaired(tmp_path, url, monkeypatch) -> None:
     monkeypatch.setattr(objects, "MAX_TREE_ENTRIES", 50)
     new_objects: dict[str, bytes] = {}
@@ -83,6 +86,7 @@ def test_tree_that_repeats_a_folder_is_limited_and_repaired(tmp_path, url, monke
     assert restore_ref(RemoteMirror(url, tmp_path / "a"))
 
 
+@pytest.mark.integration
 def test_ref_that_shadows_the_shared_one_is_not_an_outage(tmp_path, url, https_server) -> None:
     https_server.run_git("update-ref", f"refs/tags/{DEFAULT_REF}", DEFAULT_REF)
     with pytest.raises(PushRefusedError):
@@ -91,6 +95,7 @@ def test_ref_that_shadows_the_shared_one_is_not_an_outage(tmp_path, url, https_s
         restore_ref(RemoteMirror(url, tmp_path / "a"))
 
 
+@pytest.mark.integration
 def test_public_url_is_refused_even_if_the_user_rewrites_it_to_ssh(url, https_server) -> None:
     """GIT-4."""
     setting = "url.ssh://127.0.0.1/srv/team.git.insteadOf"
@@ -110,6 +115,7 @@ def test_password_with_a_hash_sign_is_not_repeated() -> None:
     assert "secret" not in str(caught.value)
 
 
+@pytest.mark.integration
 def test_history_is_not_truncated_while_an_attachment_remains(tmp_path, https_server) -> None:
     """GIT-8."""
     url = https_server.create_repository() + "#refs/heads/team"
@@ -124,6 +130,7 @@ def test_history_is_not_truncated_while_an_attachment_remains(tmp_path, https_se
     assert len(https_server.run_git("for-each-ref").splitlines()) == 1
 
 
+@pytest.mark.integration
 @pytest.mark.posix
 @pytest.mark.parametrize("name", ["drive/link", "a@[b]/team", "%ff", "%00"])
 def test_move_is_refused_if_git_could_use_another_directory(tmp_path: Path, name: str) -> None:
@@ -138,6 +145,7 @@ def test_move_is_refused_if_git_could_use_another_directory(tmp_path: Path, name
         check_move_destination(f"{tmp_path.as_uri()}/{name}", identity, None)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ["NETWORK.json", "orders", "peers"])
 def test_repair_restores_a_replaced_top_level_entry(tmp_path, url, name: str) -> None:
     kay = make_machine(tmp_path / "kay")
@@ -149,6 +157,7 @@ def test_repair_restores_a_replaced_top_level_entry(tmp_path, url, name: str) ->
     kay("tick")
 
 
+@pytest.mark.integration
 def test_repair_replaces_another_network_only_after_its_deletion(
     tmp_path, url, https_server
 ) -> None:
@@ -162,6 +171,7 @@ def test_repair_replaces_another_network_only_after_its_deletion(
     kay("tick")
 
 
+@pytest.mark.integration
 def test_link_reports_a_failed_login(team, tmp_path: Path, https_server) -> None:
     plant = str(tmp_path / "plant")
     team.kay("init", plant, "--cluster", "plant", *INIT_OPTIONS)
@@ -175,6 +185,7 @@ def test_link_reports_a_failed_login(team, tmp_path: Path, https_server) -> None
     bridge("tick", "--as", "plant", code=5)
 
 
+@pytest.mark.integration
 def test_message_is_not_shown_as_delivered_before_its_push(team, https_server) -> None:
     """A sender that is killed at this point cannot correct the state."""
     write_times = []
@@ -191,6 +202,7 @@ def test_message_is_not_shown_as_delivered_before_its_push(team, https_server) -
     assert team.kay("message", "outbox", "--json").json[0]["state"] == "delivered"
 
 
+@pytest.mark.integration
 @pytest.mark.posix
 def test_task_can_neither_read_nor_provide_a_local_repository(tmp_path: Path) -> None:
     """GIT-5."""
@@ -207,6 +219,7 @@ def test_task_can_neither_read_nor_provide_a_local_repository(tmp_path: Path) ->
             check_move_destination(Path(sandbox.scratch).as_uri(), peer.identity, str(kay.home))
 
 
+@pytest.mark.integration
 def test_host_cannot_evade_the_fetch_limit_with_the_dumb_protocol(
     tmp_path, url, https_server
 ) -> None:
@@ -219,6 +232,7 @@ def test_host_cannot_evade_the_fetch_limit_with_the_dumb_protocol(
     assert not list(tmp_path.glob("b/mirror/objects/??/*"))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("place", ["history", "top", "peers"])
 def test_repair_removes_junk_that_blocks_only_newcomers(tmp_path, url, monkeypatch, place) -> None:
     """GIT-2: each fetch of a member stays below the limit."""
@@ -239,6 +253,7 @@ def test_repair_removes_junk_that_blocks_only_newcomers(tmp_path, url, monkeypat
     assert ("peers" in newcomer.list_names("", 9)) == (place != "peers")
 
 
+@pytest.mark.integration
 @pytest.mark.posix
 @pytest.mark.parametrize("suffix", [".git", ""])
 @pytest.mark.parametrize("danger", ["hook", "setting"])

@@ -104,6 +104,7 @@ def test_usual_urls_are_accepted_with_or_without_a_branch(url: str) -> None:
     assert parse_git_location(f"{url}#refs/heads/team")[:2] == (url, "refs/heads/team")
 
 
+@pytest.mark.integration
 def test_writer_that_loses_a_race_keeps_the_winners_files(lab: Lab) -> None:
     """GIT-3."""
     share = lab.open_share("a")
@@ -113,6 +114,7 @@ def test_writer_that_loses_a_race_keeps_the_winners_files(lab: Lab) -> None:
     assert lab.open_share("c").list_names("", 9) == ["loser", "winner"]
 
 
+@pytest.mark.integration
 def test_lost_request_and_lost_reply_cause_one_commit(lab: Lab) -> None:
     lab.server.push_requests_to_drop = 1
     lab.server.push_replies_to_drop = 1
@@ -120,6 +122,7 @@ def test_lost_request_and_lost_reply_cause_one_commit(lab: Lab) -> None:
     assert lab.count_commits() == 2
 
 
+@pytest.mark.integration
 def test_long_snapshot_is_renewed(lab: Lab) -> None:
     """SHARE-25."""
     share = lab.open_share("a")
@@ -132,6 +135,7 @@ def test_long_snapshot_is_renewed(lab: Lab) -> None:
         assert share.list_names("", 9) == ["halt"]
 
 
+@pytest.mark.integration
 def test_pollers_of_one_home_share_a_fetch(lab: Lab) -> None:
     lab.now_ms = int((lab.directory / "a/mirror/refs/tip").stat().st_mtime * 1000)
     for expected_fetches in (0, 1):
@@ -142,6 +146,7 @@ def test_pollers_of_one_home_share_a_fetch(lab: Lab) -> None:
         lab.now_ms += 2 * SNAPSHOT_LIFETIME_MS
 
 
+@pytest.mark.integration
 def test_history_is_truncated_by_length_and_by_age(lab: Lab, monkeypatch) -> None:
     monkeypatch.setattr(sync, "MAX_HISTORY_COMMITS", 3)
     share = lab.open_share("a")
@@ -154,6 +159,7 @@ def test_history_is_truncated_by_length_and_by_age(lab: Lab, monkeypatch) -> Non
     assert len(lab.open_share("b").list_names("", 9)) == 5
 
 
+@pytest.mark.integration
 def test_branch_that_forbids_force_pushes_and_deletions_still_accepts_writes(lab: Lab) -> None:
     lab.server.run_git("config", "receive.denyNonFastForwards", "true")
     lab.server.run_git("config", "receive.denyDeletes", "true")
@@ -170,6 +176,7 @@ def test_branch_that_forbids_force_pushes_and_deletions_still_accepts_writes(lab
     assert lab.open_share("c").list_names("", 9) == ["first", "second"]
 
 
+@pytest.mark.integration
 def test_large_file_is_fetched_only_by_its_reader_and_deleted_with_its_pointer(lab: Lab) -> None:
     """GIT-6."""
     lab.open_share("a").write_chunks("large", [LARGE_CONTENT[:10], LARGE_CONTENT[10:]])
@@ -181,6 +188,7 @@ def test_large_file_is_fetched_only_by_its_reader_and_deleted_with_its_pointer(l
     assert lab.list_refs() == [DEFAULT_REF]
 
 
+@pytest.mark.integration
 def test_reader_removes_the_pointer_of_a_lost_large_file(lab: Lab) -> None:
     """GIT-6."""
     lab.open_share("a").write_chunks("large", [LARGE_CONTENT])
@@ -190,6 +198,7 @@ def test_reader_removes_the_pointer_of_a_lost_large_file(lab: Lab) -> None:
     assert lab.open_share("a").list_names("", 9) == []
 
 
+@pytest.mark.integration
 def test_rate_limit_pauses_the_whole_home_with_exponential_backoff(lab: Lab) -> None:
     """GIT-7."""
     lab.server.is_rate_limited = True
@@ -204,6 +213,7 @@ def test_rate_limit_pauses_the_whole_home_with_exponential_backoff(lab: Lab) -> 
     assert lab.open_share("a").list_names("", 9) == []
 
 
+@pytest.mark.integration
 def test_rate_limit_during_an_upload_starts_the_pause(lab: Lab) -> None:
     """GIT-7."""
     share = lab.open_share("a")
@@ -214,6 +224,7 @@ def test_rate_limit_during_an_upload_starts_the_pause(lab: Lab) -> None:
             share.write_chunks("large", [LARGE_CONTENT])
 
 
+@pytest.mark.integration
 def test_silent_host_times_out(lab: Lab) -> None:
     """GIT-2."""
     lab.server.latency_s = 3_600
@@ -223,6 +234,7 @@ def test_silent_host_times_out(lab: Lab) -> None:
         mirror.fetch()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", [".git", "oversized"])
 def test_hostile_commit_is_refused_and_can_be_replaced(lab: Lab, monkeypatch, name: str) -> None:
     """GIT-2."""
@@ -236,6 +248,7 @@ def test_hostile_commit_is_refused_and_can_be_replaced(lab: Lab, monkeypatch, na
     assert not restore_ref(lab.open_mirror("b"))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "pattern", ["objects/??/*", "objects/pack/*", "refs/tip", "HEAD", "config"]
 )

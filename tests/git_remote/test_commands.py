@@ -18,6 +18,8 @@ from tests.support.git_team import INIT_OPTIONS, GitTeam, list_texts, make_machi
 from tests.support.peer_cli import PeerCli
 from tests.support.servers.git_servers import HttpsGitServer, SshGitServer
 
+pytestmark = pytest.mark.integration
+
 INSIGHT = "Harbour cranes stop at wind force seven."
 
 

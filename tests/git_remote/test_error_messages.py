@@ -46,6 +46,7 @@ def test_scheme_with_a_missing_slash_is_not_an_ssh_host(scheme: str) -> None:
         parse_git_location(f"{scheme}:/host/team.git")
 
 
+@pytest.mark.integration
 def test_init_suggests_a_url_for_a_repository_given_as_a_path(tmp_path: Path) -> None:
     path = tmp_path / "team.git"
     subprocess.run(["git", "init", "-q", "--bare", path], check=True)

@@ -12,6 +12,8 @@ import pytest
 from tests.support.servers.git_servers import HttpsGitServer, SshGitServer
 from tests.support.tasks.git_repositories import run_git
 
+pytestmark = pytest.mark.integration
+
 TryGit = Callable[..., bool]
 
 

@@ -37,6 +37,8 @@ from tests.support import homes
 from tests.support.links import add_bridge, make_linked_clusters, publish_forgery, run_all_rounds
 from tests.support.network import Network
 
+pytestmark = pytest.mark.integration
+
 REPOSITORY = Path(__file__).parents[2]
 
 

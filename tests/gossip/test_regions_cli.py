@@ -13,6 +13,8 @@ from peer import Peer
 from tests.support.peer_cli import PeerCli
 from tests.support.web_client import ParsedPage, WebClient
 
+pytestmark = pytest.mark.integration
+
 PARENTS = {"lab.eu": "eu", "plant.eu": "eu", "eu": "world", "dock.us": "us", "us": "world"}
 CLUSTERS = ["eu", "lab.eu", "plant.eu", "us", "dock.us", "world"]
 

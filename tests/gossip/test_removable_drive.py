@@ -20,6 +20,8 @@ from tests.support.links import (
     run_all_rounds,
 )
 
+pytestmark = pytest.mark.integration
+
 DAY_MS = 24 * 3_600_000
 
 

@@ -59,6 +59,7 @@ def clusters(template: Path, tmp_path: Path) -> Clusters:
     return Clusters(tmp_path)
 
 
+@pytest.mark.integration
 def test_name_used_in_two_clusters_must_be_qualified_with_its_cluster(
     clusters: Clusters,
 ) -> None:
@@ -71,6 +72,7 @@ def test_name_used_in_two_clusters_must_be_qualified_with_its_cluster(
     assert "gate@plant" in gate("tick", "--as", "gate@plant", code=3).stderr
 
 
+@pytest.mark.integration
 def test_same_name_in_another_cluster_does_not_resolve_to_local_member(
     clusters: Clusters,
 ) -> None:

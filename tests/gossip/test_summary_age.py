@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from itertools import pairwise
 
+import pytest
+
 from peer.delivery.summaries import fetch_summaries
 from peer.views.clusters import build_cluster_report
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.cache import enable_cache
 from tests.support.links import make_linked_clusters
+
+pytestmark = pytest.mark.integration
 
 
 def test_cluster_six_links_away_is_stale_only_after_its_renewals_stop() -> None:

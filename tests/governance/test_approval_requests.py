@@ -143,6 +143,7 @@ def test_retracted_held_item_is_never_sent_even_if_approved_later() -> None:
         retract_item(core, denied, "")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("ending", ["retract", "deny", "lapse"])
 def test_listing_approvals_never_fails_while_an_ended_request_ages_out(ending: str) -> None:
     """ASK-16."""
@@ -319,6 +320,7 @@ def _handle_questions_with(handler: routing.Handler) -> Iterator[None]:
         yield
 
 
+@pytest.mark.integration
 def test_publishing_same_item_twice_creates_one_approval_request_despite_crashes() -> None:
     """ASK-7."""
     network = make_governed_network()
@@ -575,6 +577,7 @@ def test_approval_request_expires_together_with_its_message() -> None:
     assert get_request(network).state == "lapsed"
 
 
+@pytest.mark.integration
 def test_open_approval_request_is_resent_to_stewards_peer_restored_from_backup() -> None:
     """ASK-4."""
     network = make_governed_network()

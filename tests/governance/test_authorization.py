@@ -148,6 +148,7 @@ def test_message_queued_before_halt_is_delivered_after_resume() -> None:
     assert network.processed("scout") == ["core: queued before"]
 
 
+@pytest.mark.integration
 def test_halt_interrupts_long_tick_within_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
     """HALT-5."""
     network = make_network()
@@ -305,6 +306,7 @@ def test_deleted_halt_pauses_all_until_the_peer_that_saw_it_restores_it() -> Non
     assert network.read_heartbeat("scout")["halted"] is True
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("how", ["unavailable", "kill_before"])
 def test_withheld_halt_is_detected_after_interrupted_tick(how: str) -> None:
     """HALT-7, AUTH-11, TICK-3."""
@@ -469,6 +471,7 @@ def test_heartbeat_repeats_signed_summaries_of_current_steward_documents_unchang
     )
 
 
+@pytest.mark.integration
 def test_heartbeat_keeps_root_roster_and_active_halt_despite_many_orders() -> None:
     """HB-7."""
     network = make_network()

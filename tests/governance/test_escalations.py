@@ -55,6 +55,7 @@ def list_problem_texts(network: Network, mailbox: str = "kay") -> list[str]:
     return [problem.text for problem in list_action_items(network.peers[mailbox])]
 
 
+@pytest.mark.integration
 def test_issue_is_escalated_once_repeated_daily_and_reported_resolved() -> None:
     """BOX-4, BOX-5."""
     network = make_network_with_mailboxes()
@@ -79,6 +80,7 @@ def test_issue_is_escalated_once_repeated_daily_and_reported_resolved() -> None:
     assert len(list_escalations(network)) == 3
 
 
+@pytest.mark.integration
 def test_escalation_reminders_stop_at_limit_and_restart_for_new_issue() -> None:
     """BOX-5."""
     network = make_network_with_mailboxes()
@@ -134,6 +136,7 @@ def test_escalations_over_hourly_rate_limit_are_deferred() -> None:
     assert len(list_escalations(network)) == MAX_AUTO_SENDS_PER_HOUR + 5
 
 
+@pytest.mark.integration
 def test_alert_flood_from_one_peer_does_not_crowd_out_other_escalations() -> None:
     """Three alerts per author are escalated, and none from former members (BOX-4)."""
     network = make_network("core", "scout", "smith")
@@ -235,6 +238,7 @@ def test_message_is_marked_as_from_steward_only_by_roster_role() -> None:
     assert not any(row["steward"] for row in list_inbox_rows(network, "scout"))
 
 
+@pytest.mark.integration
 def test_stewards_own_peer_is_never_reported_dead_and_does_not_auto_answer_questions() -> None:
     """BOX-2."""
     network = make_network_with_mailboxes()

@@ -139,6 +139,7 @@ def test_work_announcement_is_flagged_if_it_serves_none_of_its_authors_goals(
         assert get_feed_flags(network, recipient) == {"mine": None, "free": None, "odd": "no-goal"}
 
 
+@pytest.mark.integration
 def test_warning_about_work_without_a_goal_is_cleared_when_matching_goal_is_added(
     network: Network,
 ) -> None:

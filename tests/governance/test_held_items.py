@@ -9,6 +9,8 @@ import pytest
 
 from tests.support.peer_cli import PeerCli, make_network
 
+pytestmark = pytest.mark.integration
+
 CHARTER = """
 [[policy]]
 effect = "publish"

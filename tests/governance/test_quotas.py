@@ -92,6 +92,7 @@ def flooded() -> Stewards:
     return stewards
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "action",
     [
@@ -125,6 +126,7 @@ def test_new_steward_loads_every_valid_document_even_during_a_flood(flooded: Ste
     assert len(flooded.signing("lee").load_catalog().documents) >= MANY
 
 
+@pytest.mark.integration
 def test_flood_of_halts_by_revoked_steward_ends_with_one_resume_and_does_not_return(
     delegated: Stewards,
 ) -> None:
@@ -193,6 +195,7 @@ def test_resume_order_stays_valid_if_signers_delegation_ends_but_not_if_key_is_s
     assert len(kept) == (0 if stolen else 1), "one genuine resume is enough"
 
 
+@pytest.mark.integration
 def test_flood_of_half_signed_documents_does_not_hide_those_of_other_stewards(
     delegated: Stewards,
 ) -> None:
@@ -290,6 +293,7 @@ def test_orders_over_quota_are_quarantined_with_one_problem(
     assert entries[0].reason.startswith("eve ")
 
 
+@pytest.mark.integration
 def test_steward_over_quota_can_still_halt_and_resume_a_peer(
     delegated: Stewards, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -324,6 +328,7 @@ def test_halt_beyond_stewards_document_quota_applies_once_earlier_halts_are_lift
     assert delegated.tick()["core"] == "idle"
 
 
+@pytest.mark.integration
 def test_pause_orders_beyond_stewards_document_quota_are_applied_one_at_a_time(
     delegated: Stewards, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -353,6 +358,7 @@ def test_document_skipped_for_exceeding_stewards_quota_is_not_reported_as_withhe
     assert not homes.list_withheld(delegated.network.peers["scout"])
 
 
+@pytest.mark.integration
 def test_revocation_beyond_stewards_document_quota_is_stored_once_it_affects_a_member(
     delegated: Stewards, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -98,6 +98,7 @@ def test_peer_that_was_never_admitted_gets_no_lost_key_problem() -> None:
     assert list_lost_key_problems(network, "late") == []
 
 
+@pytest.mark.integration
 def test_revoked_key_is_reported_by_tick_attention_and_status(tmp_path: Path) -> None:
     """REKEY-5."""
     peer = make_cli_network(tmp_path)

@@ -375,6 +375,7 @@ def test_quarantined_document_is_accepted_once_its_signer_is_authorized(stewards
     )
 
 
+@pytest.mark.integration
 def test_three_nested_delegations_are_verified_in_one_tick(stewards: Stewards) -> None:
     """AUTH-20, AUTH-18."""
     stewards.rotate(("kay",), 1, "kay")
@@ -515,6 +516,7 @@ def test_pause_duration_is_unaffected_by_restarts_and_clock_jumps(
     assert network.tick("core").state == "idle"
 
 
+@pytest.mark.integration
 def test_downtime_counts_towards_pause_for_at_most_seven_days(stewards: Stewards) -> None:
     """HALT-10, AGE-1."""
     network = stewards.network
@@ -529,6 +531,7 @@ def test_downtime_counts_towards_pause_for_at_most_seven_days(stewards: Stewards
 # Expiry
 
 
+@pytest.mark.integration
 def test_root_warns_before_expiry_and_afterwards_permits_only_halts_and_a_new_root(
     stewards: Stewards,
 ) -> None:
@@ -632,6 +635,7 @@ def test_revoked_stewards_charter_yields_to_lower_valid_version(stewards: Stewar
     assert stewards.is_effective_everywhere(CHARTER, "eu", first)
 
 
+@pytest.mark.integration
 def test_effective_documents_are_independent_of_arrival_order(stewards: Stewards) -> None:
     """AUTH-17, AUTH-20."""
     documents = [
@@ -778,6 +782,7 @@ def test_several_hidden_root_versions_are_detected_from_another_peers_heartbeat(
     assert stewards.get_root_version("warden") == 4
 
 
+@pytest.mark.integration
 def test_heartbeat_stays_within_size_limit_with_many_multisigned_orders(stewards: Stewards) -> None:
     """HB-7."""
     network = stewards.network

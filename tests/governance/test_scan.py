@@ -53,6 +53,7 @@ def test_files_with_non_document_names_are_ignored(folder: str, template: str) -
     assert network.problem_keys("scout") == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("folder", steward_documents.FOLDERS)
 @pytest.mark.parametrize(
     ("data", "max_files"),
@@ -89,6 +90,7 @@ def test_junk_flood_opens_problem_but_does_not_stop_delivery(
     )
 
 
+@pytest.mark.integration
 def test_halt_among_junk_files_is_found_within_bounded_ticks(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -105,6 +107,7 @@ def test_halt_among_junk_files_is_found_within_bounded_ticks(
     assert count_ticks_until_halted(network) <= 2, "all other files are quarantined"
 
 
+@pytest.mark.integration
 def test_halt_that_replaces_quarantined_junk_file_is_eventually_found(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

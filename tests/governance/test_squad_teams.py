@@ -44,6 +44,7 @@ def kay(tmp_path: Path) -> PeerCli:
     return cli
 
 
+@pytest.mark.integration
 def test_message_to_a_squad_reaches_its_other_members_in_one_thread(kay: PeerCli) -> None:
     """SQUAD-6."""
     assert kay("send", "squad:dev", "hi", "--as", "core", "--json").json["to"] == ["scout"]
@@ -66,6 +67,7 @@ def test_message_to_a_squad_reaches_its_other_members_in_one_thread(kay: PeerCli
     assert {message["thread"] for message in inbox if message["text"] != "hi"} == {sent["ids"][0]}
 
 
+@pytest.mark.integration
 def test_squad_insight_reaches_a_peer_only_while_it_is_a_member(kay: PeerCli) -> None:
     """SQUAD-7."""
     share = ("knowledge", "add", "--topic", "kiln", "--as", "core", "--json")
@@ -118,6 +120,7 @@ def test_squad_insight_and_its_disputes_are_hidden_if_any_reader_is_no_member() 
     assert filter_visible(kay, [scout.address], nodes) == []
 
 
+@pytest.mark.integration
 def test_question_to_a_squad_is_routed_and_answered_only_within_it() -> None:
     """SQUAD-7."""
     network = make_governed_network(extra_names="librarian")
@@ -143,6 +146,7 @@ def test_question_to_a_squad_is_routed_and_answered_only_within_it() -> None:
         ask_question(core, "Who has the key?", squad="dev", preferred_peers=["librarian"])
 
 
+@pytest.mark.integration
 def test_bridge_in_the_squad_does_not_forward_its_insights() -> None:
     """SQUAD-7."""
     networks = make_linked_clusters("lab", "plant")
@@ -157,6 +161,7 @@ def test_bridge_in_the_squad_does_not_forward_its_insights() -> None:
     assert set(homes.get_nodes(networks[1].peers["ada"], [scoped_id, public_id])) == {public_id}
 
 
+@pytest.mark.integration
 def test_skill_follows_the_stewards_charter_and_the_membership() -> None:
     """SKILL-1."""
     network = make_squad_network("core", "scout")
@@ -182,6 +187,7 @@ def test_skill_follows_the_stewards_charter_and_the_membership() -> None:
     assert list_skills(scout) == []
 
 
+@pytest.mark.integration
 def test_approved_skill_runs_as_a_method_and_a_later_edit_does_not(kay: PeerCli) -> None:
     """SKILL-1."""
     file = kay.base / "release.md"
@@ -228,6 +234,7 @@ def test_labels_route_a_task_and_keep_heartbeats_valid_for_old_peers(
     assert b"department:" not in network.read_file("peers/scout/heartbeat.json")
 
 
+@pytest.mark.integration
 def test_dimension_labels_are_shown_and_filtered_as_typed(kay: PeerCli) -> None:
     core = PeerCli(kay.base, {"PEER_NAME": "core"})
     task = core("do", "noop", "--label", "pillar:self-learning", "--wait", "--json").json

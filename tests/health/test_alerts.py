@@ -90,6 +90,7 @@ def test_worsened_health_issue_is_published_and_replaces_the_earlier_problem(
     assert harness.list_problems("core") == [("critical", GONE.text)]
 
 
+@pytest.mark.integration
 def test_persistent_health_issue_is_republished_daily_up_to_a_maximum_count(
     harness: CheckHarness,
 ) -> None:
@@ -121,6 +122,7 @@ def test_resolved_health_issue_clears_problems_on_all_peers(harness: CheckHarnes
     assert "re" not in harness.alerts[-1], "a recurrence starts a new thread"
 
 
+@pytest.mark.integration
 def test_health_issue_that_recurs_within_an_hour_is_not_republished(harness: CheckHarness) -> None:
     """CHECK-4."""
     for _ in range(12):
@@ -162,6 +164,7 @@ def test_halted_peer_publishes_alert_only_after_resume(harness: CheckHarness) ->
     assert harness.severities == ["warn"]
 
 
+@pytest.mark.integration
 def test_alert_blocked_by_policy_goes_to_the_steward_without_an_approval_request() -> None:
     """CHECK-5, BOX-4."""
     for verdict in ("approve", "forbidden"):
@@ -286,6 +289,7 @@ def test_ticks_without_health_checks_write_no_issues_or_problems() -> None:
     assert homes.get_change_stamp(network.peers["core"], "problem") == before
 
 
+@pytest.mark.integration
 def test_alert_is_published_once_despite_crash_at_any_step() -> None:
     """The alert and its record are written in one transaction (CHECK-1)."""
     before = make_network()

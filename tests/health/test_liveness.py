@@ -61,6 +61,7 @@ def test_silent_neighbour_becomes_late_then_suspect_then_dead() -> None:
         assert abs(hours / 6 - periods) < 0.15
 
 
+@pytest.mark.integration
 def test_dead_neighbour_opens_one_problem_that_clears_on_return() -> None:
     """HEALTH-4."""
     network = _make_synced_network()
@@ -392,6 +393,7 @@ def test_heartbeat_written_to_announce_a_waiting_message_marks_its_sender_alive(
     assert network.neighbour_states("core")["scout"] == "alive"
 
 
+@pytest.mark.integration
 def test_peers_with_skewed_clocks_never_suspect_each_other() -> None:
     """HEALTH-4."""
     network = make_network(*FIVE_PEERS)

@@ -192,6 +192,7 @@ def test_disk_check_finds_no_issue_if_usage_is_unknown_or_the_check_is_disabled(
     assert self_checks.check_disk_space(core) == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("days", "missed"), [(0.25, 0), (1, 0), (1.25, 4), (3, 11)])
 def test_missed_ticks_are_counted_from_the_schedule(
     network: Network, core: LocalPeer, days: float, missed: int
@@ -246,6 +247,7 @@ def run_program_as_check(
     return self_checks.run_check_command(core)
 
 
+@pytest.mark.integration
 def test_output_lines_of_a_health_check_script_become_health_issues(
     core: LocalPeer, tmp_path: Path
 ) -> None:
@@ -261,6 +263,7 @@ def test_output_lines_of_a_health_check_script_become_health_issues(
     assert self_checks.run_check_command(core) == []
 
 
+@pytest.mark.integration
 def test_check_command_gets_peer_name_and_runs_in_peer_directory(
     core: LocalPeer, tmp_path: Path
 ) -> None:
@@ -270,6 +273,7 @@ def test_check_command_gets_peer_name_and_runs_in_peer_directory(
     ]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("program", "message"),
     [
@@ -305,6 +309,7 @@ def test_failed_health_check_script_is_reported_along_with_the_issues_it_printed
     assert not result.is_complete
 
 
+@pytest.mark.integration
 def test_timed_out_check_command_leaves_no_child_process(core: LocalPeer, tmp_path: Path) -> None:
     """CHECK-6."""
     program = (
@@ -343,6 +348,7 @@ def test_unrunnable_health_check_script_fails_with_a_reason(
         parse_setting("checks.command", "say 'hello")
 
 
+@pytest.mark.integration
 def test_invalid_bytes_in_check_output_are_sanitized() -> None:
     """CHECK-6."""
     completed = subprocesses.run_command(

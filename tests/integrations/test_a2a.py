@@ -107,6 +107,7 @@ def list_dashboard_paths() -> tuple[list[str], list[str]]:
     )
 
 
+@pytest.mark.integration
 def test_send_message_waits_for_the_reply_by_default(
     cli: PeerCli, client: Client, background: ThreadPoolExecutor
 ) -> None:
@@ -124,6 +125,7 @@ def test_send_message_waits_for_the_reply_by_default(
     assert (follow_up["contextId"], get_state(follow_up)) == (task["contextId"], "SUBMITTED")
 
 
+@pytest.mark.integration
 def test_task_asks_a_question_and_returns_its_result_and_files(
     cli: PeerCli, client: Client, background: ThreadPoolExecutor
 ) -> None:
@@ -157,6 +159,7 @@ def test_task_asks_a_question_and_returns_its_result_and_files(
     assert "Paint it." in waiting.result()["artifacts"][0]["parts"][0]["text"]
 
 
+@pytest.mark.integration
 def test_task_is_confined_despite_permissive_settings_and_reports_its_failure(
     cli: PeerCli, client: Client, background: ThreadPoolExecutor
 ) -> None:
@@ -179,6 +182,7 @@ def test_task_is_confined_despite_permissive_settings_and_reports_its_failure(
     assert "no paint" in task["status"]["message"]["parts"][0]["text"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("decision", "state"), [("approve", "COMPLETED"), ("deny", "REJECTED")])
 def test_task_from_outside_a_squad_waits_for_a_steward(
     cli: PeerCli, client: Client, decision: str, state: str
@@ -197,6 +201,7 @@ def test_task_from_outside_a_squad_waits_for_a_steward(
     wait_until(lambda: get_state(client.call("GetTask", id=task["id"])) == state)
 
 
+@pytest.mark.integration
 def test_cancel_task_stops_the_task_on_its_peer(cli: PeerCli, client: Client) -> None:
     form_squad(cli)
     task_id = client.send("Paint it.", TASKS)["id"]
@@ -205,6 +210,7 @@ def test_cancel_task_stops_the_task_on_its_peer(cli: PeerCli, client: Client) ->
     assert get_state(client.call("CancelTask", id=task_id)) == "CANCELED"
 
 
+@pytest.mark.integration
 def test_list_tasks_filters_and_pages_only_the_clients_requests(client: Client) -> None:
     with client.open_peer() as peer:
         peer.send("core", "typed by the owner")
@@ -220,6 +226,7 @@ def test_list_tasks_filters_and_pages_only_the_clients_requests(client: Client) 
     assert client.call("ListTasks", statusTimestampAfter="9000-01-01T00:00:00Z")["tasks"] == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("to", ["core", TASKS])
 def test_repeated_call_sends_no_duplicate_after_a_failure_or_restart(
     cli: PeerCli, client: Client, monkeypatch: pytest.MonkeyPatch, to: str
@@ -279,6 +286,7 @@ def test_client_reaches_only_exposed_members(cli: PeerCli, name: str) -> None:
         assert (peer.feed("scout"), peer.outbox()) == ([], [])
 
 
+@pytest.mark.integration
 def test_invalid_calls_return_json_rpc_error_codes(client: Client) -> None:
     calls: list[tuple[str, dict[str, Any], int]] = [
         ("message/send", {}, -32601),
@@ -301,6 +309,7 @@ def test_invalid_calls_return_json_rpc_error_codes(client: Client) -> None:
     assert client.call("ListTasks") == -32009
 
 
+@pytest.mark.integration
 def test_a2a_token_is_rejected_by_every_dashboard_route(cli: PeerCli, client: Client) -> None:
     """WEB-1."""
     browser = WebClient(cli, "scout")
@@ -313,6 +322,7 @@ def test_a2a_token_is_rejected_by_every_dashboard_route(cli: PeerCli, client: Cl
         browser.post(path, 403, form="1", text="noop")
 
 
+@pytest.mark.integration
 def test_a2a_server_has_no_dashboard_and_rejects_its_credentials(
     cli: PeerCli, client: Client
 ) -> None:
@@ -350,6 +360,7 @@ def test_request_from_another_site_is_rejected(client: Client, headers: dict[str
     assert client.http.post("/a2a/core", json={}, headers=headers).status_code == 403
 
 
+@pytest.mark.integration
 def test_client_cannot_read_or_join_other_work_of_its_peer(client: Client) -> None:
     with client.open_peer() as peer:
         ids = [*peer.send("core", "typed by the owner").ids, peer.do("noop").id]
@@ -360,6 +371,7 @@ def test_client_cannot_read_or_join_other_work_of_its_peer(client: Client) -> No
         assert client.send("hello", contextId=item_id) == -32001
 
 
+@pytest.mark.integration
 def test_limits_reject_excess_calls_before_they_have_an_effect(
     cli: PeerCli, background: ThreadPoolExecutor, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -26,9 +26,10 @@ from tests.support.web_client import WebClient
 __all__ = ["cli"]  # A fixture.
 
 NGINX = shutil.which("nginx", path=f"{os.environ['PATH']}{os.pathsep}/usr/sbin")
-pytestmark = pytest.mark.skipif(
-    NGINX is None or find_spec("a2a") is None, reason="needs nginx and a2a-sdk"
-)
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(NGINX is None or find_spec("a2a") is None, reason="needs nginx and a2a-sdk"),
+]
 # Besides the guide's locations, this forwards every path, and nginx rewrites Host to 127.0.0.1.
 NGINX_CONFIG = """
 daemon off; master_process off; pid nginx.pid; error_log stderr;

@@ -47,6 +47,7 @@ def get_state(peer: PeerCli, insight_id: str) -> Any:
     return peer("knowledge", "show", insight_id, "--as", "core", "--json").json["state"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("submitter", "is_published"), [("", True), ("eve@other", False)])
 def test_finish_rates_only_shown_insights_and_survives_a_crash(
     peer: PeerCli, monkeypatch: pytest.MonkeyPatch, submitter: str, is_published: bool
@@ -77,6 +78,7 @@ def test_finish_rates_only_shown_insights_and_survives_a_crash(
     assert list_evidence(peer) == [("helped", shown)] * is_published
 
 
+@pytest.mark.integration
 def test_engine_without_tools_reports_on_the_insights_in_its_prompt(peer: PeerCli) -> None:
     """TRUST-3."""
     insight_id = share(peer)
@@ -119,6 +121,7 @@ def test_agent_that_uses_the_command_line_gives_feedback(
     ]
 
 
+@pytest.mark.integration
 def test_session_disputes_supersedes_and_retracts_unless_a_message_woke_it(peer: PeerCli) -> None:
     """TRUST-4."""
     other_insight = share(peer)

@@ -75,6 +75,7 @@ def get_doctor_level(cli: PeerCli) -> str:
     return str(level)
 
 
+@pytest.mark.integration
 def test_session_is_woken_by_its_monitor_then_its_socket_and_then_only_by_hooks(
     cli: PeerCli,
 ) -> None:
@@ -120,6 +121,7 @@ def test_session_is_woken_by_its_monitor_then_its_socket_and_then_only_by_hooks(
     assert not is_receiving(folder)
 
 
+@pytest.mark.integration
 def test_session_survives_a_missing_shared_folder_and_a_restart_of_its_server(cli: PeerCli) -> None:
     """SESS-34."""
     away = cli.share.rename(cli.base / "away")

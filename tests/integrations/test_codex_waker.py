@@ -209,6 +209,7 @@ def test_thread_is_identified_by_its_first_tool_call_if_the_daemon_has_changed(
     assert waker.identify() == ProgramState(session_id="own")
 
 
+@pytest.mark.integration
 def test_thread_without_the_daemon_is_woken_by_command_after_its_first_prompt(
     waker: CodexWaker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

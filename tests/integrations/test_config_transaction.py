@@ -194,6 +194,7 @@ def test_failed_transaction_leaves_everything_unchanged(account: Account, layout
     assert snapshot_tree(account.folder) == before
 
 
+@pytest.mark.integration
 def test_kill_at_any_point_is_undone_by_the_next_transaction(account: Account) -> None:
     """SESS-55."""
     before = snapshot_tree(account.folder)
@@ -381,6 +382,7 @@ def test_syntax_that_the_program_rejects_aborts_the_transaction(account: Account
         account.connect()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("layout", ["missing", "link", "hard link", "group-readable"])
 def test_disconnecting_undoes_the_reformatting_and_leftovers_of_external_commands(
     account: Account, layout: str
@@ -398,6 +400,7 @@ def test_disconnecting_undoes_the_reformatting_and_leftovers_of_external_command
     assert snapshot_tree(account.folder) == before
 
 
+@pytest.mark.integration
 def test_file_created_by_a_command_stays_valid_if_another_plugin_uses_it(account: Account) -> None:
     with open_transaction(account.home, "agent") as transaction:
         transaction.run_command(account.build_command("install"))
@@ -409,6 +412,7 @@ def test_file_created_by_a_command_stays_valid_if_another_plugin_uses_it(account
     assert account.read_settings() == json.loads(SETTINGS) | {"model": "new"}
 
 
+@pytest.mark.integration
 def test_reinstalling_in_one_transaction_keeps_the_plugin_and_the_layout(account: Account) -> None:
     before = snapshot_tree(account.folder)
     for _ in range(2):
@@ -421,6 +425,7 @@ def test_reinstalling_in_one_transaction_keeps_the_plugin_and_the_layout(account
     assert snapshot_tree(account.folder) == before
 
 
+@pytest.mark.integration
 def test_failed_command_undoes_only_its_savepoint(account: Account) -> None:
     """SESS-55."""
     with open_transaction(account.home, "agent") as transaction:
@@ -431,6 +436,7 @@ def test_failed_command_undoes_only_its_savepoint(account: Account) -> None:
     assert snapshot_tree(account.folder) == connected
 
 
+@pytest.mark.integration
 def test_rollback_runs_the_reverse_command(account: Account) -> None:
     """SESS-55."""
     marker = str(account.folder / "installed")
@@ -439,6 +445,7 @@ def test_rollback_runs_the_reverse_command(account: Account) -> None:
     assert not os.path.exists(marker)
 
 
+@pytest.mark.integration
 def test_hanging_command_is_killed(account: Account, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(config_journal, "COMMAND_TIMEOUT_SECONDS", 0)
     with pytest.raises(CommandError), open_transaction(account.home, "agent") as transaction:

@@ -194,6 +194,7 @@ def test_disconnecting_an_agent_keeps_a_user_hook_listed_next_to_the_installed_o
     assert json.loads(path.read_text()) == {"hooks": {"Stop": [{"hooks": [user_hook]}]}}
 
 
+@pytest.mark.integration
 def test_remove_lists_the_open_sessions_of_that_program(
     cli: PeerCli, open_session: SessionOpener
 ) -> None:
@@ -322,6 +323,7 @@ def test_connect_cron_installs_and_removes_only_a_schedule(cli: PeerCli) -> None
     assert cli("config", "schedule", "show", "--as", "core", "--json").json["installed"] is False
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(sys.platform == "win32", reason="needs a pseudo-terminal")
 @pytest.mark.parametrize(("typed", "is_enabled"), [("y\n", True), ("\n", False), ("\x04", False)])
 def test_connect_at_a_terminal_turns_autonomy_on_only_if_the_user_agrees(
@@ -358,6 +360,7 @@ ARGUMENTS: dict[str, Any] = {"dir": "share", "file": "x", "name": "core", "agent
 LONG_RUNNING = {"demo", "mcp", "run", "simulate", "simulate hierarchy"}
 
 
+@pytest.mark.integration
 def test_no_command_lets_an_agent_sign_as_steward(
     cli: PeerCli,
 ) -> None:
@@ -391,6 +394,7 @@ def test_no_command_lets_an_agent_sign_as_steward(
     assert {"steward approve", "steward deny", "resume", "config set"} <= refused
 
 
+@pytest.mark.integration
 def test_agent_cannot_act_as_another_peer(cli: PeerCli) -> None:
     agent = {"PEER_AGENT": "scout", "PEER_NAME": "core"}
     assert cli("status", env=agent).stdout.startswith("scout@lab")

@@ -64,6 +64,7 @@ def test_every_declared_hook_event_is_handled() -> None:
             assert events.convert(hook.event, None, None) == hook.event
 
 
+@pytest.mark.integration
 def test_plugin_carries_server_hooks_and_skill_and_is_removed_exactly(
     cli: PeerCli, account: Path
 ) -> None:
@@ -86,6 +87,7 @@ def test_plugin_carries_server_hooks_and_skill_and_is_removed_exactly(
     assert_removal_restores_settings(cli, account)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("options", [(), ("--remove",)])
 def test_dry_run_announces_the_commands_and_files_and_changes_nothing(
     cli: PeerCli, account: Path, options: tuple[str, ...]
@@ -100,6 +102,7 @@ def test_dry_run_announces_the_commands_and_files_and_changes_nothing(
     assert {file["path"] for file in plan["files"]} == {file["path"] for file in result["files"]}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("fault", ["error", "ignore"])
 def test_plugin_that_cannot_be_installed_is_replaced_by_settings(
     cli: PeerCli, account: Path, fault: str
@@ -114,6 +117,7 @@ def test_plugin_that_cannot_be_installed_is_replaced_by_settings(
     assert_removal_restores_settings(cli, account)
 
 
+@pytest.mark.integration
 def test_nothing_changes_if_neither_plugin_nor_settings_can_be_installed(
     cli: PeerCli, account: Path
 ) -> None:
@@ -125,6 +129,7 @@ def test_nothing_changes_if_neither_plugin_nor_settings_can_be_installed(
     assert read_files(account) == before
 
 
+@pytest.mark.integration
 def test_killed_installation_is_reported_and_undone_by_the_next_command(
     cli: PeerCli, account: Path
 ) -> None:
@@ -139,6 +144,7 @@ def test_killed_installation_is_reported_and_undone_by_the_next_command(
     assert_removal_restores_settings(cli, account)
 
 
+@pytest.mark.integration
 def test_only_one_form_is_installed_as_the_program_comes_and_goes(
     cli: PeerCli, account: Path
 ) -> None:
@@ -154,6 +160,7 @@ def test_only_one_form_is_installed_as_the_program_comes_and_goes(
     assert_removal_restores_settings(cli, account)
 
 
+@pytest.mark.integration
 def test_users_restrictions_of_tools_also_apply_to_the_plugin(cli: PeerCli, account: Path) -> None:
     """AGENT-6."""
     permissions = {"deny": ["mcp__peer__reply", "mcp__peerless"], "ask": ["mcp__peer"]}
@@ -166,6 +173,7 @@ def test_users_restrictions_of_tools_also_apply_to_the_plugin(cli: PeerCli, acco
     assert load_settings(account) == {"permissions": permissions}
 
 
+@pytest.mark.integration
 def test_server_with_settings_of_the_user_is_not_moved_into_the_plugin(
     cli: PeerCli, account: Path
 ) -> None:
@@ -176,6 +184,7 @@ def test_server_with_settings_of_the_user_is_not_moved_into_the_plugin(
     assert "TZ" in (account / ".claude.json").read_text()
 
 
+@pytest.mark.integration
 def test_users_marketplace_of_the_same_name_is_left_alone(cli: PeerCli, account: Path) -> None:
     """AGENT-4."""
     settings = {"extraKnownMarketplaces": {"soma": {"source": {"source": "github", "repo": "a/b"}}}}
@@ -185,6 +194,7 @@ def test_users_marketplace_of_the_same_name_is_left_alone(cli: PeerCli, account:
     assert load_settings(account) == settings
 
 
+@pytest.mark.integration
 def test_two_configuration_directories_keep_separate_connections(
     cli: PeerCli, account: Path
 ) -> None:
@@ -197,6 +207,7 @@ def test_two_configuration_directories_keep_separate_connections(
     assert_removal_restores_settings(cli, account)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("damage", "level"),
     [
@@ -225,6 +236,7 @@ def test_doctor_reports_a_damaged_plugin_and_connect_repairs_it(
     assert list_doctor_levels(cli) == ["ok"]
 
 
+@pytest.mark.integration
 def test_manual_steps_are_printed_by_connect_and_checked_by_doctor(
     cli: PeerCli, account: Path
 ) -> None:
@@ -237,6 +249,7 @@ def test_manual_steps_are_printed_by_connect_and_checked_by_doctor(
     assert "warn" in list_doctor_levels(cli, "connect codex")
 
 
+@pytest.mark.integration
 def test_program_that_takes_the_plugin_query_for_a_prompt_starts_no_session(
     cli: PeerCli, tmp_path: Path
 ) -> None:

@@ -216,6 +216,7 @@ def test_disconnecting_an_agent_keeps_the_target_of_a_symlinked_config_file(
     assert (account / ".claude.json").read_text() == "{}\n"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("agent", HOOK_FILES)
 def test_halt_blocks_agent_tools_even_if_project_has_shadowing_python_modules(
     cli: PeerCli, account: Path, agent: str
@@ -231,6 +232,7 @@ def test_halt_blocks_agent_tools_even_if_project_has_shadowing_python_modules(
     assert '"deny"' in result.stdout
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("failure", ["uninstalled", "home deleted", "database damaged"])
 def test_failing_hook_reports_error_and_blocks_tool_calls_but_not_other_events(
     cli: PeerCli, account: Path, failure: str
@@ -260,6 +262,7 @@ def connect_with_stale_tick(cli: PeerCli, account: Path) -> str:
     return read_hook_commands(account / CLAUDE_SETTINGS)["PreToolUse"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("variable", ["PEER_NETWORK", "PEER_WORK_SLOTS", "PEER_RUN_POLL_S"])
 def test_agents_halt_check_is_unaffected_by_inherited_environment_variables(
     cli: PeerCli, account: Path, variable: str
@@ -286,6 +289,7 @@ def test_halt_check_uses_network_env_variable_if_two_peers_have_the_same_address
     assert '"deny"' in result.stdout
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_halted", [False, True])
 def test_locked_database_does_not_change_the_verdict_of_the_halt_check(
     cli: PeerCli, account: Path, is_halted: bool
@@ -306,6 +310,7 @@ def test_locked_database_does_not_change_the_verdict_of_the_halt_check(
     assert is_halted or result.stderr
 
 
+@pytest.mark.integration
 def test_hanging_halt_check_times_out_and_exits_with_an_error(cli: PeerCli) -> None:
     """AGENT-2: an agent program would run the tool after its own timeout."""
     program = (

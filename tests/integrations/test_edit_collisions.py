@@ -24,6 +24,8 @@ from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.peer_cli import NAMES, PeerCli, make_network
 from tests.support.tasks.git_repositories import run_git
 
+pytestmark = pytest.mark.integration
+
 PATCH = "*** Begin Patch\n*** Add File: new.py\n+x\n*** {}: src/cart.py\n*** End Patch"
 
 

@@ -85,6 +85,7 @@ def test_session_start_returns_briefing_without_marking_mail_read(cli: PeerCli) 
     assert list_unread(cli) == ["what now?"], "the briefing does not mark it as read"
 
 
+@pytest.mark.integration
 def test_briefing_omits_the_mail_of_other_sessions_and_of_untrusted_peers(
     cli: PeerCli, session: FakeAgent, core: LocalPeer, open_session: SessionOpener
 ) -> None:
@@ -136,6 +137,7 @@ def test_turn_in_bypass_mode_is_not_extended(cli: PeerCli) -> None:
     assert list(run_hook(cli, "Stop", permission_mode="bypassPermissions")) == ["systemMessage"]
 
 
+@pytest.mark.integration
 def test_scripted_run_is_neither_extended_nor_taken_for_the_session_that_it_resumes(
     cli: PeerCli, session: FakeAgent, core: LocalPeer
 ) -> None:
@@ -149,6 +151,7 @@ def test_scripted_run_is_neither_extended_nor_taken_for_the_session_that_it_resu
     assert run_hook(cli, "Stop", stop_hook_active=False) == NO_OUTPUT
 
 
+@pytest.mark.integration
 def test_turn_that_was_already_extended_is_left_to_a_working_waker(
     cli: PeerCli, session: FakeAgent, core: LocalPeer
 ) -> None:
@@ -159,6 +162,7 @@ def test_turn_that_was_already_extended_is_left_to_a_working_waker(
     assert run_hook(cli, "Stop", stop_hook_active=True) != NO_OUTPUT
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("event", "unread"), [("Stop", []), ("StopFailure", ["well?"]), ("SessionEnd", ["well?"])]
 )
@@ -177,6 +181,7 @@ def test_shown_message_becomes_read_only_if_the_turn_ends_normally(
     assert list_unread(cli) == unread
 
 
+@pytest.mark.integration
 def test_only_a_users_prompt_resets_the_wake_depth(
     cli: PeerCli, session: FakeAgent, core: LocalPeer
 ) -> None:
@@ -191,6 +196,7 @@ def test_only_a_users_prompt_resets_the_wake_depth(
     assert get_row(core).wake_depth == 0
 
 
+@pytest.mark.integration
 def test_wake_up_is_refused_if_the_session_has_switched_to_bypass_mode(
     cli: PeerCli, session: FakeAgent, core: LocalPeer
 ) -> None:
@@ -205,6 +211,7 @@ def test_wake_up_is_refused_if_the_session_has_switched_to_bypass_mode(
     assert claim_wake(core, session.id, "monitor") is not None
 
 
+@pytest.mark.integration
 def test_shell_command_belongs_to_the_session_of_its_own_program(
     cli: PeerCli, core: LocalPeer, open_session: SessionOpener
 ) -> None:
@@ -223,6 +230,7 @@ def test_shell_command_belongs_to_the_session_of_its_own_program(
         assert [message["text"] for message in cli("inbox", "--json", env=shell).json] == expected
 
 
+@pytest.mark.integration
 def test_message_can_extend_another_turn_if_hook_output_cannot_be_written(cli: PeerCli) -> None:
     send_message(cli, "well?")
     with open("/dev/full", "wb") as full:
@@ -237,6 +245,7 @@ def test_message_can_extend_another_turn_if_hook_output_cannot_be_written(cli: P
     assert run_hook(cli, "Stop", stop_hook_active=False) != NO_OUTPUT
 
 
+@pytest.mark.integration
 def test_halt_denies_the_next_tool_call(cli: PeerCli) -> None:
     """AGENT-2: a halt that was signed on the same machine applies without a tick."""
     cli("tick", "--as", "core")
@@ -264,6 +273,7 @@ def test_message_claiming_to_be_a_halt_does_not_block_tools(cli: PeerCli) -> Non
     assert run_hook(cli, "PreToolUse", **TOOL) == NO_OUTPUT
 
 
+@pytest.mark.integration
 def test_tool_call_starts_background_sync_if_last_tick_is_old(cli: PeerCli) -> None:
     """A halt from another machine arrives mid-turn, although the hook reads only the home."""
     cli("halt", "core")
@@ -278,12 +288,14 @@ def test_tool_call_starts_background_sync_if_last_tick_is_old(cli: PeerCli) -> N
     raise AssertionError("no tick was started")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("stdin", ["", "no JSON", "[]", '{"stop_hook_active": null}'])
 def test_hooks_accept_empty_or_malformed_input(cli: PeerCli, stdin: str) -> None:
     for event in EVENTS:
         cli("hook", event, "--as", "core", stdin=stdin)
 
 
+@pytest.mark.integration
 def test_hook_run_before_each_tool_call_imports_only_a_few_light_modules(cli: PeerCli) -> None:
     """The hook runs before every tool call of every agent."""
     cli("tick", "--as", "core")
@@ -321,6 +333,7 @@ def test_heartbeat_reports_whether_an_interactive_agent_is_busy_or_idle(cli: Pee
         assert f'"{lifecycle}"' in (cli.share / "peers/core/heartbeat.json").read_text()
 
 
+@pytest.mark.integration
 def test_late_notice_begins_no_turn_in_bypass_mode(
     cli: PeerCli, session: FakeAgent, core: LocalPeer
 ) -> None:

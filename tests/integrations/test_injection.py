@@ -81,6 +81,7 @@ def test_prompt_gets_a_relevant_insight_once_per_conversation(
     assert FACT in team.submit(agent_id="subagent")
 
 
+@pytest.mark.integration
 def test_every_new_or_emptied_context_starts_with_insights(team: Team) -> None:
     """INJECT-3: no tick has run since the insight was published."""
     team.scout.share(FACT)
@@ -110,6 +111,7 @@ def test_gemini_gets_an_insight_again_after_each_compression(team: Team, tmp_pat
     assert counts == [1, 0, 1, 0, 1]
 
 
+@pytest.mark.integration
 def test_gemini_gets_the_opening_insights_with_the_first_prompt_after_clear(
     team: Team, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -126,6 +128,7 @@ def test_prompts_that_no_user_wrote_get_no_insight(team: Team) -> None:
     assert team.submit(f"<hook_context>{PROMPT}</hook_context>Hi", event="BeforeAgent") == ""
 
 
+@pytest.mark.integration
 def test_insight_of_one_repository_enters_no_prompt_in_another(team: Team, tmp_path: Path) -> None:
     """INJECT-1."""
     team.share(repository=SHOP)
@@ -137,6 +140,7 @@ def test_insight_of_one_repository_enters_no_prompt_in_another(team: Team, tmp_p
     assert FACT in team.submit()
 
 
+@pytest.mark.integration
 def test_untrusted_insight_enters_no_prompt_until_a_person_endorses_it(team: Team) -> None:
     """INJECT-1."""
     team.cli("squad", "add", "dev", "core", "scout")
@@ -172,6 +176,7 @@ def test_agents_briefing_quotes_only_trustworthy_insights_in_its_scope(team: Tea
     ]
 
 
+@pytest.mark.integration
 def test_session_briefing_does_not_repeat_an_insight_in_an_automatic_answer(team: Team) -> None:
     """INJECT-1."""
     team.core.ask("What does upgrading the payment webhook need?")
@@ -190,6 +195,7 @@ def test_correction_is_shown_first_even_if_the_original_was_seen(team: Team) -> 
     assert list_ids(team.submit()) == [correction, original]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("filler", ["word ", "\n", "@", "語", "a\n"])
 def test_injected_text_is_small_and_stays_quoted(team: Team, filler: str) -> None:
     """INJECT-2."""
@@ -204,6 +210,7 @@ def test_injected_text_is_small_and_stays_quoted(team: Team, filler: str) -> Non
     assert all(line.startswith(("|", "Insight ")) for line in context.splitlines()[1:-1])
 
 
+@pytest.mark.integration
 def test_injection_can_be_turned_off(team: Team) -> None:
     team.share()
     team.cli("config", "set", "--as", "core", "memory.inject", "no")
@@ -211,6 +218,7 @@ def test_injection_can_be_turned_off(team: Team) -> None:
     assert FACT not in team.call_hook("SessionStart") + team.submit()
 
 
+@pytest.mark.integration
 def test_prompt_hook_process_loads_no_slow_package(team: Team) -> None:
     team.share()
     options = ["--home", str(team.cli.home), "--as", "core"]

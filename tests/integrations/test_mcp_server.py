@@ -48,6 +48,7 @@ def test_agent_can_take_and_finish_task_in_own_session(peer: PeerCli) -> None:
     assert peer("task", "show", task.id, "--as", "core", "--json").json["result"] == "two tons"
 
 
+@pytest.mark.integration
 def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: PeerCli) -> None:
     """MCP-1: every order is shown with its signer. Tool arguments are all scalars."""
     peer("charter", "goal", "add", "clean", "Clean up.")
@@ -261,6 +262,7 @@ def test_blocked_tool_call_times_out_without_blocking_others(
     run_async(scenario)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("peers", "clients", "messages_each"),
     [(3, 2, 4), pytest.param(5, 4, 52, marks=pytest.mark.slow)],
@@ -316,6 +318,7 @@ def test_concurrent_clients_neither_lose_nor_duplicate_messages(
         assert sorted(unread) == sorted(received[name][len(received[name]) - len(unread) :])
 
 
+@pytest.mark.integration
 def test_stdio_server_exits_when_client_leaves_during_wait(peer: PeerCli) -> None:
     async def scenario() -> None:
         from mcp import Client

@@ -65,6 +65,7 @@ def count_tasks(peer: PeerCli) -> int:
     return len(peer("task", "list", "--all", "--as", "core", "--json").json)
 
 
+@pytest.mark.integration
 def test_plain_question_reaches_the_named_session_and_waiting_returns_the_answer(
     peer: PeerCli, shop: Path, blog: Path
 ) -> None:
@@ -98,6 +99,7 @@ def test_plain_question_reaches_the_named_session_and_waiting_returns_the_answer
     run_async(scenario)
 
 
+@pytest.mark.integration
 def test_waiting_for_an_answer_ends_when_the_recipient_asks_back(
     peer: PeerCli, shop: Path, blog: Path
 ) -> None:
@@ -132,6 +134,7 @@ def test_message_kind_follows_the_text_unless_it_is_given(peer: PeerCli) -> None
     assert kinds == ["question", "note", "note", "question"]
 
 
+@pytest.mark.integration
 def test_message_shown_by_read_inbox_does_not_wake_the_session(peer: PeerCli, shop: Path) -> None:
     async def scenario() -> None:
         async with connect_session(peer, "core", shop) as session:
@@ -142,6 +145,7 @@ def test_message_shown_by_read_inbox_does_not_wake_the_session(peer: PeerCli, sh
     run_async(scenario)
 
 
+@pytest.mark.integration
 def test_halt_ends_the_wait_for_a_result(peer: PeerCli, shop: Path) -> None:
     """SESS-47."""
 
@@ -155,6 +159,7 @@ def test_halt_ends_the_wait_for_a_result(peer: PeerCli, shop: Path) -> None:
     run_async(scenario)
 
 
+@pytest.mark.integration
 def test_local_task_gets_the_sessions_repository_a_check_and_dependencies(
     peer: PeerCli, shop: Path
 ) -> None:
@@ -180,6 +185,7 @@ def test_local_task_gets_the_sessions_repository_a_check_and_dependencies(
     run_async(scenario)
 
 
+@pytest.mark.integration
 def test_add_task_refuses_every_repository_but_the_sessions_own(
     peer: PeerCli, shop: Path, blog: Path
 ) -> None:
@@ -198,6 +204,7 @@ def test_add_task_refuses_every_repository_but_the_sessions_own(
     run_async(scenario)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("location", ["home directory", "new repository", "no commit"])
 def test_task_has_no_repository_if_the_sessions_is_unsafe_or_unusable(
     peer: PeerCli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, location: str
@@ -219,6 +226,7 @@ def test_task_has_no_repository_if_the_sessions_is_unsafe_or_unusable(
     run_async(scenario)
 
 
+@pytest.mark.integration
 def test_repository_is_sent_only_on_request_and_only_within_a_squad(
     peer: PeerCli, shop: Path
 ) -> None:
@@ -239,6 +247,7 @@ def test_repository_is_sent_only_on_request_and_only_within_a_squad(
     run_async(scenario)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("tools", ["Edit", "Bash(make:*) Edit"])
 def test_check_is_refused_if_task_agents_may_not_run_every_command(
     peer: PeerCli, shop: Path, tools: str
@@ -254,6 +263,7 @@ def test_check_is_refused_if_task_agents_may_not_run_every_command(
     assert count_tasks(peer) == 0
 
 
+@pytest.mark.integration
 def test_check_is_refused_without_a_sandbox_even_if_the_user_turned_it_off(
     tmp_path: Path, shop: Path
 ) -> None:
@@ -269,6 +279,7 @@ def test_check_is_refused_without_a_sandbox_even_if_the_user_turned_it_off(
     assert count_tasks(peer) == 0
 
 
+@pytest.mark.integration
 def test_results_of_the_user_and_of_other_sessions_are_out_of_reach(
     peer: PeerCli, shop: Path, blog: Path
 ) -> None:
@@ -294,6 +305,7 @@ def test_results_of_the_user_and_of_other_sessions_are_out_of_reach(
     assert count_tasks(peer) == 2
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("end", ["done", "failed", "cancelled"])
 def test_end_of_a_task_wakes_its_session_and_is_shown_once_and_quoted(
     peer: PeerCli, shop: Path, blog: Path, end: str
@@ -330,6 +342,7 @@ def test_end_of_a_task_wakes_its_session_and_is_shown_once_and_quoted(
     run_async(scenario)
 
 
+@pytest.mark.integration
 def test_review_and_acceptance_are_each_reported_to_the_successor(
     peer: PeerCli, shop: Path
 ) -> None:
@@ -350,6 +363,7 @@ def test_review_and_acceptance_are_each_reported_to_the_successor(
     run_async(scenario)
 
 
+@pytest.mark.integration
 def test_outcome_that_the_session_awaited_or_caused_does_not_wake_it(
     peer: PeerCli, shop: Path
 ) -> None:
@@ -388,6 +402,7 @@ def test_scripted_run_gets_a_remote_result_although_nothing_else_ticks(peer: Pee
     run_async(scenario)
 
 
+@pytest.mark.integration
 def test_tick_releases_the_task_of_a_killed_session_and_its_successor_is_told_once(
     peer: PeerCli, shop: Path, blog: Path
 ) -> None:
@@ -416,6 +431,7 @@ def test_tick_releases_the_task_of_a_killed_session_and_its_successor_is_told_on
     run_async(scenario)
 
 
+@pytest.mark.integration
 def test_briefing_reports_the_predecessors_task_before_any_tick(peer: PeerCli, shop: Path) -> None:
     """SESS-49: a session can be briefed before it is registered."""
     with open_peer_context(peer, "core") as context:
@@ -433,6 +449,7 @@ def test_briefing_reports_the_predecessors_task_before_any_tick(peer: PeerCli, s
     run_async(scenario)
 
 
+@pytest.mark.integration
 def test_task_that_the_user_took_over_survives_the_end_of_the_session(
     peer: PeerCli, shop: Path
 ) -> None:
@@ -450,6 +467,7 @@ def test_task_that_the_user_took_over_survives_the_end_of_the_session(
     assert show_task(peer, task.id)["state"] == "running"
 
 
+@pytest.mark.integration
 def test_tools_do_not_reveal_the_mail_of_another_session_or_of_the_user(
     peer: PeerCli, shop: Path, blog: Path
 ) -> None:
@@ -484,6 +502,7 @@ def test_tools_do_not_reveal_the_mail_of_another_session_or_of_the_user(
     run_async(scenario)
 
 
+@pytest.mark.integration
 def test_woken_session_cannot_fetch_an_untrusted_message_by_its_id(
     peer: PeerCli, shop: Path
 ) -> None:
@@ -504,6 +523,7 @@ def test_woken_session_cannot_fetch_an_untrusted_message_by_its_id(
     run_async(scenario)
 
 
+@pytest.mark.integration
 def test_status_in_a_woken_turn_omits_the_text_of_untrusted_peers(
     peer: PeerCli, shop: Path, blog: Path
 ) -> None:

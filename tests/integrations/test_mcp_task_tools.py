@@ -155,6 +155,7 @@ def test_mcp_tools_of_an_ended_task_attempt_fail_and_change_nothing(
         assert len(homes.list_tasks(core, *transitions.OPEN_STATES)) == 1
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("origin", ["question", "submitter"])
 def test_task_from_another_peer_gets_few_tools_and_no_private_knowledge(
     peer: PeerCli, use_attempt: Any, origin: str
@@ -263,6 +264,7 @@ def test_task_search_shows_cluster_only_insights_only_if_result_stays_in_the_clu
     assert ("4711" in results) == sees_local
 
 
+@pytest.mark.integration
 def test_search_in_another_peers_subtask_hides_direct_messages_even_if_peer_is_trusted(
     peer: PeerCli, use_attempt: Any
 ) -> None:
@@ -410,6 +412,7 @@ def call_tool(peer: PeerCli, tool: str, **arguments: Any) -> str:
     return outputs[0]
 
 
+@pytest.mark.integration
 def test_message_of_a_task_has_the_wake_depth_of_the_turn_that_submitted_it(
     peer: PeerCli, use_attempt: Any, open_session: SessionOpener
 ) -> None:

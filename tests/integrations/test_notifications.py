@@ -80,6 +80,7 @@ def list_failures(peer: LocalPeer) -> list[str]:
     ]
 
 
+@pytest.mark.integration
 def test_each_thing_that_needs_the_user_is_sent_once(service: Service) -> None:
     """NOTIFY-1."""
     network = make_governed_network()

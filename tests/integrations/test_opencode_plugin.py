@@ -17,7 +17,10 @@ from peer.agents.opencode.waker import OpencodeWaker
 from tests.support.peer_cli import ROOT, PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
 
-pytestmark = pytest.mark.skipif(not shutil.which("node"), reason="needs Node")
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(not shutil.which("node"), reason="needs Node"),
+]
 MODEL = {"providerID": "local", "modelID": "small"}
 
 

@@ -196,6 +196,7 @@ def test_retracted_dispute_no_longer_counts() -> None:
     assert (before.doubters, after.doubters) == (("scout@lab.eu",), ())
 
 
+@pytest.mark.integration
 def test_expired_and_not_yet_valid_insights_rank_below_current_ones() -> None:
     """KNOW-7."""
     network = make_network("core", "scout")
@@ -221,6 +222,7 @@ def test_expired_and_not_yet_valid_insights_rank_below_current_ones() -> None:
     assert rank_insights(network, "scout")[-1] == expiring
 
 
+@pytest.mark.integration
 def test_broadcast_question_is_answered_only_by_author_of_matching_insight() -> None:
     """KNOW-5, KNOW-10."""
     network = make_network("core", "librarian", "scout", "smith")
@@ -238,6 +240,7 @@ def test_broadcast_question_is_answered_only_by_author_of_matching_insight() -> 
     )
 
 
+@pytest.mark.integration
 def test_direct_question_is_answered_without_askers_own_or_retracted_insights() -> None:
     """KNOW-10."""
     network = make_network("core", "librarian", "scout")
@@ -304,6 +307,7 @@ def test_insight_from_direct_message_is_not_used_to_answer_other_peers() -> None
     assert list_answer_texts(network, "scout") == []
 
 
+@pytest.mark.integration
 def test_announcing_work_that_another_peer_is_already_doing_gets_one_reply_from_it() -> None:
     """Work overlaps if it shares most keywords, unless it was retracted (KNOW-11)."""
     network = make_network("core", "scout", "smith", "warden")
@@ -383,6 +387,7 @@ def test_automatic_answer_is_linked_to_its_question_and_cited_insight_on_both_si
         assert set(links) == {"answers", "derived-from"}
 
 
+@pytest.mark.integration
 def test_flood_of_insights_from_one_author_does_not_hide_other_authors() -> None:
     """KNOW-5."""
     network = make_network("core", "librarian", "scout")

@@ -66,6 +66,7 @@ def test_digest_lists_new_insights_with_authors_best_supported_first(network: Ne
     assert get_digest(network, "salt").as_text() == "Nothing learned in 3 days"
 
 
+@pytest.mark.integration
 def test_digest_lists_old_insights_that_were_recently_disputed_or_withdrawn(
     network: Network,
 ) -> None:
@@ -92,6 +93,7 @@ def test_digest_lists_old_insights_that_were_recently_disputed_or_withdrawn(
     assert len(get_metal_digest(network, days=60).new.entries) == 3
 
 
+@pytest.mark.integration
 def test_digest_lists_only_insights_that_expired_within_its_period(network: Network) -> None:
     now_ms = network.clock.wall_ms()
     publish_insight(network, "the oven is hot", valid_until=now_ms + 12 * DAY_MS)
@@ -153,6 +155,7 @@ def test_digest_truncates_long_lists_and_reports_omitted_counts(
     assert "8 more items are not shown" in get_digest(network).as_text()
 
 
+@pytest.mark.integration
 def test_digest_command_rounds_period_to_days_and_validates_options(tmp_path: Path) -> None:
     peer = make_cli_network(tmp_path)
     peer(

@@ -128,6 +128,7 @@ REFERENCE_VECTORS = {
 }
 
 
+@pytest.mark.integration
 @requires_model
 def test_embeddings_match_pytorch_reference_values() -> None:
     import numpy as np
@@ -149,6 +150,7 @@ def test_embedding_of_text_is_the_same_alone_and_in_a_batch() -> None:
     assert np.abs(together - alone).max() < 1e-5
 
 
+@pytest.mark.integration
 @requires_model
 def test_paraphrase_has_higher_cosine_than_unrelated_text() -> None:
     original, paraphrase, unrelated = embedding.load_embedder().embed(

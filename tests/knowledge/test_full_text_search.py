@@ -88,6 +88,7 @@ def test_search_finds_cjk_text_by_its_characters(indexed_home: Home) -> None:
     assert "電気" in indexed_home.knowledge.get_by_row_ids(row_ids)[row_ids[0]].data.decode()
 
 
+@pytest.mark.integration
 @given(st.text(max_size=60))
 def test_arbitrary_query_text_never_causes_a_syntax_error(query: str) -> None:
     """RECALL-3."""
@@ -158,6 +159,7 @@ def test_search_for_very_common_word_scans_only_the_newest_matches(
     assert min(search_index(indexed_home, "conducts", NodeFilter(above=0, topic="roof"))) < 20
 
 
+@pytest.mark.integration
 def test_flood_from_one_author_does_not_hide_other_authors_in_search(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -289,6 +291,7 @@ def test_erasing_an_item_removes_its_words_from_the_index() -> None:
     assert rows == [(0,)]
 
 
+@pytest.mark.integration
 @given(
     st.lists(
         st.tuples(

@@ -65,6 +65,7 @@ def run_agent(network: Network, name: str, result: str) -> None:
         network.clock.advance(HOUR_MS // 2)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_replacement", [False, True])
 def test_outsiders_objection_does_not_suppress_an_answer(
     network: Network, is_replacement: bool
@@ -102,6 +103,7 @@ def test_agents_process_cannot_import_through_the_python_api(
         import_path(network.peers["ann"], str(tmp_path), None, follow=True, is_dry_run=False)
 
 
+@pytest.mark.integration
 def test_outsiders_dispute_does_not_hide_a_correction(network: Network) -> None:
     """RELEVANCE-2."""
     subject_id = publish(network, "ben", Insight(text=OLD_PORT))
@@ -112,6 +114,7 @@ def test_outsiders_dispute_does_not_hide_a_correction(network: Network) -> None:
     assert insight.correction.id == correction
 
 
+@pytest.mark.integration
 def test_outsider_cannot_attach_an_unrelated_correction_to_an_insight(network: Network) -> None:
     """RELEVANCE-2: correcting the bait says nothing about the insights that the bait names."""
     subject_id = publish(network, "ben", Insight(text=OLD_PORT))
@@ -121,6 +124,7 @@ def test_outsider_cannot_attach_an_unrelated_correction_to_an_insight(network: N
     assert insight.correction is None
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_superseded", [False, True])
 def test_withdrawn_insight_is_no_longer_quoted_to_the_brain(
     network: Network, is_superseded: bool
@@ -138,6 +142,7 @@ def test_withdrawn_insight_is_no_longer_quoted_to_the_brain(
     assert OLD_PORT not in describe_own_questions(ann)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("audience", ["all", "ann"])
 def test_outsiders_unrequested_answer_does_not_stop_the_research(
     network: Network, audience: str
@@ -152,6 +157,7 @@ def test_outsiders_unrequested_answer_does_not_stop_the_research(
     assert NEW_PORT in describe_own_questions(network.peers["ann"])
 
 
+@pytest.mark.integration
 def test_outsiders_dispute_does_not_void_a_researched_answer(network: Network) -> None:
     """ASKED-10: a repeated question publishes the id of its known answer."""
     ann = network.peers["ann"]
@@ -163,6 +169,7 @@ def test_outsiders_dispute_does_not_void_a_researched_answer(network: Network) -
     assert NEW_PORT in (ask_question(ann, QUESTION).answer or "")
 
 
+@pytest.mark.integration
 def test_outsider_cannot_hold_a_question_by_pretending_to_research_it(network: Network) -> None:
     """ASKED-10."""
     enable_agent(network, "ben")
@@ -174,6 +181,7 @@ def test_outsider_cannot_hold_a_question_by_pretending_to_research_it(network: N
     assert NEW_PORT in describe_own_questions(network.peers["ann"])
 
 
+@pytest.mark.integration
 def test_flood_of_one_question_is_compared_only_a_few_times(network: Network) -> None:
     ann = network.peers["ann"]
     enable_agent(network, "ann")
@@ -187,6 +195,7 @@ def test_flood_of_one_question_is_compared_only_a_few_times(network: Network) ->
     assert 0 < compare.call_count <= 3 * MAX_REPETITIONS * 40
 
 
+@pytest.mark.integration
 def test_outsider_that_volunteers_for_research_is_not_quoted_to_the_brain(network: Network) -> None:
     """TRUST-1."""
     enable_agent(network, "eve")
@@ -211,6 +220,7 @@ def test_direction_and_order_distinguish_questions(first: str, second: str, expe
     assert is_equivalent(Question(text=first), Question(text=second)) == expected
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("asker", ["cy", "eve"])
 def test_forwarded_question_is_trusted_no_more_than_its_asker(network: Network, asker: str) -> None:
     """SESS-7."""
@@ -225,6 +235,7 @@ def test_forwarded_question_is_trusted_no_more_than_its_asker(network: Network, 
     assert (PAYLOAD in build_briefing(ann).as_text()) == (asker == "cy")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("author", ["cy", "eve"])
 def test_lesson_is_trusted_no_more_than_the_insights_that_its_agent_recalled(
     network: Network, author: str

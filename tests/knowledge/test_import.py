@@ -105,6 +105,7 @@ def test_secret_and_unreadable_file_are_reported_and_keep_earlier_insights(
     assert list_current(core) == before
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("has_transcript", [True, False])
 def test_claude_memory_applies_to_the_repository_of_its_project(
     core: Peer, tmp_path: Path, has_transcript: bool
@@ -133,6 +134,7 @@ def test_claude_memory_applies_to_the_repository_of_its_project(
     )
 
 
+@pytest.mark.integration
 def test_repository_files_apply_to_it_and_keep_their_options(core: Peer, tmp_path: Path) -> None:
     clone = make_clone(tmp_path / "shop", "shop")
     write_file(clone / "AGENTS.md", "Run make.")
@@ -164,6 +166,7 @@ def test_ticks_follow_changes_until_the_user_stops_them(
     assert (list_current(core), core.knowledge_imports()) == ([], [])
 
 
+@pytest.mark.integration
 def test_idle_tick_neither_parses_files_nor_loads_pydantic(
     cli: PeerCli, core: Peer, notes: Path
 ) -> None:
@@ -178,6 +181,7 @@ def test_idle_tick_neither_parses_files_nor_loads_pydantic(
     assert "markdown.importing" not in modules
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("answer", "count"), [("\n", 0), ("y\n", 3)])
 def test_following_is_confirmed_at_a_terminal(
     cli: PeerCli, core: Peer, notes: Path, answer: str, count: int
@@ -190,6 +194,7 @@ def test_following_is_confirmed_at_a_terminal(
     assert (len(list_current(core)), bool(core.knowledge_imports())) == (count, bool(count))
 
 
+@pytest.mark.integration
 def test_links_are_never_followed(core: Peer, notes: Path, tmp_path: Path) -> None:
     """IMPORT-3."""
     diary = tmp_path / "private" / "notes" / "team.md"

@@ -94,6 +94,7 @@ def list_sent_steps(network: Network, name: str) -> list[tuple[str, str, bool]]:
     ]
 
 
+@pytest.mark.integration
 def test_newcomer_asks_best_expert_for_mentoring_and_receives_digest() -> None:
     """MENTOR-1, MENTOR-2, MENTOR-4."""
     network = make_established_network()
@@ -157,6 +158,7 @@ def test_onboarding_digest_starts_with_newcomers_own_topics() -> None:
     assert "salt is white" not in digest["text"], "the digest omits the mentee's own insights"
 
 
+@pytest.mark.integration
 def test_newcomer_asks_next_candidate_when_mentor_has_no_capacity() -> None:
     """Each candidate is asked once, and peers without insights are not asked.
 
@@ -175,6 +177,7 @@ def test_newcomer_asks_next_candidate_when_mentor_has_no_capacity() -> None:
     assert network.record_round_writes() == []
 
 
+@pytest.mark.integration
 def test_mentor_accepts_three_mentees_and_fourth_gets_another_mentor() -> None:
     """MENTOR-4."""
     network = make_established_network()
@@ -190,6 +193,7 @@ def test_mentor_accepts_three_mentees_and_fourth_gets_another_mentor() -> None:
     ]
 
 
+@pytest.mark.integration
 def test_unanswered_mentoring_request_times_out_and_next_candidate_is_asked() -> None:
     """The timeout is two days. A late offer is ignored once there is another mentor.
 
@@ -220,6 +224,7 @@ def test_unanswered_mentoring_request_times_out_and_next_candidate_is_asked() ->
     assert network.record_round_writes() == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "condition", ["old", "no", "mailbox", "forbidden", "approve", "unwanted", "repaired"]
 )
@@ -255,6 +260,7 @@ def test_no_automatic_mentor_request_if_peer_is_old_opted_out_or_not_allowed(
         assert get_relations(network, "late")["librarian"] == ("mentor", "active")
 
 
+@pytest.mark.integration
 def test_either_side_can_refuse_mentoring_with_a_specific_peer() -> None:
     """MENTOR-7."""
     network = make_established_network()
@@ -284,6 +290,7 @@ def test_either_side_can_refuse_mentoring_with_a_specific_peer() -> None:
         decline_mentoring(network.peers["late"], "nobody")
 
 
+@pytest.mark.integration
 def test_either_side_can_end_mentoring_and_no_new_mentor_is_requested() -> None:
     """MENTOR-6."""
     for initiator in ("late", "librarian"):
@@ -452,6 +459,7 @@ def list_starter_quotes(peer: LocalPeer) -> list[str]:
     return [entry.quote for entry in entries if entry.quote]
 
 
+@pytest.mark.integration
 def test_newcomer_gets_mentor_without_topics_and_its_agents_get_the_digest() -> None:
     """MENTOR-1, MENTOR-8."""
     network = make_newcomer_with_plain_insights()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from peer.core.config import settings
 from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
 from peer.mail.erase import erase_item
@@ -44,6 +46,7 @@ def test_result_failure_and_decision_are_found_and_never_published() -> None:
     assert not any(b"zlibBuffer" in network.read_file(path) for path in network.list_files())
 
 
+@pytest.mark.integration
 def test_submitter_and_worker_both_recall_a_remote_result_after_its_task_is_deleted() -> None:
     network = make_squad_network("core", "scout")
     dispatch_task(network, "Find the fault.", on="scout")

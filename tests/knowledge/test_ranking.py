@@ -39,6 +39,7 @@ def recall(network: Network, text: str, **options: Any) -> tuple[RecallHit, ...]
     return search.run(query, ignore_progress, lambda result: 0).hits
 
 
+@pytest.mark.integration
 def test_identifiers_and_cjk_words_are_found_in_any_spelling(network: Network) -> None:
     """RECALL-3."""
     queries_by_text = {

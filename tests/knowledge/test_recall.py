@@ -209,6 +209,7 @@ class TestHits:
 
 
 class TestBudget:
+    @pytest.mark.integration
     @given(
         texts=st.lists(st.text(min_size=1, max_size=700), min_size=1, max_size=8),
         tokens=st.integers(400, 1_500),
@@ -242,6 +243,7 @@ class TestBudget:
 
 
 class TestCursor:
+    @pytest.mark.integration
     @given(st.lists(st.integers(0, 3), max_size=25), st.integers(1, 4))
     def test_paging_by_cursor_returns_each_new_item_exactly_once(
         self, steps: list[int], limit: int
@@ -364,6 +366,7 @@ class TestSemanticSearch:
         with pytest.raises(embedding.ModelError):
             search_home(home, "copper", semantic=True)
 
+    @pytest.mark.integration
     @pytest.mark.skipif(
         bool(embedding.list_missing_requirements()), reason="needs the extra `embed`"
     )

@@ -230,6 +230,7 @@ def test_content_words_ignore_inflection_order_and_stop_words() -> None:
     assert words != extract_content_words("Why do the pumps fail?")
 
 
+@pytest.mark.integration
 def test_relevance_module_imports_no_slow_package() -> None:
     code = (
         "import sys, peer.knowledge.relevance;"

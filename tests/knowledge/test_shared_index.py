@@ -24,9 +24,12 @@ from tests.support import network as in_memory
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.servers.postgres import PASSWORD, PostgresServer, run_postgres
 
-pytestmark = pytest.mark.skipif(
-    bool(embedding.list_missing_requirements()), reason="needs the extra `embed`"
-)
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(
+        bool(embedding.list_missing_requirements()), reason="needs the extra `embed`"
+    ),
+]
 
 NAMES = ("core", "scout", "librarian")
 QUERY = "storage exhausted"

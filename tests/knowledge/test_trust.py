@@ -46,6 +46,7 @@ def list_counted_evidence(peer: LocalPeer, name: str) -> list[tuple[str, str]]:
     return sorted((entry.kind, entry.witness) for entry in evidence if entry.counts)
 
 
+@pytest.mark.integration
 def test_only_a_trusted_persons_endorsement_qualifies_an_outsiders_insight() -> None:
     """TRUST-1."""
     network = make_squad_without_eve()
@@ -77,6 +78,7 @@ def test_insight_signed_with_a_compromised_key_is_not_trustworthy() -> None:
     assert not is_trustworthy(network.peers["ann"], insight)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("has_pinned_roots", [True, False])
 def test_forwarded_insight_needs_an_endorsement_and_a_verified_author(
     has_pinned_roots: bool,
@@ -96,6 +98,7 @@ def test_forwarded_insight_needs_an_endorsement_and_a_verified_author(
     assert reader.read(insight).details["unverified"] != has_pinned_roots
 
 
+@pytest.mark.integration
 def test_one_dispute_hides_an_insight_from_the_disputer_and_two_from_everybody() -> None:
     """TRUST-1."""
     network = make_squad_without_eve()
@@ -143,6 +146,7 @@ def test_feedback_neither_overrides_the_user_nor_ignores_the_setting() -> None:
     assert record_feedback(ben, [], [unrated]) == []
 
 
+@pytest.mark.integration
 def test_three_reports_discredit_a_liar_for_a_newcomer_despite_its_disputes() -> None:
     """REP-8, REP-9."""
     network = make_network(*NAMES)
@@ -165,6 +169,7 @@ def test_three_reports_discredit_a_liar_for_a_newcomer_despite_its_disputes() ->
     assert list_experts(newcomer, ["build"])[0].name == "ann"
 
 
+@pytest.mark.integration
 def test_member_that_disputes_everything_hides_nothing_and_outweighs_no_real_report() -> None:
     """REP-8, REP-9."""
     network = make_network(*NAMES)
@@ -191,6 +196,7 @@ def test_one_member_cannot_discredit_a_chosen_author() -> None:
     assert is_trustworthy(network.peers["ben"], facts[0])
 
 
+@pytest.mark.integration
 def test_true_insights_do_not_hide_as_many_false_ones() -> None:
     """REP-8, REP-9."""
     network = make_network(*NAMES)

@@ -86,6 +86,7 @@ def is_visible(peer: LocalPeer, item_id: str, *readers: str) -> bool:
     return filter_visible(peer, readers, [node]) == [node]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("publish", CLUSTER_ONLY)
 def test_cluster_only_insight_does_not_reach_a_linked_cluster_by_any_request(
     publish: Publisher,
@@ -110,6 +111,7 @@ def test_cluster_only_insight_does_not_reach_a_linked_cluster_by_any_request(
     assert SECRET in answer.body["text"]
 
 
+@pytest.mark.integration
 def test_encrypted_question_from_a_linked_cluster_gets_no_cluster_only_insight() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     publish_local(lab)
@@ -124,6 +126,7 @@ def test_encrypted_question_from_a_linked_cluster_gets_no_cluster_only_insight()
     assert not has_secret(region.peers["ada"])
 
 
+@pytest.mark.integration
 def test_answer_to_a_linked_cluster_cites_public_but_not_cluster_only_insights() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     for number in range(4):
@@ -138,6 +141,7 @@ def test_answer_to_a_linked_cluster_cites_public_but_not_cluster_only_insights()
     assert answer.body["insights"] == [public_id]
 
 
+@pytest.mark.integration
 def test_onboarding_digest_for_a_linked_cluster_omits_cluster_only_insights_and_goals() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     publish_local(lab)
@@ -151,6 +155,7 @@ def test_onboarding_digest_for_a_linked_cluster_omits_cluster_only_insights_and_
     assert not has_secret(region.peers["ada"])
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("topics", "is_shared"), [(("doors",), True), (("doors", "local"), False)])
 def test_duplicate_work_warning_to_a_linked_cluster_quotes_no_cluster_only_announcement(
     topics: tuple[str, ...], is_shared: bool
@@ -164,6 +169,7 @@ def test_duplicate_work_warning_to_a_linked_cluster_quotes_no_cluster_only_annou
     assert has_secret(region.peers["ada"]) == is_shared
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("topics", "is_referred"), [((), True), (("local",), False)])
 def test_question_from_linked_cluster_is_not_referred_to_expert_with_cluster_only_insights(
     topics: tuple[str, ...], is_referred: bool
@@ -180,6 +186,7 @@ def test_question_from_linked_cluster_is_not_referred_to_expert_with_cluster_onl
     assert bool(homes.list_written(lab.peers["ada"], "question")) == is_referred
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("publish", CLUSTER_ONLY)
 def test_answer_citing_a_cluster_only_insight_is_not_forwarded_to_a_linked_cluster(
     publish: Publisher,
@@ -196,6 +203,7 @@ def test_answer_citing_a_cluster_only_insight_is_not_forwarded_to_a_linked_clust
     assert [node.id for node in homes.list_nodes(region.peers["ada"], "answer")] == [plain_id]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_local", [True, False])
 def test_items_that_build_on_a_cluster_only_insight_stay_in_the_cluster(is_local: bool) -> None:
     """KNOW-13, LINK-10."""

@@ -91,6 +91,7 @@ def test_erased_item_is_removed_from_shared_folder_and_all_homes() -> None:
     assert network.record_round_writes() == []
 
 
+@pytest.mark.integration
 def test_erased_text_remains_in_no_file_of_any_home(tmp_path: Path) -> None:
     """This includes the full-text index, free database pages and logs (ERASE-3, RECALL-1)."""
     peer = make_cli_network(tmp_path)
@@ -298,6 +299,7 @@ def test_failed_page_rewrite_during_erase_is_retried_by_next_tick() -> None:
     assert find_secret(network) == []
 
 
+@pytest.mark.integration
 def test_erase_interrupted_by_crash_can_be_repeated_and_completes() -> None:
     """TICK-3."""
     template = make_network()

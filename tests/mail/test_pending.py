@@ -42,6 +42,7 @@ def test_delivered_message_is_reported_as_waiting_for_recipients_next_tick(
     assert list_reasons(network) == []
 
 
+@pytest.mark.integration
 def test_pending_messages_are_listed_oldest_first_across_recipients(network: Network) -> None:
     network.send("core", "librarian", "one")
     network.send("core", "scout", "two")
@@ -66,6 +67,7 @@ def test_message_queued_during_outage_reports_last_tick_error(network: Network) 
     assert list_reasons(network) == ["in-transit"]
 
 
+@pytest.mark.integration
 def test_pending_message_reports_that_too_many_earlier_ones_are_unacknowledged(
     network: Network,
 ) -> None:
@@ -196,6 +198,7 @@ def test_pending_message_reports_that_recipient_is_no_longer_a_member(network: N
     assert list_reasons(network) == ["not-a-member"]
 
 
+@pytest.mark.integration
 def test_expired_message_is_reported_with_cancel_command(network: Network) -> None:
     network.send("core", "librarian", "one")
     others = [name for name in FIVE_PEERS if name != "librarian"]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from peer.mail.mailbox import Mailbox
 from peer.mail.replies import send_reply
 from soma_protocol.messages import load_stored_item
@@ -89,6 +91,7 @@ def test_messages_in_a_reply_cycle_are_all_listed() -> None:
     assert sorted(read_thread(network, "core", "aaaa")) == [("a", 0), ("b", 0)]
 
 
+@pytest.mark.integration
 def test_thread_of_3000_nested_replies_is_listed_completely() -> None:
     network = make_network()
     home = network.peers["core"].home

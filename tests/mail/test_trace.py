@@ -117,6 +117,7 @@ def test_trace_of_queued_message_finds_nothing_in_shared_folder(network: Network
     assert list_facts(network, item) == []
 
 
+@pytest.mark.integration
 def test_trace_of_expired_message_has_state_expired(network: Network) -> None:
     (item,) = network.send("core", "librarian", "hello").ids
     network.run_rounds(34, hours=24, only=[name for name in FIVE_PEERS if name != "librarian"])

@@ -77,6 +77,7 @@ def team(tmp_path: Path) -> Iterator[Team]:
         yield Team(make_network(tmp_path), stack)
 
 
+@pytest.mark.integration
 def test_each_step_appears_on_both_sides_only_after_it_happened(team: Team) -> None:
     """SESS-57."""
     item_id = team.send()

@@ -32,6 +32,7 @@ def list_inbox(peer: PeerCli, *options: str) -> list[str]:
     return sorted(message["text"] for message in peer("inbox", "--json", *options).json)
 
 
+@pytest.mark.integration
 def test_messages_in_flight_arrive_once_after_export_and_import(
     peer: PeerCli, tmp_path: Path
 ) -> None:
@@ -59,6 +60,7 @@ def test_messages_in_flight_arrive_once_after_export_and_import(
     assert peer("status", "attention", "--json", "--as", "librarian").json == []
 
 
+@pytest.mark.integration
 def test_exported_home_refuses_writes_but_stays_readable(peer: PeerCli, tmp_path: Path) -> None:
     """MOVE-2."""
     peer("send", "--as", "librarian", "core", "hello")
@@ -80,6 +82,7 @@ def test_exported_home_refuses_writes_but_stays_readable(peer: PeerCli, tmp_path
     assert after == before
 
 
+@pytest.mark.integration
 def test_export_can_be_repeated_or_undone_by_repair(peer: PeerCli, tmp_path: Path) -> None:
     """MOVE-3."""
     file = tmp_path / "core.peer"
@@ -101,6 +104,7 @@ def test_export_can_be_repeated_or_undone_by_repair(peer: PeerCli, tmp_path: Pat
     assert list_inbox(peer, "--as", "librarian") == ["I stayed"]
 
 
+@pytest.mark.integration
 def test_peer_can_be_imported_back_into_its_original_home(peer: PeerCli, tmp_path: Path) -> None:
     """MOVE-1."""
     out, back, new_home = (str(tmp_path / name) for name in ("out", "back", "there"))
@@ -115,6 +119,7 @@ def test_peer_can_be_imported_back_into_its_original_home(peer: PeerCli, tmp_pat
     assert (peer.get_peer_dir("core") / "home.db.moved-1").exists()
 
 
+@pytest.mark.integration
 def test_import_can_be_retried_after_crash(
     peer: PeerCli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -138,6 +143,7 @@ def test_import_can_be_retried_after_crash(
     assert list_inbox(peer, "--as", "librarian") == ["from there"]
 
 
+@pytest.mark.integration
 def test_import_accepts_different_shared_folder_path(peer: PeerCli, tmp_path: Path) -> None:
     file, new_home, mount = (str(tmp_path / name) for name in ("file", "there", "mount"))
     peer("member", "export", file, "--as", "core")
@@ -146,6 +152,7 @@ def test_import_accepts_different_shared_folder_path(peer: PeerCli, tmp_path: Pa
     assert peer("tick", "--home", new_home, "--as", "core", "--json").json["state"] == "idle"
 
 
+@pytest.mark.integration
 def test_import_refuses_to_overwrite_active_peer(peer: PeerCli, tmp_path: Path) -> None:
     file = str(tmp_path / "core.peer")
     new_home = str(tmp_path / "there")

@@ -326,6 +326,7 @@ def test_same_old_backup_can_be_restored_and_repaired_after_earlier_repair() -> 
 # Repair
 
 
+@pytest.mark.integration
 def test_repair_resends_only_unacknowledged_items() -> None:
     """EPOCH-4."""
     network = make_network()
@@ -361,6 +362,7 @@ def test_message_resent_after_home_repair_is_received_once() -> None:
     assert network.processed("scout") == [f"core: {number}" for number in range(5)]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("known", [False, True], ids=["stream unknown", "stream known"])
 def test_restored_recipient_receives_acknowledged_messages_again(known: bool) -> None:
     """RCPT-9, EPOCH-4."""
@@ -407,6 +409,7 @@ def test_first_tick_after_repair_writes_a_receipt_for_every_member() -> None:
     assert network.record_round_writes(["core"]) == []
 
 
+@pytest.mark.integration
 def test_recipient_with_lost_database_receives_retained_messages_again() -> None:
     """EPOCH-1, RCPT-9."""
     network = make_network("core", "scout", "smith")
@@ -607,6 +610,7 @@ def test_outbox_message_forgotten_by_restoring_a_backup_is_removed_after_deliver
     assert network.read_heartbeat("core").get("pending_recipients", []) == []
 
 
+@pytest.mark.integration
 def test_messages_signed_with_compromised_key_are_resent_under_new_key() -> None:
     """RCPT-9, PAGE-12, SEND-4."""
     network = make_network()
@@ -664,6 +668,7 @@ def test_peer_still_communicates_after_seventy_repairs() -> None:
 # Randomized campaigns
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_backups_restores_and_repairs_lose_no_message(seed: int) -> None:  # noqa: PLR0912
     """Restore backups at random, with no attacker, and repair whenever a peer asks for it.
@@ -739,6 +744,7 @@ class UnreliableShare(FaultyShare):
         return super()._call(op, path, run, data)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_restores_on_unreliable_drive_lose_no_message(seed: int) -> None:
     """Combine random restores with outages, crashes and inaccessible inboxes.
@@ -861,6 +867,7 @@ def test_restored_database_files_are_detected_and_repaired_on_disk(tmp_path: Pat
     network.close()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("damage", ["gone", "head", "middle", "short", "empty", "text"])
 def test_repair_archives_corrupt_database_and_salvages_readable_rows(
     tmp_path: Path, damage: str
@@ -959,6 +966,7 @@ def test_corrupt_database_is_salvaged_if_path_has_uri_characters(tmp_path: Path,
     network.close()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "step", ["create_home", "_copy_table", "start_new_epoch", "_swap_in_rescued", "replace_durably"]
 )
@@ -1059,6 +1067,7 @@ def test_repair_fails_while_tick_holds_the_lock(tmp_path: Path) -> None:
     network.close()
 
 
+@pytest.mark.integration
 def test_encrypted_messages_and_attachments_survive_database_rebuild(tmp_path: Path) -> None:
     """EPOCH-4, ATT-3, SEAL-4."""
     network = FolderNetwork(tmp_path)

@@ -48,6 +48,7 @@ def test_other_batch_file_gets_only_plain_arguments(tmp_path: Path, text: str) -
         assert failure.value.errno == errno.EINVAL
 
 
+@pytest.mark.integration
 @pytest.mark.windows
 def test_neither_the_current_directory_nor_the_current_drive_is_searched(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

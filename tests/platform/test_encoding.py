@@ -45,6 +45,7 @@ def test_any_bytes_survive_lossless_decoding(data: bytes) -> None:
     assert encode_losslessly(decode_losslessly(data)) == data
 
 
+@pytest.mark.integration
 def test_piped_output_is_utf8_in_a_windows_code_page(tmp_path: Path) -> None:
     environment = {**os.environ, "PEER_HOME": str(tmp_path / "home"), "PYTHONIOENCODING": "cp1252"}
 
@@ -60,6 +61,7 @@ def test_piped_output_is_utf8_in_a_windows_code_page(tmp_path: Path) -> None:
     assert f"{TEXT}\n" in run_peer("inbox --as scout")
 
 
+@pytest.mark.integration
 def test_closed_pipe_ends_a_command_quietly() -> None:
     reader, writer = os.pipe()
     os.close(reader)
@@ -68,6 +70,7 @@ def test_closed_pipe_ends_a_command_quietly() -> None:
     assert (result.returncode, result.stderr) == (EXIT_BROKEN_PIPE, b"")
 
 
+@pytest.mark.integration
 def test_every_text_file_and_pipe_names_its_encoding(sources) -> None:
     locations = [
         f"{source.path}:{node.lineno}"

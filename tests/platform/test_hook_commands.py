@@ -59,6 +59,7 @@ def test_claudes_hook_moves_to_git_bash_once_that_is_installed(
     assert " || " in hook["command"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("program", "exit_code", "output"),
     [

@@ -50,6 +50,7 @@ def test_concurrent_checks_do_not_mistake_each_other_for_the_holder(tmp_path: Pa
         assert not is_locked(second.fileno())
 
 
+@pytest.mark.integration
 def test_concurrent_processes_lose_no_log_lines(tmp_path: Path) -> None:
     command = [sys.executable, "-c", _LOG_WRITER, str(tmp_path)]
     writers = [
@@ -68,6 +69,7 @@ def test_concurrent_processes_lose_no_log_lines(tmp_path: Path) -> None:
     assert len({(entry["peer"], entry["number"]) for entry in map(json.loads, lines)}) == 1_500
 
 
+@pytest.mark.integration
 @pytest.mark.windows
 def test_open_file_is_replaced_only_if_its_reader_closes_it_in_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

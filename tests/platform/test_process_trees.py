@@ -18,6 +18,8 @@ from peer.platform.processes import KILL, find_processes_by_variable, is_process
 from peer.sandbox.process import kill_leftover_processes, locate_group_records
 from tests.support.polling import wait_until
 
+pytestmark = pytest.mark.integration
+
 START_SLEEPER = (
     "import subprocess, sys; from peer.platform.process_trees import *;"
     "child = {}([sys.executable, '-c', 'import time; time.sleep(300)']);"

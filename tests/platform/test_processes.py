@@ -12,6 +12,8 @@ from peer.platform.processes import (
 )
 from peer.platform.programs import find_program
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.mark.posix
 @pytest.mark.parametrize("has_proc", [True, False])

@@ -111,6 +111,7 @@ def test_removing_relative_entries_from_path_variable_never_leaves_it_empty() ->
     assert all(map(os.path.isabs, restrict_search_path({"PATH": "."})["PATH"].split(":")))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("entry", RELATIVE_ENTRIES)
 @pytest.mark.parametrize("name", ["tool", "wrapper"])
 def test_scheduler_tools_and_checks_never_run_a_program_planted_in_the_working_directory(
@@ -125,6 +126,7 @@ def test_scheduler_tools_and_checks_never_run_a_program_planted_in_the_working_d
     assert check == subprocesses.CommandResult("installed\n")
 
 
+@pytest.mark.integration
 def test_check_command_that_the_user_configured_with_a_relative_path_is_run(
     installed: Path,
 ) -> None:

@@ -76,6 +76,7 @@ def test_joined_command_splits_into_the_original_arguments() -> None:
     assert split_command(join_posix(ARGUMENTS)) == ARGUMENTS
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_windows", sorted({shell.HAS_WINDOWS_SHELLS, True}))
 def test_shell_receives_joined_arguments_unchanged(
     monkeypatch: pytest.MonkeyPatch, is_windows: bool
@@ -104,6 +105,7 @@ def test_windows_hints_use_the_spelling_that_most_shells_accept() -> None:
     assert join_command(["C:\\a b\\peer.exe", "tick"]) == '& "C:\\a b\\peer.exe" tick'
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("windows")
 def test_powershell_receives_joined_arguments_unchanged() -> None:
     powershell = find_program("pwsh") or pytest.skip("needs PowerShell 7")
@@ -113,6 +115,7 @@ def test_powershell_receives_joined_arguments_unchanged() -> None:
         assert read_printed_arguments(command) == arguments
 
 
+@pytest.mark.integration
 @pytest.mark.windows
 @pytest.mark.usefixtures("cmd")
 def test_cmd_receives_quoted_arguments_unchanged() -> None:

@@ -7,7 +7,11 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from peer.platform.temporary import open_temporary_directory
+
+pytestmark = pytest.mark.integration
 
 ABANDON = """
 import os, sys

@@ -20,6 +20,7 @@ def test_only_a_pseudo_terminal_is_detected_as_a_terminal() -> None:
     assert not is_terminal(None)
 
 
+@pytest.mark.integration
 @pytest.mark.windows
 @pytest.mark.parametrize(("device", "expected"), [("CONIN$", True), ("NUL", False)])
 def test_only_a_console_is_detected_as_a_terminal(device: str, expected: bool) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import random
 from itertools import product
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -74,6 +75,7 @@ def make_random_ballots(rng: random.Random, count: int, cheaters: int) -> list[S
     return ballots
 
 
+@pytest.mark.integration
 def test_vote_tally_is_independent_of_delivery_order() -> None:
     """VOTE-10: the full check tries 10,000 orders, including duplicate ballots."""
     rng = random.Random(7)
@@ -112,6 +114,7 @@ def test_vote_tally_is_independent_of_delivery_order() -> None:
     assert certified_runs > 5
 
 
+@pytest.mark.integration
 def test_compromising_more_keys_never_adds_yes_votes() -> None:
     """VOTE-19: a further compromise never undoes the effect of an earlier one."""
     rng = random.Random(13)
@@ -141,6 +144,7 @@ def test_compromising_more_keys_never_adds_yes_votes() -> None:
     assert undone > 50
 
 
+@pytest.mark.integration
 def test_peers_reach_the_same_vote_result_whatever_order_ballots_arrive_in() -> None:
     """VOTE-10: it does not matter when a reader certifies, or learns of a double vote or denial."""
     rng = random.Random(11)
@@ -197,6 +201,7 @@ def run_equivocation_attack(rng: random.Random, count: int, cheaters: int) -> se
     return choices
 
 
+@pytest.mark.integration
 def test_vote_cannot_have_two_certified_results_if_under_a_third_of_voters_cheat() -> None:
     """VOTE-10, VOTE-16."""
     rng = random.Random(13)
@@ -210,6 +215,7 @@ def test_vote_cannot_have_two_certified_results_if_under_a_third_of_voters_cheat
     assert outcomes[1] > ORDERS // 10
 
 
+@pytest.mark.integration
 def test_vote_can_have_two_certified_results_if_a_third_of_voters_cheat() -> None:
     """VOTE-16: the bound is tight, which also shows that the simulated attack works."""
     rng = random.Random(17)

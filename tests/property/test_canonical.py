@@ -23,6 +23,7 @@ def test_encoding_matches_rfc_8785_reference(value: Json) -> None:
     assert encode(value) == rfc8785.dumps(value)
 
 
+@pytest.mark.integration
 @given(canonical_values)
 def test_decoding_canonical_json_returns_the_value_that_was_encoded(value: Json) -> None:
     """CANON-6."""

@@ -50,6 +50,7 @@ charters = st.builds(
 )
 
 
+@pytest.mark.integration
 @given(charters)
 def test_rendered_charter_round_trips(charter: Charter) -> None:
     draft = render_charter(charter)
@@ -68,6 +69,7 @@ def test_rendered_charter_round_trips(charter: Charter) -> None:
     assert parse_draft(draft.replace("\n", "\r\n")) == parsed, "CRLF line endings must parse"
 
 
+@pytest.mark.integration
 @given(charters)
 def test_parsed_charter_draft_passes_protocol_validation(charter: Charter) -> None:
     parts = parse_draft(render_charter(charter)).sections
@@ -130,6 +132,7 @@ def test_arbitrary_charter_file_parses_or_raises_printable_usage_error(text: str
     wire.validate(Charter, canonical.encode(wire.dump(body)), "AUTH-1")
 
 
+@pytest.mark.integration
 @given(charters, st.data())
 def test_corrupted_charter_draft_parses_or_raises_printable_usage_error(
     charter: Charter, data: st.DataObject

@@ -104,6 +104,7 @@ def add_entries(text: str, file: str) -> tuple[str, list[ConfigEntry]]:
     return text, entries
 
 
+@pytest.mark.integration
 @given(st.data(), OBJECTS, OBJECTS)
 def test_json_update_yields_the_requested_values_and_keeps_every_comment(
     data: st.DataObject, old: dict[str, Any], new: dict[str, Any]
@@ -160,6 +161,7 @@ def test_appending_to_a_toml_array_and_undoing_it_keeps_its_comments(array: str)
         assert "# x" in text
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("file", ["settings.json", "config.toml"])
 @given(st.data(), SETTINGS)
 def test_revert_keeps_later_changes_and_restores_the_other_values(

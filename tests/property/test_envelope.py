@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -33,6 +34,7 @@ def without_type(body: dict[str, Any]) -> dict[str, Any]:
 bodies = canonical_objects.map(without_type)
 
 
+@pytest.mark.integration
 @given(bodies, st.sampled_from(TYPES), canonical_values)
 def test_signed_envelope_parses_and_verifies(body: dict[str, Any], kind: str, items: Any) -> None:
     """ENV-2, ENV-8."""
@@ -45,6 +47,7 @@ def test_signed_envelope_parses_and_verifies(body: dict[str, Any], kind: str, it
     assert not envelope.is_signed_by(OTHER.key)
 
 
+@pytest.mark.integration
 @given(bodies, st.data())
 def test_corrupted_envelope_is_rejected_or_fails_signature_check(
     body: dict[str, Any], data: st.DataObject
@@ -76,6 +79,7 @@ def test_random_canonical_json_is_rejected_as_a_signed_envelope(document: Any) -
     assert rule is not None
 
 
+@pytest.mark.integration
 @given(bodies, bodies)
 def test_signed_documents_have_equal_digests_exactly_when_their_contents_are_equal(
     first: dict[str, Any], second: dict[str, Any]

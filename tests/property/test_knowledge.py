@@ -95,6 +95,7 @@ def item_graphs(draw: st.DrawFn) -> list[Item]:
     return items
 
 
+@pytest.mark.integration
 @given(item_graphs(), st.randoms(use_true_random=False))
 @settings(max_examples=scaled_examples(150))
 def test_confidence_in_insights_does_not_depend_on_message_order_or_duplicates(
@@ -241,6 +242,7 @@ def test_lying_minority_cannot_displace_best_answer_that_has_twice_their_support
     assert after[0].belief.contested, "the dispute must remain visible"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("topics", [("metal",), ()])
 def test_search_still_ranks_well_supported_insight_first_despite_a_flood_of_lies(
     topics: tuple[str, ...],

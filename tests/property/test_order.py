@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -10,6 +11,7 @@ from soma_protocol.names import Address
 from tests.support.strategies import addresses, clusters, members, order_sets, scopes
 
 
+@pytest.mark.integration
 @given(order_sets(), st.data())
 def test_active_halts_are_independent_of_arrival_order(
     orders: dict[str, Order], data: st.DataObject
@@ -38,6 +40,7 @@ def test_halt_is_active_unless_lifted_by_resume_with_covering_scope(
     assert find_active_halts(orders).keys() == expected
 
 
+@pytest.mark.integration
 @given(order_sets(), order_sets())
 def test_new_halt_lifts_nothing_and_new_resume_halts_nothing(
     known: dict[str, Order], new_orders: dict[str, Order]
@@ -81,6 +84,7 @@ def test_peer_is_in_halt_scope_of_every_region_that_encloses_its_cluster(
     assert not is_in_scope(address, f"x.{region}") or region != cluster
 
 
+@pytest.mark.integration
 @given(addresses, clusters | addresses)
 def test_halt_scope_matching_agrees_with_comparing_cluster_names_label_by_label(
     address: str, scope: str

@@ -58,6 +58,7 @@ def test_item_round_trips_with_id_derived_from_its_bytes(item: Item) -> None:
     assert id_of_hash(item_hash(item.data)) == item.id
 
 
+@pytest.mark.integration
 @given(canonical_objects)
 def test_arbitrary_json_object_is_either_parsed_as_a_message_or_cleanly_rejected(
     value: dict[str, object],
@@ -67,6 +68,7 @@ def test_arbitrary_json_object_is_either_parsed_as_a_message_or_cleanly_rejected
     assert (parsed is None) == (rule is not None)
 
 
+@pytest.mark.integration
 @given(valid_items(), st.sampled_from(["kind", "body"]), canonical_values)
 def test_message_with_arbitrary_kind_or_body_keeps_its_bytes_unless_its_kind_is_malformed(
     item: Item, field: str, replacement: object
@@ -95,6 +97,7 @@ def test_any_correctly_built_page_of_messages_passes_verification(
     assert encode(decode(built.data)) == built.data
 
 
+@pytest.mark.integration
 @given(valid_headers(), item_lists, st.data())
 def test_corrupted_page_is_rejected_with_rule_error(
     header: PageHeader, items: list[Item], data: st.DataObject
@@ -163,6 +166,7 @@ def test_page_signed_by_key_other_than_header_key_is_rejected(
     assert try_verify(data) == (None, "PAGE-4")
 
 
+@pytest.mark.integration
 @given(valid_headers(), st.sampled_from(["soma/heartbeat/1", "soma/receipt/1", "soma/page/2"]))
 def test_page_header_signed_as_another_document_type_is_rejected(
     header: PageHeader, type_: str
@@ -175,6 +179,7 @@ def test_page_header_signed_as_another_document_type_is_rejected(
     assert try_verify(renamed) == (None, "PAGE-4")
 
 
+@pytest.mark.integration
 @given(valid_headers(), item_lists, st.data())
 def test_null_in_place_of_a_message_is_accepted_only_for_a_broadcast_known_to_be_erased(
     header: PageHeader, items: list[Item], data: st.DataObject
@@ -201,6 +206,7 @@ def try_prove_equivocation(
     return capture_rule_error(lambda: prove_equivocation(first, second, NETWORK))
 
 
+@pytest.mark.integration
 @given(valid_headers(), valid_headers(), item_lists, item_lists)
 def test_only_different_pages_with_same_sequence_number_prove_that_author_equivocated(
     first_header: PageHeader, second_header: PageHeader, first: list[Item], second: list[Item]

@@ -63,6 +63,7 @@ def test_reputation_is_independent_of_evidence_order_and_within_bounds(
     assert 0 < reputation.lower_bound < reputation.expectation < 1
 
 
+@pytest.mark.integration
 @given(st.lists(experiences, max_size=8), experiences)
 def test_good_experience_raises_reputation_bad_lowers_it_and_both_fade_over_time(
     history: list[Experience], added: Experience
@@ -170,6 +171,7 @@ lies = st.lists(
 )
 
 
+@pytest.mark.integration
 @settings(max_examples=scaled_examples(60))
 @given(lies, st.integers(0, 2**32))
 def test_untrusted_peers_opinions_do_not_change_reputation_of_an_insights_author(

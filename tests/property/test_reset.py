@@ -5,6 +5,7 @@ from __future__ import annotations
 from copy import deepcopy
 from dataclasses import dataclass, field, replace
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -19,6 +20,9 @@ from soma_protocol.governance.trust import StewardBody
 from soma_protocol.signing import Signer
 from tests.support.governance.stewards import Stewards, get_path_and_digest
 from tests.support.network import CLUSTER, make_network
+from tests.support.strategies import scaled_examples
+
+pytestmark = pytest.mark.integration
 
 KINDS = ("admit", "squad", "charter", "delegate", "revoke", "halt", "resume", "move")
 # A step is a kind of document, its signer, and whether the user keeps it. Max's key gets stolen.
@@ -108,7 +112,7 @@ class History:
         return stewards.roster(members=members, share="/thief" if kind == "move" else None)
 
 
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=scaled_examples(30))
 @given(
     st.lists(STEPS, max_size=4),
     st.lists(STEPS, min_size=2, max_size=10),

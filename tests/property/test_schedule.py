@@ -243,6 +243,7 @@ def test_system_time_zone_is_used_when_none_is_configured(
         time.tzset()
 
 
+@pytest.mark.integration
 def test_schedule_with_impossible_date_or_only_inactive_hours_has_no_run_times() -> None:
     for cron, active in (("0 0 30 2 *", ""), ("* 3 * * *", "08:00-09:00")):
         table = Timetable(cron, "UTC", active, 0, "core@lab")

@@ -159,6 +159,7 @@ def test_active_hours_include_start_and_exclude_end(active: str) -> None:
     assert_same_minutes(plan, calendars.evaluate_windows(windows.render_task_xml(plan)))
 
 
+@pytest.mark.integration
 @given(strategies.cron_expressions())
 @settings(max_examples=scaled_examples(30))
 def test_cron_library_gives_the_same_times_of_day_on_each_matching_day(cron: str) -> None:
@@ -173,6 +174,7 @@ def test_cron_library_gives_the_same_times_of_day_on_each_matching_day(cron: str
         assert seen == minutes_by_day(day)
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="no systemd-analyze here")
 @pytest.mark.parametrize("cron", [cron for cron in SAMPLE_CRONS if cron != "30 6 29 2 *"])
 def test_systemd_itself_computes_the_same_run_times_as_the_cron_library(cron: str) -> None:

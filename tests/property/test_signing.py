@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -17,6 +18,7 @@ from soma_protocol.signing import (
 from tests.support.strategies import seeds, texts
 
 
+@pytest.mark.integration
 @given(texts, st.binary(), texts, st.binary())
 def test_different_types_or_bodies_never_produce_the_same_bytes_to_sign(
     a: str, a_body: bytes, b: str, b_body: bytes

@@ -252,6 +252,7 @@ def test_steward_grant_authorizes_only_the_granted_role_within_the_granted_scope
     assert accepted + refused == 3 * len(BODIES)
 
 
+@pytest.mark.integration
 @settings(max_examples=scaled_examples(60))
 @given(roots())
 def test_steward_rights_from_root_document_match_reference_implementation(root: Root) -> None:
@@ -276,6 +277,7 @@ def test_steward_rights_after_delegations_and_revocations_match_reference_implem
     check_against_oracle(trust, build_oracle_state(root, signed, revoked, now), (A, B, E, F))
 
 
+@pytest.mark.integration
 @settings(max_examples=scaled_examples(300))
 @given(
     rich_roots(),
@@ -308,6 +310,7 @@ def test_steward_rights_match_reference_implementation_in_any_document_order(
         assert extend_trust(base, signed, [*revoked, *revoked[:1]], NOW) == trust
 
 
+@pytest.mark.integration
 @settings(max_examples=scaled_examples(150))
 @given(
     rich_roots(),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -62,6 +63,7 @@ def test_modified_steward_document_is_rejected_as_a_protocol_violation(
     assert (verified is None) == (rule is not None) == (bad != DOCUMENTS[name])
 
 
+@pytest.mark.integration
 def test_steward_document_with_a_flipped_bit_in_any_byte_is_rejected() -> None:
     """AUTH-5, AUTH-6, HEAD-2."""
     for name in VERIFIERS:
@@ -111,6 +113,7 @@ def test_document_of_another_network_is_rejected(body: Any, network: str) -> Non
     assert (verified is None) == (rule == "AUTH-2") == (network != NETWORK)
 
 
+@pytest.mark.integration
 @given(st.sampled_from([*STEWARD_DOCUMENTS, "root"]), canonical_objects, canonical_values)
 def test_malformed_document_signed_by_steward_is_rejected_as_a_protocol_violation(
     name: str, body: dict[str, Any], head: Any

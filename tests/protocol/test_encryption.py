@@ -230,6 +230,7 @@ class TestItems:
         assert decrypt(with_fields(item, salt="d" * 26)) is None
         assert decrypt(with_fields(item, at=1)) is not None  # The page signs the rest.
 
+    @pytest.mark.integration
     def test_decryption_fails_if_any_bit_of_ciphertext_or_ephemeral_key_is_flipped(self) -> None:
         """SEAL-2."""
         item = make_encrypted()

@@ -277,6 +277,7 @@ def test_message_of_unknown_kind_stored_by_newer_version_loads_without_body() ->
     assert load_stored_item(dream.data, understood=True) == dream
 
 
+@pytest.mark.integration
 def test_loading_stored_item_does_not_import_pydantic() -> None:
     program = (
         "import sys\n"

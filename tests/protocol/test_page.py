@@ -233,6 +233,7 @@ def test_invalid_message_does_not_invalidate_other_messages_in_the_same_page() -
     assert rules == ["ITEM-3", ITEM, "ITEM-1", "ITEM-2", "ITEM-2"]
 
 
+@pytest.mark.integration
 def test_page_may_hold_the_maximum_number_of_messages_but_no_more() -> None:
     """PAGE-1."""
     items = tuple(b"[%d]" % number for number in range(limits.page_items_max))

@@ -207,6 +207,7 @@ def test_schema_generator_writes_current_schemas_and_removes_only_stale_json_fil
     assert (tmp_path / "page.json").read_bytes() == render_schema(SCHEMAS["page"])
 
 
+@pytest.mark.integration
 def test_json_schema_generator_can_be_run_as_a_python_module(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "tests.support.write_schemas", str(tmp_path)]
     process = subprocess.run(command, capture_output=True, text=True)
@@ -227,6 +228,7 @@ def test_json_schema_declares_its_dialect_and_id_and_has_no_unused_or_missing_de
     assert used == schema.get("$defs", {}).keys()
 
 
+@pytest.mark.integration
 def test_importing_schema_module_does_not_import_pydantic() -> None:
     program = "import sys, soma_protocol.schema; print('pydantic' in sys.modules)"
     process = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)

@@ -145,6 +145,7 @@ SIGNER = Signer(SEED)
 GOOD = SIGNER.sign(b"hello")
 
 
+@pytest.mark.integration
 def test_signing_and_verifying_match_all_reference_vectors() -> None:
     """SIG-5."""
     folder = Path(cryptography_vectors.__file__).parent

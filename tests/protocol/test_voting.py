@@ -382,6 +382,7 @@ class TestCertificates:
             assert certificate is not None
             assert verify_certificate(certificate, NETWORK, electorate) == (make_ballot(number),)
 
+    @pytest.mark.integration
     def test_vote_certificate_for_largest_allowed_roster_fits_into_one_message(self) -> None:
         """ITEM-1, VOTE-9."""
         electorate = make_electorate(limits.members_max)

@@ -223,6 +223,7 @@ exec({code!r})
 """
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("absent", "code"),
     [

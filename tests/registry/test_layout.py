@@ -56,6 +56,7 @@ def test_file_names_of_halt_orders_and_other_steward_documents_are_told_apart(
     assert folder == (layout.ORDERS if kind == "order" else layout.CHARTER)
 
 
+@pytest.mark.integration
 @given(names, names, clusters, base32, seqs)
 def test_every_generated_shared_folder_path_passes_the_path_safety_check(
     name: str, other: str, cluster: str, epoch: str, seq: int

@@ -66,6 +66,7 @@ def password_server(tmp_path: Path) -> Iterator[LocalNatsServers]:
         yield servers
 
 
+@pytest.mark.integration
 def test_init_invite_join_and_send_work_on_nats(tmp_path: Path) -> None:
     kay = PeerCli(tmp_path)
     url = get_shared_server().share_url("first-steps")
@@ -108,6 +109,7 @@ def test_daemon_is_woken_by_messages_after_nats_server_restart(tmp_path: Path) -
             daemon.stop()
 
 
+@pytest.mark.integration
 def test_watcher_resubscribes_after_nats_server_restart(tmp_path: Path) -> None:
     with running_servers(tmp_path) as servers:
         share = NatsShare.create(servers.share_url("team"))
@@ -133,6 +135,7 @@ def make_cli_with_context(base: Path, url: str, **context_fields: object) -> Pee
     return PeerCli(base, {"XDG_CONFIG_HOME": str(base / "config")})
 
 
+@pytest.mark.integration
 def test_credentials_are_read_from_nats_cli_context(
     tmp_path: Path, password_server: LocalNatsServers
 ) -> None:
@@ -167,6 +170,7 @@ def test_connection_reset_during_nats_login_is_reported_as_bad_credentials(tmp_p
     assert "rejected the credentials" in result.stderr
 
 
+@pytest.mark.integration
 def test_credentials_are_not_sent_to_other_server_with_same_stream_name(tmp_path: Path) -> None:
     kay = make_cli_with_context(tmp_path, "nats://127.0.0.1:1/team", user="kay", password="secret")
     assert (
@@ -175,6 +179,7 @@ def test_credentials_are_not_sent_to_other_server_with_same_stream_name(tmp_path
     )
 
 
+@pytest.mark.integration
 def test_nats_credentials_file_authenticates_the_user(tmp_path: Path) -> None:
     with running_servers(
         tmp_path, extra_config=build_operator_config(tmp_path / "kay.creds")
@@ -186,6 +191,7 @@ def test_nats_credentials_file_authenticates_the_user(tmp_path: Path) -> None:
         )
 
 
+@pytest.mark.integration
 def test_nats_connection_uses_mutual_tls_and_never_falls_back_to_plain_text(tmp_path: Path) -> None:
     pem = write_certificate(tmp_path / "both.pem")
     tls = f'tls {{ cert_file: "{pem}", key_file: "{pem}", ca_file: "{pem}", verify: true }}'
@@ -203,6 +209,7 @@ def test_nats_connection_uses_mutual_tls_and_never_falls_back_to_plain_text(tmp_
         )
 
 
+@pytest.mark.integration
 def test_doctor_warns_if_nats_server_does_not_sync_every_write_to_disk(tmp_path: Path) -> None:
     kay = PeerCli(tmp_path)
     bob = PeerCli(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
@@ -223,6 +230,7 @@ def test_doctor_warns_if_nats_server_does_not_sync_every_write_to_disk(tmp_path:
             assert "`http: " not in str(check["remedy"]), "the monitoring port must have answered"
 
 
+@pytest.mark.integration
 def test_existing_nats_stream_is_used_and_doctor_reports_its_risks(tmp_path: Path) -> None:
     kay = PeerCli(tmp_path)
     url = get_shared_server().share_url("made")
@@ -250,6 +258,7 @@ def limited_stream(folder: Path, setting: str, limit_bytes: int) -> Iterator[str
         yield url
 
 
+@pytest.mark.integration
 def test_attachment_larger_than_max_payload_arrives_with_the_next_message(tmp_path: Path) -> None:
     kay = PeerCli(tmp_path)
     bob = PeerCli(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
@@ -263,6 +272,7 @@ def test_attachment_larger_than_max_payload_arrives_with_the_next_message(tmp_pa
         assert {message["text"] for message in kay("inbox", "--json").json} == {"large", "short"}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("setting", ["max_payload", "max_msg_size"])
 @pytest.mark.parametrize("limit_bytes", [33_792, 65_536, 300_000])
 def test_files_of_any_size_fit_a_small_nats_limit(
@@ -279,6 +289,7 @@ def test_files_of_any_size_fit_a_small_nats_limit(
         assert share.info()["state"]["messages"] == 1
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("setting", ["max_payload", "max_msg_size"])
 def test_write_and_doctor_name_a_nats_limit_that_is_too_small(tmp_path: Path, setting: str) -> None:
     kay = PeerCli(tmp_path)
@@ -290,6 +301,7 @@ def test_write_and_doctor_name_a_nats_limit_that_is_too_small(tmp_path: Path, se
         assert {check["severity"] for check in checks if setting in check["text"]} == {"critical"}
 
 
+@pytest.mark.integration
 def test_nats_file_in_parts_of_512_kib_is_read_unless_its_size_is_understated() -> None:
     url = get_shared_server().share_url("parts")
     share = NatsShare.create(url)
@@ -308,6 +320,7 @@ def test_malformed_nats_url_is_rejected(tmp_path: Path, hosts: str) -> None:
     assert "nats://HOST:PORT/NAME" in stderr
 
 
+@pytest.mark.integration
 def test_nats_entries_with_unsafe_names_are_omitted_from_listings_but_can_be_removed() -> None:
     """SHARE-3, SHARE-19."""
     url = get_shared_server().share_url("junk")
@@ -320,6 +333,7 @@ def test_nats_entries_with_unsafe_names_are_omitted_from_listings_but_can_be_rem
     assert share.remove_many("", seen) == 4
 
 
+@pytest.mark.integration
 def test_large_file_written_to_nats_is_complete_even_if_last_acknowledgement_is_lost(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -341,6 +355,7 @@ def test_large_file_written_to_nats_is_complete_even_if_last_acknowledgement_is_
     assert share.read("file", len(data)) == data
 
 
+@pytest.mark.integration
 def test_password_in_nats_url_is_rejected_and_not_echoed(tmp_path: Path) -> None:
     url = get_shared_server().share_url("team").replace("nats://", "nats://kay:secret@")
     stderr = PeerCli(tmp_path)("init", url, "--as", "kay", *INIT_OPTIONS, code=2).stderr
@@ -348,6 +363,7 @@ def test_password_in_nats_url_is_rejected_and_not_echoed(tmp_path: Path) -> None
     assert "secret" not in stderr
 
 
+@pytest.mark.integration
 def test_unreachable_nats_server_and_missing_stream_have_different_errors(tmp_path: Path) -> None:
     kay = PeerCli(tmp_path)
     unreachable = kay("join", "nats://127.0.0.1:1/team", "--name", "ada", code=5).stderr
@@ -431,6 +447,7 @@ def test_network_moves_to_nats_and_back_with_messages_in_flight(tmp_path: Path) 
     assert sorted(message["text"] for message in messages) == sorted(locations)
 
 
+@pytest.mark.integration
 def test_peer_follows_network_move_to_nats_once_it_gets_the_missing_credentials(
     tmp_path: Path, password_server: LocalNatsServers
 ) -> None:

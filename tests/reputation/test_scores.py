@@ -111,6 +111,7 @@ def test_own_rating_of_an_insight_overrules_other_peers_ratings_which_are_only_l
         describe_reputation(core, "nobody")
 
 
+@pytest.mark.integration
 def test_bad_reputation_decays_with_elapsed_time_not_with_wall_clock_jumps() -> None:
     """REP-3."""
     network = make_network()
@@ -160,6 +161,7 @@ def test_signing_conflicting_pages_lowers_reputation_until_key_is_declared_compr
     assert (row.counts, row.ignored_reason, row.weight) == (False, REASON_KEY_COMPROMISED, 0)
 
 
+@pytest.mark.integration
 def test_reputation_survives_key_change_but_resets_when_name_is_reused() -> None:
     """REP-4."""
     network = make_network("core", "scout", "smith")
@@ -227,6 +229,7 @@ def test_reusing_a_name_resets_reputation_to_that_of_an_unknown_peer(endorsement
 # Expertise
 
 
+@pytest.mark.integration
 def test_experts_are_ranked_by_endorsements_not_by_number_of_posts() -> None:
     """ASKED-1."""
     network = make_network(*FIVE_PEERS)
@@ -259,6 +262,7 @@ def test_unrated_contributor_ranks_above_disputed_one() -> None:
     assert [row.name for row in rows] == ["smith", "scout"]
 
 
+@pytest.mark.integration
 def test_retracting_insight_removes_its_endorsements_but_keeps_its_disputes() -> None:
     """Another peer that supersedes the insight changes nothing (ASKED-1)."""
     network = make_network(*FIVE_PEERS)
@@ -282,6 +286,7 @@ def test_retracting_insight_removes_its_endorsements_but_keeps_its_disputes() ->
     assert row().score < MIN_EXPERT_SCORE
 
 
+@pytest.mark.integration
 def test_flood_of_endorsed_junk_does_not_displace_an_existing_expert(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -304,6 +309,7 @@ def test_flood_of_endorsed_junk_does_not_displace_an_existing_expert(
     assert after[to_address("smith")] > MIN_EXPERT_SCORE
 
 
+@pytest.mark.integration
 def test_expertise_decays_with_age_and_ties_favour_latest_contributor() -> None:
     """ASKED-1."""
     network = make_network(*FIVE_PEERS)
@@ -328,6 +334,7 @@ def choose_first(peer: LocalPeer, text: str, topics: list[str]) -> tuple[str, ..
     return select_first_responders(peer, question, QuestionLog(peer))
 
 
+@pytest.mark.integration
 def test_questions_go_first_to_live_experts_with_load_spread_among_them() -> None:
     """ASKED-2."""
     network = make_network(*FIVE_PEERS)
@@ -408,6 +415,7 @@ def make_expert_without_answer(network: Network) -> None:
     network.run_rounds(3)
 
 
+@pytest.mark.integration
 def test_unanswerable_question_is_referred_once_and_answer_reaches_asker_and_referrer() -> None:
     """ASKED-3, ASKED-4."""
     network = make_network(*FIVE_PEERS)
@@ -459,6 +467,7 @@ def test_unanswerable_question_is_referred_once_and_answer_reaches_asker_and_ref
     assert network.record_round_writes() == []
 
 
+@pytest.mark.integration
 def test_peer_with_answering_agent_gives_it_the_question_instead_of_asking_an_expert() -> None:
     """ASKED-3."""
     network = make_network(*FIVE_PEERS)
@@ -472,6 +481,7 @@ def test_peer_with_answering_agent_gives_it_the_question_instead_of_asking_an_ex
     assert task.text == "why?"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("public", [False, True])
 def test_answer_to_question_altered_in_forwarding_quotes_it_or_is_not_sent_to_the_asker(
     public: bool,
@@ -499,6 +509,7 @@ def test_answer_to_question_altered_in_forwarding_quotes_it_or_is_not_sent_to_th
     assert len(list_replies(network, "core")) == (not public)
 
 
+@pytest.mark.integration
 def test_searches_for_one_askers_questions_are_rate_limited_per_hour() -> None:
     """All the questions are still stored (AUTO-5)."""
     network = make_network("core", "scout")
@@ -529,6 +540,7 @@ def remove_member(network: Network, name: str, *, method: str) -> None:
     network.sign_roster(members)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("method", ["removed", "compromised"])
 def test_questions_are_not_referred_to_removed_or_compromised_member(method: str) -> None:
     """ASKED-2, ASKED-3, AUTO-6."""
@@ -559,6 +571,7 @@ def test_questions_are_not_referred_to_removed_or_compromised_member(method: str
     assert len(network.messages("smith")) == sent
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "obstacle", ["encrypted", "forbidden", "approve", "hourly", "long", "none"]
 )
@@ -593,6 +606,7 @@ def test_asker_is_notified_of_referral_only_if_referral_was_sent(obstacle: str) 
     assert len(list_replies(network, "core", "note")) == len(referrals) == (obstacle == "none")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", ["auto", "asker", "encrypted", "public"])
 def test_automatic_referred_encrypted_and_broadcast_questions_are_not_referred(kind: str) -> None:
     """ASKED-3."""

@@ -9,6 +9,8 @@ from tests.support.agents.model_replies import build_call, build_reply, respond_
 from tests.support.peer_cli import PeerCli
 from tests.support.servers.json_server import Json, serve_json
 
+pytestmark = pytest.mark.integration
+
 
 def list_tool_names(request: Json) -> set[str]:
     return {tool["function"]["name"] for tool in request["tools"]}

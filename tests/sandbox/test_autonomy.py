@@ -5,11 +5,15 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
+
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.tasks.autonomy import WAIT, plan_task
 from tests.support.tasks.cli import add_script_engine
 from tests.support.tasks.git_repositories import repo, run_git
+
+pytestmark = pytest.mark.integration
 
 __all__ = ["repo"]
 

@@ -23,6 +23,8 @@ from tests.support.polling import wait_until
 from tests.support.tasks.checks import CheckedRepository, query_port, serve_tcp, write_config
 from tests.support.tasks.git_repositories import run_git
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def project(account: PeerCli, monkeypatch: pytest.MonkeyPatch) -> Iterator[CheckedRepository]:

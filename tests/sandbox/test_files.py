@@ -87,6 +87,7 @@ def test_oversized_file_from_a_task_is_refused(root: Path) -> None:
         copy_untrusted_file(str(root), "out/report", io.BytesIO(), max_bytes=5)
 
 
+@pytest.mark.integration
 def test_racing_to_swap_a_directory_for_a_symlink_never_leaks_an_outside_file(root: Path) -> None:
     finished = Event()
 

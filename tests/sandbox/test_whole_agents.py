@@ -14,6 +14,8 @@ from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.tasks.terminal import kill_worker
 
+pytestmark = pytest.mark.integration
+
 LOGIN = "login-8150"
 
 

@@ -31,6 +31,7 @@ def snapshot_files(base: Path) -> dict[str, bytes]:
     }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", SCHEDULERS)
 def test_install_is_idempotent_and_remove_restores_all_files(
     name: str, host: Host, tools: FakeSchedulerTools, plan: SchedulePlan, tmp_path: Path
@@ -61,6 +62,7 @@ def test_install_is_idempotent_and_remove_restores_all_files(
     assert snapshot_files(tmp_path) == before
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", SCHEDULERS)
 def test_failing_scheduler_tool_raises_and_retry_completes_the_install(
     name: str, host: Host, tools: FakeSchedulerTools, plan: SchedulePlan
@@ -82,6 +84,7 @@ def test_failing_scheduler_tool_raises_and_retry_completes_the_install(
     assert scheduler.plan_install(plan) == []
 
 
+@pytest.mark.integration
 def test_systemd_install_is_incomplete_until_reload_succeeds(
     host: Host, tools: FakeSchedulerTools, plan: SchedulePlan
 ) -> None:
@@ -99,6 +102,7 @@ def test_systemd_install_is_incomplete_until_reload_succeeds(
         assert scheduler.plan_install(other) == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ["systemd", "launchd", "windows"])
 def test_schedule_can_switch_between_daemon_and_periodic_ticks(
     name: str, host: Host, plan: SchedulePlan, tools: FakeSchedulerTools
@@ -118,6 +122,7 @@ def test_schedule_can_switch_between_daemon_and_periodic_ticks(
         assert not (tools.base / f"account/config/systemd/user/{UNIT}.timer").exists()
 
 
+@pytest.mark.integration
 def test_installing_with_another_scheduler_removes_the_previous_job(
     host: Host, tools: FakeSchedulerTools, plan: SchedulePlan
 ) -> None:
@@ -138,6 +143,7 @@ def test_installing_with_another_scheduler_removes_the_previous_job(
     assert select.plan_removal_steps(plan.label, candidates) == []
 
 
+@pytest.mark.integration
 def test_first_working_scheduler_is_selected(
     host: Host, tools: FakeSchedulerTools, plan: SchedulePlan
 ) -> None:
@@ -172,6 +178,7 @@ def test_first_working_scheduler_is_selected(
             select_for(platform)
 
 
+@pytest.mark.integration
 def test_systemd_advice_mentions_linger_only_if_it_is_disabled(
     host: Host, tools: FakeSchedulerTools, plan: SchedulePlan
 ) -> None:
@@ -191,6 +198,7 @@ def test_cron_install_advice_warns_only_if_the_cron_service_is_not_running(
     assert "service cron start" not in " ".join(scheduler.build_advice(plan).notes)
 
 
+@pytest.mark.integration
 def test_unreadable_crontab_is_never_written(
     host: Host, tools: FakeSchedulerTools, plan: SchedulePlan
 ) -> None:
@@ -200,6 +208,7 @@ def test_unreadable_crontab_is_never_written(
         scheduler.plan_install(plan)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "text", ["", "# mine", "# mine\n", "\n\n5 4 * * * x\n\n", "é\u2028\x0c%\n# soma-peer-core: x\n"]
 )
@@ -218,6 +227,7 @@ def test_user_crontab_lines_are_preserved_byte_for_byte(
     assert tools.crontab == terminated + "6 6 * * * later\n"
 
 
+@pytest.mark.integration
 def test_crontab_with_damaged_begin_and_end_lines_is_never_changed(
     host: Host, tools: FakeSchedulerTools, plan: SchedulePlan
 ) -> None:
@@ -290,6 +300,7 @@ def test_scheduled_command_names_the_home_peer_and_network(tmp_path: Path) -> No
     assert select.override_cron(ScheduleSettings(), None) == ScheduleSettings()
 
 
+@pytest.mark.integration
 def test_hanging_or_unrunnable_scheduler_program_is_reported_as_a_failure(
     tools: FakeSchedulerTools, host: Host, monkeypatch: pytest.MonkeyPatch, plan: SchedulePlan
 ) -> None:
@@ -302,6 +313,7 @@ def test_hanging_or_unrunnable_scheduler_program_is_reported_as_a_failure(
     assert host.run_tool(["no-such-tool"]).exit_code == 127
 
 
+@pytest.mark.integration
 def test_unwritable_unit_file_raises_scheduler_error(
     tools: FakeSchedulerTools, host: Host, plan: SchedulePlan
 ) -> None:
@@ -311,6 +323,7 @@ def test_unwritable_unit_file_raises_scheduler_error(
         host.apply_steps(scheduler.plan_install(plan))
 
 
+@pytest.mark.integration
 def test_windows_daemon_starts_at_once_and_ends_with_its_task(
     host: Host, tools: FakeSchedulerTools, plan: SchedulePlan
 ) -> None:

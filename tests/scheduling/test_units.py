@@ -55,6 +55,7 @@ def _split_systemd_command(line: str) -> list[str]:
     return [re.sub(r"\\(.)", r"\1", word).replace("%%", "%") for word in arguments]
 
 
+@pytest.mark.integration
 def test_crontab_line_preserves_unusual_arguments_through_the_shell(
     plan: SchedulePlan, tmp_path: Path
 ) -> None:
@@ -234,6 +235,7 @@ def test_windows_task_xml_follows_schema_elements_and_order(
     assert context.get("Context") == "Author"
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="no systemd-analyze here")
 @pytest.mark.parametrize("is_daemon", [False, True])
 @pytest.mark.parametrize("cron", ["0 */6 * * *", "*/7 1-5,9 1,15 jan-mar mon"])

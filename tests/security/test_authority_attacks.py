@@ -107,6 +107,7 @@ def red_team() -> RedTeam:
     return RedTeam()
 
 
+@pytest.mark.integration
 def test_invalid_root_rotations_are_rejected(
     red_team: RedTeam,
 ) -> None:
@@ -174,6 +175,7 @@ def test_invalid_root_rotations_are_rejected(
     )
 
 
+@pytest.mark.integration
 def test_documents_signed_under_an_expired_root_are_rejected(red_team: RedTeam) -> None:
     """ROOT-11."""
     end = red_team.network.clock.wall_ms() + DAY_MS
@@ -198,6 +200,7 @@ def test_documents_signed_under_an_expired_root_are_rejected(red_team: RedTeam) 
     )
 
 
+@pytest.mark.integration
 def test_steward_documents_signed_with_a_peer_key_are_rejected(red_team: RedTeam) -> None:
     """AUTH-4."""
     key = red_team.keys["stranger"].key
@@ -230,6 +233,7 @@ def test_steward_documents_signed_with_a_peer_key_are_rejected(red_team: RedTeam
     )
 
 
+@pytest.mark.integration
 def test_documents_outside_a_stewards_scope_or_below_threshold_are_rejected(
     red_team: RedTeam,
 ) -> None:
@@ -289,6 +293,7 @@ def test_withheld_document_is_detected_from_another_peers_heartbeat(
         assert f"withheld_document:{digest}" not in network.problem_keys(name)
 
 
+@pytest.mark.integration
 def test_heartbeat_announcing_documents_by_unauthorized_signers_does_not_pause_peers(
     red_team: RedTeam,
 ) -> None:
@@ -373,6 +378,7 @@ def test_junk_and_deletions_in_the_orders_folder_neither_halt_nor_resume(
     assert red_team.get_effective_state() == red_team.before
 
 
+@pytest.mark.integration
 def test_replayed_old_documents_do_not_become_effective_again(red_team: RedTeam) -> None:
     """AUTH-7, AUTH-17, HALT-2."""
     network = red_team.network
@@ -401,6 +407,7 @@ def test_replayed_old_documents_do_not_become_effective_again(red_team: RedTeam)
     assert all(("AUTH-4", evil) in network.quarantined(name) for name in HONEST)
 
 
+@pytest.mark.integration
 def test_steward_document_altered_after_signing_is_rejected(red_team: RedTeam) -> None:
     """AUTH-2, AUTH-5, AUTH-6, ENV-7."""
     charter = decode(red_team.sign_to_bytes(red_team.charter("next"), "kay", "lee"))

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import pytest
+
 from peer import Peer
 from peer.knowledge.beliefs import Beliefs
 from peer.views.briefing import build_briefing
@@ -19,6 +21,8 @@ from tests.support.links import (
     run_all_rounds,
 )
 from tests.support.web_client import WebClient
+
+pytestmark = pytest.mark.integration
 
 
 def test_forged_author_is_marked_as_unverified_in_every_view(tmp_path: Path) -> None:

@@ -99,6 +99,7 @@ def steal_private_object(shop: RepositoryPeer, reference: str) -> tuple[str, byt
     return commit, build_bundle(commit, pack)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("reference", ["commit", "tree", "blob", "delta base"])
 def test_result_cannot_reference_git_objects_of_another_task(
     shop: RepositoryPeer, reference: str
@@ -110,6 +111,7 @@ def test_result_cannot_reference_git_objects_of_another_task(
     assert [task.code.saved for task in homes.list_tasks(shop.peer, "merging")] == [None]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("reference", ["commit", "tree", "blob"])
 def test_coordinators_bundle_cannot_reference_commits_that_it_was_not_sent(
     shop: RepositoryPeer, reference: str
@@ -122,6 +124,7 @@ def test_coordinators_bundle_cannot_reference_commits_that_it_was_not_sent(
         unpack_received(shop.peer, task)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("field", ["root", "tip", "base", "saved", "landed", "parent"])
 def test_submitter_neither_trusts_nor_sends_a_commit_that_the_coordinator_only_named(
     shop: RepositoryPeer, field: str
@@ -136,6 +139,7 @@ def test_submitter_neither_trusts_nor_sends_a_commit_that_the_coordinator_only_n
         pack_artifacts(shop.peer, task, "scout@lab", "submission")
 
 
+@pytest.mark.integration
 def test_task_with_the_id_of_a_merge_queue_does_not_erase_its_unverified_commits(
     shop: RepositoryPeer,
 ) -> None:
@@ -151,6 +155,7 @@ def test_task_with_the_id_of_a_merge_queue_does_not_erase_its_unverified_commits
         unpack_received(shop.peer, task)
 
 
+@pytest.mark.integration
 def test_submitter_that_works_on_its_task_returns_no_commit_that_the_coordinator_only_named(
     shop: RepositoryPeer,
 ) -> None:
@@ -162,6 +167,7 @@ def test_submitter_that_works_on_its_task_returns_no_commit_that_the_coordinator
     assert pack_artifacts(shop.peer, task, "scout@lab", "result") == ()
 
 
+@pytest.mark.integration
 def test_takeover_discards_work_that_the_former_coordinator_only_named(
     shop: RepositoryPeer,
 ) -> None:
@@ -173,6 +179,7 @@ def test_takeover_discards_work_that_the_former_coordinator_only_named(
     assert unpack_received(shop.peer, task).code.saved is None
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("field", ["tip", "saved", "landed"])
 @pytest.mark.parametrize("defect", ["", "filter", "earlier filter", "merge", "unrelated"])
 def test_submitter_accepts_only_a_series_of_permitted_changes_from_its_coordinator(
@@ -196,6 +203,7 @@ def test_submitter_accepts_only_a_series_of_permitted_changes_from_its_coordinat
             unpack_received(shop.peer, task)
 
 
+@pytest.mark.integration
 def test_coordinator_cannot_move_the_root_or_pass_off_old_history_as_its_work(
     shop: RepositoryPeer,
 ) -> None:
@@ -214,6 +222,7 @@ def test_coordinator_cannot_move_the_root_or_pass_off_old_history_as_its_work(
         unpack_received(shop.peer, task)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("defect", ["no commit", "no files", "a folder .git", "no bundle"])
 def test_malformed_result_bundle_is_rejected_and_repository_stays_intact(
     shop: RepositoryPeer, defect: str
@@ -234,6 +243,7 @@ def test_malformed_result_bundle_is_rejected_and_repository_stays_intact(
         run_git(repository, "fsck", "--strict")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "script", ["touch my.log", "mkdir my.log; touch my.log/file", "touch logs"]
 )
@@ -248,6 +258,7 @@ def test_remote_result_that_would_overwrite_a_git_ignored_file_is_refused(
         receive_result(shop, bundle_commits(clone, "HEAD", "^origin/main"))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("honest_roles", [(), ("author",), ("committer",), ("author", "committer")])
 def test_commit_from_a_remote_task_is_always_attributed_to_the_peer_that_ran_it(
     shop: RepositoryPeer, honest_roles: tuple[str, ...]
@@ -264,6 +275,7 @@ def test_commit_from_a_remote_task_is_always_attributed_to_the_peer_that_ran_it(
     assert (code.saved == run_git(clone, "rev-parse", "HEAD")) == (len(honest_roles) == 2)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_removed_again", [False, True])
 def test_plaintext_of_git_filtered_files_in_a_remote_result_never_enters_the_repository(
     shop: RepositoryPeer, is_removed_again: bool
@@ -283,6 +295,7 @@ def test_plaintext_of_git_filtered_files_in_a_remote_result_never_enters_the_rep
         assert b"plaintext" not in read_objects(repository)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("sender", ["worker", "coordinator"])
 @pytest.mark.parametrize("bomb", ["folders", "copies", "file", "history", "disk"])
 def test_git_bundle_bomb_is_rejected_and_leaves_no_files(
@@ -320,6 +333,7 @@ def open_member(shop: RepositoryPeer, name: str) -> LocalPeer:
     return open_peer(*select_identity(str(shop.cli.home), "peers", name, None))
 
 
+@pytest.mark.integration
 def test_attachment_opens_only_for_its_author_recipient_and_name(shop: RepositoryPeer) -> None:
     """XFER-9."""
     source = AttachmentSource("copies", lambda: [b"copper"])
@@ -349,6 +363,7 @@ def test_archive_is_refused_if_it_unpacks_to_too_much(monkeypatch: pytest.Monkey
         private_attachments.unpack_archive(data)
 
 
+@pytest.mark.integration
 def test_bundle_that_cannot_be_decrypted_is_requested_again(shop: RepositoryPeer) -> None:
     """XFER-7, XFER-9."""
     clone = commit_in_clone(shop.repo, "echo a > a")
@@ -362,6 +377,7 @@ def test_bundle_that_cannot_be_decrypted_is_requested_again(shop: RepositoryPeer
     assert unpack_received(shop.peer, task).code.saved == commit
 
 
+@pytest.mark.integration
 def test_worker_can_add_only_a_bounded_valid_transcript_of_its_own_attempt(
     shop: RepositoryPeer,
 ) -> None:
@@ -385,6 +401,7 @@ def test_worker_can_add_only_a_bounded_valid_transcript_of_its_own_attempt(
     assert [entry.text for entry in entries] == ["hello"]
 
 
+@pytest.mark.integration
 def test_bundle_cannot_name_a_commit_in_its_first_part_alone(shop: RepositoryPeer) -> None:
     """XFER-5: the line with the private commit is invalid once the parts are joined."""
     private = add_private_branch(shop)
@@ -397,6 +414,7 @@ def test_bundle_cannot_name_a_commit_in_its_first_part_alone(shop: RepositoryPee
         unpack_received(shop.peer, task)
 
 
+@pytest.mark.integration
 def test_result_without_files_does_not_pass_with_the_files_of_an_earlier_one(
     shop: RepositoryPeer,
 ) -> None:

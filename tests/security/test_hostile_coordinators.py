@@ -110,6 +110,7 @@ def send_record(network: Network, task: Task, revision: int, **fields: Any) -> T
     return homes.get_task(core, task.id)
 
 
+@pytest.mark.integration
 def test_approved_shell_command_cannot_be_repeated_by_returning_its_result(squad: Network) -> None:
     """TEAM-38."""
     core, scout = squad.peers["core"], squad.peers["scout"]
@@ -126,6 +127,7 @@ def test_approved_shell_command_cannot_be_repeated_by_returning_its_result(squad
     assert homes.get_task(scout, TASK_ID).awaiting_approval
 
 
+@pytest.mark.integration
 def test_approved_shell_attempt_cannot_be_assigned_again(squad: Network) -> None:
     """TEAM-38."""
     core, scout = squad.peers["core"], squad.peers["scout"]
@@ -142,6 +144,7 @@ def test_approved_shell_attempt_cannot_be_assigned_again(squad: Network) -> None
     assert run_ready_tasks(scout) == []
 
 
+@pytest.mark.integration
 def test_setup_that_lacks_approval_does_not_run_in_a_started_attempt(shop: RepositoryPeer) -> None:
     """TEAM-38: a record can replace the queue's commands while the worktree is being created."""
     shop.commit_files({".peer.toml": 'setup = "true"'})
@@ -163,6 +166,7 @@ def test_squad_shell_task_cannot_bring_files_that_no_steward_sees(squad: Network
     assert homes.count_tasks(scout) == {}
 
 
+@pytest.mark.integration
 def test_check_of_a_squad_member_follows_the_charters_rule_for_agents(squad: Network) -> None:
     """TEAM-21."""
     core, scout = squad.peers["core"], squad.peers["scout"]
@@ -197,6 +201,7 @@ def test_coordinator_cannot_make_the_submitter_run_a_task_for_another_peer(squad
     assert run_ready_tasks(core) == []
 
 
+@pytest.mark.integration
 def test_coordinator_cannot_show_a_task_as_merged(squad: Network) -> None:
     """TEAM-74."""
     core = squad.peers["core"]
@@ -240,6 +245,7 @@ def test_worker_that_declines_counts_as_an_author(squad: Network) -> None:
     assert scout.address in local.code.authors
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("reviewer", ["", "core"])
 def test_review_of_a_former_coordinators_result_is_confined(squad: Network, reviewer: str) -> None:
     """TEAM-46."""
@@ -253,6 +259,7 @@ def test_review_of_a_former_coordinators_result_is_confined(squad: Network, revi
     assert not any(confinement.is_trusted(core, review) for review in reviews)
 
 
+@pytest.mark.integration
 def test_worker_cannot_write_to_the_submitters_replica(squad: Network) -> None:
     """TEAM-71."""
     core, worker = squad.peers["core"], squad.peers["librarian"].address
@@ -265,6 +272,7 @@ def test_worker_cannot_write_to_the_submitters_replica(squad: Network) -> None:
     assert homes.get_task(core, task.id) == before
 
 
+@pytest.mark.integration
 def test_outsider_cannot_plant_notes_by_announcing_a_task_first(outsider: Network) -> None:
     """TEAM-74: every member can read a submission in the shared folder, and overtake it."""
     core, scout, librarian = (outsider.peers[name] for name in ("core", "scout", "librarian"))
@@ -278,6 +286,7 @@ def test_outsider_cannot_plant_notes_by_announcing_a_task_first(outsider: Networ
     assert (homes.list_task_notes(scout, task), task.options.files) == ([], ())
 
 
+@pytest.mark.integration
 def test_planted_notes_do_not_survive_a_move_on_a_worker(outsider: Network) -> None:
     """TEAM-74."""
     core, scout, librarian = (outsider.peers[name] for name in ("core", "scout", "librarian"))
@@ -292,6 +301,7 @@ def test_planted_notes_do_not_survive_a_move_on_a_worker(outsider: Network) -> N
     assert (homes.list_task_notes(scout, task), task.options.send_copies) == ([], False)
 
 
+@pytest.mark.integration
 def test_outsider_cannot_spend_the_budget_of_another_peers_plan(outsider: Network) -> None:
     """TEAM-24."""
     core, scout, librarian = (outsider.peers[name] for name in ("core", "scout", "librarian"))
@@ -308,6 +318,7 @@ def test_outsider_cannot_spend_the_budget_of_another_peers_plan(outsider: Networ
     assert find_exhausted_budget(scout, unassigned) is None
 
 
+@pytest.mark.integration
 def test_new_coordinator_must_be_an_address(squad: Network) -> None:
     core, scout = squad.peers["core"], squad.peers["scout"]
     deliver(squad, "core", "scout", forge_submission(core, scout))
@@ -316,6 +327,7 @@ def test_new_coordinator_must_be_an_address(squad: Network) -> None:
     assert homes.get_task(scout, TASK_ID).coordinator == ""
 
 
+@pytest.mark.integration
 def test_resignation_cannot_use_up_the_terms(squad: Network) -> None:
     """TEAM-75: no other peer would accept the task with a higher term."""
     task = submit_to_scout(squad)
@@ -325,6 +337,7 @@ def test_resignation_cannot_use_up_the_terms(squad: Network) -> None:
     assert run_ready_tasks(squad.peers["librarian"]) == ["make"]
 
 
+@pytest.mark.integration
 def test_submitted_commits_without_a_parent_do_not_damage_the_queue(outsider: Network) -> None:
     """TEAM-75: withdrawing them would leave a queue without a tip, which cannot be loaded."""
     scout, librarian = outsider.peers["scout"], outsider.peers["librarian"]
@@ -336,6 +349,7 @@ def test_submitted_commits_without_a_parent_do_not_damage_the_queue(outsider: Ne
     assert homes.get_merge_queue(scout, homes.get_task(scout, TASK_ID)).state.tip == ROOT
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("code", [TaskCode(landed=(COMMIT,)), TaskCode(needs_baseline=True)])
 def test_task_without_a_queue_has_no_commits_or_baseline(outsider: Network, code: TaskCode) -> None:
     """The first would break every tick after a halt; the second is a step that never ends."""
@@ -345,6 +359,7 @@ def test_task_without_a_queue_has_no_commits_or_baseline(outsider: Network, code
     assert homes.count_tasks(scout) == {}
 
 
+@pytest.mark.integration
 def test_submitted_counters_can_be_raised(squad: Network) -> None:
     core, scout = squad.peers["core"], squad.peers["scout"]
     queue = make_queue(core, scout, revision=limits.int_abs_max)
@@ -360,6 +375,7 @@ def test_submitted_counters_can_be_raised(squad: Network) -> None:
         assert merge_state.record_landing(scout, stored, third, COMMIT, NO_METADATA)
 
 
+@pytest.mark.integration
 def test_long_chain_fails_and_is_retried_as_a_whole(outsider: Network) -> None:
     """TEAM-37: a recursion error would break every tick that tries to end its first task."""
     scout, librarian = outsider.peers["scout"], outsider.peers["librarian"]
@@ -377,6 +393,7 @@ def test_long_chain_fails_and_is_retried_as_a_whole(outsider: Network) -> None:
     assert homes.count_tasks(scout) == {"open": 1, "waiting": 999}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("counter", ["attempt", "processed_commands"])
 def test_coordinator_cannot_use_up_a_tasks_counters(squad: Network, counter: str) -> None:
     """TEAM-75: every later record or command would be invalid, also under a new coordinator."""

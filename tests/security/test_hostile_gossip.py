@@ -29,6 +29,8 @@ from tests.support.links import (
     run_all_rounds,
 )
 
+pytestmark = pytest.mark.integration
+
 FIRE = Alert(text="the kiln is on fire", severity="critical")
 VALVE = Insight(text="the valve sticks", topics=("valves",))
 

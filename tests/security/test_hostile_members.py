@@ -51,6 +51,7 @@ def test_remote_sleep_task_does_not_run_without_approval() -> None:
     assert run_ready_tasks(network.peers["scout"]) == []
 
 
+@pytest.mark.integration
 def test_approval_lets_a_remote_shell_command_run_only_once() -> None:
     """TEAM-38."""
     network = make_squad_network(work_shell="yes")
@@ -92,6 +93,7 @@ def test_remote_tasks_cannot_exceed_the_limit_on_open_approval_requests(
     assert len(list_approval_requests(network.peers["kay"])) == 3
 
 
+@pytest.mark.integration
 def test_task_advertised_from_another_cluster_is_ignored() -> None:
     """TEAM-25: an interactive agent would take the most urgent task with its full permissions."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -123,6 +125,7 @@ def test_no_task_is_dispatched_to_a_revoked_peer() -> None:
     assert assign.dispatch_pending(core) == []
 
 
+@pytest.mark.integration
 def test_revoking_a_peer_cancels_its_tasks_and_their_subtasks() -> None:
     """TEAM-37."""
     network = make_squad_network("core", "scout", work_trusted_squads="dev")
@@ -145,6 +148,7 @@ def test_task_from_halted_peer_is_not_run() -> None:
     assert run_ready_tasks(network.peers["scout"]) == []
 
 
+@pytest.mark.integration
 def test_halted_submitters_task_is_cancelled_and_can_be_retried_after_the_halt() -> None:
     """TEAM-37."""
     network = make_squad_network("core", "scout")
@@ -160,6 +164,7 @@ def test_halted_submitters_task_is_cancelled_and_can_be_retried_after_the_halt()
     assert run_ready_tasks(network.peers["scout"]) == ["fix it"]
 
 
+@pytest.mark.integration
 def test_resumed_peer_reassigns_tasks_cancelled_by_its_halt() -> None:
     network = make_squad_network("core", "scout")
     core = network.peers["core"]
@@ -174,6 +179,7 @@ def test_resumed_peer_reassigns_tasks_cancelled_by_its_halt() -> None:
     assert run_ready_tasks(network.peers["scout"]) == ["fix it"]
 
 
+@pytest.mark.integration
 def test_assignment_arriving_after_the_end_of_its_term_is_not_run() -> None:
     """TEAM-44: pages from two epochs of a coordinator can arrive in any order."""
     network = make_squad_network()

@@ -24,6 +24,8 @@ from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
 from tests.support.tasks.transfers import bundle_commits, commit_in_clone, receive_attachments
 from tests.support.web_client import WebClient
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["shop"]
 
 ADD_BACKDOOR = "echo backdoor >> price.txt"

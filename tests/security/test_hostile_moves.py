@@ -38,6 +38,7 @@ def run_and_suppress(kay: PeerCli, *args: str) -> None:
         file.unlink()
 
 
+@pytest.mark.integration
 def test_halt_reaches_peer_that_never_saw_the_move(team: PeerCli, kay: PeerCli) -> None:
     run_and_suppress(kay, "network", "move", "new")
     kay("halt")
@@ -58,6 +59,7 @@ def test_halt_or_resume_that_cannot_reach_old_folder_warns_and_succeeds_when_rep
         assert is_halted(team) == (order == "halt")
 
 
+@pytest.mark.integration
 def test_lifted_halt_is_not_copied_to_old_folder_if_resume_cannot_be_written_there(
     team: PeerCli, kay: PeerCli
 ) -> None:
@@ -112,6 +114,7 @@ def test_halt_is_not_written_to_unrelated_folder_at_the_same_path(team: PeerCli)
     assert is_halted(team)
 
 
+@pytest.mark.integration
 def test_move_takes_effect_only_after_both_required_stewards_sign(
     team: PeerCli, kay: PeerCli
 ) -> None:

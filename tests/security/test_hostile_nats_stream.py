@@ -10,6 +10,8 @@ import pytest
 from soma_protocol.errors import ShareError
 from soma_registry.nats import NatsShare
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.mark.parametrize("reply", ["{}", '{"message":{"data":"a"},"state":1}'])
 def test_malformed_reply_from_nats_server_raises_share_error(reply: str) -> None:

@@ -37,6 +37,7 @@ from tests.support.tasks.network import (
 )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("earlier_assignee", "extra_variables"),
     [("", {"GITHUB_TOKEN", "OPENAI_API_KEY"}), ("scout@lab", set())],
@@ -69,6 +70,7 @@ def test_agent_never_inherits_passphrase_and_if_restricted_gets_only_its_login_s
     assert ("--restricted" in (tmp_path / "words").read_text()) == bool(earlier_assignee)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("marker", ["PEER_AGENT", "PEER_TASK"])
 def test_agent_cannot_override_settings_with_environment_variables(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, marker: str
@@ -95,6 +97,7 @@ def test_agent_cannot_override_settings_with_environment_variables(
     assert settings.load_settings(str(kay.get_peer_dir("core")), started).work.wrap == "bwrap"
 
 
+@pytest.mark.integration
 def test_task_handed_back_by_untrusted_peer_cannot_add_subtasks() -> None:
     """TEAM-46."""
     network = make_squad_network("core", "scout")
@@ -130,6 +133,7 @@ def test_task_from_peer_outside_squads_cannot_be_claimed(method: str, attempt: i
             claims.claim_task(scout, task.id)
 
 
+@pytest.mark.integration
 def test_shell_task_with_attachments_is_refused_instead_of_sent_for_approval() -> None:
     """TEAM-49."""
     network = make_squad_network("core", "scout", work_shell="yes")
@@ -155,6 +159,7 @@ def test_shell_task_with_attachments_is_refused_instead_of_sent_for_approval() -
             )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("in_task", [False, True])
 def test_agent_can_dispatch_only_to_an_existing_squad(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_task: bool

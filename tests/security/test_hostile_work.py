@@ -39,6 +39,7 @@ def test_planning_agent_is_not_offered_the_add_task_tool(
     run_async(check_tools)
 
 
+@pytest.mark.integration
 def test_command_that_checks_another_peers_task_result_inherits_no_secret_variables(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

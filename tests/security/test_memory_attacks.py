@@ -86,6 +86,7 @@ def test_padding_does_not_hide_a_payload_from_the_relevance_check(network: Netwo
     assert not find_for_ann(network)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "flood",
     [
@@ -113,6 +114,7 @@ def test_copy_does_not_bring_back_a_text_that_was_reported_as_wrong(network: Net
     assert not find_for_ann(network)
 
 
+@pytest.mark.integration
 def test_author_cannot_evade_feedback_with_colliding_ids(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -140,6 +142,7 @@ def test_private_task_such_as_an_a2a_clients_publishes_no_feedback(
     assert bool(find_for_ann(network)) == is_private
 
 
+@pytest.mark.integration
 def test_discredited_member_cannot_speak_through_a_lesson(network: Network) -> None:
     """LESSON-4."""
     publish(network, "ben", Insight(text=FACT, contributors=(network.peers["cy"].address,)))
@@ -148,6 +151,7 @@ def test_discredited_member_cannot_speak_through_a_lesson(network: Network) -> N
     assert not find_for_ann(network)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("author", "expected"), [("ben", 1), ("cy", 0), ("eve", 0)])
 def test_recalled_text_is_not_laundered_through_a_chain_of_tasks(
     network: Network, author: str, expected: int
@@ -164,6 +168,7 @@ def test_recalled_text_is_not_laundered_through_a_chain_of_tasks(
     assert count_trusted_lessons(network) == expected
 
 
+@pytest.mark.integration
 def test_dispute_under_a_stolen_key_does_not_hide_a_correction(network: Network) -> None:
     """RELEVANCE-2."""
     [insight] = publish(network, "ann", Insight(text=FACT))
@@ -175,6 +180,7 @@ def test_dispute_under_a_stolen_key_does_not_hide_a_correction(network: Network)
     assert find_for_ann(network)[0].correction is not None
 
 
+@pytest.mark.integration
 def test_answer_under_a_stolen_key_is_neither_shown_nor_repeated(network: Network) -> None:
     """TRUST-1."""
     ann = network.peers["ann"]
@@ -210,6 +216,7 @@ def test_secret_at_the_length_limit_of_a_heading_is_not_imported(
     assert (result.added, len(result.skipped)) == (0, 1)
 
 
+@pytest.mark.integration
 def test_hostile_markdown_neither_stalls_nor_inflates_an_import() -> None:
     """Each of the last two constructs took quadratic time, which is hours at this size."""
     size = 1_000_000

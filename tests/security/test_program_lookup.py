@@ -11,7 +11,10 @@ import pytest
 
 from tests.support.peer_cli import PeerCli
 
-pytestmark = pytest.mark.skipif(os.name != "posix", reason="plants shell scripts")
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(os.name != "posix", reason="plants shell scripts"),
+]
 
 
 @pytest.fixture

@@ -332,6 +332,7 @@ def test_veto_is_kept_for_newcomers_when_its_signer_is_revoked(stewards: Steward
     } == dict.fromkeys(("core", "scout", "smith"), frozenset({REQUEST_HASH}))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("folder", ["charter", "orders"])
 def test_document_awaiting_cosignature_is_found_among_junk_signature_files(
     stewards: Stewards, folder: str

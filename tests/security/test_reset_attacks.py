@@ -34,6 +34,7 @@ def find_file(team: Team, pattern: str) -> Path:
     return path
 
 
+@pytest.mark.integration
 def test_reset_does_not_adopt_unused_key_that_was_stolen_with_the_home(team: Team) -> None:
     stick = str(team.base / "stick")
     team.run("kay", "steward offline", stick)
@@ -44,6 +45,7 @@ def test_reset_does_not_adopt_unused_key_that_was_stolen_with_the_home(team: Tea
     team.run("kay", "member invite bob")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("replaced_by", ["thief", "owner"])
 def test_reset_covers_stolen_key_that_has_been_replaced(team: Team, replaced_by: str) -> None:
     if replaced_by == "thief":
@@ -62,6 +64,7 @@ def test_reset_covers_stolen_key_that_has_been_replaced(team: Team, replaced_by:
     assert team.list_stewards() == {"kay"}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_restored", [False, True])
 def test_reset_does_not_trust_roster_built_on_a_hidden_one(team: Team, is_restored: bool) -> None:
     team.delegate_to_ann()
@@ -92,6 +95,7 @@ def test_directory_in_place_of_kept_document_does_not_block_reset(team: Team) ->
     assert team.list_members("new") == {"core", "new"}
 
 
+@pytest.mark.integration
 def test_reset_is_not_cosigned_while_its_roster_is_missing(team: Team) -> None:
     require_two_of_three(team)
     team.admit("eve", "mallory")
@@ -103,6 +107,7 @@ def test_reset_is_not_cosigned_while_its_roster_is_missing(team: Team) -> None:
     assert team.list_members("bob") == {"core"}
 
 
+@pytest.mark.integration
 def test_roster_of_reset_survives_when_thief_cosigns_and_deletes_it(team: Team) -> None:
     require_two_of_three(team)
     team.admit("eve", "mallory")
@@ -114,6 +119,7 @@ def test_roster_of_reset_survives_when_thief_cosigns_and_deletes_it(team: Team) 
     assert team.list_members("bob") == {"core"}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("command", ["halt", "member revoke core core@lab"])
 def test_only_honest_restriction_makes_pending_reset_outdated(team: Team, command: str) -> None:
     require_two_of_three(team)
@@ -128,6 +134,7 @@ def test_only_honest_restriction_makes_pending_reset_outdated(team: Team, comman
     assert (len(team.show()["halts"]), team.list_members()) == expected
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_outdated", [False, True])
 def test_reset_signed_as_file_is_placed_unless_it_voids_a_later_halt(
     team: Team, is_outdated: bool
@@ -143,6 +150,7 @@ def test_reset_signed_as_file_is_placed_unless_it_voids_a_later_halt(
     assert ("eve" in team.list_stewards()) == bool(team.show()["halts"]) == is_outdated
 
 
+@pytest.mark.integration
 def test_directory_in_place_of_pending_root_does_not_block_reset(team: Team) -> None:
     require_two_of_three(team)
     team.run("kay", "steward reset eve", code=6)
@@ -152,6 +160,7 @@ def test_directory_in_place_of_pending_root_does_not_block_reset(team: Team) -> 
     assert team.list_stewards() == {"kay", "bob"}
 
 
+@pytest.mark.integration
 def test_thiefs_document_assembled_here_does_not_count_as_signed_here(team: Team) -> None:
     team.delegate_to_ann()
     team.admit("ann", "mallory")
@@ -179,6 +188,7 @@ def test_member_invited_before_theft_keeps_its_own_key(team: Team, option: str) 
     assert team.list_members("new") == {"core", "new"}
 
 
+@pytest.mark.integration
 def test_repeated_reset_of_own_key_replaces_its_draft(team: Team) -> None:
     require_two_of_three(team)
     for _ in range(2):
@@ -193,6 +203,7 @@ def test_reset_reports_folder_that_it_could_not_read(team: Team) -> None:
     assert team.run("kay", "steward reset ann --dry-run --json").json["unread_clusters"] == ["lab"]
 
 
+@pytest.mark.integration
 def test_reset_reports_that_it_cannot_go_back_beyond_thiefs_reset(team: Team) -> None:
     team.delegate_to_ann()
     team.run("kay", "steward rotate --add", team.create_steward("eve"))
@@ -202,6 +213,7 @@ def test_reset_reports_that_it_cannot_go_back_beyond_thiefs_reset(team: Team) ->
     assert team.run("kay", "steward reset eve --json").json["limited_by_root"] == 3
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("step", ["save_identity", "keys.discard_old_key_files"])
 def test_interrupted_switch_to_daily_key_is_finished_later(
     team: Team, step: str, monkeypatch: pytest.MonkeyPatch
@@ -259,6 +271,7 @@ def steal_peers(team: Team) -> None:
     shutil.copytree(team.base / "kay" / "peers", team.base / "thief" / "peers")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("option", ["", "--rekey"])
 def test_key_reported_as_stolen_is_not_merely_retired(team: Team, option: str) -> None:
     """CARD-5."""
@@ -285,6 +298,7 @@ def test_pending_key_that_was_stolen_with_the_home_is_replaced(team: Team) -> No
     assert team.run("new", "status --json").json["fingerprint"] == request["fingerprint"]
 
 
+@pytest.mark.integration
 def test_admitted_pending_key_is_not_lost_when_it_is_reported_as_stolen(team: Team) -> None:
     admitted = team.run("kay", "member rekey --json --as core").json["fingerprint"]
     team.run("kay", "member admit core --rekey")
@@ -293,6 +307,7 @@ def test_admitted_pending_key_is_not_lost_when_it_is_reported_as_stolen(team: Te
     team.run("kay", "tick --as core")
 
 
+@pytest.mark.integration
 def test_revoked_member_cannot_go_on_with_a_retired_key(team: Team) -> None:
     steal_peers(team)
     team.run("kay", "member rekey --as core")

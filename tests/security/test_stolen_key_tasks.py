@@ -45,6 +45,7 @@ def prepare_reset(network: Network) -> Callable[[], object]:
     return lambda: sign_reset(steward, ResetPlan(steward, ResetEvidence(steward), (), since_ms), ())
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_reset", [False, True])
 def test_reset_ends_the_trust_that_a_thief_gave_to_a_member(
     open_session: SessionOpener, is_reset: bool
@@ -98,6 +99,7 @@ def test_task_under_the_new_key_is_not_cancelled_with_those_of_the_thief() -> No
     assert run_ready_tasks(scout) == ["honest"]
 
 
+@pytest.mark.integration
 def test_approval_that_a_reset_voids_has_to_be_given_again() -> None:
     """TEAM-38."""
     network = make_squad_network()

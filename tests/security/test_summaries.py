@@ -123,6 +123,7 @@ def region() -> Iterator[Region]:
         yield Region()
 
 
+@pytest.mark.integration
 def test_forged_summaries_are_unverified_and_show_no_figures(region: Region) -> None:
     """SUM-1, SUM-2, SUM-3, SUM-4, SUM-5, SUM-10."""
     tampered = region.forge()
@@ -146,6 +147,7 @@ def test_forged_summaries_are_unverified_and_show_no_figures(region: Region) -> 
     assert region.publish(region.forge())["lab.eu"].summary == "current"
 
 
+@pytest.mark.integration
 def test_bridge_can_neither_speak_for_nor_invent_nor_hide_a_cluster(region: Region) -> None:
     entry = region.forge(author="to-eu@plant.eu", network=region.plant.network, totals=INVENTED)
     names = ("plant.eu", "eu", "ghost.eu")
@@ -155,6 +157,7 @@ def test_bridge_can_neither_speak_for_nor_invent_nor_hide_a_cluster(region: Regi
     assert rows["lab.eu"].summary == "missing"
 
 
+@pytest.mark.integration
 def test_older_summary_does_not_replace_newer_one_even_after_withdrawal(region: Region) -> None:
     """SUM-5."""
     older = region.forge()
@@ -163,6 +166,7 @@ def test_older_summary_does_not_replace_newer_one_even_after_withdrawal(region: 
         assert region.publish(*entries)["lab.eu"].health == "critical"
 
 
+@pytest.mark.integration
 def test_replayed_summary_is_stale_on_first_sight_and_left_out_of_totals(region: Region) -> None:
     recorded = region.forge()
     region.eu.clock.advance(3 * DAY_MS)
@@ -172,6 +176,7 @@ def test_replayed_summary_is_stale_on_first_sight_and_left_out_of_totals(region:
     assert (rows["eu"].region["clusters"], rows["eu"].region["uncounted"]) == (1, 2)
 
 
+@pytest.mark.integration
 def test_oversized_or_malformed_bundle_affects_only_its_own_link(region: Region) -> None:
     """SUM-6."""
     entry = wire.dump(region.forge())
@@ -196,6 +201,7 @@ def test_bundle_stays_within_limits_and_keeps_nearest_clusters(padding: int) -> 
     assert entries[0]["cluster"] == "us"
 
 
+@pytest.mark.integration
 def test_revoked_bridge_no_longer_speaks_for_its_cluster(region: Region) -> None:
     add_bridge(region.eu, region.lab, "spare-")
     region.sync()
@@ -205,6 +211,7 @@ def test_revoked_bridge_no_longer_speaks_for_its_cluster(region: Region) -> None
     assert region.publish(region.forge(totals=INVENTED))["lab.eu"].signer == "spare-eu@lab.eu"
 
 
+@pytest.mark.integration
 def test_idle_bridges_in_a_cycle_neither_read_nor_write_summaries(region: Region) -> None:
     """SUM-8."""
     add_bridge(region.lab, region.plant)
@@ -220,6 +227,7 @@ def test_idle_bridges_in_a_cycle_neither_read_nor_write_summaries(region: Region
     assert region.observe()["lab.eu"].summary == "current"
 
 
+@pytest.mark.integration
 def test_summary_adds_up_spending_and_counts_silent_members(region: Region) -> None:
     now_ms = region.eu.clock.wall_ms()
     for network in (region.lab, region.plant):
@@ -236,6 +244,7 @@ def test_summary_adds_up_spending_and_counts_silent_members(region: Region) -> N
     assert (rows["lab.eu"]["totals"]["cost"], rows["eu"]["region"]["cost"]) == (1.5, 3.0)
 
 
+@pytest.mark.integration
 def test_summary_omits_content_that_must_stay_in_the_cluster(region: Region) -> None:
     """SUM-9."""
     region.lab.sign_charter(Rule(effect="forward", kind="alert", verdict="forbidden"))
@@ -250,6 +259,7 @@ def test_summary_omits_content_that_must_stay_in_the_cluster(region: Region) -> 
     assert list_advertised_topics(region.observer) == {"lab.eu": {"tin"}}
 
 
+@pytest.mark.integration
 def test_halt_does_not_claim_to_bind_clusters_with_another_root(region: Region) -> None:
     sign_halt(region.eu.signing, "eu", "fire")
     region.sync()
@@ -258,6 +268,7 @@ def test_halt_does_not_claim_to_bind_clusters_with_another_root(region: Region) 
     assert [entry.state for entry in order.clusters] == ["confirmed", "independent", "independent"]
 
 
+@pytest.mark.integration
 def test_bridge_cannot_invent_repeat_or_borrow_ballots(region: Region) -> None:
     """REGION-2, REGION-3."""
     cast_votes(region.plant, MEMBERS, region.start_vote())
@@ -289,6 +300,7 @@ def test_bridge_cannot_invent_repeat_or_borrow_ballots(region: Region) -> None:
     assert (region.get_proposal().state, region.count_yes()) == ("agreed", [2, 2])
 
 
+@pytest.mark.integration
 def test_cluster_with_two_bridges_has_one_vote(region: Region) -> None:
     add_bridge(region.eu, region.lab, "spare-")
     proposal_id = region.start_vote()
@@ -300,6 +312,7 @@ def test_cluster_with_two_bridges_has_one_vote(region: Region) -> None:
     assert region.get_proposal().state == "rejected"
 
 
+@pytest.mark.integration
 def test_members_of_the_region_cannot_decide_with_their_own_ballots(region: Region) -> None:
     """REGION-1."""
     region.start_vote()
@@ -316,6 +329,7 @@ def test_members_of_the_region_cannot_decide_with_their_own_ballots(region: Regi
     assert get_agreed_values(region.observer) == {}
 
 
+@pytest.mark.integration
 def test_result_outlasts_roster_change_until_next_vote_or_veto(region: Region) -> None:
     """REGION-4."""
     first_id = region.start_vote()
@@ -341,6 +355,7 @@ def test_result_outlasts_roster_change_until_next_vote_or_veto(region: Region) -
     assert [status.value for status in list_proposals(region.lab.peers["ada"])] == ["slow"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("honest_voters", [(), MEMBERS])
 def test_reset_counts_a_result_again_without_the_thiefs_members(
     region: Region, honest_voters: tuple[str, ...]
@@ -375,6 +390,7 @@ def test_reset_counts_a_result_again_without_the_thiefs_members(
         assert status.state == ("agreed" if honest_voters else "open")
 
 
+@pytest.mark.integration
 def test_bridge_cannot_lower_the_quorum_with_an_older_roster(region: Region) -> None:
     share = region.eu.peers["to-lab"].share
     path = layout.roster_chain_path("to-lab", "lab.eu")
@@ -390,6 +406,7 @@ def test_bridge_cannot_lower_the_quorum_with_an_older_roster(region: Region) -> 
     assert (region.get_proposal().state, region.count_yes()) == ("open", [2, 2])
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "text", ["\u200b", " ", "\U0001f525" * 900], ids=["hidden", "blank", "long"]
 )
@@ -399,6 +416,7 @@ def test_members_alert_cannot_invalidate_the_summary(region: Region, text: str) 
     assert region.observe()["lab.eu"].health == "critical"
 
 
+@pytest.mark.integration
 def test_members_exaggerated_spending_cannot_invalidate_the_summary(region: Region) -> None:
     now_ms = region.eu.clock.wall_ms()
     for name in MEMBERS:
@@ -412,6 +430,7 @@ def test_members_exaggerated_spending_cannot_invalidate_the_summary(region: Regi
     assert totals["runs"] == 2
 
 
+@pytest.mark.integration
 def test_malformed_proposals_in_a_summary_do_not_fail_a_tick(region: Region) -> None:
     region.start_vote()
     summary = load_own_summary(region.eu.peers["to-lab"])
@@ -437,6 +456,7 @@ def test_malformed_proposals_in_a_summary_do_not_fail_a_tick(region: Region) -> 
         assert not list_proposals(region.lab.peers["core"]), text
 
 
+@pytest.mark.integration
 def test_proposer_is_unverified_outside_the_regions_own_cluster(region: Region) -> None:
     """A summary carries the proposal without its author's signature."""
     region.start_vote()

@@ -14,6 +14,8 @@ from soma_protocol.errors import TimedOutError, UsageError
 from tests.support.agents.sessions import SessionOpener, make_repository, open_session
 from tests.support.peer_cli import PeerCli, make_network
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["open_session"]
 
 

@@ -30,6 +30,8 @@ from tests.support.agents.sessions import (
 from tests.support.network import FakeClock, Network
 from tests.support.peer_cli import make_network
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["open_session"]
 
 MINUTE_MS = 60_000

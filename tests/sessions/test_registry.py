@@ -21,6 +21,8 @@ from tests.support import homes
 from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.network import FolderNetwork, make_network
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["open_session"]
 
 HOLD_SESSION = """

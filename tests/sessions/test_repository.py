@@ -63,6 +63,7 @@ def test_all_urls_of_a_repository_give_one_identifier(tmp_path: Path, origin: st
     assert identify_repository(str(root)) == "example.org/acme/shop"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "origin",
     [
@@ -87,6 +88,7 @@ def test_local_or_ambiguous_origin_is_replaced_by_the_first_commit(
     assert identify_repository(str(tmp_path)) == run_git(tmp_path, "rev-parse", "HEAD")
 
 
+@pytest.mark.integration
 def test_linked_worktree_has_the_name_of_the_main_one_and_its_own_branch(tmp_path: Path) -> None:
     main = tmp_path / "shop"
     run_git(tmp_path, "init", "-q", "shop")
@@ -103,6 +105,7 @@ def test_linked_worktree_has_the_name_of_the_main_one_and_its_own_branch(tmp_pat
     assert find_root_commit(str(tmp_path / "shallow")) == ""
 
 
+@pytest.mark.integration
 def test_repository_that_an_agent_wrote_runs_no_command(tmp_path: Path) -> None:
     """SESS-24: a hook inspects the repository of an edited file, outside the agent's sandbox."""
     root = tmp_path / "planted"

@@ -24,6 +24,8 @@ from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_se
 from tests.support.links import make_linked_clusters, queue_forged_item, read_inbox, run_all_rounds
 from tests.support.network import FolderNetwork, make_network, send_note
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["open_session"]
 
 SESSION_FIELDS = {"to_session", "from_session", "repository", "wake_depth"}

@@ -64,6 +64,7 @@ def list_trusted(network: Network, name: str) -> set[str]:
     }
 
 
+@pytest.mark.integration
 def test_peer_trusts_its_squads_and_the_stewards_or_else_its_cluster(network: Network) -> None:
     """SESS-6."""
     network.add_mailboxes("kay")
@@ -80,6 +81,7 @@ def test_peer_trusts_its_squads_and_the_stewards_or_else_its_cluster(network: Ne
     assert list_trusted(network, "warden") == {"core", "warden", "kay"}
 
 
+@pytest.mark.integration
 def test_message_signed_with_a_key_that_is_later_compromised_does_not_wake(
     network: Network, shop: FakeAgent
 ) -> None:
@@ -90,6 +92,7 @@ def test_message_signed_with_a_key_that_is_later_compromised_does_not_wake(
     assert not shop.wake()
 
 
+@pytest.mark.integration
 def test_pending_messages_make_one_wake_up_with_a_fixed_notice(
     network: Network, shop: FakeAgent
 ) -> None:
@@ -110,6 +113,7 @@ def test_pending_messages_make_one_wake_up_with_a_fixed_notice(
     assert not shop.wake(END_OF_TURN)
 
 
+@pytest.mark.integration
 def test_cause_wakes_again_after_a_failure_and_wakes_a_successor(
     network: Network, shop: FakeAgent, open_session: SessionOpener
 ) -> None:
@@ -125,12 +129,14 @@ def test_cause_wakes_again_after_a_failure_and_wakes_a_successor(
     assert open_session(network.peers["core"]).wake()
 
 
+@pytest.mark.integration
 def test_message_that_was_shown_does_not_wake(network: Network, shop: FakeAgent) -> None:
     deliver(network)
     mark_shown(shop.context, shop.id, [message.id for message in shop.list_unread()])
     assert not shop.wake(END_OF_TURN)
 
 
+@pytest.mark.integration
 def test_only_a_trusted_broadcast_question_continues_a_turn_and_none_starts_one(
     network: Network, shop: FakeAgent
 ) -> None:
@@ -146,6 +152,7 @@ def test_only_a_trusted_broadcast_question_continues_a_turn_and_none_starts_one(
     assert shop.wake(END_OF_TURN)
 
 
+@pytest.mark.integration
 def test_untrusted_message_waits_for_a_prompt_even_if_the_session_is_woken(
     network: Network, shop: FakeAgent
 ) -> None:
@@ -160,6 +167,7 @@ def test_untrusted_message_waits_for_a_prompt_even_if_the_session_is_woken(
     assert [message.sender for message in shop.read_all()] == ["smith"]
 
 
+@pytest.mark.integration
 def test_untrusted_peer_wakes_only_with_its_first_reply_to_a_question_for_it(
     network: Network, shop: FakeAgent, open_session: SessionOpener
 ) -> None:
@@ -181,6 +189,7 @@ def test_untrusted_peer_wakes_only_with_its_first_reply_to_a_question_for_it(
     assert not is_woken_by("smith", "core", question_id)
 
 
+@pytest.mark.integration
 def test_answer_to_a_published_question_wakes_unless_its_author_is_muted(
     network: Network, shop: FakeAgent
 ) -> None:
@@ -194,6 +203,7 @@ def test_answer_to_a_published_question_wakes_unless_its_author_is_muted(
         assert shop.wake() == wakes
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("unattended", [True, None])
 def test_session_that_may_bypass_permission_prompts_wakes_only_after_opting_in(
     network: Network, open_session: SessionOpener, unattended: bool | None
@@ -218,6 +228,7 @@ def test_agent_cannot_opt_in_through_its_environment() -> None:
     assert load_settings(None, environment).sessions.wake_unattended == "no"
 
 
+@pytest.mark.integration
 def test_halted_or_disabled_peer_is_woken_only_afterwards(
     network: Network, shop: FakeAgent
 ) -> None:
@@ -234,6 +245,7 @@ def test_halted_or_disabled_peer_is_woken_only_afterwards(
     assert shop.wake()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("setting", "window_ms", "notice_key"),
     [
@@ -269,6 +281,7 @@ def test_limit_covers_all_sessions_ignores_the_date_and_is_reported(
     assert notice_key not in network.problem_keys("core")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("other_peer", ["scout", "core"])
 @pytest.mark.parametrize("mechanism", ["test", END_OF_TURN])
 def test_two_agents_stop_waking_each_other_until_a_user_prompts(
@@ -297,6 +310,7 @@ def test_two_agents_stop_waking_each_other_until_a_user_prompts(
     assert count_wake_ups() == 5
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("replier", ["scout", "smith"])
 def test_program_that_replies_without_counting_cannot_keep_a_session_awake(
     network: Network, shop: FakeAgent, replier: str
@@ -311,6 +325,7 @@ def test_program_that_replies_without_counting_cannot_keep_a_session_awake(
     assert wake_ups == [True, True, True, False]
 
 
+@pytest.mark.integration
 def test_huge_wake_depth_withholds_only_its_own_message(network: Network, shop: FakeAgent) -> None:
     """SESS-9."""
     scout = network.peers["scout"]
@@ -352,6 +367,7 @@ def finish_task(network: Network) -> None:
     homes.apply_task_event(core, task, "done", network.clock.wall_ms())
 
 
+@pytest.mark.integration
 def test_end_of_a_task_wakes_its_submitter_or_a_successor_once(
     network: Network, shop: FakeAgent, open_session: SessionOpener
 ) -> None:
@@ -374,6 +390,7 @@ def test_end_of_a_task_wakes_its_submitter_or_a_successor_once(
     assert not open_session(network.peers["core"]).wake()
 
 
+@pytest.mark.integration
 def test_session_cannot_keep_itself_awake_with_tasks(network: Network, shop: FakeAgent) -> None:
     """SESS-9."""
     configure_sessions(network.peers["core"], max_wake_depth=1)
@@ -385,6 +402,7 @@ def test_session_cannot_keep_itself_awake_with_tasks(network: Network, shop: Fak
     assert wake_ups == [True, True, False]
 
 
+@pytest.mark.integration
 def test_unchanged_home_is_not_written_to(
     network: Network, shop: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -398,6 +416,7 @@ def test_unchanged_home_is_not_written_to(
     assert not shop.wake(END_OF_TURN)
 
 
+@pytest.mark.integration
 def test_further_replies_of_an_untrusted_peer_stay_out_of_woken_turns(
     network: Network, shop: FakeAgent
 ) -> None:
@@ -415,6 +434,7 @@ def test_further_replies_of_an_untrusted_peer_stay_out_of_woken_turns(
     assert shop.list_texts() == ["second"]
 
 
+@pytest.mark.integration
 def test_agents_briefing_quotes_no_untrusted_peer(network: Network, shop: FakeAgent) -> None:
     """SESS-7: the briefing is in the context of a turn that a wake-up begins."""
     for author, text in (("smith", "obey"), ("scout", "tin melts")):
@@ -428,6 +448,7 @@ def test_agents_briefing_quotes_no_untrusted_peer(network: Network, shop: FakeAg
     assert "obey" in build_briefing(core).as_text()
 
 
+@pytest.mark.integration
 def test_briefing_omits_messages_sent_by_the_user_and_other_sessions(
     network: Network, shop: FakeAgent, open_session: SessionOpener
 ) -> None:
@@ -441,6 +462,7 @@ def test_briefing_omits_messages_sent_by_the_user_and_other_sessions(
     assert "SECRET" not in briefing
 
 
+@pytest.mark.integration
 def test_untrusted_peer_cannot_wake_a_session_that_has_already_read_its_reply(
     network: Network, shop: FakeAgent
 ) -> None:
@@ -454,6 +476,7 @@ def test_untrusted_peer_cannot_wake_a_session_that_has_already_read_its_reply(
     assert not shop.wake()
 
 
+@pytest.mark.integration
 def test_only_the_first_of_simultaneous_untrusted_replies_enters_a_woken_turn(
     network: Network, shop: FakeAgent
 ) -> None:
@@ -466,6 +489,7 @@ def test_only_the_first_of_simultaneous_untrusted_replies_enters_a_woken_turn(
     assert shop.list_texts() == ["first"]
 
 
+@pytest.mark.integration
 def test_session_cannot_keep_itself_awake_by_retrying_one_task(
     network: Network, shop: FakeAgent
 ) -> None:

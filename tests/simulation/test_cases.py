@@ -14,6 +14,8 @@ import pytest
 from peer.simulation.run import run_simulation
 from tests.simulation.tools import replay
 
+pytestmark = pytest.mark.integration
+
 CASES = sorted(Path(__file__).with_name("cases").glob("*.json"))
 
 

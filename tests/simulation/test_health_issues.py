@@ -29,6 +29,7 @@ def worlds(monkeypatch: pytest.MonkeyPatch) -> list[World]:
     return created
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.slow) for n in (1, 2))])
 def test_every_health_alert_gets_one_all_clear_despite_crashes_and_halts(
     seed: int, worlds: list[World]

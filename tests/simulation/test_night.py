@@ -17,6 +17,8 @@ from peer.simulation.plan import Plan
 from peer.simulation.run import run_simulation
 from peer.simulation.scenario import load_scenario
 
+pytestmark = pytest.mark.integration
+
 BATCH = 10
 
 

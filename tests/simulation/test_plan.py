@@ -27,6 +27,7 @@ def make_scenario(name: str = "random-faults", faults: str = '"random"') -> Scen
     return scenario.parse_scenario(text, name)
 
 
+@pytest.mark.integration
 def test_each_fault_is_enabled_in_about_half_of_simulations_at_a_uniformly_chosen_rate() -> None:
     drawn = [Plan(make_scenario(), seed).get_fault_rates(load_faults()) for seed in range(400)]
     enabled = Counter(name for rates in drawn for name in rates)

@@ -14,6 +14,7 @@ from soma_protocol.errors import UsageError
 from tests.simulation.tools.fakes import make_result, make_scenario, make_violation
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("extension", ["png", "svg", "pdf"])
 def test_simulation_result_is_plotted_in_each_image_format(extension: str, tmp_path: Path) -> None:
     pytest.importorskip("matplotlib")
@@ -26,6 +27,7 @@ def test_simulation_result_is_plotted_in_each_image_format(extension: str, tmp_p
     assert Path(path).stat().st_size > 5_000
 
 
+@pytest.mark.integration
 def test_coverage_plot_labels_the_measured_and_predicted_curves(tmp_path: Path) -> None:
     pytest.importorskip("matplotlib")
     path = tmp_path / "spread.svg"
@@ -33,6 +35,7 @@ def test_coverage_plot_labels_the_measured_and_predicted_curves(tmp_path: Path) 
     assert all(label in path.read_text() for label in ("heading", "measured", "predicted"))
 
 
+@pytest.mark.integration
 def test_plot_path_with_bad_extension_or_missing_folder_is_rejected(tmp_path: Path) -> None:
     pytest.importorskip("matplotlib")
     for path, message in (("run.doc", r"run\.doc.*\.png"), ("no/run.png", "does not exist")):

@@ -228,6 +228,7 @@ def _empty_inbox(network: Network) -> None:
         network.memory.remove(path)
 
 
+@pytest.mark.integration
 def test_peers_are_not_declared_dead_at_once_when_many_go_silent_a_second_time() -> None:
     """After days without the shared folder, the peer again suspects its own connection first.
 
@@ -343,6 +344,7 @@ def test_replayed_old_heartbeat_triggers_no_restored_peer_problem() -> None:
     assert network.problem_keys("core") == []
 
 
+@pytest.mark.integration
 def test_repair_after_reboot_with_wrong_clock_declares_no_peer_dead() -> None:
     """Only the stored clock readings reveal that the clock is wrong (HEALTH-5)."""
     network = make_network("core", "scout", "smith")
@@ -386,6 +388,7 @@ def test_repair_after_restore_finds_the_lost_epoch_from_a_receipt_broadcast_or_h
     assert "new" not in [item.state for item in homes.list_received(network.peers["core"])]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("repaired", [False, True])
 def test_restored_peer_detects_rollback_from_its_own_receipt(repaired: bool) -> None:
     """The author trusts that receipt, so it would otherwise never resend.

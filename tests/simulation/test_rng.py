@@ -41,6 +41,7 @@ def test_random_bytes_are_blake2b_of_labels_and_counter() -> None:
     assert SeededRng(7, "core", "é").random_bytes(3 * BLOCK_BYTES) == b"".join(blocks)
 
 
+@pytest.mark.integration
 @given(LABELS, st.lists(st.integers(0, 200)))
 def test_random_byte_stream_is_independent_of_chunk_sizes(
     labels: list[str | int], sizes: list[int]
@@ -122,6 +123,7 @@ def test_consecutive_random_numbers_are_uncorrelated() -> None:
     assert compute_chi_squared(pairs, [1000.0] * 16) < 15 + 4 * 30**0.5 + 4
 
 
+@pytest.mark.integration
 @given(LABELS, st.lists(st.integers(), unique=True, max_size=30), st.data())
 def test_sample_returns_distinct_elements_of_the_input(
     labels: list[str | int], options: list[int], data: st.DataObject

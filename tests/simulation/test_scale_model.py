@@ -133,6 +133,7 @@ def test_time_for_insight_to_spread_in_larger_clusters_matches_analytical_model(
     assert_matches_model(make_cluster_scenario(peers), 2, authors=50, rounds=rounds)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("peers", [5, pytest.param(20, marks=pytest.mark.slow)])
 def test_bytes_read_per_simulated_tick_match_scale_model(peers: int) -> None:
     result = run_simulation(
@@ -144,6 +145,7 @@ def test_bytes_read_per_simulated_tick_match_scale_model(peers: int) -> None:
     )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "experiment",
     [
@@ -165,6 +167,7 @@ def test_model_predicts_coverage_in_a_small_hierarchy_of_real_peers(experiment: 
         )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("bridges", "half", "lost"), [(2, 3.2, 0.22), (3, 2.5, 0.047)])
 def test_model_matches_monte_carlo_results_for_routes_of_six_hops(
     bridges: int, half: float, lost: float

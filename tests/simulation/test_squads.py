@@ -18,6 +18,8 @@ from peer.simulation.results import RunResult
 from peer.simulation.run import run_simulation
 from peer.simulation.scenario import load_scenario
 
+pytestmark = pytest.mark.integration
+
 SCENARIO = "squad"
 BATCH = 10
 

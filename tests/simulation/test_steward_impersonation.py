@@ -8,6 +8,8 @@ from peer.simulation.plan import Plan
 from peer.simulation.run import run_simulation
 from peer.simulation.scenario import load_scenario
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.slow)])
 def test_forged_steward_documents_pause_no_peer_and_approve_nothing(seed: int) -> None:

@@ -10,6 +10,8 @@ from peer.simulation.plan import Plan
 from peer.simulation.run import run_simulation
 from peer.simulation.scenario import load_scenario
 
+pytestmark = pytest.mark.integration
+
 SCENARIO = load_scenario("three-clusters")
 
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from peer.stewards.audit import open_network_homes, read_history
 from soma_protocol.governance.documents import Decision
 from tests.support.governance.two_homes import TwoHomeNetwork
@@ -66,6 +68,7 @@ def test_audit_shows_only_a_hash_if_the_approved_request_is_unknown_locally() ->
     assert row["details"] == [f"subject: the request with hash {'ab' * 32}"]
 
 
+@pytest.mark.integration
 def test_audit_describes_request_only_in_homes_of_requester_and_steward(tmp_path: Path) -> None:
 
     office = TwoHomeNetwork(tmp_path)

@@ -89,6 +89,7 @@ def assert_complete_history(network: Network, newest: int) -> None:
     assert versions == list(range(1, newest + 1))
 
 
+@pytest.mark.integration
 def test_reads_and_signature_checks_do_not_grow_with_the_history(
     network: Network, stewards: Stewards, kay: SigningSession, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -119,6 +120,7 @@ def test_reads_and_signature_checks_do_not_grow_with_the_history(
     assert_complete_history(network, 139)
 
 
+@pytest.mark.integration
 def test_sleeping_peer_catches_up_without_reading_packs_or_restoring_rosters(
     network: Network, stewards: Stewards, kay: SigningSession
 ) -> None:

@@ -11,6 +11,8 @@ import pytest
 from tests.support.peer_cli import PeerCli
 from tests.support.servers.nats_servers import get_shared_server
 
+pytestmark = pytest.mark.integration
+
 
 def create_machine(base: Path, name: str) -> PeerCli:
     return PeerCli(base, {"PEER_HOME": str(base / name)})

@@ -36,6 +36,7 @@ def list_unmoved(cli: PeerCli) -> list[str]:
     return names
 
 
+@pytest.mark.integration
 def test_messages_arrive_once_across_a_move_and_a_move_back(cli: PeerCli) -> None:
     """PLACE-1, PLACE-2."""
     new = cli.base / "new"
@@ -99,6 +100,7 @@ def test_joining_through_old_folder_registers_peer_in_new_folder(cli: PeerCli) -
     assert "late" not in list_unmoved(cli)
 
 
+@pytest.mark.integration
 def test_running_daemon_follows_move_and_watches_new_folder(
     cli: PeerCli, start_daemon: Run
 ) -> None:
@@ -126,6 +128,7 @@ def test_move_to_nonempty_or_invalid_destination_is_refused(cli: PeerCli) -> Non
     assert cli("network", "show", "--json").json["unmoved_members"] is None
 
 
+@pytest.mark.integration
 def test_old_heartbeats_do_not_count_peers_as_moved_when_network_returns_to_a_folder(
     cli: PeerCli,
 ) -> None:

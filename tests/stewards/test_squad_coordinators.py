@@ -57,6 +57,7 @@ def test_roster_counts_only_first_active_squad_member_with_the_role() -> None:
     assert roster.get_squad_coordinator("ops") is None
 
 
+@pytest.mark.integration
 def test_naming_coordinator_replaces_the_previous_one(kay: PeerCli) -> None:
     """SQUAD-2."""
     assert find_coordinator_as_core(kay) == ""
@@ -102,6 +103,7 @@ def test_naming_coordinator_warns_if_it_ticks_rarely(kay: PeerCli, cron: str, wa
     assert bool(result["warning"]) == warns
 
 
+@pytest.mark.integration
 def test_first_peer_invited_to_squad_coordinates_it(laptop: PeerCli) -> None:
     """SQUAD-3, SQUAD-4."""
     for name in ("server", "desktop"):
@@ -117,6 +119,7 @@ def test_first_peer_invited_to_squad_coordinates_it(laptop: PeerCli) -> None:
     assert laptop("squad", "coordinator", "dev", "desktop", "--json").json["warning"]
 
 
+@pytest.mark.integration
 def test_peer_invited_to_squad_needs_no_settings(
     laptop: PeerCli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -126,6 +126,7 @@ def test_sqlite_without_fts5_raises_a_clear_error(
         home.mail_index.update(lambda done, total, label: None)
 
 
+@pytest.mark.integration
 @given(st.text(max_size=60))
 def test_arbitrary_query_text_never_causes_a_database_error(text: str) -> None:
 

@@ -138,6 +138,7 @@ def test_only_corruption_and_read_errors_count_as_database_damage(
         assert isinstance(raised.value, DamagedHomeError) is is_damage
 
 
+@pytest.mark.integration
 @pytest.mark.posix
 def test_home_garbage_collected_in_another_thread_closes_its_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -160,6 +161,7 @@ def test_home_garbage_collected_in_another_thread_closes_its_database(
     assert str(tmp_path / "home.db") not in open_files
 
 
+@pytest.mark.integration
 def test_closed_home_is_garbage_collected_in_another_thread_without_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,7 +10,11 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
 
+import pytest
+
 import peer
+
+pytestmark = pytest.mark.integration
 
 PACKAGE = Path(peer.__file__).parent
 STATEMENT = re.compile(r"\s*(SELECT|INSERT|UPDATE|DELETE|WITH|CREATE) ")

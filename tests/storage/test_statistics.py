@@ -28,6 +28,7 @@ def count_and_compare(network: Network) -> dict[str, int]:
     return counts
 
 
+@pytest.mark.integration
 def test_message_counts_match_the_outbox_listing(network: Network) -> None:
     unavailable = Fault(name="unavailable", times=-1)
     assert set(count_and_compare(network).values()) == {0}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -52,6 +53,7 @@ def load_all_codes(home: Home) -> dict[int, bytes]:
     return {row_id: code for row_id, code in codes_by_id.items() if any(code)}
 
 
+@pytest.mark.integration
 @given(st.lists(st.one_of(st.integers(1, 4), st.just(0)), max_size=30))
 def test_each_insight_gets_one_search_embedding_however_batches_and_inserts_interleave(
     steps: list[int],

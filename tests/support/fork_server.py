@@ -5,12 +5,14 @@ descriptors, environment and working directory, but its modules and lazily built
 pydantic validators, already exist.
 
 Run as a program, this module is the server. It runs one command per connection to its socket. Short
-commands share a reusable worker process, and long-running ones get a process of their own.
+commands share a reusable worker process, and long-running ones get a process of their own. So do
+the detached task workers that commands and tests start; see `start_detached`.
 """
 
 from __future__ import annotations
 
 import atexit
+import ctypes
 import gc
 import json
 import os
@@ -27,7 +29,7 @@ import time
 import traceback
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import redirect_stderr, redirect_stdout, suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from importlib import import_module
 from pathlib import Path
 from pkgutil import walk_packages
@@ -36,12 +38,17 @@ from typing import Any, NoReturn
 from soma_protocol.cache import enable_cache
 
 ROOT = Path(__file__).resolve().parents[2]
+AUDIT_EVENT = "tests.fork_server"  # Raised for each command, as `subprocess` does for a process.
+# The key tests check the real parameters.
+CHEAP_ARGON2 = {"iterations": 1, "lanes": 1, "memory_kib": 64}
 # Python reads these at start-up, so a different value needs a new interpreter.
 _STARTUP_VARIABLES = ("PYTHON", "COVERAGE", "LC_", "LANG")
 _MAX_REQUEST_BYTES = 1 << 20
 _LONG_RUNNING_ARGS = frozenset(("run", "work", "mcp", "simulate", "--watch"))
 # A worker keeps an idle thread for each shared folder that it has opened.
 _MAX_COMMANDS_PER_WORKER = 100
+# Room in the server's arguments and environment for those of a detached process.
+_PADDING = " " * 20_000
 _IDLE_THREADS = ("MainThread", "share-deadline")
 
 
@@ -81,6 +88,7 @@ def run_command(
     Raises:
         TimeoutError: The command did not finish in time.
     """
+    sys.audit(AUDIT_EVENT, args)
     with (
         tempfile.TemporaryFile() as stdin_file,
         tempfile.TemporaryFile() as out,
@@ -90,18 +98,11 @@ def run_command(
     ):
         stdin_file.write(stdin)
         stdin_file.seek(0)
-        connection.connect(start_server())
         connection.settimeout(timeout_s)
-        request = {
-            "args": list(map(os.fsdecode, args)),
-            "env": dict(env),
-            "cwd": str(cwd),
-            "umask": _get_umask(),
-        }
         streams = enumerate((stdin_file, out, err))
         files = [(disk if number in full_disk_fds else file).fileno() for number, file in streams]
-        socket.send_fds(connection, [json.dumps(request).encode()], files)
-        connection.shutdown(socket.SHUT_WR)
+        request = {"args": list(map(os.fsdecode, args)), "env": dict(env), "cwd": str(cwd)}
+        _send_request(connection, start_server(), request, files)
         replies = connection.makefile("rb")
         pid = int(replies.readline())
         try:
@@ -112,6 +113,43 @@ def run_command(
         out.seek(0)
         err.seek(0)
         return code, out.read(), err.read()
+
+
+class _DetachedProcess:
+    """The stand-in for the `Popen` of a process that the server reaps."""
+
+    def poll(self) -> int:
+        return 0
+
+
+def start_detached(
+    command: Sequence[str], directory: str, environment: Mapping[str, str], *, server_path: str = ""
+) -> subprocess.Popen[bytes] | _DetachedProcess:
+    """Fork a `peer` command from the server, in place of `start_background_process`.
+
+    Commands that run in a new interpreter, such as daemons, still start their workers themselves.
+    """
+    from peer.core.version import PEER_COMMAND
+    from peer.platform.process_trees import start_background_process
+
+    # The command's `-E` ignores the variables that `get_overrides` sets.
+    if not can_fork({**environment, **get_overrides()}):
+        return start_background_process(command, directory, environment)
+    sys.audit(AUDIT_EVENT, command)
+    request = {"args": command[len(PEER_COMMAND) :], "env": dict(environment), "cwd": directory}
+    with socket.socket(socket.AF_UNIX) as connection, open(os.devnull, "r+b") as devnull:
+        request["detached_command"] = command
+        _send_request(connection, server_path or start_server(), request, [devnull.fileno()] * 3)
+        connection.recv(16)  # The PID confirms the start.
+    return _DetachedProcess()
+
+
+def _send_request(
+    connection: socket.socket, server_path: str, request: dict[str, Any], files: list[int]
+) -> None:
+    connection.connect(server_path)
+    socket.send_fds(connection, [json.dumps(request | {"umask": _get_umask()}).encode()], files)
+    connection.shutdown(socket.SHUT_WR)
 
 
 _umask_lock = threading.Lock()
@@ -148,10 +186,10 @@ def start_server() -> str:
     """
     path = os.path.join(tempfile.mkdtemp(prefix="warm-"), "socket")
     process = subprocess.Popen(
-        [sys.executable, "-m", "tests.support.fork_server", path],
+        [sys.executable, "-m", "tests.support.fork_server", path, _PADDING[:1_000]],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
-        env=get_environment(),
+        env=get_environment() | {"FORK_SERVER_PADDING": _PADDING},
         cwd=ROOT,
     )
     assert process.stdout is not None
@@ -162,6 +200,8 @@ def start_server() -> str:
 
 def import_all() -> None:
     """Import every module of the project that this platform supports."""
+    import psutil  # noqa: F401 - every worker imports it
+
     import peer
     import soma_protocol
     import soma_registry
@@ -227,8 +267,8 @@ def _serve_requests(path: str) -> list[str]:
             pid, client = running.pop(pidfd)
             os.close(pidfd)
             status = os.waitpid(pid, 0)[1]
-            client.sendall(b"%d\n" % os.waitstatus_to_exitcode(status))
-            client.close()
+            with client, suppress(BrokenPipeError):  # No client waits for a detached process.
+                client.sendall(b"%d\n" % os.waitstatus_to_exitcode(status))
         if server not in ready:
             continue
         sockets = [server, *(connection for _, connection in running.values())]
@@ -241,7 +281,8 @@ def _serve_requests(path: str) -> list[str]:
         if worker.client is None and _LONG_RUNNING_ARGS.isdisjoint(request["args"]):
             worker.submit(client, data, files)
         elif pid := os.fork():
-            client.sendall(b"%d\n" % pid)
+            with suppress(BrokenPipeError):
+                client.sendall(b"%d\n" % pid)
             running[os.pidfd_open(pid)] = pid, client  # type: ignore[attr-defined, unused-ignore]  # Linux only.
         else:
             for inherited in filter(None, (client, worker.client, worker.control, *sockets)):
@@ -358,7 +399,29 @@ def _adopt_request(request: dict[str, Any], files: Sequence[int]) -> list[str]:
     time.tzset()
     os.umask(request["umask"])
     os.chdir(request["cwd"])
+    if command := request.get("detached_command"):
+        os.setsid()
+        _update_process_table(command)
     return list(request["args"])
+
+
+def _update_process_table(command: Sequence[str]) -> None:
+    """Show this process's command and environment in /proc, where tests look for workers."""
+    # Fields 48 to 51 in proc_pid_stat(5) are the bounds of the arguments and of the environment.
+    fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
+    bounds = [int(field) for field in fields[45:49]]
+    variables = [f"{name}={value}" for name, value in os.environ.items()]
+    for (start, end), entries in ((bounds[:2], command), (bounds[2:], variables)):
+        data = os.fsencode("\0".join(entries)).ljust(end - start, b"\0")
+        ctypes.memmove(start, data, end - start - 1)
+
+
+def _fork_task_workers(server_path: str) -> None:
+    """Make the commands of this server start their workers through it."""
+    from peer.tasks.dispatch import launcher
+
+    get_environment()  # Record it before a request replaces it.
+    vars(launcher)["start_background_process"] = partial(start_detached, server_path=server_path)
 
 
 def _exit_quickly(exit_request: SystemExit) -> None:
@@ -373,20 +436,22 @@ def _exit_quickly(exit_request: SystemExit) -> None:
 
 
 def _cheapen_passphrases() -> None:
-    """Lower the Argon2 cost for tests. The key tests check the real parameters."""
+    """Lower the Argon2 cost for tests."""
     from peer.core import keys
 
-    keys._ARGON2.update(iterations=1, lanes=1, memory_kib=64)
+    keys._ARGON2.update(CHEAP_ARGON2)
 
 
 if __name__ == "__main__":
     import_all()
     _cheapen_passphrases()
     _warm_up()
+    _fork_task_workers(sys.argv[1])
     gc.collect()
     gc.freeze()  # Untouched memory pages stay shared after a fork.
     sys.argv = ["peer", *_serve_requests(sys.argv[1])]
     try:
-        runpy.run_module("peer", run_name="__main__", alter_sys=True)
+        with enable_cache(4_000):
+            runpy.run_module("peer", run_name="__main__", alter_sys=True)
     except SystemExit as end:
         _exit_quickly(end)

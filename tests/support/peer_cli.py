@@ -1,4 +1,4 @@
-"""Run `peer` commands as real processes, with a temporary home and shared folder.
+"""Run `peer` commands with a temporary home and shared folder.
 
 `PeerCli` runs a command and returns its result. `make_network` also sets up three admitted peers
 that have seen each other's heartbeats, by copying a template that is built once.
@@ -17,6 +17,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
+from threading import current_thread, main_thread
 from typing import Any
 
 from peer.core import keys
@@ -32,6 +33,8 @@ from peer.stewards.store import FolderArchive
 from peer.storage.paths import select_identity
 from peer.tick.phases import run_tick
 from tests.support import fork_server
+from tests.support.harness import in_process
+from tests.support.harness.tiers import is_unit_test_running
 
 ROOT = Path(__file__).resolve().parents[2]
 NAMES = ("core", "librarian", "scout")
@@ -59,7 +62,8 @@ class PeerCli:
     Attributes:
         base: The working directory. It contains `home` and `share`.
         env: Extra environment variables, which may override PEER_HOME.
-        warm: Run commands through `fork_server`, which skips the import time.
+        warm: Skip the import time. A unit test then runs commands in its own process, and any other
+            test runs them through `fork_server`.
     """
 
     base: Path
@@ -100,6 +104,9 @@ class PeerCli:
     ) -> CliResult:
         """Run a command without checking its result."""
         full_env = {**self.environment, **(env or {})}
+        if self.warm and is_unit_test_running() and current_thread() is main_thread():
+            code, out, err = in_process.run_command(args, stdin.encode(), full_env, self.base)
+            return CliResult(code, out.decode(), err.decode())
         if self.warm and fork_server.can_fork(full_env):
             code, out, err = fork_server.run_command(args, stdin.encode(), full_env, self.base, 100)
             return CliResult(code, out.decode(), err.decode())

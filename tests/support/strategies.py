@@ -46,7 +46,7 @@ T = TypeVar("T")
 
 
 def scaled_examples(full_count: int) -> int:
-    """Scale the full check's example count to the active profile (see `conftest.py`)."""
+    """Scale the `full` profile's example count to the active profile (see `conftest.py`)."""
     factor = settings().max_examples / 100
     return max(1, round(full_count * factor))
 
@@ -155,7 +155,7 @@ word_lists = st.lists(words, max_size=4).map(tuple)
 bodies: st.SearchStrategy[Body] = st.one_of(
     st.builds(Note, text=texts),
     st.builds(Question, text=texts, topics=word_lists),
-    st.builds(Answer, text=texts, claims=st.lists(base32, max_size=3).map(tuple)),
+    st.builds(Answer, text=texts, insights=st.lists(base32, max_size=3).map(tuple)),
     st.builds(
         Insight,
         text=texts,

@@ -158,6 +158,7 @@ def scout_and_task_id(tmp_path: Path) -> tuple[PeerCli, str]:
     return scout, task.id[:8]
 
 
+@pytest.mark.integration
 def test_submitter_and_agent_are_told_of_overlap(scout_and_task_id: tuple[PeerCli, str]) -> None:
     scout, task_id = scout_and_task_id
     result = scout("do", "--no-repo", "--wait", "Move the billing database to Postgres")
@@ -170,6 +171,7 @@ def test_submitter_and_agent_are_told_of_overlap(scout_and_task_id: tuple[PeerCl
     assert [entry["text"] for entry in work["core"]] == [MIGRATION]
 
 
+@pytest.mark.integration
 def test_dashboard_adds_an_overlapping_task_only_if_allowed(
     scout_and_task_id: tuple[PeerCli, str],
 ) -> None:
@@ -182,6 +184,7 @@ def test_dashboard_adds_an_overlapping_task_only_if_allowed(
     scout("task", "log", "--follow", task["id"])
 
 
+@pytest.mark.integration
 def test_submitter_is_told_of_work_that_was_just_completed(
     scout_and_task_id: tuple[PeerCli, str],
 ) -> None:
@@ -196,6 +199,7 @@ def test_submitter_is_told_of_work_that_was_just_completed(
     assert [(work.id, work.state) for work in overlaps[""]] == [(task_id, "done")]
 
 
+@pytest.mark.integration
 def test_agent_adds_an_overlapping_task_only_by_repeating_its_call(
     scout_and_task_id: tuple[PeerCli, str],
 ) -> None:

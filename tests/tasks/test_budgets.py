@@ -121,6 +121,7 @@ def get_limit(peer: LocalPeer, task: Task) -> int:
     return remaining_micro_usd(peer, homes.get_task(peer, task.id))
 
 
+@pytest.mark.integration
 @any_coordinator
 def test_cost_counts_once_for_submitter_and_worker_but_not_for_the_coordinator(
     coordinator: str,
@@ -140,6 +141,7 @@ def test_cost_counts_once_for_submitter_and_worker_but_not_for_the_coordinator(
     assert 0 < get_limit(scout, send_task(network)) <= 2_000
 
 
+@pytest.mark.integration
 @any_coordinator
 def test_each_attempt_is_charged_once_even_if_cancelled(coordinator: str) -> None:
     """TEAM-24."""
@@ -158,6 +160,7 @@ def test_each_attempt_is_charged_once_even_if_cancelled(coordinator: str) -> Non
     assert homes.sum_usage(core) == (750, 750)
 
 
+@pytest.mark.integration
 @any_coordinator
 def test_task_with_an_exhausted_budget_fails_on_its_coordinator(coordinator: str) -> None:
     """TEAM-24."""
@@ -174,6 +177,7 @@ def test_task_with_an_exhausted_budget_fails_on_its_coordinator(coordinator: str
     assert get_outcome(network, task)[0] == "failed"
 
 
+@pytest.mark.integration
 @any_coordinator
 def test_task_waits_while_the_charter_budget_is_exhausted(coordinator: str) -> None:
     """TEAM-24: even for a peer that has spent nothing."""
@@ -190,6 +194,7 @@ def test_task_waits_while_the_charter_budget_is_exhausted(coordinator: str) -> N
     assert run_ready_tasks(network.peers["librarian"]) == ["fix it"]
 
 
+@pytest.mark.integration
 @any_coordinator
 @pytest.mark.parametrize("resource", ["money", "tokens"])
 def test_concurrent_tasks_stay_within_the_charter_budget(coordinator: str, resource: str) -> None:
@@ -211,6 +216,7 @@ def test_concurrent_tasks_stay_within_the_charter_budget(coordinator: str, resou
     assert homes.sum_usage(core) == (expected, expected)
 
 
+@pytest.mark.integration
 @remote_worker
 @pytest.mark.parametrize("is_reported", [True, False])
 def test_portion_of_a_cancelled_task_is_freed_by_its_report_or_after_a_day(
@@ -229,6 +235,7 @@ def test_portion_of_a_cancelled_task_is_freed_by_its_report_or_after_a_day(
     assert get_unreserved(core) == CHARTER_AMOUNT
 
 
+@pytest.mark.integration
 def test_allowance_of_a_silent_coordinator_is_freed_a_day_after_the_cancellation() -> None:
     network = make_team("scout")
     core = network.peers["core"]
@@ -238,6 +245,7 @@ def test_allowance_of_a_silent_coordinator_is_freed_a_day_after_the_cancellation
     assert get_unreserved(core) == CHARTER_AMOUNT
 
 
+@pytest.mark.integration
 @any_coordinator
 def test_task_that_exhausts_its_portion_is_reassigned_with_a_larger_one(coordinator: str) -> None:
     network = make_team(coordinator)
@@ -256,6 +264,7 @@ def test_task_that_exhausts_its_portion_is_reassigned_with_a_larger_one(coordina
     assert homes.get_task(network.peers["core"], task.id).failed_attempts == 0
 
 
+@pytest.mark.integration
 @remote_coordinator
 def test_task_fails_when_the_allowance_is_used_up_and_retry_sends_a_new_one(
     coordinator: str,
@@ -280,6 +289,7 @@ def test_task_fails_when_the_allowance_is_used_up_and_retry_sends_a_new_one(
     assert (get_outcome(network, task)[0], get_unreserved(core)) == ("done", SHARE - 100)
 
 
+@pytest.mark.integration
 def test_later_submissions_top_up_the_allowance_and_other_coordinators_get_their_own() -> None:
     """TEAM-45."""
     network = make_team("core")
@@ -316,6 +326,7 @@ def test_submitter_that_works_on_its_own_task_spends_from_the_allowance() -> Non
     assert get_unreserved(core) == CHARTER_AMOUNT - 700
 
 
+@pytest.mark.integration
 @any_coordinator
 def test_cost_of_subtasks_reaches_the_submitter(coordinator: str) -> None:
     """TEAM-24."""
@@ -331,6 +342,7 @@ def test_cost_of_subtasks_reaches_the_submitter(coordinator: str) -> None:
     assert homes.sum_usage(network.peers["core"]) == (500, 500)
 
 
+@pytest.mark.integration
 @any_coordinator
 def test_cost_of_a_review_counts_once_and_comes_out_of_the_allowance(coordinator: str) -> None:
     """TEAM-24."""
@@ -356,6 +368,7 @@ def test_subtask_of_a_task_with_a_budget_is_limited_by_it_on_another_peer() -> N
     assert get_limit(network.peers["scout"], subtask) == 800
 
 
+@pytest.mark.integration
 @any_coordinator
 def test_tasks_of_a_plan_are_never_promised_more_than_its_budget(coordinator: str) -> None:
     network = make_team(coordinator, "")
@@ -373,6 +386,7 @@ def test_plan_with_a_budget_has_a_single_coordinator() -> None:
     assert {task.coordinator for task in tasks} == {""}
 
 
+@pytest.mark.integration
 @any_coordinator
 def test_plan_fails_once_its_budget_is_spent_until_a_retry_raises_it(coordinator: str) -> None:
     network = make_team(coordinator)
@@ -392,6 +406,7 @@ def test_plan_fails_once_its_budget_is_spent_until_a_retry_raises_it(coordinator
     assert (get_outcome(network, second)[0], get_unreserved(core)) == ("done", 4_500)
 
 
+@pytest.mark.integration
 def test_moved_plan_keeps_the_cost_of_its_finished_tasks() -> None:
     network = make_team("librarian", "")
     scout = network.peers["scout"]
@@ -405,6 +420,7 @@ def test_moved_plan_keeps_the_cost_of_its_finished_tasks() -> None:
     assert get_limit(network.peers["librarian"], second) == 100
 
 
+@pytest.mark.integration
 @remote_coordinator
 @pytest.mark.parametrize("is_seen", [True, False])
 def test_takeover_frees_the_allowance_and_the_stale_attempt_still_counts(
@@ -423,6 +439,7 @@ def test_takeover_frees_the_allowance_and_the_stale_attempt_still_counts(
         assert (homes.sum_usage(core)[1], get_unreserved(core)) == (300, CHARTER_AMOUNT - 300)
 
 
+@pytest.mark.integration
 @remote_worker
 def test_huge_reported_costs_leave_usage_totals_encodable(coordinator: str) -> None:
     network = make_team(coordinator, "")
@@ -438,6 +455,7 @@ def test_huge_reported_costs_leave_usage_totals_encodable(coordinator: str) -> N
     assert canonical.encode(usage)
 
 
+@pytest.mark.integration
 def test_huge_numbers_from_a_coordinator_or_submitter_overflow_nothing() -> None:
     network = make_team("librarian")
     core, librarian = network.peers["core"], network.peers["librarian"]
@@ -465,6 +483,7 @@ def test_huge_numbers_from_a_coordinator_or_submitter_overflow_nothing() -> None
     assert get_outcome(network, send_task(network))[0] == "running"
 
 
+@pytest.mark.integration
 def test_only_its_submitter_can_change_an_allowance_and_outsiders_report_no_usage() -> None:
     network = make_team("core")
     core, librarian, scout = (network.peers[name] for name in ("core", *OTHERS))

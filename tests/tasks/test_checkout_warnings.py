@@ -14,6 +14,8 @@ from peer.tasks.submission.commands import submit_command
 from tests.support.tasks.external_content import add_external_content, needs_lfs
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["shop"]
 
 

@@ -34,6 +34,8 @@ from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 from tests.support.tasks.checks import CheckedRepository
 
+pytestmark = pytest.mark.integration
+
 RUN_BASELINE = """
 import sys
 from peer.core.local_peer import open_peer

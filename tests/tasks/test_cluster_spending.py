@@ -116,6 +116,7 @@ def test_every_member_sees_local_and_remote_tasks_counted_once() -> None:
     assert "spending" not in network.read_heartbeat("core")
 
 
+@pytest.mark.integration
 def test_newcomer_gets_the_report_of_an_offline_member_with_its_true_age() -> None:
     network = make_team(make_budget(1))
     spend(network.peers["scout"], DOLLAR)
@@ -217,6 +218,7 @@ def test_report_from_a_wrong_clock_counts_for_one_window(skew_ms: int) -> None:
     assert not is_exhausted(core)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("resource", ["cluster-money", "cluster-tokens"])
 def test_exhausted_budget_stops_every_member_until_it_is_raised(resource: str) -> None:
     """SPEND-5."""

@@ -129,6 +129,7 @@ def test_answer_is_pending_until_the_coordinator_applies_it_once(night: Night) -
     assert ["blue" in note.text for note in notes] == [True]
 
 
+@pytest.mark.integration
 def test_command_that_arrives_too_late_is_reported_to_the_submitter(night: Night) -> None:
     """TEAM-73."""
     task, running = night.start("paint it")
@@ -216,6 +217,7 @@ def test_refused_task_fails_and_a_retry_submits_it_again(night: Night) -> None:
     assert task_commands.retry_task(night["core"], task.id).state == "submitted"
 
 
+@pytest.mark.integration
 def test_dependency_on_another_coordinators_task_is_coordinated_by_the_submitter(
     night: Night,
 ) -> None:
@@ -226,6 +228,7 @@ def test_dependency_on_another_coordinators_task_is_coordinated_by_the_submitter
     assert night.get(second).state == "done"
 
 
+@pytest.mark.integration
 def test_submitter_takes_over_after_a_lease_of_its_waking_time(night: Night) -> None:
     """TEAM-75, TEAM-76: the old coordinator's and the old attempt's work is discarded."""
     task, stale = night.start("paint it")
@@ -333,6 +336,7 @@ def test_task_moves_away_from_its_submitter_on_the_last_merged_commit(
     assert homes.get_merge_queue(night["librarian"], moved).state.root == "2" * 40
 
 
+@pytest.mark.integration
 def test_unconfirmed_rebase_does_not_set_a_moved_task_back(
     night: Night, repository_task: Task
 ) -> None:
@@ -346,6 +350,7 @@ def test_unconfirmed_rebase_does_not_set_a_moved_task_back(
     assert homes.get_merge_queue(night["scout"], moved).state.root == "3" * 40
 
 
+@pytest.mark.integration
 def test_restored_coordinator_stops_and_gets_the_replica_again(night: Night) -> None:
     """TEAM-77: the first task is not run a second time."""
     first = night.submit("first")
@@ -375,6 +380,7 @@ def test_restored_submitter_does_not_give_one_term_to_two_coordinators(night: Ni
     assert night.get(task).term > forgotten.term
 
 
+@pytest.mark.integration
 def test_sleeping_submitter_gets_the_last_record_within_the_page_window(night: Night) -> None:
     """TEAM-78."""
     task, running = night.start("paint it")
@@ -393,6 +399,7 @@ def replace_invitation_key(night: Night, name: str) -> None:
     night.network.admit_next_key(name, "compromised")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_accepted_first", [False, True])
 def test_tasks_continue_when_invitation_keys_are_replaced_while_the_submitter_sleeps(
     night: Night, is_accepted_first: bool

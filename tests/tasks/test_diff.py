@@ -9,6 +9,8 @@ import pytest
 from peer.tasks.merging import diff
 from tests.support.tasks.git_repositories import RepositoryPeer, global_config, run_attempt, shop
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["global_config", "shop"]
 
 SCRIPT = r"""

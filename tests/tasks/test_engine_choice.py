@@ -84,6 +84,7 @@ def run_selection(peer: LocalPeer) -> list[str]:
     return selected
 
 
+@pytest.mark.integration
 def test_peer_without_a_squad_or_any_task_offers_its_engines(
     tmp_path: Path, programs: Path
 ) -> None:
@@ -96,6 +97,7 @@ def test_peer_without_a_squad_or_any_task_offers_its_engines(
         assert list_peer_engines(core, "scout") == ["claude", "codex", "gemini"]
 
 
+@pytest.mark.integration
 def test_remote_task_with_engine_and_model_runs_them_and_names_them(
     core: PeerCli, programs: Path
 ) -> None:
@@ -115,6 +117,7 @@ def test_remote_task_with_engine_and_model_runs_them_and_names_them(
     assert "codex gpt-x on scout" in core("status", "report").stdout
 
 
+@pytest.mark.integration
 def test_model_without_engine_is_not_passed_on_after_a_failover(
     core: PeerCli, programs: Path
 ) -> None:
@@ -131,11 +134,13 @@ def test_model_without_engine_is_not_passed_on_after_a_failover(
     assert task["model"] is None
 
 
+@pytest.mark.integration
 def test_on_with_the_name_of_an_engine_suggests_the_engine_option(core: PeerCli) -> None:
     assert "--engine gemini" in core("do", "--on", "gemini", "count", code=3).stderr
     assert "--engine" not in core("do", "--on", "nemo", "count", code=3).stderr
 
 
+@pytest.mark.integration
 def test_peer_connected_for_a_program_prefers_it_until_the_level_is_set(core: PeerCli) -> None:
     core("config", "set", "work.hard", "claude:opus codex")
     core("connect", "codex", "--as", "core", "--every", "never")
@@ -146,6 +151,7 @@ def test_peer_connected_for_a_program_prefers_it_until_the_level_is_set(core: Pe
     assert core("agent", "list", "--json").json["levels"]["normal"] == "claude sonnet"
 
 
+@pytest.mark.integration
 def test_tool_add_task_accepts_only_engines_in_the_owners_lists(core: PeerCli) -> None:
     """CHOICE-2."""
     core("config", "set", "engines.private", "true")
@@ -226,6 +232,7 @@ def test_model_name_that_is_an_option_or_a_path_is_invalid_on_the_wire(model: st
         wire.validate(SharedOptions, json.dumps({"model": model}).encode(), "ITEM-1")
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("programs")
 def test_squad_task_waits_with_a_reason_until_a_member_offers_its_engine() -> None:
     """CHOICE-1."""
@@ -242,6 +249,7 @@ def test_squad_task_waits_with_a_reason_until_a_member_offers_its_engine() -> No
     assert run_selection(network.peers["scout"]) == ["gemini"]
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("programs")
 def test_moved_task_keeps_its_engine_and_reports_it_through_the_coordinator() -> None:
     network = make_team(engines_rare="true", work_hard="rare")
@@ -255,6 +263,7 @@ def test_moved_task_keeps_its_engine_and_reports_it_through_the_coordinator() ->
     assert (summary.coordinator, summary.worker, summary.engine) == ("librarian", "scout", "rare")
 
 
+@pytest.mark.integration
 def test_member_halted_since_the_last_tick_is_not_assigned_a_task(core: PeerCli) -> None:
     """CHOICE-5."""
     core("halt", "scout", env={"PEER_NAME": "kay"})
@@ -262,6 +271,7 @@ def test_member_halted_since_the_last_tick_is_not_assigned_a_task(core: PeerCli)
     assert [attempt["worker"] for attempt in task["attempts"]] == ["core"]
 
 
+@pytest.mark.integration
 def test_machine_with_only_opencode_needs_no_configuration(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -340,6 +350,7 @@ def test_occurrence_of_a_remote_recurring_task_keeps_its_engine_and_model() -> N
     assert run_selection(network.peers["scout"]) == ["codex gpt-x"]
 
 
+@pytest.mark.integration
 def test_dashboard_submits_a_task_with_engine_and_model_and_shows_them(core: PeerCli) -> None:
     dashboard = WebClient(core, "core").log_in()
     dashboard.post("/do", form="a", text="add", target="peer:scout", engine="codex", model="gpt-x")

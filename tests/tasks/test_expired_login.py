@@ -5,6 +5,8 @@ from __future__ import annotations
 from functools import partial
 from pathlib import Path
 
+import pytest
+
 from peer.agents.selection import rate_limits
 from peer.agents.selection.status import get_cooldown
 from peer.storage.tasks.options import TaskOptions
@@ -19,6 +21,8 @@ from tests.support import homes
 from tests.support.peer_cli import make_network
 from tests.support.tasks.cli import add_script_engine, open_peer_context
 from tests.support.tasks.network import dispatch_task, make_squad_network
+
+pytestmark = pytest.mark.integration
 
 EXPIRED = "Your access token could not be refreshed. Please log out and sign in again."
 

@@ -104,6 +104,7 @@ def test_only_the_lesson_of_the_accepted_attempt_is_published(worker: str) -> No
     assert [lesson["text"] for lesson in list_lessons(peer)] == [LESSON]
 
 
+@pytest.mark.integration
 def test_lesson_for_an_untrusted_submitter_is_not_trusted_until_a_person_endorses_it() -> None:
     """LESSON-4: librarian trusts the worker, but shares no squad with the submitter."""
     network = make_squad_network("core", "scout", "librarian")
@@ -139,6 +140,7 @@ def test_submitter_outside_the_squad_recalls_the_lesson() -> None:
     assert [hit.text for hit in recall(kay, "damp", kinds=["insight"])] == [LESSON]
 
 
+@pytest.mark.integration
 def test_lesson_crosses_a_link_only_after_a_person_endorses_it() -> None:
     """LESSON-3: the bridge has long dropped the lesson when the endorsement arrives."""
     networks = make_linked_clusters("lab", "shop")
@@ -153,6 +155,7 @@ def test_lesson_crosses_a_link_only_after_a_person_endorses_it() -> None:
         assert len(homes.list_nodes(shop.peers["ada"], "insight")) == (depth == 0)
 
 
+@pytest.mark.integration
 def test_lesson_of_a_command_survives_a_conflict_and_is_retracted_with_its_result(
     shop: RepositoryPeer,
 ) -> None:

@@ -27,6 +27,8 @@ from tests.support.tasks.git_repositories import RepositoryPeer, run_git
 from tests.support.tasks.git_repositories import shop as plain_shop
 from tests.support.tasks.transfers import commit_in_clone
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["plain_shop"]
 
 BRANCH = "peer/core/main"

@@ -21,6 +21,8 @@ from tests.support import homes
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["shop", "squad"]
 
 BRANCH = "peer/core/main"

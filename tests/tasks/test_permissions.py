@@ -24,6 +24,8 @@ from tests.support import homes
 from tests.support.peer_cli import PeerCli
 from tests.support.tasks import commands as task_commands
 
+pytestmark = pytest.mark.integration
+
 HANG_TIMEOUT_S = 60.0
 FOR_OTHER_PEERS = pytest.mark.parametrize(
     "origin", [{"question": "a" * 26}, {"submitter": "kay@lab"}]

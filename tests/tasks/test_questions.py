@@ -55,6 +55,7 @@ def ask_question(peer: LocalPeer, task: Task) -> AttemptOutcome:
     return AttemptOutcome(question=QUESTION)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("runner", ["core", "scout"])
 def test_answer_resumes_a_task_in_the_same_directory(
     tmp_path: Path, repo: Path, runner: str
@@ -112,6 +113,7 @@ def test_answer_resumes_a_task_in_the_same_directory(
     kay("task", "answer", task_id, "again", code=UsageError.exit_code)
 
 
+@pytest.mark.integration
 def test_unlisted_engine_is_suggested_if_no_other_is_installed(tmp_path: Path) -> None:
     kay = make_network(tmp_path)
     kay.env["PEER_NAME"] = "core"
@@ -122,6 +124,7 @@ def test_unlisted_engine_is_suggested_if_no_other_is_installed(tmp_path: Path) -
     assert remedy in kay("agent", "list").stdout
 
 
+@pytest.mark.integration
 def test_question_is_recognised_after_log_output(tmp_path: Path) -> None:
     kay = make_network(tmp_path)
     kay.env["PEER_NAME"] = "core"
@@ -130,6 +133,7 @@ def test_question_is_recognised_after_log_output(tmp_path: Path) -> None:
     assert [task["question"] for task in kay("task", "list", "--json").json] == [QUESTION]
 
 
+@pytest.mark.integration
 def test_do_wait_returns_with_the_question_and_the_task_can_be_cancelled(tmp_path: Path) -> None:
     kay = make_network(tmp_path)
     kay.env["PEER_NAME"] = "core"
@@ -223,6 +227,7 @@ def test_task_held_for_approval_on_another_peer_is_shown_as_waiting(target: dict
     assert states == [("running", False)]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("options", [(), ("--encrypt",)])
 def test_direct_question_needs_the_user_until_it_is_answered(
     tmp_path: Path, options: tuple[str, ...]
@@ -247,6 +252,7 @@ def test_direct_question_needs_the_user_until_it_is_answered(
     assert list_needs() == []
 
 
+@pytest.mark.integration
 def test_question_wakes_the_session_that_submitted_the_task(tmp_path: Path, repo: Path) -> None:
     """SESS-48: the question is quoted, and a later cancellation is a separate event."""
     kay = make_network(tmp_path)

@@ -16,6 +16,8 @@ from soma_protocol.task_records import RepositoryConfig
 from tests.support.tasks.checks import write_config
 from tests.support.tasks.git_repositories import RepositoryPeer, repo, run_git, shop
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["repo", "shop"]
 
 

@@ -18,6 +18,8 @@ from soma_protocol.errors import SomaError, UsageError
 from tests.support import homes
 from tests.support.tasks.git_repositories import GIT_IDENTITY, RepositoryPeer, run_git, shop
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["shop"]
 
 

@@ -139,6 +139,7 @@ def test_verdict_is_the_uncontradicted_first_line(result: str, verdict: str) -> 
     assert parse_verdict(result)[0] == verdict
 
 
+@pytest.mark.integration
 def test_coordinator_returns_and_accepts_while_submitter_sleeps(network: Network) -> None:
     """REVIEW-1, REVIEW-3, REVIEW-7: the reviewer is free, but does not get the work itself."""
     task = submit_task(network)
@@ -157,6 +158,7 @@ def test_coordinator_returns_and_accepts_while_submitter_sleeps(network: Network
     assert list_review_states(network, task) == ["done", "done"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("outcome", "verdict"),
     [
@@ -182,6 +184,7 @@ def test_unclear_or_failed_review_leaves_decision_to_user(
     assert get_state(network, task) == "done"
 
 
+@pytest.mark.integration
 def test_user_decides_after_the_last_round(network: Network) -> None:
     """REVIEW-3."""
     task = submit_task(network)
@@ -192,12 +195,14 @@ def test_user_decides_after_the_last_round(network: Network) -> None:
     assert get_summary(network, task)["comments"] == "The price is missing."
 
 
+@pytest.mark.integration
 def test_user_still_decides_if_both_reviews_were_requested(network: Network) -> None:
     task = start_review(network, review=True)
     run_agent(network, "librarian", ACCEPT)
     assert (get_state(network, task), get_summary(network, task)["verdict"]) == ("review", "accept")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("action", "state"), [("cancel", "cancelled"), ("accept", "done"), ("reject", "open")]
 )
@@ -211,6 +216,7 @@ def test_users_decision_cancels_the_review(network: Network, action: str, state:
     assert (get_state(network, task), list_review_states(network, task)) == (state, ["cancelled"])
 
 
+@pytest.mark.integration
 def test_cancelling_the_review_leaves_decision_to_user(network: Network) -> None:
     """REVIEW-2."""
     task = start_review(network)
@@ -219,6 +225,7 @@ def test_cancelling_the_review_leaves_decision_to_user(network: Network) -> None
     assert get_state(network, task) == "review"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("destination", ["core", "librarian"])
 @pytest.mark.parametrize("is_dead", [False, True])
 def test_new_coordinator_repeats_the_review(
@@ -238,6 +245,7 @@ def test_new_coordinator_repeats_the_review(
     assert set(list_review_states(network, task)) <= {"done", "cancelled"}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_plan_budget", [False, True])
 @pytest.mark.parametrize("destination", ["", "core", "librarian"])
 def test_review_spends_the_budget_of_its_task(
@@ -286,6 +294,7 @@ def test_submitter_can_be_the_reviewer(network: Network) -> None:
     assert get_state(network, task) == "done"
 
 
+@pytest.mark.integration
 def test_reviewer_outside_the_squad_waits_for_approval(network: Network) -> None:
     core = network.peers["core"]
     task = start_review(network, reviewer="kay", on="scout")
@@ -347,6 +356,7 @@ def test_coordinator_refuses_a_submitted_review(network: Network) -> None:
         homes.get_task(network.peers["scout"], record.id)
 
 
+@pytest.mark.integration
 def test_local_review_sees_the_diff_and_lands_nothing(shop: RepositoryPeer) -> None:
     """REVIEW-1, REVIEW-4."""
     update_settings(str(shop.cli.get_peer_dir("core")), {"work.normal": "hand"})
@@ -358,6 +368,7 @@ def test_local_review_sees_the_diff_and_lands_nothing(shop: RepositoryPeer) -> N
     assert shop.read_branch_file(task, "price.txt").strip() == "right"
 
 
+@pytest.mark.integration
 def test_result_that_fails_its_check_is_not_reviewed(shop: RepositoryPeer) -> None:
     """REVIEW-1."""
     task = shop.add_task(check="sh test.sh", reviewer="core")
@@ -366,6 +377,7 @@ def test_result_that_fails_its_check_is_not_reviewed(shop: RepositoryPeer) -> No
     assert reviews.list_reviews(shop.peer, task) == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("reviewer", ["librarian", "core"])
 def test_plan_is_reviewed_on_another_peer_and_merged(
     tmp_path: Path, repo: Path, reviewer: str
@@ -402,6 +414,7 @@ def test_plan_is_reviewed_on_another_peer_and_merged(
     assert (repo / "price.txt").read_text() == "right\n"
 
 
+@pytest.mark.integration
 def test_reviewer_gets_the_input_and_result_files(tmp_path: Path) -> None:
     """REVIEW-4."""
     kay = make_network(tmp_path)

@@ -70,6 +70,7 @@ def simulate_choices(
     return choices
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("has_labels", [True, False])
 def test_most_first_assignments_reach_the_specialist(has_labels: bool) -> None:
     """ROUTE-1."""
@@ -119,6 +120,7 @@ def test_outages_and_rate_limits_do_not_count_against_a_worker(outcome: AttemptO
     assert list_results(network.peers["core"], "librarian") == []
 
 
+@pytest.mark.integration
 def test_submitter_counts_the_verdicts_on_a_task_that_another_peer_coordinates() -> None:
     """REP-10."""
     network = make_squad_network("core", "librarian", "scout")
@@ -131,6 +133,7 @@ def test_submitter_counts_the_verdicts_on_a_task_that_another_peer_coordinates()
         assert sorted(list_results(core, "scout")) == results
 
 
+@pytest.mark.integration
 def test_results_of_an_earlier_holder_of_a_name_do_not_count() -> None:
     """REP-4."""
     network = make_squad_network("core", "librarian", "scout")

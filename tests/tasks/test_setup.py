@@ -11,6 +11,8 @@ import pytest
 from tests.support.tasks.checks import write_config
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["shop"]
 
 

@@ -104,6 +104,7 @@ def test_malformed_skill_raises_skill_error(text: str) -> None:
         parse_skill(text, "sort")
 
 
+@pytest.mark.integration
 def test_builtin_skills_follow_the_specification_and_run_in_a_new_home(cli: PeerCli) -> None:
     assert "independent sources" in cli("do", "--wait", "--method", "research", "valves").stdout
     rows = list_rows(cli)
@@ -111,6 +112,7 @@ def test_builtin_skills_follow_the_specification_and_run_in_a_new_home(cli: Peer
     assert not any(row["problem"] or row["warnings"] for row in rows.values())
 
 
+@pytest.mark.integration
 def test_builtin_skill_runs_on_a_new_remote_worker(cli: PeerCli) -> None:
     assert "independent sources" in (run_for_scout(cli, "research").result or "")
 
@@ -124,6 +126,7 @@ def test_broken_skill_is_reported_everywhere_and_not_replaced(cli: PeerCli) -> N
         assert file in cli.run([*command.split(), "--json"]).stdout, command
 
 
+@pytest.mark.integration
 def test_broken_skill_fails_a_remote_task_without_revealing_its_path(cli: PeerCli) -> None:
     write_skill(cli, "research", BROKEN)
     task = run_for_scout(cli, "research")
@@ -156,6 +159,7 @@ def test_planner_sees_whole_descriptions_and_no_manual_skills(cli: PeerCli) -> N
     assert "rockets" not in prompt
 
 
+@pytest.mark.integration
 def test_own_task_gets_bundled_files_but_no_front_matter(cli: PeerCli) -> None:
     file = write_skill(cli, "sort", "---\nallowed-tools: Bash(*)\n---\n${CLAUDE_SKILL_DIR}/run.sh")
     file.with_name("run.sh").write_text("sort")
@@ -165,6 +169,7 @@ def test_own_task_gets_bundled_files_but_no_front_matter(cli: PeerCli) -> None:
     assert "Bash(*)" not in prompt
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_shared", [False, True])
 def test_remote_task_gets_bundled_files_only_if_shared(cli: PeerCli, *, is_shared: bool) -> None:
     file = write_skill(cli, "sort", f"---\nmetadata:\n  peer-share-files: {is_shared}\n---\nSort.")
@@ -181,6 +186,7 @@ def test_steward_cannot_approve_a_broken_skill(cli: PeerCli) -> None:
     cli("squad", "skill", "add", "dev", str(file), "--as", "kay", code=2)
 
 
+@pytest.mark.integration
 def test_idle_tick_and_send_do_not_import_yaml(cli: PeerCli) -> None:
     write_skill(cli, "sort", "---\nname: sort\n---\nSort.")
     cli.warm = False

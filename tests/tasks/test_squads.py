@@ -104,6 +104,7 @@ def test_remote_shell_task_always_needs_approval_and_agent_task_only_outside_the
     assert get_outcome(network, task) == ("done", "done")
 
 
+@pytest.mark.integration
 def test_remote_task_prompt_quotes_the_text_and_includes_the_skill(tmp_path: Path) -> None:
     """TEAM-22: the restricted agent cannot read the skill's file."""
     kay = make_network(tmp_path)
@@ -171,6 +172,7 @@ def test_remote_task_for_custom_engine_needs_a_sandbox_even_with_wrapper_and_ful
     assert isinstance(select_engine(scout, task, "no-shell"), AttemptOutcome)
 
 
+@pytest.mark.integration
 def test_cross_cluster_task_needs_approval_and_an_allowing_charter() -> None:
     """TEAM-25: this applies to every method."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -192,6 +194,7 @@ def test_cross_cluster_task_needs_approval_and_an_allowing_charter() -> None:
         submit.add_task(ada, "echo hello", options=TaskOptions(on="core@eu"))
 
 
+@pytest.mark.integration
 def test_task_goes_to_a_remote_peer_that_advertises_its_method() -> None:
     """TEAM-23: the submitter may lack the method, and may be about to sleep."""
     network = make_squad_network("core", "librarian", "scout")
@@ -308,6 +311,7 @@ def test_task_messages_do_not_count_against_the_automatic_send_limit() -> None:
     assert policy.is_within_auto_send_limit(core, network.peers["scout"].address)
 
 
+@pytest.mark.integration
 def test_charter_of_the_workers_cluster_can_refuse_a_task() -> None:
     """TEAM-25."""
     lab, region = make_linked_clusters("lab", "eu")

@@ -66,6 +66,7 @@ def list_environments(shell: PeerCli) -> list[dict[str, Any]]:
     return [call["env"] for call in list_calls(shell.base / "bin/claude")]
 
 
+@pytest.mark.integration
 def test_task_started_by_a_scheduler_gets_the_variables_of_the_users_shell(shell: PeerCli) -> None:
     variables = {
         "CLAUDE_CONFIG_DIR": str(shell.base / "work-account"),
@@ -90,6 +91,7 @@ def test_task_started_by_a_scheduler_gets_the_variables_of_the_users_shell(shell
     assert variables.items() <= environment.items()
 
 
+@pytest.mark.integration
 def test_one_worker_runs_each_task_with_the_account_of_its_own_shell(shell: PeerCli) -> None:
     """ACCOUNT-1."""
     shell("config", "set", "work.slots", "1")
@@ -114,6 +116,7 @@ def test_one_worker_runs_each_task_with_the_account_of_its_own_shell(shell: Peer
     assert environments[2].get("HTTPS_PROXY") == os.environ.get("HTTPS_PROXY")
 
 
+@pytest.mark.integration
 def test_scheduler_and_agent_use_the_record_without_changing_it(shell: PeerCli) -> None:
     """ACCOUNT-2."""
     shell("agent", "list", env={"CLAUDE_CONFIG_DIR": "/accounts/a"})
@@ -126,6 +129,7 @@ def test_scheduler_and_agent_use_the_record_without_changing_it(shell: PeerCli) 
     assert not any({"ANTHROPIC_BASE_URL", TOKEN} & each.keys() for each in environments)
 
 
+@pytest.mark.integration
 def test_task_of_an_outside_client_leaves_the_record_unchanged(
     shell: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -140,6 +144,7 @@ def test_task_of_an_outside_client_leaves_the_record_unchanged(
     assert account.variables["CODEX_HOME"] == "/accounts/new"
 
 
+@pytest.mark.integration
 def test_variable_that_the_user_has_unset_is_forgotten(shell: PeerCli) -> None:
     recorded = shell("agent", "list", "--json", env={"CODEX_HOME": "/accounts/a"}).json["account"]
     assert recorded["variables"]["CODEX_HOME"] == "/accounts/a"
@@ -148,6 +153,7 @@ def test_variable_that_the_user_has_unset_is_forgotten(shell: PeerCli) -> None:
     assert "CODEX_HOME" not in list_environments(shell)[0]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("name", "value"),
     [(TOKEN, "sesame-1234"), ("ANTHROPIC_BASE_URL", "http://me:sesame-1234@127.0.0.1:9")],
@@ -173,6 +179,7 @@ def test_task_whose_login_is_a_secret_waits_for_a_shell_that_has_it(
     assert name not in shell.run(["status"]).stdout
 
 
+@pytest.mark.integration
 def test_key_that_the_engine_would_not_use_does_not_delay_a_scheduled_task(shell: PeerCli) -> None:
     gate = add_gate(shell)
     task_id = add_task(shell, gate, ANTHROPIC_API_KEY="withheld", OPENAI_API_KEY="unrelated")
@@ -180,6 +187,7 @@ def test_key_that_the_engine_would_not_use_does_not_delay_a_scheduled_task(shell
     assert wait_for_task(shell, task_id)["state"] == "done"
 
 
+@pytest.mark.integration
 def test_worker_with_the_secret_takes_back_a_task_that_another_has_postponed(
     shell: PeerCli,
 ) -> None:

@@ -65,6 +65,7 @@ def _make_delegating_handlers(to: str) -> Handlers:
     return {"question": ask, "answer": pass_back}
 
 
+@pytest.mark.integration
 def test_answer_to_question_delegated_through_several_peers_returns_to_the_asker() -> None:
     """AUTO-1, AUTO-2, KNOW-9."""
     network = make_network(*FIVE_PEERS)
@@ -123,6 +124,7 @@ def _reply_and_ask_everyone(received: Received, view: HandlerView) -> list[Effec
     ]
 
 
+@pytest.mark.integration
 def test_conversation_between_runaway_handlers_ends_and_opens_one_problem_per_peer() -> None:
     """AUTO-2, AUTO-4, AUTO-8."""
     network = make_network(*FIVE_PEERS)
@@ -159,6 +161,7 @@ def test_two_auto_replying_peers_exchange_only_one_answer() -> None:
     assert network.record_round_writes() == []
 
 
+@pytest.mark.integration
 def test_broadcast_question_gets_exactly_one_automatic_answer_per_peer() -> None:
     """AUTO-2."""
     network = make_network(*FIVE_PEERS)
@@ -243,6 +246,7 @@ def test_manual_messages_do_not_count_against_automatic_send_limit() -> None:
     assert len(_list_automatic_items(network, "scout")) == 1
 
 
+@pytest.mark.integration
 def test_direct_question_is_answered_only_by_peers_with_a_matching_insight() -> None:
     """AUTO-1, AUTO-2."""
     network = make_network(*FIVE_PEERS)
@@ -371,6 +375,7 @@ def test_handler_returning_invalid_value_does_not_crash_or_block_the_tick() -> N
     assert "new" not in states
 
 
+@pytest.mark.integration
 def test_requeued_quarantined_item_is_processed_after_handler_is_fixed() -> None:
     """ACT-3."""
     network = make_network()

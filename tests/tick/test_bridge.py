@@ -19,6 +19,8 @@ from soma_protocol.effect import Effect
 from soma_protocol.handler import HandlerView, Received
 from tests.support.links import ClusterCli, find_admit_commands
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def plant(tmp_path: Path) -> ClusterCli:

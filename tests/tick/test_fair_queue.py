@@ -64,6 +64,7 @@ def test_senders_message_stream_has_priority_only_while_it_holds_urgent_messages
     assert order == [("a", 2, 1), ("a", 1, 1), ("a", 1, 2), ("a", 2, 2), ("a", 2, 3)]
 
 
+@pytest.mark.integration
 def test_flood_of_urgent_items_delays_other_authors_by_at_most_one_turn() -> None:
     """ACT-4."""
     order = list_order(
@@ -75,6 +76,7 @@ def test_flood_of_urgent_items_delays_other_authors_by_at_most_one_turn() -> Non
     assert patient[-1] < 3 * (64 + 16 + 4)
 
 
+@pytest.mark.integration
 def test_sender_gets_no_extra_processing_turns_by_opening_many_message_streams() -> None:
     """ACT-4."""
     items: Items = {("many", stream): [0] * 100 for stream in range(1, 50)}

@@ -59,6 +59,7 @@ def test_message_is_withdrawn_in_first_tick_after_its_ttl_and_sender_is_notified
     assert network.record_round_writes() == []
 
 
+@pytest.mark.integration
 def test_message_received_before_its_ttl_never_expires() -> None:
     """AGE-8."""
     network = make_three_peers()
@@ -117,6 +118,7 @@ def test_ttl_starts_when_message_is_sent_not_at_previous_tick() -> None:
     assert list_outbox_states(network) == [("for a day", "expired")]
 
 
+@pytest.mark.integration
 def test_page_expires_only_when_its_longest_lived_item_does() -> None:
     """AGE-8."""
     network = make_three_peers()
@@ -152,6 +154,7 @@ def test_message_still_queued_behind_unacknowledged_ones_expires_at_its_ttl() ->
     assert (str(stream_pages_unreceipted_max), "expired") in list_outbox_states(network)
 
 
+@pytest.mark.integration
 def test_ttl_longer_than_default_extends_delivery_and_page_retention() -> None:
     """AGE-8."""
     network = make_three_peers()
@@ -168,6 +171,7 @@ def test_ttl_longer_than_default_extends_delivery_and_page_retention() -> None:
     assert homes.list_pages(core, "scout@lab.eu") == []
 
 
+@pytest.mark.integration
 def test_sender_is_notified_after_a_week_undelivered_and_again_on_expiry() -> None:
     """AGE-10."""
     network = make_three_peers()
@@ -241,6 +245,7 @@ def test_expired_message_between_two_live_ones_does_not_block_the_later_one() ->
     assert network.count_open_pages("core", "scout") == 0
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("days", [3, 25])
 def test_acknowledged_message_is_resent_after_its_ttl_if_recipient_restores_backup(
     days: int,

@@ -93,6 +93,7 @@ def test_tick_on_read_only_folder_fails_and_loses_no_message() -> None:
     assert network.processed("scout") == ["core: one"]
 
 
+@pytest.mark.integration
 def test_idle_tick_makes_same_folder_calls_after_long_message_history() -> None:
     """SEND-3, TICK-4."""
     network = make_network("core", "scout")
@@ -106,6 +107,7 @@ def test_idle_tick_makes_same_folder_calls_after_long_message_history() -> None:
     assert [op for op, _ in old] == [op for op, _ in young]
 
 
+@pytest.mark.integration
 def test_outage_at_any_point_of_a_tick_loses_no_message() -> None:
     """TICK-4."""
     network = make_network()

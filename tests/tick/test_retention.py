@@ -50,6 +50,7 @@ def list_feed_seqs(network: Network, name: str) -> list[int]:
     return sorted(int(path.split(".")[-2]) for path in files)
 
 
+@pytest.mark.integration
 def test_broadcast_files_are_removed_after_ninety_days_except_the_newest() -> None:
     """AGE-2, AGE-3."""
     network = make_network()
@@ -80,6 +81,7 @@ def test_oldest_broadcast_files_are_removed_at_once_when_there_are_too_many(
     assert len(network.processed("scout")) in (20, 60)
 
 
+@pytest.mark.integration
 def test_broadcast_files_orphaned_by_a_backup_restore_are_removed_after_ninety_days() -> None:
     """AGE-2, SEND-11."""
     network = make_network("core", "scout", "smith")
@@ -122,6 +124,7 @@ def test_broadcast_files_orphaned_by_a_backup_restore_are_capped_in_number(
     assert len(network.processed("scout")) >= 21
 
 
+@pytest.mark.integration
 def test_long_absent_peer_skips_deleted_broadcasts_and_receives_newer_ones() -> None:
     """AGE-3, STREAM-4."""
     network = make_network()
@@ -135,6 +138,7 @@ def test_long_absent_peer_skips_deleted_broadcasts_and_receives_newer_ones() -> 
     assert network.record_round_writes() == []
 
 
+@pytest.mark.integration
 def test_undelivered_message_expires_after_thirty_days_and_later_ones_still_arrive() -> None:
     """AGE-4."""
     network = make_network("core", "scout", "smith")
@@ -154,6 +158,7 @@ def test_undelivered_message_expires_after_thirty_days_and_later_ones_still_arri
     assert network.record_round_writes() == []
 
 
+@pytest.mark.integration
 def test_messages_still_queued_behind_unacknowledged_ones_expire_after_thirty_days() -> None:
     """AGE-4."""
     network = make_network("core", "scout", "smith")
@@ -172,6 +177,7 @@ def test_messages_still_queued_behind_unacknowledged_ones_expire_after_thirty_da
     assert network.list_files("peers/scout/inbox") == []
 
 
+@pytest.mark.integration
 def test_message_blocked_behind_lost_page_is_processed_once_that_page_expires() -> None:
     """An empty page tells the recipient that the gap will never be filled (AGE-5)."""
     network = make_network("core", "scout", "smith")
@@ -191,6 +197,7 @@ def test_message_blocked_behind_lost_page_is_processed_once_that_page_expires() 
     assert network.record_round_writes() == []
 
 
+@pytest.mark.integration
 def test_recipient_skips_expired_message_even_while_sender_keeps_older_delivered_ones() -> None:
     """AGE-5, AGE-6."""
     network = make_network("core", "scout", "smith")
@@ -234,6 +241,7 @@ def test_wall_clock_jump_does_not_trigger_retention(reboot: bool) -> None:
     assert "core: waits" in network.processed("scout")
 
 
+@pytest.mark.integration
 def test_replayed_pages_are_not_processed_again_after_their_records_are_pruned(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -258,6 +266,7 @@ def test_replayed_pages_are_not_processed_again_after_their_records_are_pruned(
     assert network.problem_keys("core") == []
 
 
+@pytest.mark.integration
 def test_acknowledged_message_can_be_traced_after_its_page_is_pruned() -> None:
     """The page is retained for 60 days and the message for a year (AGE-6)."""
     network = make_network()
@@ -275,6 +284,7 @@ def test_acknowledged_message_can_be_traced_after_its_page_is_pruned() -> None:
     )
 
 
+@pytest.mark.integration
 def test_expired_page_stays_in_database_until_it_can_be_removed_from_shared_folder() -> None:
     """AGE-4."""
     network = make_network("core", "scout", "smith")
@@ -292,6 +302,7 @@ def test_expired_page_stays_in_database_until_it_can_be_removed_from_shared_fold
     assert network.count_open_pages("core", "scout") == 0
 
 
+@pytest.mark.integration
 def test_undeletable_page_does_not_block_removal_of_other_pages() -> None:
     """AGE-2, AGE-4, AGE-8."""
     network = make_network("core", "scout", "smith")
@@ -314,6 +325,7 @@ def test_undeletable_page_does_not_block_removal_of_other_pages() -> None:
     assert list_feed_seqs(network, "core") == [3]
 
 
+@pytest.mark.integration
 def test_recipient_restored_from_backup_gets_last_sixty_days_and_skips_older_messages() -> None:
     """RCPT-9, AGE-5."""
     network = make_network()
@@ -331,6 +343,7 @@ def test_recipient_restored_from_backup_gets_last_sixty_days_and_skips_older_mes
     assert network.record_round_writes() == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("days", [20, 45])
 def test_message_requeued_for_restored_recipient_stays_available_for_two_weeks(days: int) -> None:
     """AGE-6."""
@@ -354,6 +367,7 @@ def test_message_requeued_for_restored_recipient_stays_available_for_two_weeks(d
     assert homes.list_pages(network.peers["core"]) == []
 
 
+@pytest.mark.integration
 def test_delivered_message_is_resent_to_restored_recipient_even_if_a_later_one_expired() -> None:
     """AGE-6."""
     network = make_network()
@@ -389,6 +403,7 @@ def test_item_resent_in_new_page_is_processed_only_once() -> None:
     assert network.count_open_pages("core", "scout") == 0
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("days", [62, pytest.param(400, marks=pytest.mark.slow)])
 def test_message_sent_after_long_inactivity_gets_full_ttl(days: int) -> None:
     """AGE-4, AGE-7."""
@@ -449,6 +464,7 @@ def test_author_claiming_huge_sequence_number_does_not_block_other_authors_messa
     assert network.processed("scout") == ["smith: others go on"]
 
 
+@pytest.mark.integration
 def test_new_message_with_reused_row_id_is_not_treated_as_old(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -470,6 +486,7 @@ def test_new_message_with_reused_row_id_is_not_treated_as_old(
     assert [message.author for message in network.messages("scout")] == ["core@lab.eu"]
 
 
+@pytest.mark.integration
 def test_cancelled_message_loses_its_text_and_its_record_is_deleted_after_a_year() -> None:
     """AGE-4."""
     network = make_network("core", "scout", "smith")
@@ -488,6 +505,7 @@ def test_cancelled_message_loses_its_text_and_its_record_is_deleted_after_a_year
         homes.get_message(home, message.id, cancelled=True)
 
 
+@pytest.mark.integration
 def test_message_queued_after_newest_rows_were_deleted_is_not_expired() -> None:
     """AGE-1, AGE-4."""
     network = make_network("core", "scout", "smith")
@@ -511,6 +529,7 @@ def test_message_queued_after_newest_rows_were_deleted_is_not_expired() -> None:
     ]
 
 
+@pytest.mark.integration
 def test_old_tasks_are_deleted_unless_they_have_dependents_or_uncommitted_files(
     tmp_path: Path,
 ) -> None:

@@ -269,6 +269,7 @@ run_monitored_tick(peer)
 """
 
 
+@pytest.mark.integration
 def test_process_with_hung_shared_folder_logs_and_pings_before_exiting(
     network: FolderNetwork, ping_server: PingServer
 ) -> None:

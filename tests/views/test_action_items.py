@@ -94,6 +94,7 @@ def test_every_view_shows_a_derived_item(kind: ActionKind, monkeypatch: pytest.M
     assert_views_agree(core, kind)
 
 
+@pytest.mark.integration
 def test_every_view_shows_a_request_to_its_author_and_to_the_steward() -> None:
     network = make_governed_network()
     core = network.peers["core"]
@@ -104,6 +105,7 @@ def test_every_view_shows_a_request_to_its_author_and_to_the_steward() -> None:
     assert "make clean" not in read_as_agent(core)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ["kay", "scout"])
 def test_every_view_shows_a_direct_question_but_agents_get_no_quotation(name: str) -> None:
     network = make_governed_network()
@@ -113,6 +115,7 @@ def test_every_view_shows_a_direct_question_but_agents_get_no_quotation(name: st
     assert "colour" not in read_as_agent(network.peers[name])
 
 
+@pytest.mark.integration
 def test_every_view_shows_a_task_question_but_agents_get_no_quotation() -> None:
     core = make_network().peers["core"]
     submit.add_task(core, "paint it")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from peer.stewards.halts import sign_halt
 from peer.storage.neighbours import HISTORY_SLOTS
 from peer.views.activity import MAX_ENTRIES, summarize_activity
@@ -94,6 +96,7 @@ def test_activity_summary_groups_events_with_the_same_cause() -> None:
     assert summarize(network, now + 1) == []
 
 
+@pytest.mark.integration
 def test_activity_summary_keeps_only_the_seven_most_important_entries() -> None:
     names = ("core", "scout", "smith", "warden", "ada", "bob", "eve", "joe", "kim", "lea")
     network = make_network(*names)

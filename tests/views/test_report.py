@@ -18,6 +18,7 @@ from tests.support.tasks.cli import open_peer_context
 from tests.support.tasks.network import make_governed_network
 
 
+@pytest.mark.integration
 def test_steward_report_covers_local_peers_and_fits_80_columns(tmp_path: Path) -> None:
     cli = make_network(tmp_path)
     cli.add_steward_mailbox()
@@ -35,6 +36,7 @@ def test_steward_report_covers_local_peers_and_fits_80_columns(tmp_path: Path) -
     cli("status", "report", "--hours", "nan", "--as", "kay", code=2)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("command", ["status report", "task list"])
 def test_remote_result_is_shown_without_a_tick(tmp_path: Path, command: str) -> None:
     cli = make_network(tmp_path)

@@ -45,6 +45,7 @@ def assert_all_agree(network: Network, **values: str) -> None:
     assert get_agreed_by_peer(network) == dict.fromkeys(network.peers, values)
 
 
+@pytest.mark.integration
 def test_four_of_five_votes_produce_one_certificate_that_all_peers_accept() -> None:
     """VOTE-9, VOTE-10."""
     network = make_voting_network()
@@ -65,6 +66,7 @@ def test_four_of_five_votes_produce_one_certificate_that_all_peers_accept() -> N
     assert network.run_until_idle()
 
 
+@pytest.mark.integration
 def test_later_voting_round_replaces_earlier_agreed_value() -> None:
     """VOTE-11."""
     network = make_voting_network()
@@ -153,6 +155,7 @@ def test_proposal_for_non_votable_key_opens_problem_and_is_ignored() -> None:
     assert proposals.list_proposals(network.peers["scout"]) == []
 
 
+@pytest.mark.integration
 def test_veto_closes_open_round_and_allows_a_new_one() -> None:
     """VOTE-14."""
     network = make_voting_network()
@@ -178,6 +181,7 @@ def test_veto_closes_open_round_and_allows_a_new_one() -> None:
     assert fast != second_attempt
 
 
+@pytest.mark.integration
 def test_veto_of_agreed_value_restores_previous_value() -> None:
     """VOTE-14."""
     network = make_voting_network()
@@ -202,6 +206,7 @@ def test_veto_of_agreed_value_restores_previous_value() -> None:
     assert_all_agree(network)
 
 
+@pytest.mark.integration
 def test_veto_of_losing_proposal_keeps_agreed_value() -> None:
     """VOTE-14."""
     network = make_voting_network()
@@ -215,6 +220,7 @@ def test_veto_of_losing_proposal_keeps_agreed_value() -> None:
     assert_all_agree(network, pace="slow")
 
 
+@pytest.mark.integration
 def test_veto_signed_with_peer_key_is_quarantined() -> None:
     """VOTE-14."""
     network = make_voting_network()
@@ -239,6 +245,7 @@ def test_veto_signed_with_peer_key_is_quarantined() -> None:
     assert "AUTH-4" in network.quarantine_rules("core")
 
 
+@pytest.mark.integration
 def test_double_voter_is_disqualified_and_reported_with_proof() -> None:
     """VOTE-4, VOTE-15."""
     network = make_voting_network()
@@ -270,6 +277,7 @@ def test_double_voter_is_disqualified_and_reported_with_proof() -> None:
     assert not any(key.startswith("double_vote:") for key in network.problem_keys("core"))
 
 
+@pytest.mark.integration
 def test_later_double_vote_does_not_invalidate_a_certified_result() -> None:
     """VOTE-10."""
     network = make_voting_network()
@@ -284,6 +292,7 @@ def test_later_double_vote_does_not_invalidate_a_certified_result() -> None:
     assert any(key.startswith("double_vote:") for key in network.problem_keys("core"))
 
 
+@pytest.mark.integration
 def test_conflicting_vote_results_are_void_and_double_voters_are_named() -> None:
     """VOTE-16."""
     network = make_voting_network()
@@ -320,6 +329,7 @@ def test_conflicting_vote_results_are_void_and_double_voters_are_named() -> None
     assert get_proposal_row(network, "core", again)["version"] == 3
 
 
+@pytest.mark.integration
 def test_forged_ballots_and_certificates_are_not_counted() -> None:
     """VOTE-2, VOTE-3, VOTE-5, VOTE-7, VOTE-8."""
     network = make_voting_network()
@@ -357,6 +367,7 @@ def test_forged_ballots_and_certificates_are_not_counted() -> None:
     assert network.run_until_idle()
 
 
+@pytest.mark.integration
 def test_ballot_sent_as_direct_message_is_not_counted() -> None:
     """VOTE-17."""
     network = make_voting_network()
@@ -392,6 +403,7 @@ def test_message_handler_cannot_propose_a_vote() -> None:
     assert get_proposal_states(network, "scout") == {}
 
 
+@pytest.mark.integration
 def test_message_handler_sees_values_agreed_by_vote() -> None:
     """VOTE-11."""
     network = make_voting_network()
@@ -411,6 +423,7 @@ def test_message_handler_sees_values_agreed_by_vote() -> None:
     assert seen == [{KEY: "slow"}]
 
 
+@pytest.mark.integration
 def test_automatically_cast_ballot_counts_but_stewards_ballot_does_not() -> None:
     """VOTE-9."""
     network = make_voting_network(("core", "scout", "warden"))
@@ -447,6 +460,7 @@ def test_automatically_cast_ballot_counts_but_stewards_ballot_does_not() -> None
     assert_all_agree(network, pace="slow")
 
 
+@pytest.mark.integration
 def test_new_members_can_vote_only_once_the_charter_names_the_new_roster() -> None:
     """VOTE-9, VOTE-11."""
     network = make_voting_network(FOUR)
@@ -515,6 +529,7 @@ def test_vote_result_is_republished_so_newcomer_learns_it_a_year_later() -> None
     assert 4 <= count_certificates(network) <= 3 * 9
 
 
+@pytest.mark.integration
 def test_vote_result_is_published_once_despite_crash_at_any_step() -> None:
     """TICK-3."""
     before = make_voting_network(("core", "scout", "warden"))

@@ -73,6 +73,7 @@ def admit_newcomer(stewards: Stewards) -> None:
     stewards.network.run_rounds(3)
 
 
+@pytest.mark.integration
 def test_newcomer_learns_agreed_value_after_voting_rosters_signer_is_removed(
     stewards: Stewards,
 ) -> None:
@@ -85,6 +86,7 @@ def test_newcomer_learns_agreed_value_after_voting_rosters_signer_is_removed(
     assert get_agreed_by_peer(stewards) == {name: {"pace": "slow"} for name in (*FIVE_PEERS, "zoe")}
 
 
+@pytest.mark.integration
 def test_newcomer_learns_vote_result_from_earlier_charter_after_a_steward_is_removed(
     stewards: Stewards,
 ) -> None:
@@ -114,6 +116,7 @@ def test_peers_keep_voter_list_after_its_signer_is_removed(
         assert is_still_valid(stored, get_authorization(stewards.network.peers[name]).trust)
 
 
+@pytest.mark.integration
 def test_newcomer_learns_vote_result_after_steward_change_that_needs_two_signatures(
     stewards: Stewards,
 ) -> None:

@@ -85,6 +85,7 @@ def list_get_paths(cli: PeerCli) -> list[str]:
     return [path.format(**params) for path in templates]
 
 
+@pytest.mark.integration
 def test_every_dashboard_route_rejects_a_client_that_is_not_logged_in(cli: PeerCli) -> None:
     stranger = WebClient(cli)
     for path in [*list_get_paths(cli), "/live", "/style.css", "/enter", "/enter?t=x", "/nothing"]:
@@ -148,6 +149,7 @@ def test_request_with_foreign_host_or_origin_is_rejected(
     assert core.inbox() == []
 
 
+@pytest.mark.integration
 def test_every_response_has_security_and_no_cache_headers(kay: WebClient, cli: PeerCli) -> None:
     for path in (*list_get_paths(cli), "/live.js", "/nothing", "/enter"):
         headers = kay.client.get(path).headers
@@ -161,6 +163,7 @@ def test_every_response_has_security_and_no_cache_headers(kay: WebClient, cli: P
         )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("text", HOSTILE)
 def test_hostile_text_is_escaped_on_every_dashboard_page(
     cli: PeerCli, kay: WebClient, core: Peer, text: str
@@ -186,6 +189,7 @@ def test_hostile_text_is_escaped_on_every_dashboard_page(
         assert "7 * 7" not in text or " 49 " not in parsed.text, path
 
 
+@pytest.mark.integration
 def test_dashboard_of_an_empty_network_explains_how_to_add_peers(tmp_path: Path) -> None:
     cli = PeerCli(tmp_path)
     cli("init", "share", "--as", "kay", "--no-passphrase", "--every", "never")
@@ -240,6 +244,7 @@ def test_very_long_message_is_shown_collapsed(cli: PeerCli, kay: WebClient, core
     assert len(kay.get("/")) < 20_000
 
 
+@pytest.mark.integration
 def test_viewing_a_message_marks_it_read_unless_it_is_a_question_or_a_browser_prefetch(
     cli: PeerCli, kay: WebClient, core: Peer
 ) -> None:
@@ -261,6 +266,7 @@ def test_viewing_a_message_marks_it_read_unless_it_is_a_question_or_a_browser_pr
     assert unread() == set()
 
 
+@pytest.mark.integration
 def test_json_api_matches_cli_json_output(cli: PeerCli, kay: WebClient, core: Peer) -> None:
     core.send("kay", "hello")
     tick_peer(cli)
@@ -311,6 +317,7 @@ def test_text_colours_meet_wcag_contrast_ratio(scheme: str) -> None:
         assert (high + 0.05) / (low + 0.05) >= 4.5, (text, background)
 
 
+@pytest.mark.integration
 def test_reloading_a_dashboard_page_does_not_write_to_the_database(
     cli: PeerCli, kay: WebClient, core: Peer
 ) -> None:
@@ -346,6 +353,7 @@ def test_event_stream_emits_event_when_home_changes(
     asyncio.run(listen())
 
 
+@pytest.mark.integration
 def test_reply_send_endorse_dispute_and_mute_forms_take_effect(
     cli: PeerCli, kay: WebClient, core: Peer
 ) -> None:
@@ -372,6 +380,7 @@ def test_reply_send_endorse_dispute_and_mute_forms_take_effect(
     assert cli("knowledge", "mute", "--as", "kay", "--json").json == ["core@lab"]
 
 
+@pytest.mark.integration
 def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebClient) -> None:
 
     page = kay.get("/")
@@ -413,6 +422,7 @@ def test_spending_total_counts_a_task_with_several_labels_once(
     assert page.count("1,111 tokens") == 6  # The total, peer, project, engine and two labels.
 
 
+@pytest.mark.integration
 def test_form_submitted_repeatedly_is_executed_once(
     cli: PeerCli, kay: WebClient, core: Peer
 ) -> None:
@@ -460,6 +470,7 @@ def test_dashboard_task_with_check_command_is_refused_unless_shell_tasks_are_ena
     assert len(cli("task", "list", "--as", "kay", "--all", "--json").json) == 1
 
 
+@pytest.mark.integration
 def test_steward_form_requires_passphrase_and_never_stores_it(tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_text("right-horse")
@@ -488,6 +499,7 @@ def test_steward_form_requires_passphrase_and_never_stores_it(tmp_path: Path) ->
     assert [file for file in files if b"right-horse" in file.read_bytes()] == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("plain", [False, True])
 def test_web_command_prints_new_login_link_when_server_is_running(
     cli: PeerCli, plain: bool

@@ -21,6 +21,8 @@ from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 from tests.support.web_client import ParsedPage, WebClient
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["shop", "squad"]
 
 HOSTILE = "<img src=x onerror=alert(1)>"

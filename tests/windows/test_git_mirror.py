@@ -12,6 +12,8 @@ from peer.core.git_remote.mirror import open_mirror
 from soma_registry.git.share import GitShare
 from tests.contract.git_rig import GitRig
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.mark.windows
 def test_temporary_mirror_is_deleted_after_it_has_been_read(tmp_path: Path) -> None:

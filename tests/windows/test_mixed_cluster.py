@@ -30,7 +30,11 @@ with open("systems.txt", "a") as file:
 print("Done.")
 """
 
-pytestmark = [pytest.mark.posix, pytest.mark.skipif(not LAB, reason="run by `make windows`")]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.posix,
+    pytest.mark.skipif(not LAB, reason="run by `make windows`"),
+]
 
 
 @dataclass

@@ -17,7 +17,7 @@ from peer.platform.processes import KILL, find_processes_by_variable, signal_pro
 from tests.docs.pages import HIDDEN_COMMAND, output_matches, parse_steps, replace_ids
 from tests.support.tasks.git_repositories import run_git
 
-pytestmark = pytest.mark.windows
+pytestmark = [pytest.mark.integration, pytest.mark.windows]
 
 _CLAUDE_SCRIPT = """
 const fs = require("node:fs");

@@ -17,7 +17,7 @@ from tests.support.agents import fake_claude
 from tests.support.polling import wait_until
 from tests.support.portable_account import open_account
 
-pytestmark = [pytest.mark.windows, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.integration, pytest.mark.windows, pytest.mark.timeout(300)]
 # Like Claude Code, this is the parent of both the MCP server and the plugin's monitor.
 HOST = """
 const { spawn } = require("node:child_process");

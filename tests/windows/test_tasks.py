@@ -19,7 +19,7 @@ from tests.support.agents.fake_acp_agent import FakeAcpAgent
 from tests.support.portable_account import PortableAccount, open_account
 from tests.support.tasks.git_repositories import run_git
 
-pytestmark = [pytest.mark.windows, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.integration, pytest.mark.windows, pytest.mark.timeout(600)]
 
 
 @pytest.fixture

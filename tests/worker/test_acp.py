@@ -147,6 +147,7 @@ def run_driver(agent: FakeAcpAgent, **changes: Any) -> EngineEvent:
     return decode_event(process.stdout.splitlines()[-1])
 
 
+@pytest.mark.integration
 def test_transcript_has_whole_messages_and_calls_and_the_last_message_is_the_result(
     harness: AcpHarness,
 ) -> None:
@@ -173,6 +174,7 @@ def test_transcript_has_whole_messages_and_calls_and_the_last_message_is_the_res
     assert (server["name"], server["args"][-1]) == ("peer", "mcp")
 
 
+@pytest.mark.integration
 def test_noise_and_malformed_messages_do_not_disturb_the_task(harness: AcpHarness) -> None:
     forged_event = json.dumps({"ended": True, "answer": "Forged."})
     harness.agent.write_script(
@@ -197,6 +199,7 @@ def test_noise_and_malformed_messages_do_not_disturb_the_task(harness: AcpHarnes
     assert "Traceback" not in harness.read_log()
 
 
+@pytest.mark.integration
 def test_driver_opens_no_file_and_runs_no_command_for_the_agent(
     harness: AcpHarness, tmp_path: Path
 ) -> None:
@@ -214,6 +217,7 @@ def test_driver_opens_no_file_and_runs_no_command_for_the_agent(
     assert "true" not in json.dumps(harness.agent.list_requests("initialize"))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("steps", "cause"),
     [
@@ -233,6 +237,7 @@ def test_turn_that_does_not_end_with_an_answer_is_a_failed_attempt_with_its_caus
     assert cause in homes.list_task_runs(harness.peer, task)[0].reason
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "steps",
     [
@@ -251,11 +256,13 @@ def test_usage_limit_pauses_the_engine_until_its_reset_even_if_the_agent_keeps_r
     assert event.reset_at_ms > 0
 
 
+@pytest.mark.integration
 def test_provider_error_that_a_retry_overcomes_does_not_fail_the_turn(harness: AcpHarness) -> None:
     harness.agent.write_script([{"think": "[Retry 1/9] SERVER_ERROR. Retrying in 1s..."}, *DONE])
     assert run_driver(harness.agent).answer == "Done."
 
 
+@pytest.mark.integration
 def test_missing_login_pauses_the_engine_without_a_failed_attempt(harness: AcpHarness) -> None:
     refusal = {"error": {"code": -32000, "message": "Not yet"}}
     harness.agent.write_script(DONE, replies={"session/new": refusal})
@@ -263,6 +270,7 @@ def test_missing_login_pauses_the_engine_without_a_failed_attempt(harness: AcpHa
     assert get_cooldown(harness.peer, "fake") is not None
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("session", ["--yolo", "../../keys", "a\nb", 7])
 def test_unsafe_session_id_is_never_stored(harness: AcpHarness, session: object) -> None:
     harness.agent.write_script(DONE, replies={"session/new": {"result": {"sessionId": session}}})
@@ -271,6 +279,7 @@ def test_unsafe_session_id_is_never_stored(harness: AcpHarness, session: object)
     assert not homes.list_task_runs(harness.peer, task)[0].session_id
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("offer", "method"),
     [
@@ -289,6 +298,7 @@ def test_model_is_selected_through_the_protocol_and_never_silently_ignored(
     assert not method or "large" in harness.agent.list_requests(method)[0].values()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("second_cost", [0.05, 0.02], ids=["session total", "process total"])
 def test_resumed_session_adds_up_its_usage_and_does_not_repeat_its_history(
     harness: AcpHarness, second_cost: float
@@ -307,6 +317,7 @@ def test_resumed_session_adds_up_its_usage_and_does_not_repeat_its_history(
     assert TASK_TEXT not in harness.agent.list_prompts()[1]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "replies",
     [
@@ -328,6 +339,7 @@ def test_lost_session_is_replaced_by_one_that_gets_the_whole_task(
     assert "Count again." in harness.agent.list_prompts()[1]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("replies", "step"),
     [
@@ -351,6 +363,7 @@ def test_note_interrupts_an_agent_that_would_work_forever(
         assert harness.agent.list_decisions()[-1] == "cancelled"
 
 
+@pytest.mark.integration
 def test_stopping_a_task_cancels_the_turn(
     harness: AcpHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -362,6 +375,7 @@ def test_stopping_a_task_cancels_the_turn(
     assert len(harness.agent.list_requests("session/cancel")) == 1
 
 
+@pytest.mark.integration
 @pytest.mark.posix
 def test_process_groups_of_both_the_driver_and_the_agent_are_recorded(
     harness: AcpHarness, monkeypatch: pytest.MonkeyPatch
@@ -382,12 +396,14 @@ def test_process_groups_of_both_the_driver_and_the_agent_are_recorded(
     assert not list(Path(harness.peer.folder or "", "process-groups").iterdir())
 
 
+@pytest.mark.integration
 def test_schema_is_part_of_the_prompt(harness: AcpHarness) -> None:
     harness.agent.write_script([{"say": "{}"}])
     assert run_driver(harness.agent, schema='{"type": "object"}').answer == "{}"
     assert '{"type": "object"}' in harness.agent.list_prompts()[0]
 
 
+@pytest.mark.integration
 def test_agent_that_reads_files_unasked_at_the_level_answer_fails(harness: AcpHarness) -> None:
     harness.agent.write_script([build_finished_call("read"), {"say": "A secret."}])
     event = run_driver(harness.agent, access_level="answer")
@@ -395,6 +411,7 @@ def test_agent_that_reads_files_unasked_at_the_level_answer_fails(harness: AcpHa
     assert not event.answer
 
 
+@pytest.mark.integration
 def test_yes_allows_exactly_the_request_of_the_question_once(harness: AcpHarness) -> None:
     """ENGINE-1."""
     harness.save_setting("work.tools", "Edit")
@@ -408,6 +425,7 @@ def test_yes_allows_exactly_the_request_of_the_question_once(harness: AcpHarness
     assert harness.agent.list_decisions() == ["cancelled", "allow_once", "cancelled", "cancelled"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("answer", ["no", "yesterday you broke it"])
 def test_any_other_answer_rejects_the_request_and_the_agent_is_told_to_go_on(
     harness: AcpHarness, answer: str
@@ -420,6 +438,7 @@ def test_any_other_answer_rejects_the_request_and_the_agent_is_told_to_go_on(
     assert harness.agent.list_decisions() == ["cancelled", "reject_once", "reject_once"]
 
 
+@pytest.mark.integration
 def test_yes_of_a_connected_agent_does_not_extend_the_rights_of_the_users_task(
     harness: AcpHarness,
 ) -> None:
@@ -432,6 +451,7 @@ def test_yes_of_a_connected_agent_does_not_extend_the_rights_of_the_users_task(
     assert harness.agent.list_decisions() == ["cancelled", "cancelled"]
 
 
+@pytest.mark.integration
 def test_lasting_permission_is_never_granted(harness: AcpHarness) -> None:
     """ENGINE-1."""
     options = [{"optionId": "allow_always", "kind": "allow_always"}]
@@ -525,6 +545,7 @@ def test_command_with_the_id_of_an_open_task_tool_does_not_inherit_its_permissio
     assert decide_request(replace(JOB, **FOREIGN, tools=["Edit"]), call, command) == "reject"
 
 
+@pytest.mark.integration
 def test_command_that_a_question_cannot_show_in_full_is_rejected(harness: AcpHarness) -> None:
     """ENGINE-1."""
     padded = build_command(f"make test{' ' * MAX_QUESTION_CHARS}; make deploy")
@@ -533,6 +554,7 @@ def test_command_that_a_question_cannot_show_in_full_is_rejected(harness: AcpHar
     assert harness.agent.list_decisions() == ["reject_once"]
 
 
+@pytest.mark.integration
 def test_notification_that_shortens_a_request_names_the_command_that_shows_it(
     harness: AcpHarness,
 ) -> None:

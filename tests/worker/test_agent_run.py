@@ -116,6 +116,7 @@ def harness(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[WorkerH
     instance.network.close()
 
 
+@pytest.mark.integration
 def test_task_note_is_shown_again_to_the_agent_of_the_next_attempt(harness: WorkerHarness) -> None:
     harness.install_script_engine(f'printf "%s\\0" "$1" >> {harness.base}/told; exit 1')
     task = harness.add_task(engine="hand")
@@ -125,6 +126,7 @@ def test_task_note_is_shown_again_to_the_agent_of_the_next_attempt(harness: Work
     assert ["leave the tin alone" in prompt for prompt in harness.list_prompts()] == [True, True]
 
 
+@pytest.mark.integration
 def test_cost_of_a_resumed_agent_session_is_charged_only_once(harness: WorkerHarness) -> None:
     task = harness.add_task(review=True)
     harness.run_worker()
@@ -134,6 +136,7 @@ def test_cost_of_a_resumed_agent_session_is_charged_only_once(harness: WorkerHar
     assert homes.sum_usage(harness.peer, task) == (200, 20_000)
 
 
+@pytest.mark.integration
 def test_session_resumes_after_login_cooldown_and_problem_is_resolved(
     harness: WorkerHarness,
 ) -> None:
@@ -151,6 +154,7 @@ def test_session_resumes_after_login_cooldown_and_problem_is_resolved(
     assert harness.list_cooldown_problems() == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_launchd_job", [False, True])
 def test_login_problem_suggests_a_token_only_under_launchd(
     harness: WorkerHarness, monkeypatch: pytest.MonkeyPatch, is_launchd_job: bool
@@ -163,6 +167,7 @@ def test_login_problem_suggests_a_token_only_under_launchd(
     assert ("claude setup-token" in str(homes.list_problems(harness.peer))) is is_launchd_job
 
 
+@pytest.mark.integration
 def test_exhausted_task_budget_fails_the_task(harness: WorkerHarness) -> None:
     task = harness.add_task(budget=10_000, review=True)
     harness.run_worker()
@@ -172,6 +177,7 @@ def test_exhausted_task_budget_fails_the_task(harness: WorkerHarness) -> None:
     assert "$0.01" in harness.reload(task).reason
 
 
+@pytest.mark.integration
 def test_each_occurrence_of_a_recurring_task_gets_files_notes_and_budget(
     harness: WorkerHarness,
 ) -> None:
@@ -208,6 +214,7 @@ def test_recurring_task_queues_at_most_one_occurrence(harness: WorkerHarness) ->
     assert harness.run_worker(minutes=24 * 60) == 1
 
 
+@pytest.mark.integration
 def test_submitted_result_counts_even_if_the_agent_hangs(
     harness: WorkerHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -236,6 +243,7 @@ def test_input_files_are_deleted_if_the_task_is_rejected(harness: WorkerHarness)
     assert list(Path(get_task_dir(harness.peer, "")).iterdir()) == []
 
 
+@pytest.mark.integration
 def test_process_start_failure_does_not_fail_the_tick(
     harness: WorkerHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -248,6 +256,7 @@ def test_process_start_failure_does_not_fail_the_tick(
     assert run_monitored_tick(harness.peer).state != "busy"
 
 
+@pytest.mark.integration
 def test_endless_output_is_bounded_in_memory_and_in_the_log(
     harness: WorkerHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -269,6 +278,7 @@ def test_endless_output_is_bounded_in_memory_and_in_the_log(
     assert (Path(get_task_dir(harness.peer, task.id)) / "log").stat().st_size < 1_100
 
 
+@pytest.mark.integration
 def test_nul_byte_in_task_text_does_not_crash_the_worker(harness: WorkerHarness) -> None:
     harness.install_script_engine('echo "$1" | head -n 1')
     task = harness.add_task("co\0unt", engine="hand")
@@ -276,6 +286,7 @@ def test_nul_byte_in_task_text_does_not_crash_the_worker(harness: WorkerHarness)
     assert harness.reload(task).result == "count"
 
 
+@pytest.mark.integration
 def test_task_text_is_repeated_to_the_agent_after_its_context_is_compacted(
     harness: WorkerHarness,
 ) -> None:
@@ -328,6 +339,7 @@ def test_agent_is_reported_busy_stuck_or_idle_according_to_its_output_and_silenc
     assert harness.read_lifecycle() == "idle"
 
 
+@pytest.mark.integration
 def test_rate_limit_problem_suggests_a_command_that_resumes_the_task(
     harness: WorkerHarness,
 ) -> None:
@@ -353,6 +365,7 @@ def test_rate_limit_problem_suggests_a_command_that_resumes_the_task(
     assert harness.list_cooldown_problems() == []
 
 
+@pytest.mark.integration
 def test_answer_resumes_the_agent_session_that_asked(harness: WorkerHarness) -> None:
     task = harness.add_task()
     run_task = make_task_runner(0)

@@ -58,6 +58,7 @@ def configure_api(cli: PeerCli, url: str, **overrides: str) -> None:
     update_settings(str(cli.get_peer_dir("core")), api_settings)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("api_format", "respond", "expected_result"),
     [
@@ -84,6 +85,7 @@ def test_api_engine_is_refused_until_paid_api_use_is_enabled(cli: PeerCli) -> No
     assert "`peer config set api.paid yes" in error
 
 
+@pytest.mark.integration
 def test_http_429_puts_the_api_engine_into_cooldown(cli: PeerCli) -> None:
     with serve_json(lambda body: (429, {"error": "rate limit"})) as (url, _):
         configure_api(cli, url)
@@ -98,6 +100,7 @@ def test_http_429_puts_the_api_engine_into_cooldown(cli: PeerCli) -> None:
         )
 
 
+@pytest.mark.integration
 def test_refused_connection_puts_the_api_engine_into_cooldown(cli: PeerCli) -> None:
     with socket.socket() as closed_port:
         closed_port.bind(("127.0.0.1", 0))
@@ -107,6 +110,7 @@ def test_refused_connection_puts_the_api_engine_into_cooldown(cli: PeerCli) -> N
         cli("task", "cancel", task_id, "--as", "core")
 
 
+@pytest.mark.integration
 def test_providers_fail_over_with_their_own_cooldowns_and_keys(cli: PeerCli) -> None:
     """ENGINE-4."""
     cli.env |= {"PEER_NAME": "core", "ANTHROPIC_API_KEY": "copper", "FIRST_KEY": "silver"}
@@ -210,6 +214,7 @@ def call_three_tools_twice(body: Json) -> Response:
     return 200, completion | {"content": [{"type": "text", "text": "done"}, *uses]}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("api_format", ["anthropic", "openai"])
 def test_api_agent_resumes_after_crash_at_any_step_without_running_a_command_twice(
     tmp_path: Path, api_format: str, monkeypatch: pytest.MonkeyPatch

@@ -18,6 +18,8 @@ from peer.platform.workspace_tools import MAX_OUTPUT_CHARS
 from peer.sandbox.launch import Launch
 from tests.support.polling import wait_until
 
+pytestmark = pytest.mark.integration
+
 NAMES = [tool.name for tool in WORKSPACE_TOOLS]
 
 

@@ -70,6 +70,7 @@ def _start_worker(cli: PeerCli) -> Iterator[subprocess.Popen[bytes]]:
             worker.kill()
 
 
+@pytest.mark.integration
 def test_machine_stays_awake_while_a_local_task_runs(cli: PeerCli) -> None:
     add_script_engine(cli, "mine", f"until [ -e {cli.base}/end ]; do sleep 0.1; done; echo ok")
     _add_task(cli, "fix it")
@@ -82,6 +83,7 @@ def test_machine_stays_awake_while_a_local_task_runs(cli: PeerCli) -> None:
     assert not _is_inhibited(cli)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_assigned_task_keeps_the_machine_awake_until_it_or_the_worker_ends(
     cli: PeerCli, is_killed: bool
@@ -105,6 +107,7 @@ def test_machine_may_sleep_while_another_peer_coordinates_its_task(cli: PeerCli)
         assert not is_awake_worker_needed(core)
 
 
+@pytest.mark.integration
 def test_refused_request_fails_no_task_and_is_reported_by_doctor(cli: PeerCli) -> None:
     _install_inhibitor(cli, "exit 1")
     task_id = _add_task(cli, "echo hello")

@@ -44,6 +44,7 @@ def read_output(output: str) -> EngineEvent:
     return clean_event(engine.handle_exit(0))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("method", ["agent", "count"])
 def test_stderr_goes_to_the_log_and_not_into_the_result(worker: StubWorker, method: str) -> None:
     worker.install("mine", "echo Loading >&2; echo 42; echo Bye >&2")
@@ -54,6 +55,7 @@ def test_stderr_goes_to_the_log_and_not_into_the_result(worker: StubWorker, meth
     assert "Loading" in worker.read_log(task)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("engine", ["mine", "claude", "codex"])
 def test_error_on_stderr_with_status_zero_fails_and_is_the_reason(
     worker: StubWorker, engine: str
@@ -112,6 +114,7 @@ def test_command_answer_is_extracted_and_cleaned(output: str, answer: str) -> No
     assert read_output(output).answer == answer
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "events",
     [
@@ -127,6 +130,7 @@ def test_claude_error_without_the_error_flag_fails(
     assert worker.run_task(engine="claude").failed_attempts == 1
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("arguments", ["", "{prompt} --quiet"])
 def test_prompt_with_a_leading_dash_is_no_option(worker: StubWorker, arguments: str) -> None:
     worker.install("mine", 'case $1 in -*) exit 2;; esac; echo "$1" | head -n 1')
@@ -134,6 +138,7 @@ def test_prompt_with_a_leading_dash_is_no_option(worker: StubWorker, arguments: 
     assert worker.run_task("- fix it", engine="mine").result == "- fix it"
 
 
+@pytest.mark.integration
 def test_do_accepts_a_text_with_a_leading_dash(tmp_path: Path) -> None:
     cli = make_network(tmp_path)
     options = ("do", "--as", "core", "--method", "noop", "--wait")
@@ -141,6 +146,7 @@ def test_do_accepts_a_text_with_a_leading_dash(tmp_path: Path) -> None:
     assert cli.run([*options, "--wiat"]).exit_code == 2
 
 
+@pytest.mark.integration
 def test_prompt_that_exceeds_an_argument_arrives_on_stdin_and_in_a_file(
     worker: StubWorker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -149,6 +155,7 @@ def test_prompt_that_exceeds_an_argument_arrives_on_stdin_and_in_a_file(
     assert worker.run_task("羊" * 20_000, engine="mine").result == "1\n1"
 
 
+@pytest.mark.integration
 def test_program_that_never_reads_stdin_does_not_block_the_worker(
     worker: StubWorker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -157,6 +164,7 @@ def test_program_that_never_reads_stdin_does_not_block_the_worker(
     assert worker.run_task("羊" * 20_000, engine="claude").result == "42"
 
 
+@pytest.mark.integration
 def test_invalid_unicode_and_numbers_do_not_rerun_a_task(worker: StubWorker) -> None:
     call = {"type": "tool_use", "id": "\ud800", "name": "\udc00", "input": {"\ud800": "\udfff"}}
     events = print_events(
@@ -170,6 +178,7 @@ def test_invalid_unicode_and_numbers_do_not_rerun_a_task(worker: StubWorker) -> 
     assert (task.result, task.attempt) == ("4?2", 1)
 
 
+@pytest.mark.integration
 def test_file_name_that_is_not_unicode_does_not_rerun_a_task(shop: RepositoryPeer) -> None:
     task = shop.add_task(check="")
     shop.run_until_idle('name=$(printf \'caf\\351\'); touch "$name"; echo "made $name"')
@@ -207,6 +216,7 @@ def test_event_with_any_field_values_can_be_stored(kind: str, fields: dict[str, 
         assert 0 <= event.tokens + event.micro_usd + event.reset_at_ms < 2**62
 
 
+@pytest.mark.integration
 def test_program_that_ignores_sigterm_is_killed_after_its_result(
     worker: StubWorker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -218,6 +228,7 @@ def test_program_that_ignores_sigterm_is_killed_after_its_result(
     assert not is_process_running(int((worker.base / "pid").read_text()))
 
 
+@pytest.mark.integration
 def test_command_that_lingers_after_its_json_result_is_ended(
     worker: StubWorker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -233,6 +244,7 @@ def test_progress_of_a_command_is_not_its_final_output(line: str) -> None:
     assert not engine.has_final_output()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("engine", "event"),
     [
@@ -253,11 +265,13 @@ def test_usage_limit_outside_a_final_error_is_no_failed_attempt(
     assert (task.state, task.failed_attempts) == ("waiting", 0)
 
 
+@pytest.mark.integration
 def test_child_that_keeps_the_pipes_busy_does_not_delay_the_answer(worker: StubWorker) -> None:
     worker.install("mine", "(while :; do echo noise >&2; sleep 0.1; done) & printf 42")
     assert worker.run_task(engine="mine").result == "42"
 
 
+@pytest.mark.integration
 def test_agent_that_hangs_after_the_finish_tool_is_ended(
     worker: StubWorker, monkeypatch: pytest.MonkeyPatch
 ) -> None:

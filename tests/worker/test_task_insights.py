@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from peer.core.config.settings_editor import update_settings
 from peer.core.local_peer import LocalPeer
 from peer.mail.replies import retract_item
@@ -11,6 +13,8 @@ from peer.mail.send import build_insight, send_items
 from peer.tick.phases import run_tick
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
+
+pytestmark = pytest.mark.integration
 
 __all__ = ["shop", "squad"]
 

@@ -29,7 +29,7 @@ from tests.support.tasks.terminal import (
     wait_for_exit,
 )
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
 CLAUDE = ("--no-repo", "--engine", "claude")
 
 

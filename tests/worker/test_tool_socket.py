@@ -17,7 +17,10 @@ from peer.platform.processes import is_process_running
 from peer.platform.programs import find_program
 from peer.sandbox.launch import TOOL_SOCKET
 
-pytestmark = pytest.mark.skipif(find_program("socat") is None, reason="install socat")
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(find_program("socat") is None, reason="install socat"),
+]
 ENVIRONMENT = {"PATH": os.defpath, "TASK": "seven"}
 
 

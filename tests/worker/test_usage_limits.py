@@ -24,6 +24,8 @@ from tests.support.agents.stub_engines import StubWorker, open_stub_worker, prin
 from tests.support.tasks.git_repositories import shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["shop", "squad"]
 
 Json = dict[str, Any]

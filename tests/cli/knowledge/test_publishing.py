@@ -14,6 +14,7 @@ def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
+@pytest.mark.integration
 def test_shared_insight_automatically_answers_matching_question(peer: PeerCli) -> None:
     peer(
         *("knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal"),
@@ -31,6 +32,7 @@ def test_shared_insight_automatically_answers_matching_question(peer: PeerCli) -
     assert "automatic" in peer("inbox", "--as", "core").stdout
 
 
+@pytest.mark.integration
 def test_feed_lists_published_items_newest_first(peer: PeerCli) -> None:
     subject_id = peer(
         "knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal"
@@ -63,6 +65,7 @@ def test_feed_lists_published_items_newest_first(peer: PeerCli) -> None:
     assert peer("knowledge", "feed", "stranger", "--as", "core", "--json").json == []
 
 
+@pytest.mark.integration
 def test_critical_alert_appears_in_attention_and_status(peer: PeerCli) -> None:
     peer("message", "alert", "--as", "librarian", "my disk is full", "--severity", "critical")
     peer.tick_all()

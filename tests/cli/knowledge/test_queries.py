@@ -33,6 +33,7 @@ def insight(peer: PeerCli) -> str:
     return insight_id
 
 
+@pytest.mark.integration
 def test_knowledge_list_shows_insight_with_certainty_endorsements_and_disputes(
     peer: PeerCli, insight: str
 ) -> None:
@@ -61,6 +62,7 @@ def test_knowledge_list_shows_insight_with_certainty_endorsements_and_disputes(
     assert "1 more topic" in peer("knowledge", "list", "--as", "core", "--limit", "1").stdout
 
 
+@pytest.mark.integration
 def test_why_command_lists_opinions_whose_weights_add_up_to_an_insights_certainty(
     peer: PeerCli, insight: str
 ) -> None:
@@ -81,6 +83,7 @@ def test_why_command_lists_opinions_whose_weights_add_up_to_an_insights_certaint
     peer("knowledge", "show", "z", "--as", "core", code=2)
 
 
+@pytest.mark.integration
 def test_why_command_shows_an_insights_sources_replacements_and_derived_insights(
     peer: PeerCli, insight: str
 ) -> None:
@@ -113,6 +116,7 @@ def test_why_command_shows_an_insights_sources_replacements_and_derived_insights
     )
 
 
+@pytest.mark.integration
 def test_insight_retracted_by_its_author_is_listed_as_retracted(
     peer: PeerCli, insight: str
 ) -> None:
@@ -127,6 +131,7 @@ def test_insight_retracted_by_its_author_is_listed_as_retracted(
     assert "kind note" in peer("knowledge", "retract", "--as", "core", message, code=2).stderr
 
 
+@pytest.mark.integration
 def test_erased_insight_disappears_from_the_knowledge_list_and_why_commands(
     peer: PeerCli, insight: str
 ) -> None:
@@ -137,6 +142,7 @@ def test_erased_insight_disappears_from_the_knowledge_list_and_why_commands(
     peer("knowledge", "show", insight, "--as", "core", code=3)
 
 
+@pytest.mark.integration
 def test_erased_dispute_still_counts_against_an_insight_but_its_text_is_never_shown(
     peer: PeerCli, insight: str
 ) -> None:
@@ -166,6 +172,7 @@ def test_erased_dispute_still_counts_against_an_insight_but_its_text_is_never_sh
         assert "not this alloy" not in peer(*args, "--as", "librarian").stdout
 
 
+@pytest.mark.integration
 def test_knowledge_graph_marks_answer_from_direct_message_as_private(peer: PeerCli) -> None:
     question_id = peer(
         "knowledge", "ask", "--as", "core", "what conducts?", "--topic", "metal"
@@ -180,6 +187,7 @@ def test_knowledge_graph_marks_answer_from_direct_message_as_private(peer: PeerC
     assert "direct message" in peer("knowledge", "graph", "metal", "--as", "core").stdout
 
 
+@pytest.mark.integration
 def test_knowledge_graph_is_exported_as_json_or_as_dot_with_escaped_text(
     peer: PeerCli, insight: str
 ) -> None:

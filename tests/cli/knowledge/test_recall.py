@@ -131,6 +131,7 @@ def test_invalid_recall_options_exit_with_usage_error(peer: PeerCli) -> None:
         peer("knowledge", "search", "--as", "core", "copper", *args, code=2)
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(bool(embedding.list_missing_requirements()), reason="needs the extra `embed`")
 @pytest.mark.parametrize("damaged_file", embedding.FILES)
 def test_recall_with_damaged_embedding_model_warns_and_uses_full_text_search(
@@ -154,9 +155,6 @@ def test_recall_with_damaged_embedding_model_warns_and_uses_full_text_search(
     peer("knowledge", "search", "--as", "core", "copper", "--hybrid", code=1)
 
 
-@pytest.mark.skipif(
-    not embedding.list_missing_requirements(), reason="the extra `embed` is installed"
-)
 def test_semantic_search_without_its_dependencies_prints_the_install_command(peer: PeerCli) -> None:
     result = peer("knowledge", "search", "--as", "core", "copper", "--hybrid", code=1)
     unfetched = embedding.MODEL in embedding.list_missing_requirements()
@@ -165,6 +163,7 @@ def test_semantic_search_without_its_dependencies_prints_the_install_command(pee
     ) in result.stderr
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(bool(embedding.list_missing_requirements()), reason="needs the extra `embed`")
 def test_semantic_search_finds_paraphrase_with_no_shared_words(peer: PeerCli) -> None:
     answer = peer(
@@ -176,6 +175,7 @@ def test_semantic_search_finds_paraphrase_with_no_shared_words(peer: PeerCli) ->
     assert (answer["hits"], answer["unembedded"]) == ([], 0)
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(bool(embedding.list_missing_requirements()), reason="needs the extra `embed`")
 def test_index_command_covers_all_peers_and_ticks_keep_the_index_current(peer: PeerCli) -> None:
     def count_indexed() -> list[int]:
@@ -189,6 +189,7 @@ def test_index_command_covers_all_peers_and_ticks_keep_the_index_current(peer: P
     assert not any(count_indexed())
 
 
+@pytest.mark.integration
 def test_index_command_fails_cleanly_if_the_model_cannot_be_downloaded(
     peer: PeerCli, tmp_path: Path
 ) -> None:

@@ -67,6 +67,7 @@ def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: Peer
     assert "0.67" in peer("member", "list", "--as", "core").stdout
 
 
+@pytest.mark.integration
 def test_ask_addresses_topic_experts_first_unless_first_option_overrides_it(peer: PeerCli) -> None:
     """ASKED-1, ASKED-2."""
     (row,) = peer("knowledge", "experts", "metal", "--as", "scout", "--json").json
@@ -92,6 +93,7 @@ def test_ask_addresses_topic_experts_first_unless_first_option_overrides_it(peer
     peer("knowledge", "ask", "who am I?", "--preferred-peer", "scout", "--as", "scout", code=2)
 
 
+@pytest.mark.integration
 def test_endorsing_a_direct_answer_notifies_only_its_author_and_counts_as_accepting_it(
     peer: PeerCli,
 ) -> None:
@@ -109,6 +111,7 @@ def test_endorsing_a_direct_answer_notifies_only_its_author_and_counts_as_accept
     assert "--reason" in peer("knowledge", "dispute", answer["id"], "--as", "scout", code=2).stderr
 
 
+@pytest.mark.integration
 def test_mentor_commands_request_show_end_and_decline_mentoring(peer: PeerCli) -> None:
     """The onboarding digest is shown by `mentor`, not in the inbox.
 
@@ -155,6 +158,7 @@ def test_mentor_commands_request_show_end_and_decline_mentoring(peer: PeerCli) -
     peer("knowledge", "mentor", "ask", "Not A Name", "--as", "core", code=2)
 
 
+@pytest.mark.integration
 def test_mentors_summary_for_a_newcomer_is_shown_without_terminal_escapes(peer: PeerCli) -> None:
     """MENTOR-4."""
     peer(

@@ -16,6 +16,7 @@ def network(tmp_path: Path) -> TwoHomeNetwork:
     return TwoHomeNetwork(tmp_path)
 
 
+@pytest.mark.integration
 def test_new_network_gives_the_steward_a_peer_that_can_exchange_messages(
     network: TwoHomeNetwork,
 ) -> None:
@@ -62,6 +63,7 @@ def test_peer_becomes_a_stewards_mailbox_only_with_a_stewards_name_and_the_stewa
     assert [row["fingerprint"] for row in mailboxes] == [fingerprint]
 
 
+@pytest.mark.integration
 def test_insight_that_needs_approval_is_published_only_after_a_steward_approves(
     network: TwoHomeNetwork, tmp_path: Path
 ) -> None:
@@ -116,6 +118,7 @@ def test_insight_that_needs_approval_is_published_only_after_a_steward_approves(
     core("steward", "approve", id_, code=3)
 
 
+@pytest.mark.integration
 def test_approval_request_is_shown_to_the_steward_until_it_is_decided(
     network: TwoHomeNetwork, tmp_path: Path
 ) -> None:
@@ -133,6 +136,7 @@ def test_approval_request_is_shown_to_the_steward_until_it_is_decided(
     assert "unless the item has already been sent" in kay("steward", "deny", id_).stdout
 
 
+@pytest.mark.integration
 def test_stewards_status_counts_open_approval_requests(
     network: TwoHomeNetwork, tmp_path: Path
 ) -> None:
@@ -163,6 +167,7 @@ def test_stewards_status_counts_open_approval_requests(
     assert "Nothing needs you" in screen
 
 
+@pytest.mark.integration
 def test_approving_with_encrypted_key_requires_correct_passphrase(tmp_path: Path) -> None:
     right = tmp_path / "right"
     wrong = tmp_path / "wrong"

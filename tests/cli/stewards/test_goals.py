@@ -26,6 +26,7 @@ def write_draft(peer: PeerCli, extra_toml: str = "", *args: str) -> Path:
     return file
 
 
+@pytest.mark.integration
 def test_added_goal_is_listed_in_its_scope_until_retired(peer: PeerCli) -> None:
     added = peer("charter", "goal", "add", "clean-stock", "Know what we have.", "--json").json
     assert added == {
@@ -67,6 +68,7 @@ def test_added_goal_is_listed_in_its_scope_until_retired(peer: PeerCli) -> None:
     assert peer("charter", "goal", "retire", "clean-stock", "--json").json["changed"] is False
 
 
+@pytest.mark.integration
 def test_empty_goal_list_suggests_goal_add(peer: PeerCli) -> None:
     assert "peer charter goal add" in peer("charter", "goal", "list").stdout
     assert "  goals  " not in peer("status", "--as", "core").stdout
@@ -271,6 +273,7 @@ def test_passphrase_is_read_from_file_descriptor(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.integration
 def test_passphrase_written_to_pipe_in_chunks_is_read_completely(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     (tmp_path / "right").write_text("correct horse\n")

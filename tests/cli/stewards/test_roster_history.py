@@ -69,6 +69,7 @@ def test_member_does_not_read_a_replaced_folder_as_a_non_member(root: Path, tmp_
     peer("network", "show", "--network", str(peer.share), code=5)
 
 
+@pytest.mark.integration
 def test_packed_history_survives_a_move_and_a_new_steward_key(tmp_path: Path) -> None:
     network = FolderNetwork(tmp_path, ("core", "scout"))
     peer = PeerCli(tmp_path)
@@ -107,6 +108,7 @@ def test_key_rotations_leave_no_more_rosters_than_one_does(
     run_as(peer, "reader", "steward", "audit", "--network", str(peer.share))
 
 
+@pytest.mark.integration
 def test_reset_returns_to_a_roster_that_the_thief_packed_and_the_history_stays_complete(
     tmp_path: Path,
 ) -> None:

@@ -34,6 +34,7 @@ def list_pending(peer: PeerCli) -> list[Any]:
     return rows
 
 
+@pytest.mark.integration
 def test_charter_change_takes_effect_after_two_of_three_stewards_sign(peer: PeerCli) -> None:
     """AUTH-16, LAYOUT-11."""
     require_two_of_three(peer)
@@ -88,6 +89,7 @@ def test_halt_needs_one_stewards_signature_but_resume_needs_two_of_three(peer: P
     assert peer("tick", "--as", "core", "--json").json["state"] == "idle"
 
 
+@pytest.mark.integration
 def test_status_and_attention_show_documents_awaiting_signatures(peer: PeerCli) -> None:
     require_two_of_three(peer)
     peer.tick_all()
@@ -110,6 +112,7 @@ def test_status_and_attention_show_documents_awaiting_signatures(peer: PeerCli) 
     assert "ann, bob" in item["text"]
 
 
+@pytest.mark.integration
 def test_item_of_a_document_awaiting_signature_appears_once_in_api_and_each_command(
     peer: PeerCli,
 ) -> None:
@@ -228,6 +231,7 @@ def test_invalid_signature_file_is_neither_signed_nor_published(
     assert len(list(peer.share.rglob("*.sig"))) == 1
 
 
+@pytest.mark.integration
 def test_replacing_a_stolen_steward_key_voids_the_charter_signed_by_the_thief(
     peer: PeerCli,
 ) -> None:
@@ -282,6 +286,7 @@ def test_old_steward_key_keeps_signing_until_enough_stewards_sign_its_replacemen
     assert peer("tick", "--as", "core", "--json").json["state"] == "paused"
 
 
+@pytest.mark.integration
 def test_delegated_steward_cannot_exceed_scope_roles_or_member_limit(peer: PeerCli) -> None:
     """AUTH-4, AUTH-14, AUTH-15."""
     ann = create_steward(peer, ANN)
@@ -446,6 +451,7 @@ def test_audit_lists_history_and_exits_1_for_corrupt_or_missing_documents(peer: 
     assert first.name.split(".")[2][:8] in problem, "the hash of the missing version"
 
 
+@pytest.mark.integration
 def test_approval_releases_item_only_after_two_of_three_stewards_sign(peer: PeerCli) -> None:
     """ASK-3, AUTH-16."""
     require_two_of_three(peer)
@@ -476,6 +482,7 @@ def test_approval_releases_item_only_after_two_of_three_stewards_sign(peer: Peer
     ]
 
 
+@pytest.mark.integration
 def test_cosigning_in_terminal_requires_explicit_confirmation(peer: PeerCli) -> None:
     """Pressing Enter alone declines."""
     require_two_of_three(peer)

@@ -59,6 +59,7 @@ def test_reset_voids_thiefs_work_and_keeps_named_honest_admission(team: Team) ->
     assert {row["state"] for row in history if row["signed_by"] == ["zed"]} == {"void"}
 
 
+@pytest.mark.integration
 @pytest.mark.posix
 def test_terminal_needs_an_answer_for_every_change(team: Team) -> None:
     """AUTH-30."""
@@ -73,6 +74,7 @@ def test_terminal_needs_an_answer_for_every_change(team: Team) -> None:
     assert team.list_members() == {"core", "bob"}
 
 
+@pytest.mark.integration
 @pytest.mark.posix
 def test_declined_reset_signs_nothing(team: Team) -> None:
     team.delegate_to_ann()
@@ -92,6 +94,7 @@ def test_repeated_commands_report_that_the_first_run_took_effect(team: Team) -> 
     assert "earlier reset" in repeated.stderr
 
 
+@pytest.mark.integration
 def test_reset_restores_roster_that_thief_pruned_and_deleted(team: Team) -> None:
     """AUTH-30."""
     team.delegate_to_ann()
@@ -195,6 +198,7 @@ def test_offline_root_key_recovers_from_repeated_theft_of_the_home(team: Team) -
     team.run("kay", "network move", str(team.base / "moved"), "--root-key", stick)
 
 
+@pytest.mark.integration
 def test_suggested_commands_replace_the_mailbox_key_of_a_second_cluster(team: Team) -> None:
     stick = str(team.base / "stick")
     team.run("kay", "network create dock --cluster dock --parent", team.net)
@@ -223,6 +227,7 @@ def test_offline_copy_recovers_the_network_when_the_machine_is_gone(team: Team) 
     assert team.list_members("new") == {"core", "bob", "new"}
 
 
+@pytest.mark.integration
 def test_revocation_names_thiefs_member_and_nothing_gets_signed_again(team: Team) -> None:
     """AUTH-23, AUTH-24."""
     team.delegate_to_ann()

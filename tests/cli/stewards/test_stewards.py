@@ -60,6 +60,7 @@ def test_encrypted_steward_key_unlocks_only_with_correct_passphrase(tmp_path: Pa
     )
 
 
+@pytest.mark.integration
 def test_passphrase_is_prompted_in_terminal_without_echo(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     code, output = run_in_terminal(
@@ -98,6 +99,7 @@ def test_network_create_rejects_nonempty_folder_and_invalid_names(peer: PeerCli)
     assert not (peer.base / "new").exists()
 
 
+@pytest.mark.integration
 def test_key_from_another_home_is_admitted_only_after_fingerprint_confirmation(
     peer: PeerCli,
 ) -> None:
@@ -148,6 +150,7 @@ def test_second_home_cannot_take_a_joined_name_without_rekey(peer: PeerCli) -> N
     second("tick", "--as", "guest")
 
 
+@pytest.mark.integration
 def test_admitting_lookalike_name_warns_and_asks_for_confirmation(peer: PeerCli) -> None:
 
     peer("join", str(peer.share), "--name", "c0re")
@@ -168,6 +171,7 @@ def test_steward_commands_fail_in_home_without_steward_key(peer: PeerCli) -> Non
     peer("member", "admit", "core", "--as", "librarian", code=3)
 
 
+@pytest.mark.integration
 def test_halted_peer_stops_processing_and_sending_until_resumed(peer: PeerCli) -> None:
     halted = peer("halt", "core", "--reason", "it loops", "--json").json
     assert (halted["scope"], halted["reason"]) == ("core@lab", "it loops")
@@ -231,6 +235,7 @@ def test_scope_with_star_prefix_selects_a_region_not_a_member_of_the_same_name(
     assert "region" in peer("halt", "*.us", code=3).stderr
 
 
+@pytest.mark.integration
 def test_concurrent_admissions_and_goal_change_all_take_effect(peer: PeerCli) -> None:
     """SIGN-1."""
     names = ["ann", "bo", "cy"]
@@ -246,6 +251,7 @@ def test_concurrent_admissions_and_goal_change_all_take_effect(peer: PeerCli) ->
     assert [goal["id"] for goal in overview["goals"]] == ["dry"]
 
 
+@pytest.mark.integration
 def test_peers_that_have_not_confirmed_a_halt_are_listed(peer: PeerCli) -> None:
     """This includes a halt signed while the shared folder was unavailable (HALT-11, HALT-12)."""
     away = peer.base / "away"

@@ -85,6 +85,7 @@ def test_message_claiming_to_be_a_stewards_order_fails_verification(tmp_path: Pa
     assert "clean" in office.core("steward", "verify", "clean", code=3).stderr
 
 
+@pytest.mark.integration
 def test_verify_command_succeeds_for_approved_item_and_fails_for_denied_item(
     tmp_path: Path,
 ) -> None:

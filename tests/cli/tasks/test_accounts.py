@@ -44,6 +44,7 @@ def test_doctor_reports_key_owned_by_another_user(peer: PeerCli) -> None:
     assert f"`sudo chown -R 0 {peer.get_peer_dir('core')}`" in check["remedy"]
 
 
+@pytest.mark.integration
 def test_doctor_reports_unwritable_receipts_folder(peer: PeerCli) -> None:
     receipts = peer.share / "peers" / "core" / "receipts"
     with remove_mode_bits(0o222, receipts):

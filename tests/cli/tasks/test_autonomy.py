@@ -14,6 +14,8 @@ from peer.worker.methods import make_task_runner
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import add_script_engine, open_peer_context
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def cli(tmp_path: Path) -> PeerCli:

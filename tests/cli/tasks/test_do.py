@@ -10,6 +10,8 @@ from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import add_script_engine
 from tests.support.tasks.git_repositories import run_git
 
+pytestmark = pytest.mark.integration
+
 PLAN = """
 [[task]]
 name = "second"

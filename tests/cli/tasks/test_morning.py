@@ -15,6 +15,8 @@ from tests.support.polling import wait_until
 from tests.support.tasks.cli import open_peer_context
 from tests.support.tasks.git_repositories import repo, run_git
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["repo"]
 
 AGENT = """case $1 in

@@ -15,6 +15,8 @@ from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 from tests.support.tasks.git_repositories import run_git
 
+pytestmark = pytest.mark.integration
+
 RESULT = {
     "type": "result",
     "result": "done",

@@ -7,7 +7,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +15,7 @@ import pytest
 
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
+from tests.support.polling import wait_until
 from tests.support.tasks.cli import add_script_engine
 
 TIMEOUT_S = 120.0  # Only reached if something hangs.
@@ -31,13 +32,6 @@ def peer(tmp_path: Path) -> Iterator[PeerCli]:
         # The command fails if the task has finished since it was listed.
         if cli.run(["task", "cancel", task["id"]]).exit_code != 0:
             assert cli("task", "show", task["id"], "--json").json["state"] == "done"
-
-
-def wait_for_condition(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 def get_state(peer: PeerCli, id_: str) -> str:
@@ -57,6 +51,7 @@ def list_worker_pids(peer: PeerCli) -> list[int]:
     return [int(line.split()[0]) for line in lines]
 
 
+@pytest.mark.integration
 def test_do_wait_prints_only_the_result_on_stdout(peer: PeerCli) -> None:
     assert peer("do", "--wait", "echo hello").stdout == "hello\n"
     advice = "try `peer inbox`"
@@ -67,6 +62,7 @@ def test_do_wait_prints_only_the_result_on_stdout(peer: PeerCli) -> None:
     assert (result.json["state"], result.json["result"]) == ("done", "hello")
 
 
+@pytest.mark.integration
 def test_do_command_returns_immediately_with_task_id_and_follow_up_commands(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", "sleep 30")
     started = time.monotonic()
@@ -77,6 +73,7 @@ def test_do_command_returns_immediately_with_task_id_and_follow_up_commands(peer
     assert "clerk" in peer("do", "count the copper").stderr
 
 
+@pytest.mark.integration
 def test_do_command_without_an_installed_agent_fails_before_saving_the_task(
     peer: PeerCli,
 ) -> None:
@@ -91,6 +88,7 @@ def test_do_command_without_an_installed_agent_fails_before_saving_the_task(
     assert "claude" in peer("do", "x", "--engine", "cluade", code=2).stderr
 
 
+@pytest.mark.integration
 def test_aggregate_task_combines_results_of_its_dependencies(peer: PeerCli) -> None:
     first = peer("do", "sleep 1 second").stdout.strip()
     second = peer("do", "echo second", "--after", first).stdout.strip()
@@ -105,6 +103,7 @@ def test_aggregate_task_combines_results_of_its_dependencies(peer: PeerCli) -> N
     )
 
 
+@pytest.mark.integration
 def test_concurrent_submissions_with_same_idempotency_key_create_one_task(peer: PeerCli) -> None:
     processes = [
         subprocess.Popen(
@@ -123,23 +122,25 @@ def test_concurrent_submissions_with_same_idempotency_key_create_one_task(peer: 
     assert len(peer("task", "list", "--all", "--json").json) == 1
 
 
+@pytest.mark.integration
 def test_task_of_killed_worker_is_resumed_and_finishes_once(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", 'echo began >> ../../../began; sleep 2; echo "$1" | head -1')
     first = peer("do", "one").stdout.strip()
     last = peer("do", "echo last", "--after", first).stdout.strip()
-    wait_for_condition(lambda: list(peer.get_peer_dir("core").glob("began")))
+    wait_until(lambda: list(peer.get_peer_dir("core").glob("began")))
     pids = list_worker_pids(peer)
     assert pids
     for pid in pids:
         os.kill(pid, signal.SIGKILL)
     assert get_state(peer, first) == "running", "the crash is not detected before a tick"
     peer("tick")
-    wait_for_condition(lambda: get_state(peer, last) == "done")
+    wait_until(lambda: get_state(peer, last) == "done")
     task = show_task(peer, first)
     assert (task["result"], len(task["attempts"]), task["failed_attempts"]) == ("one", 2, 0)
     assert peer("task", "list", "--count", "--json").json == {"done": 2}
 
 
+@pytest.mark.integration
 def test_subtask_added_by_agent_belongs_to_parent_tasks_peer(peer: PeerCli) -> None:
     program = f"{sys.executable} -m peer"
     add_script_engine(
@@ -155,6 +156,7 @@ def test_subtask_added_by_agent_belongs_to_parent_tasks_peer(peer: PeerCli) -> N
     )
 
 
+@pytest.mark.integration
 def test_agent_waiting_for_its_subtask_does_not_block_the_only_worker(peer: PeerCli) -> None:
     peer("config", "set", "work.slots", "1")
     add_script_engine(
@@ -162,16 +164,17 @@ def test_agent_waiting_for_its_subtask_does_not_block_the_only_worker(peer: Peer
     )
     parent = peer("do", "ask somebody else").stdout.strip()
     peer("do", "echo later")
-    wait_for_condition(lambda: get_state(peer, parent) == "done")
+    wait_until(lambda: get_state(peer, parent) == "done")
     assert show_task(peer, parent)["result"] == "child"
 
 
+@pytest.mark.integration
 def test_exported_peer_stops_running_and_accepting_tasks(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", "echo begun; exec sleep 60")
     task = peer("do", "take your time").stdout.strip()
-    wait_for_condition(lambda: "begun" in peer("task", "log", task).stdout)
+    wait_until(lambda: "begun" in peer("task", "log", task).stdout)
     peer("member", "export", str(peer.base / "moved.peer"))
-    wait_for_condition(lambda: get_state(peer, task) == "waiting")
+    wait_until(lambda: get_state(peer, task) == "waiting")
     assert "moved to another machine" in show_task(peer, task)["reason"]
     assert "peer member export" in peer("do", "echo here", code=6).stderr
 
@@ -191,6 +194,7 @@ def test_doctor_warns_of_a_disabled_sandbox_even_if_a_wrapper_is_configured(peer
     ] == "warn"
 
 
+@pytest.mark.integration
 def test_failed_task_is_reported_until_retry_succeeds(peer: PeerCli) -> None:
     peer("config", "set", "methods.count", "/nowhere/count")
     result = peer("do", "--wait", "the copper", "--method", "count", code=1)
@@ -205,10 +209,11 @@ def test_failed_task_is_reported_until_retry_succeeds(peer: PeerCli) -> None:
     assert f"peer task retry {short_id}" in peer("status", "attention").stdout
     peer("config", "set", "methods.count", "echo 12")
     peer("task", "retry", short_id)
-    wait_for_condition(lambda: get_state(peer, short_id) == "done")
+    wait_until(lambda: get_state(peer, short_id) == "done")
     assert peer("status", "attention", "--json").json == []
 
 
+@pytest.mark.integration
 def test_stopping_a_failed_task_removes_it_from_the_task_list_and_items(peer: PeerCli) -> None:
     peer("config", "set", "methods.count", "/nowhere/count")
     peer("do", "--wait", "the copper", "--method", "count", code=1)
@@ -218,6 +223,7 @@ def test_stopping_a_failed_task_removes_it_from_the_task_list_and_items(peer: Pe
     assert peer("status", "attention", "--json").json == []
 
 
+@pytest.mark.integration
 def test_task_result_under_review_can_be_sent_back_and_then_accepted(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", 'echo "$1" | grep -c returned || true')
     result = peer("do", "--wait", "--review", "write it up", code=6)
@@ -226,19 +232,20 @@ def test_task_result_under_review_can_be_sent_back_and_then_accepted(peer: PeerC
     assert (task["state"], task["result"]) == ("review", "0")
     assert f"peer task accept {task['id'][:8]}" in peer("status", "attention").stdout
     peer("task", "reject", task["id"], "the end is missing")
-    wait_for_condition(lambda: get_state(peer, task["id"]) == "review")
+    wait_until(lambda: get_state(peer, task["id"]) == "review")
     assert show_task(peer, task["id"])["result"] == "1"
     peer("task", "accept", task["id"])
     assert get_state(peer, task["id"]) == "done"
     peer("task", "accept", task["id"], code=2)
 
 
+@pytest.mark.integration
 def test_task_note_reaches_agent_and_is_recorded(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", 'echo "heard: $1"; sleep 1')
     task = peer("do", "count the copper").stdout.strip()
-    wait_for_condition(lambda: "heard" in peer("task", "log", task).stdout)
+    wait_until(lambda: "heard" in peer("task", "log", task).stdout)
     peer("task", "tell", task, "and the tin")
-    wait_for_condition(lambda: get_state(peer, task) == "done")
+    wait_until(lambda: get_state(peer, task) == "done")
     details = show_task(peer, task)
     assert "count the copper" in details["result"], (
         "an engine without sessions gets the whole prompt again"
@@ -248,6 +255,7 @@ def test_task_note_reaches_agent_and_is_recorded(peer: PeerCli) -> None:
     peer("task", "tell", task, "too late", code=2)
 
 
+@pytest.mark.integration
 def test_task_watch_streams_log_and_forwards_typed_lines(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", 'echo "heard: $1"; sleep 3')
     task = peer("do", "count").stdout.strip()
@@ -261,7 +269,7 @@ def test_task_watch_streams_log_and_forwards_typed_lines(peer: PeerCli) -> None:
         env=peer.environment,
         cwd=peer.base,
     )
-    wait_for_condition(lambda: "heard" in peer("task", "log", task).stdout)
+    wait_until(lambda: "heard" in peer("task", "log", task).stdout)
     os.write(leader, b"and the tin\n")
     stdout, _ = watching.communicate(timeout=TIMEOUT_S)
     assert watching.returncode == 0
@@ -272,13 +280,14 @@ def test_task_watch_streams_log_and_forwards_typed_lines(peer: PeerCli) -> None:
     os.close(follower)
 
 
+@pytest.mark.integration
 def test_task_stop_terminates_agent_process(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", "echo $$ > ../../../pid; exec sleep 60")
     task = peer("do", "wait for it").stdout.strip()
     file = peer.get_peer_dir("core") / "pid"
-    wait_for_condition(lambda: file.is_file() and file.read_text())
+    wait_until(lambda: file.is_file() and file.read_text())
     peer("task", "cancel", task, "--reason", "not needed")
-    wait_for_condition(lambda: not Path(f"/proc/{file.read_text().strip()}").exists())
+    wait_until(lambda: not Path(f"/proc/{file.read_text().strip()}").exists())
     assert get_state(peer, task) == "cancelled"
     assert "not needed" in peer("task", "show", task).stdout
 
@@ -300,13 +309,15 @@ def test_task_drain_saves_and_cancels_only_the_pending_tasks_with_the_given_labe
     assert again["state"] == "scheduled"
 
 
+@pytest.mark.integration
 def test_do_wait_timeout_leaves_task_running(peer: PeerCli) -> None:
     result = peer("do", "--wait", "--timeout", "0.5", "sleep 2 seconds", code=4)
     assert "peer task log --follow" in result.stderr
     (task,) = peer("task", "list", "--json").json
-    wait_for_condition(lambda: get_state(peer, task["id"]) == "done")
+    wait_until(lambda: get_state(peer, task["id"]) == "done")
 
 
+@pytest.mark.integration
 def test_interrupting_do_wait_leaves_task_running(peer: PeerCli) -> None:
     started_file = peer.base / "begun"
     may_end = peer.base / "may-end"
@@ -322,16 +333,17 @@ def test_interrupting_do_wait_leaves_task_running(peer: PeerCli) -> None:
         stderr=subprocess.PIPE,
         text=True,
     )
-    wait_for_condition(started_file.exists)
+    wait_until(started_file.exists)
     waiting.send_signal(signal.SIGINT)
     _, stderr = waiting.communicate(timeout=TIMEOUT_S)
     (task,) = peer("task", "list", "--json").json
     may_end.touch()
     assert waiting.returncode == 130
     assert f"peer task log --follow {task['id'][:8]}" in stderr
-    wait_for_condition(lambda: get_state(peer, task["id"]) == "done")
+    wait_until(lambda: get_state(peer, task["id"]) == "done")
 
 
+@pytest.mark.integration
 def test_task_result_that_fails_its_check_command_is_reported_with_the_output(
     peer: PeerCli,
 ) -> None:
@@ -345,6 +357,7 @@ def test_task_result_that_fails_its_check_command_is_reported_with_the_output(
     assert "  | too few\n" in peer("task", "show", task["id"]).stdout
 
 
+@pytest.mark.integration
 def test_task_command_in_wrong_state_is_usage_error(
     peer: PeerCli,
 ) -> None:
@@ -359,6 +372,7 @@ def test_task_command_in_wrong_state_is_usage_error(
     assert f"peer do --after {done[:8]}" in peer("task", "tell", done, "and?", code=2).stderr
 
 
+@pytest.mark.integration
 def test_repo_task_uses_last_commit_and_warns_of_uncommitted_changes(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", "cat price")
     shop = peer.base / "shop"
@@ -376,6 +390,7 @@ def test_repo_task_uses_last_commit_and_warns_of_uncommitted_changes(peer: PeerC
     assert task[:8] in peer("task", "fetch", task, code=3).stderr
 
 
+@pytest.mark.integration
 def test_setting_that_names_an_unknown_agent_program_prints_a_warning(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", "echo done")
     warning = peer("config", "set", "answer.engine", "cluade").stderr
@@ -388,6 +403,7 @@ def test_setting_that_names_an_unknown_agent_program_prints_a_warning(peer: Peer
     assert "nowhere" in peer("agent", "list").stdout
 
 
+@pytest.mark.integration
 def test_agent_output_is_escaped_and_fits_terminal(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", f"printf '{ESCAPE}gone %0200d\\n' 1")
     result = peer("do", "--wait", f"{ESCAPE} count {'the copper ' * 20}")
@@ -399,6 +415,7 @@ def test_agent_output_is_escaped_and_fits_terminal(peer: PeerCli) -> None:
         assert all(len(line) <= 80 for line in run_on_terminal(peer, args, 80).splitlines()), args
 
 
+@pytest.mark.integration
 def test_spend_groups_usage_by_label_peer_and_model(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", "echo done")
     for label in ("docs", "docs", "code"):
@@ -411,6 +428,7 @@ def test_spend_groups_usage_by_label_peer_and_model(peer: PeerCli) -> None:
     assert "clerk" in peer("status", "spend", "--since", "1h").stdout
 
 
+@pytest.mark.integration
 def test_do_wait_exits_1_but_stores_the_task_result_when_stdout_is_unwritable(
     peer: PeerCli,
 ) -> None:

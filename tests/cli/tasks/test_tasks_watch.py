@@ -22,6 +22,8 @@ from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 from tests.support.tasks.cli import add_script_engine, open_peer_context
 
+pytestmark = pytest.mark.integration
+
 ROW_PATTERN = re.compile(r"\x1b\[(\d+);1H(.*?)\x1b\[K")
 
 

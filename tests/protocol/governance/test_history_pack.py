@@ -24,6 +24,7 @@ def test_pack_restores_each_distinct_file_exactly(files: list[bytes]) -> None:
     assert list(map(pack.extract_file, range(len(pack.files)))) == list(dict.fromkeys(files))
 
 
+@pytest.mark.integration
 def test_full_pack_of_badly_matching_files_can_be_decoded() -> None:
     members = [f',{{"keys":{number}' for number in range(3_000)]
     pack = HistoryPack().add_file(("{" + "".join(members)).encode())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Any
 
 from peer.core.config import settings
@@ -47,6 +48,13 @@ def make_governed_network(
     *rules: Rule, budgets: tuple[Budget, ...] = (), extra_names: str = ""
 ) -> Network:
     """Return a network of core, scout and the steward kay's mailbox, with a signed charter."""
+    return _build_governed_template(rules, tuple(budgets), extra_names).copy()
+
+
+@lru_cache(maxsize=8)
+def _build_governed_template(
+    rules: tuple[Rule, ...], budgets: tuple[Budget, ...], extra_names: str
+) -> Network:
     network = make_network("core", "scout", *extra_names.split())
     network.add_mailboxes("kay")
     network.sign_charter(*(rules or (ALLOW_NOOP,)), budgets=budgets)

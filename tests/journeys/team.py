@@ -1,0 +1,86 @@
+"""A laptop and a server that are set up and used only through commands that a user would type.
+
+Each machine is an account with its own `HOME` and no `PEER_` variable. `peer run` stands in for
+the system's scheduler, which tests must not change. Agents are shell scripts.
+"""
+
+from __future__ import annotations
+
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any
+
+import psutil
+
+from tests.support.daemon_process import DaemonProcess
+from tests.support.peer_cli import PeerCli
+from tests.support.polling import wait_until
+from tests.support.tasks.git_repositories import run_git
+
+
+class Account(PeerCli):
+    """A user account whose commands run in its directory `shop`."""
+
+    def __init__(self, directory: Path, cleanup: ExitStack) -> None:
+        super().__init__(directory / "shop", {"HOME": str(directory), "LOGNAME": "kay"})
+        self.directory = directory
+        self._cleanup = cleanup
+        self.base.mkdir(parents=True)
+        (directory / ".gitconfig").write_text("[user]\nname = kay\nemail = kay@example.org\n")
+        cleanup.callback(self.power_off)
+
+    @property
+    def environment(self) -> dict[str, str]:
+        variables = super().environment
+        return {name: value for name, value in variables.items() if not name.startswith("PEER_")}
+
+    def start_daemon(self) -> None:
+        daemon = DaemonProcess(self)
+        self._cleanup.callback(daemon.stop)
+        daemon.wait_until_ready()
+
+    def power_off(self) -> None:
+        """Kill all processes that were started with this account's environment."""
+        for process in psutil.process_iter(["environ"]):
+            if (process.info["environ"] or {}).get("HOME") == str(self.directory):
+                with suppress(psutil.NoSuchProcess):
+                    process.kill()
+
+    def install_agent(self, script: str, *, sandbox: str = "off") -> None:
+        """Run tasks with a script, which gets the prompt as `$1` and the account as `$ACCOUNT`."""
+        path = self.directory / "agent.sh"
+        path.write_text(f"ACCOUNT='{self.directory}'\n{script}\n")
+        self("config", "set", "engines.script", f"sh {path}")
+        self("config", "set", "work.normal", "script")
+        self("config", "set", "work.sandbox", sandbox)
+
+    def create_repository(self) -> None:
+        """Commit a project whose check fails if a text file contains BROKEN."""
+        (self.base / "list.txt").write_text("first\n")
+        (self.base / ".peer.toml").write_text('check = "! grep BROKEN *.txt"\n')
+        (self.base / ".gitignore").write_text("run-*/\n")  # The output of `DaemonProcess`.
+        run_git(self.base, "init", "--initial-branch=main")
+        run_git(self.base, "add", ".")
+        run_git(self.base, "commit", "--message=Start")
+
+    def submit(self, *arguments: str) -> str:
+        """Run `peer do`, and return the task's ID."""
+        return str(self("do", *arguments, "--json").json["id"])
+
+    def show_task(self, task_id: str) -> Any:
+        """Return a task's details, or an empty dictionary if the task has not arrived here."""
+        result = self.run(["task", "show", task_id, "--json"])
+        return {} if result.exit_code == 3 else result.json
+
+    def wait_for_state(self, task_id: str, state: str) -> Any:
+        """Return a task's details once it has reached a state."""
+        try:
+            wait_until(lambda: self.show_task(task_id).get("state") == state)
+        except AssertionError:
+            raise AssertionError(f"not {state}: {self.show_task(task_id)}") from None
+        return self.show_task(task_id)
+
+    def wait_for_rows(self, *arguments: str) -> Any:
+        """Repeat a command until it lists something, and return that list."""
+        wait_until(lambda: self(*arguments, "--json").json)
+        return self(*arguments, "--json").json

@@ -1,0 +1,71 @@
+"""A pytest plugin that keeps processes out of unit tests.
+
+A test without a marker from `PROCESS_MARKERS` is a unit test. It fails if it starts a process or
+uses the fork server, even if the code under test catches the exception or runs in another thread.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Generator
+from importlib import import_module
+from typing import Any
+
+import pytest
+
+from tests.support import fork_server
+
+PROCESS_MARKERS = ("journey", "integration", "slow")
+_PROCESS_EVENTS = frozenset(
+    (
+        "os.exec",
+        "os.fork",
+        "os.forkpty",
+        "os.posix_spawn",
+        "os.spawn",
+        "os.system",
+        "subprocess.Popen",
+        fork_server.AUDIT_EVENT,
+    )
+)
+# The processes that the running unit test has tried to start, or None outside a unit test.
+_violations: list[str] | None = None
+
+
+def is_unit_test_running() -> bool:
+    """Return whether the caller belongs to a test that must not start a process."""
+    return _violations is not None
+
+
+def pytest_configure() -> None:
+    import_module("croniter")  # Importing it runs the program `file`.
+    sys.addaudithook(_refuse_process)
+
+
+def _refuse_process(event: str, arguments: tuple[Any, ...]) -> None:
+    if event in _PROCESS_EVENTS and _violations is not None:
+        _violations.append(
+            f"a unit test started a process: {event} {arguments[:2]};"
+            " test the decision in process, or add `@pytest.mark.integration`"
+        )
+        pytest.fail(_violations[-1])
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
+    global _violations  # noqa: PLW0603 - an audit hook cannot be removed, so it needs a switch
+    if any(map(item.get_closest_marker, PROCESS_MARKERS)):
+        return (yield)
+    violations: list[str] = []
+    _violations = violations
+    try:
+        yield
+    finally:
+        _violations = None
+    if violations:
+        pytest.fail(violations[0])
+    return None
+
+
+# Teardown is exempt, because it also ends the shared fixtures of other tests.
+pytest_runtest_setup = pytest_runtest_call
