@@ -2,7 +2,7 @@
 
 A scenario is a network in some state and one peer's next action. It first runs without faults, to
 count the calls and commits. It then runs once per crash point, followed by a restart and a few
-rounds of ticks. `make test` samples the crash points, and the full check tries them all.
+rounds of ticks. By default the crash points are sampled, and `make test-slow` tries them all.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Tests that local tasks finish once despite kills, wrong clocks and full disks.
 
-The slow test runs ten worlds per `SEEDS`: 1,000 under `make sim` and 100 under `make check`.
+The slow test runs ten worlds per `SEEDS`: 1,000 under `make sim` and 100 under `make test-slow`.
 """
 
 from __future__ import annotations

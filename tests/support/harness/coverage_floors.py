@@ -1,0 +1,39 @@
+"""Compare each package's line coverage with its floor. `make coverage` collects the data."""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter
+from pathlib import Path
+
+from coverage import Coverage
+
+DEFAULT_FLOOR_PERCENT = 75
+# Lower floors belong to packages that mostly drive other programs, which integration tests cover.
+FLOOR_PERCENT = {"protocol": 95}
+
+
+def main() -> int:
+    """Print the coverage of each package, and return 1 if any is below its floor."""
+    coverage = Coverage()
+    coverage.load()
+    total: Counter[str] = Counter()
+    missed: Counter[str] = Counter()
+    for top in ("peer", "protocol", "registry"):
+        for file in Path(top).rglob("*.py"):
+            _, statements, _, missing, _ = coverage.analysis2(str(file))
+            is_in_subpackage = top == "peer" and len(file.parts) > 2
+            for package in (top, f"peer/{file.parts[1]}") if is_in_subpackage else (top,):
+                total[package] += len(statements)
+                missed[package] += len(missing)
+    exit_code = 0
+    for package in sorted(total):
+        percent = 100 * (1 - missed[package] / total[package])
+        floor = FLOOR_PERCENT.get(package, DEFAULT_FLOOR_PERCENT)
+        print(f"{package:20} {percent:5.1f} %  (floor {floor} %){'  TOO LOW' * (percent < floor)}")
+        exit_code |= percent < floor
+    return exit_code
+
+
+if __name__ == "__main__":
+    sys.exit(main())
