@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 
 import click
 
+from peer.cli.options import PeerCommand
 from peer.core.text import UNITS_MS
 from peer.core.validation import (
     check_utf8,
@@ -34,7 +35,7 @@ Decorated = Any  # Click's decorators return the object that they decorate.
 _FILE_KEY = "peer.cli.file"
 
 
-class TextCommand(click.Command):
+class TextCommand(PeerCommand):
     """A command whose text may start with a dash, as a list does, without `--` before it."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

@@ -10,18 +10,25 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli.aliases import find_command_words
-from peer.cli.options import make_common_options, make_help_option
-from peer.formatting.output import format_examples
+from peer.cli.options import PeerCommand
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
 
-class PackageGroup(click.Group):
+class PeerGroup(PeerCommand, click.Group):
+    """A group whose decorator `command` creates a `PeerCommand`."""
+
+    command_class = PeerCommand
+
+
+class PackageGroup(PeerGroup):
     """A group whose subcommands the modules of one package add with `@group.command(NAME)`.
 
     The modules are imported on demand. A subcommand in a module of its own name imports no other.
     """
+
+    group_class = PeerGroup
 
     def __init__(
         self,
@@ -43,9 +50,8 @@ class PackageGroup(click.Group):
         """
         super().__init__(
             package.rpartition(".")[2],
-            params=[*make_common_options(), make_help_option()],
             help=help,
-            epilog=format_examples(*examples),
+            examples=examples,
             subcommand_metavar="[COMMAND] [ARGS]..." if default else None,
         )
         self._package = package

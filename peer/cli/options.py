@@ -1,6 +1,6 @@
 """The options that all commands share, and limits for agents.
 
-`common_options` passes an `Invocation` to each command. The common options may appear anywhere on
+`PeerCommand` passes an `Invocation` to each command. The common options may appear anywhere on
 the command line, as in `peer --as core message cancel ID`. The innermost occurrence wins, and an
 option overrides its environment variable.
 
@@ -11,13 +11,14 @@ prevents mistakes. It is not a security boundary, because an agent can unset the
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
-from functools import update_wrapper
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 import click
 
 from peer.formatting.hints import GIVEN_OPTIONS_KEY, complete_hints, matches_command
+from peer.formatting.output import format_examples
 from soma_protocol.errors import HumanNeededError, SomaError
 
 if TYPE_CHECKING:
@@ -104,30 +105,31 @@ def make_version_option() -> click.Option:
     )
 
 
-def common_options(command: Callable[Concatenate[Invocation, P], R]) -> Callable[P, R]:
-    """Add the common options to a command and pass it an `Invocation` as first argument.
+class PeerCommand(click.Command):
+    """A command with the common options, whose function gets an `Invocation` as first argument.
 
-    The wrapper also enforces the restrictions on agents, and adds the given options to any commands
-    suggested in an error message.
+    It also enforces the restrictions on agents, and adds the given options to any commands
+    suggested in an error message. `examples` are the command lines that end its help.
     """
 
-    def run(*args: P.args, **kwargs: P.kwargs) -> R:
-        try:
-            _detect_agent_shell()
-            _check_agent_access(os.environ.get("PEER_AGENT"), os.environ.get("PEER_TASK", ""))
-            return command(_build_invocation(), *args, **kwargs)
-        except SomaError as error:
-            error.args = tuple(
-                complete_hints(argument) if isinstance(argument, str) else argument
-                for argument in error.args
-            )
-            raise
+    def __init__(self, name: str, *, examples: Sequence[str], **attributes: Any) -> None:
+        super().__init__(name, epilog=format_examples(*examples), **attributes)
+        self.params += [*make_common_options(), make_help_option()]
+        if self.callback is not None:
+            self.callback = partial(_run_command, self.callback)
 
-    wrapped = update_wrapper(run, command)
-    # Click reverses this list, so the command's own options come first in its help.
-    own_params: list[click.Parameter] = getattr(command, "__click_params__", [])
-    wrapped.__click_params__ = [make_help_option(), *reversed(make_common_options()), *own_params]  # type: ignore[attr-defined]
-    return wrapped
+
+def _run_command(function: Callable[..., R], /, **arguments: object) -> R:
+    try:
+        _detect_agent_shell()
+        _check_agent_access(os.environ.get("PEER_AGENT"), os.environ.get("PEER_TASK", ""))
+        return function(_build_invocation(), **arguments)
+    except SomaError as error:
+        error.args = tuple(
+            complete_hints(argument) if isinstance(argument, str) else argument
+            for argument in error.args
+        )
+        raise
 
 
 def allow_secret_option(command: Callable[P, R]) -> Callable[P, R]:

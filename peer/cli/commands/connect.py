@@ -12,7 +12,7 @@ from peer.agents.connect.connector import Connector, list_connectors, load_conne
 from peer.cli.arguments import parse_peer
 from peer.cli.autonomy_offer import AutonomyOffer
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import PeerCommand
 from peer.cli.scheduling import EVERY_OPTION, NEVER, schedule_and_tick
 from peer.cli.signing import open_signing, passphrase_option
 from peer.core import keys
@@ -38,13 +38,14 @@ _SCHEDULER = "cron"  # This choice connects no program. It only schedules the sy
 
 
 @click.command(
-    epilog=output.format_examples(
+    cls=PeerCommand,
+    examples=[
         "peer connect",
         "peer connect claude",
         "peer connect codex --as reviewer --dry-run",
         "peer connect claude --remove",
         "peer connect --print",
-    )
+    ],
 )
 @click.argument(
     "agent",
@@ -60,7 +61,6 @@ _SCHEDULER = "cron"  # This choice connects no program. It only schedules the sy
     "--print", "print_config", is_flag=True, help="Print the configuration for any other MCP client"
 )
 @passphrase_option
-@common_options
 def command(
     invocation: Invocation,
     *,

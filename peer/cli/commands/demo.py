@@ -6,7 +6,7 @@ import click
 
 from peer.cli.arguments import parse_directory
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import PeerCommand
 from peer.demo import clusters as cluster_demo
 from peer.demo.run import run_demo
 from peer.formatting import output
@@ -15,9 +15,13 @@ from soma_protocol.errors import UsageError
 
 
 @click.command(
-    epilog=output.format_examples(
-        "peer demo", "peer demo /tmp/try-it", "peer demo --week", "peer demo --clusters 3 --nats"
-    )
+    cls=PeerCommand,
+    examples=[
+        "peer demo",
+        "peer demo /tmp/try-it",
+        "peer demo --week",
+        "peer demo --clusters 3 --nats",
+    ],
 )
 @click.argument("dir", required=False)
 @click.option(
@@ -32,7 +36,6 @@ from soma_protocol.errors import UsageError
 )
 @click.option("--week", is_flag=True, help="Let five autonomous peers pursue a goal for a week")
 @click.option("--seed", type=int, metavar="N", help="Vary the project of --week  [default: 1]")
-@common_options
 def command(
     invocation: Invocation,
     dir: str | None,

@@ -9,7 +9,6 @@ import click
 from peer.api.peer import Peer
 from peer.cli.arguments import TextCommand, text_options
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.plans import reject_task_options, run_plan
 from peer.cli.progress import Progress
 from peer.cli.submission import confirm_and_submit
@@ -32,7 +31,7 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS
 
 @click.command(
     cls=TextCommand,
-    epilog=output.format_examples(
+    examples=[
         'peer do "audit all plans for stale version numbers"',
         "peer do --plan plan.toml --squad dev --wait-start",
         'peer do --wait --attach page.py "which inputs does this module reject?"',
@@ -40,7 +39,7 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS
         'peer do --repo ./shop --check "make test" "fix the failing tests"',
         'peer do --after k3vab2c7,q7rmz2ab --method aggregate "one report of both"',
         'peer do --every "0 7 * * mon" --repo . "update the dependencies"',
-    ),
+    ],
 )
 @text_options
 @click.option(
@@ -131,7 +130,6 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS
     metavar="DOLLARS",
     help="Maximum cost of the task",
 )
-@common_options
 def command(
     invocation: Invocation,
     *,

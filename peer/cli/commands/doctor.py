@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import PeerCommand
 from peer.core.clock import SystemClock
 from peer.core.text import format_count
 from peer.formatting import output
@@ -25,13 +25,11 @@ SEVERITY_LABELS = {"ok": "ok  ", "warn": "warn", "critical": "FAIL"}
 
 
 @click.command(
-    epilog=output.format_examples(
-        "peer doctor", "peer doctor --as core --json", "peer doctor --fix --dry-run"
-    )
+    cls=PeerCommand,
+    examples=["peer doctor", "peer doctor --as core --json", "peer doctor --fix --dry-run"],
 )
 @click.option("--fix", is_flag=True, help="Fix what can safely be fixed, and check again")
 @click.option("--dry-run", is_flag=True, help="With --fix: only show what it would fix")
-@common_options
 def command(invocation: Invocation, fix: bool, dry_run: bool) -> None:
     """Check the shared folder, permissions, keys, database, clock, packages and Python.
 

@@ -9,7 +9,7 @@ import click
 
 from peer.cli.arguments import reason_option, require_single_line
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import PeerCommand
 from peer.cli.signing import open_key_ring, open_signing_with_ring, passphrase_option
 from peer.core.local_peer import open_peer
 from peer.core.validation import parse_duration_ms
@@ -21,9 +21,8 @@ from soma_protocol.names import describe_scope
 
 
 @click.command(
-    epilog=output.format_examples(
-        'peer halt --reason "wrong data"', "peer halt core", "peer halt '*.eu' --for 2h"
-    )
+    cls=PeerCommand,
+    examples=['peer halt --reason "wrong data"', "peer halt core", "peer halt '*.eu' --for 2h"],
 )
 @click.argument("scope", required=False)
 @reason_option()
@@ -34,7 +33,6 @@ from soma_protocol.names import describe_scope
     help="Length of the halt, such as 90m or 12h  [default: until `peer resume`]",
 )
 @passphrase_option
-@common_options
 def command(
     invocation: Invocation,
     scope: str | None,

@@ -7,16 +7,15 @@ import click
 from peer.cli import RootGroup
 from peer.cli.aliases import expand_alias
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import PeerCommand
 from peer.formatting import output
 
 
 @click.command(
-    epilog=output.format_examples("peer help --all", "peer help send", "peer help task merge")
+    cls=PeerCommand, examples=["peer help --all", "peer help send", "peer help task merge"]
 )
 @click.argument("names", metavar="[COMMAND]", nargs=-1)
 @click.option("--all", "include_all", is_flag=True, help="List all commands")
-@common_options
 def command(invocation: Invocation, names: tuple[str, ...], include_all: bool) -> None:
     """Explain COMMAND; without one, show the first steps."""
     context = click.get_current_context().find_root()

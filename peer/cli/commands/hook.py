@@ -12,7 +12,7 @@ import click
 from peer.agents.selection.wakers import select_hook_waker
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import PeerCommand
 from peer.core.task_environment import TASK_VARIABLE
 from peer.formatting import output
 from peer.formatting.hints import GIVEN_OPTIONS_KEY
@@ -30,9 +30,8 @@ HALT_CHECK_TIMEOUT_SECONDS = 15
 MONITOR_EVENT = "Monitor"
 
 
-@click.command(epilog=output.format_examples("peer hook Stop --as claude"))
+@click.command(cls=PeerCommand, examples=["peer hook Stop --as claude"])
 @click.argument("event", type=click.Choice([*hooks.EVENTS, MONITOR_EVENT]))
-@common_options
 def command(invocation: Invocation, event: str) -> None:
     """Handle a hook event from an agent CLI; `peer connect` installs these hooks.
 

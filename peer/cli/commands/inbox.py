@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import PeerCommand
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.platform.terminal import is_broken_pipe, is_output_closed
@@ -22,9 +22,13 @@ PREVIEW_LINES = 6
 
 
 @click.command(
-    epilog=output.format_examples(
-        "peer inbox", "peer inbox --as librarian --json", "peer inbox --all", "peer inbox --follow"
-    )
+    cls=PeerCommand,
+    examples=[
+        "peer inbox",
+        "peer inbox --as librarian --json",
+        "peer inbox --all",
+        "peer inbox --follow",
+    ],
 )
 @click.option("--all", "include_all", is_flag=True, help="Include messages that were already read")
 @click.option(
@@ -37,7 +41,6 @@ PREVIEW_LINES = 6
 @click.option("--mark-read", is_flag=True, help="Mark the listed messages as read")
 @click.option("--offline", is_flag=True, help="Do not check the shared folder for new messages")
 @click.option("--follow", is_flag=True, help="Keep printing messages as they arrive")
-@common_options
 def command(
     invocation: Invocation,
     *,

@@ -14,7 +14,7 @@ import click
 from peer.cli.arguments import parse_shared_folder
 from peer.cli.invocation import Invocation
 from peer.cli.networks import create_and_describe_network
-from peer.cli.options import common_options
+from peer.cli.options import PeerCommand
 from peer.cli.scheduling import EVERY_OPTION, schedule_and_tick
 from peer.cli.signing import new_passphrase_options
 from peer.formatting import output
@@ -27,17 +27,17 @@ from soma_protocol.errors import UsageError
 
 
 @click.command(
-    epilog=output.format_examples(
+    cls=PeerCommand,
+    examples=[
         "peer init /mnt/team/peers",
         "peer init git@github.com:me/team.git",
         "peer init --no-passphrase",
-    )
+    ],
 )
 @click.argument("dir", required=False)
 @click.option("--cluster", metavar="C", help="The network's name  [default: FOLDER-USER]")
 @EVERY_OPTION
 @new_passphrase_options
-@common_options
 def command(
     invocation: Invocation,
     dir: str | None,

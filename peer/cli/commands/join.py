@@ -13,7 +13,7 @@ import click
 from peer.cli.arguments import parse_name, parse_shared_folder
 from peer.cli.invocation import Invocation
 from peer.cli.networks import print_git_notes, warn_unverified_root
-from peer.cli.options import common_options
+from peer.cli.options import PeerCommand
 from peer.cli.scheduling import EVERY_OPTION, schedule_and_tick, schedule_new_peer, select_identity
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.formatting import output
@@ -32,12 +32,13 @@ from soma_registry.layout import MARKER
 
 
 @click.command(
-    epilog=output.format_examples(
+    cls=PeerCommand,
+    examples=[
         "peer join /mnt/team/soma_network --name core",
         "peer join DIR --name core --root abcde-fghi-jklm-nopqr-stuv-wxyz",
         "peer join --code CODE",
         "peer join --code CODE --every 1h",
-    )
+    ],
 )
 @click.argument("dir", required=False)
 @click.option("--name", metavar="NAME", help="Name of the peer: a-z, 0-9 and -")
@@ -49,7 +50,6 @@ from soma_registry.layout import MARKER
 )
 @EVERY_OPTION
 @click.option("--rekey", is_flag=True, help="Request a new key because NAME lost its home")
-@common_options
 def command(
     invocation: Invocation,
     *,

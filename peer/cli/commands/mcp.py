@@ -5,13 +5,11 @@ from __future__ import annotations
 import click
 
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
-from peer.formatting import output
+from peer.cli.options import PeerCommand
 from peer.integrations.mcp.main import serve_stdio
 
 
-@click.command(epilog=output.format_examples("peer mcp --as core"))
-@common_options
+@click.command(cls=PeerCommand, examples=["peer mcp --as core"])
 def command(invocation: Invocation) -> None:
     """Run an MCP server for an agent on stdin and stdout.
 

@@ -5,17 +5,16 @@ from __future__ import annotations
 import click
 
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import PeerCommand
 from peer.cli.signing import open_signing, passphrase_option
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.stewards.halts import covers_linked_clusters, resolve_scope, sign_resume
 
 
-@click.command(epilog=output.format_examples("peer resume", "peer resume core"))
+@click.command(cls=PeerCommand, examples=["peer resume", "peer resume core"])
 @click.argument("scope", required=False)
 @passphrase_option
-@common_options
 def command(invocation: Invocation, scope: str | None, passphrase_file: str | None) -> None:
     """Lift all halts within SCOPE, or all halts in the network if it is omitted."""
     signing = open_signing(invocation, passphrase_file)

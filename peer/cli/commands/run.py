@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import PeerCommand
 from peer.core.clock import SystemClock
 from peer.core.config.settings import environment_name, parse_setting
 from peer.core.text import format_timestamp
@@ -40,9 +40,8 @@ EVENT_MESSAGES = {
 
 
 @click.command(
-    epilog=output.format_examples(
-        "peer run", "peer run --as core --json", 'peer run --all --cron "0 * * * *"'
-    )
+    cls=PeerCommand,
+    examples=["peer run", "peer run --as core --json", 'peer run --all --cron "0 * * * *"'],
 )
 @click.option("--all", "all_peers", is_flag=True, help="Run every peer of this home")
 @click.option("--cron", metavar="TEXT", help="When to sync, as in the setting schedule.cron")
@@ -57,7 +56,6 @@ EVENT_MESSAGES = {
     help="How to detect new files, as in the setting run.watch",
 )
 @click.option("--web", is_flag=True, help="Also serve the `peer web` dashboard")
-@common_options
 def command(
     invocation: Invocation,
     *,

@@ -8,7 +8,7 @@ import click
 
 from peer.cli.arguments import parse_item_id, require_text, text_options, topic_option
 from peer.cli.invocation import Invocation
-from peer.cli.options import allow_secret_option, common_options
+from peer.cli.options import PeerCommand, allow_secret_option
 from peer.core.validation import parse_duration_ms, validate_timeout, validate_topics
 from peer.formatting import output
 from peer.storage.paths import expand_user_path
@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 
 
 @click.command(
-    epilog=output.format_examples(
+    cls=PeerCommand,
+    examples=[
         'peer send librarian "hello"',
         'peer send --as core librarian,scout "hello" --priority 3',
         'peer send scout "the nightly build is broken" --expires 12h --priority 0',
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
         "peer send all --file news.txt",
         'peer send librarian "what conducts?" --kind question --wait answer',
         'peer send librarian "the figures" --attach figures.csv --encrypt',
-    )
+    ],
 )
 @click.argument("to")
 @text_options
@@ -80,7 +81,6 @@ if TYPE_CHECKING:
     help="Time limit for --wait  [default: 60]",
 )
 @allow_secret_option
-@common_options
 def command(
     invocation: Invocation,
     *,

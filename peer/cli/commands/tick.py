@@ -12,7 +12,7 @@ import click
 
 from peer.api.runtime import RuntimeApi
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import PeerCommand
 from peer.cli.progress import Progress
 from peer.core.clock import sleep_ms
 from peer.formatting import output
@@ -32,13 +32,12 @@ EXIT_HUMAN_NEEDED = 6
 
 
 @click.command(
-    epilog=output.format_examples("peer tick", "peer tick --as core --json", "peer tick --all")
+    cls=PeerCommand, examples=["peer tick", "peer tick --as core --json", "peer tick --all"]
 )
 @click.option("--all", "all_peers", is_flag=True, help="Sync every peer of this home in turn")
 @click.option(
     "--spread", is_flag=True, help="Add a per-peer delay, so that peers do not sync at once"
 )
-@common_options
 def command(invocation: Invocation, all_peers: bool, spread: bool) -> None:
     """Sync with the shared folder once: receive, process, deliver and publish a heartbeat.
 

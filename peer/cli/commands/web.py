@@ -9,7 +9,7 @@ import click
 
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation, fetch_updates
-from peer.cli.options import common_options
+from peer.cli.options import PeerCommand
 from peer.core import lock
 from peer.formatting import output
 from peer.platform.terminal import is_terminal
@@ -30,7 +30,7 @@ class A2aOptions(NamedTuple):
 
 
 @click.command(
-    epilog=output.format_examples("peer web", "peer web --no-open", "peer web --a2a --as guest")
+    cls=PeerCommand, examples=["peer web", "peer web --no-open", "peer web --a2a --as guest"]
 )
 @click.option(
     "--port",
@@ -62,7 +62,6 @@ class A2aOptions(NamedTuple):
 )
 @click.option("--keep-token", is_flag=True, help="With --a2a: keep the current token")
 @click.option("--kept", is_flag=True, hidden=True)  # Set by `peer run --web`.
-@common_options
 def command(
     invocation: Invocation,
     /,

@@ -6,7 +6,7 @@ import click
 
 from peer.agents.base.accounts import use_user_environment
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
+from peer.cli.options import PeerCommand
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.text import format_count
 from peer.formatting import output
@@ -18,9 +18,8 @@ from peer.worker.methods import make_task_runner
 from soma_protocol.tasks import BUILTIN_METHODS
 
 
-@click.command(epilog=output.format_examples("peer work", "peer work --as core"))
+@click.command(cls=PeerCommand, examples=["peer work", "peer work --as core"])
 @click.option("--attached", default="", hidden=True)
-@common_options
 def command(invocation: Invocation, attached: str) -> None:
     """Run pending tasks until none is left.
 

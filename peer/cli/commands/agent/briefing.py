@@ -8,11 +8,10 @@ import click
 
 from peer.cli.commands.agent import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 
 
-@group.command("briefing", epilog=output.format_examples("peer agent briefing --max-tokens 500"))
+@group.command("briefing", examples=["peer agent briefing --max-tokens 500"])
 @click.option("--since", metavar="CURSOR", help="List the changes since an earlier cursor")
 @click.option(
     "--max-tokens",
@@ -21,7 +20,6 @@ from peer.formatting import output
     metavar="N",
     help="Limit the output, at 3 bytes per token  [default: 2000]",
 )
-@common_options
 def command(invocation: Invocation, since: str | None, max_tokens: int) -> None:
     """Brief an agent that lost its context.
 

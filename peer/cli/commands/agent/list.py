@@ -11,7 +11,6 @@ from peer.agents.base.accounts import load_account, record_user_environment
 from peer.agents.selection.login_exposure import format_opt_in
 from peer.cli.commands.agent import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.core.text import format_minute
 from peer.formatting import output
 from peer.terminal.tmux import describe_tmux
@@ -23,10 +22,9 @@ Json = dict[str, Any]
 @group.command(
     "list",
     short_help="Show which agent engines can run tasks on this machine.",
-    epilog=output.format_examples("peer agent list", "peer agent list --as core --json"),
+    examples=["peer agent list", "peer agent list --as core --json"],
 )
 @click.option("--retry", is_flag=True, help="End pauses, release the reserve and retry tasks")
-@common_options
 def command(invocation: Invocation, retry: bool) -> None:
     """Show which agent engines are ready, and which one runs each difficulty level.
 

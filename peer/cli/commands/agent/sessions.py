@@ -5,7 +5,6 @@ from __future__ import annotations
 from peer.api.peer import Peer
 from peer.cli.commands.agent import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 from peer.formatting.status import format_session_table
 from soma_protocol.errors import UsageError
@@ -13,10 +12,7 @@ from soma_protocol.errors import UsageError
 _NO_SESSIONS = "No open sessions; start an agent program that `peer connect` has connected"
 
 
-@group.command(
-    "sessions", epilog=output.format_examples("peer agent sessions", "peer agent sessions --json")
-)
-@common_options
+@group.command("sessions", examples=["peer agent sessions", "peer agent sessions --json"])
 def command(invocation: Invocation) -> None:
     """List the open agent sessions of all machines in the cluster.
 

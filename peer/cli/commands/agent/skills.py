@@ -9,7 +9,6 @@ import click
 
 from peer.cli.commands.agent import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.core.task_paths import SKILLS
 from peer.core.text import Row, one_line
 from peer.formatting import output
@@ -20,11 +19,8 @@ from peer.views.skills import describe_skills
 _DESCRIPTION_CHARS = 48
 
 
-@group.command(
-    "skills", epilog=output.format_examples("peer agent skills", "peer agent skills --path")
-)
+@group.command("skills", examples=["peer agent skills", "peer agent skills --path"])
 @click.option("--path", "shows_path", is_flag=True, help="Print the folder for your own skills")
-@common_options
 def command(invocation: Invocation, *, shows_path: bool) -> None:
     """List this peer's skills, and explain any that cannot be used.
 

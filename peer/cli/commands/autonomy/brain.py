@@ -8,15 +8,13 @@ from typing import Any
 from peer.autonomy import brain
 from peer.cli.commands.autonomy import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.core.autonomy import is_autonomous
 from peer.formatting import output
 from peer.governance.refresh import read_local_documents
 from peer.tasks.lifecycle.methods import list_skill_problems, list_skills
 
 
-@group.command("brain", epilog=output.format_examples("peer autonomy brain", "peer autonomy on"))
-@common_options
+@group.command("brain", examples=["peer autonomy brain", "peer autonomy on"])
 def command(invocation: Invocation) -> None:
     """Show this peer's identity files, goals and skills.
 

@@ -6,17 +6,13 @@ import click
 
 from peer.cli.commands.autonomy import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.planning import preview_planning_prompt, run_planning_cycle
 from peer.cli.progress import Progress
 from peer.formatting import output
 
 
-@group.command(
-    "plan", epilog=output.format_examples("peer autonomy plan", "peer autonomy plan --dry-run")
-)
+@group.command("plan", examples=["peer autonomy plan", "peer autonomy plan --dry-run"])
 @click.option("--dry-run", is_flag=True, help="Print the planning prompt without running an agent")
-@common_options
 def command(invocation: Invocation, dry_run: bool) -> None:
     """Let this peer choose its next task from its goals.
 

@@ -10,7 +10,6 @@ from peer.cli.arguments import parse_age_ms
 from peer.cli.autonomy_status import format_autonomy_status
 from peer.cli.commands.autonomy import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.core.text import format_count, format_usd, one_line
 from peer.formatting import output
 from peer.storage.paths import expand_user_path
@@ -25,9 +24,7 @@ _SUMMARY_CHARS = 46  # A line of the list then fits into 80 columns.
 @group.command(
     "on",
     short_help="Turn autonomy on, or change its budget.",
-    epilog=output.format_examples(
-        "peer autonomy on --as claude", "peer autonomy on --budget 20 --repo ~/shop"
-    ),
+    examples=["peer autonomy on --as claude", "peer autonomy on --budget 20 --repo ~/shop"],
 )
 @click.option(
     "--budget",
@@ -42,7 +39,6 @@ _SUMMARY_CHARS = 46  # A line of the list then fits into 80 columns.
     help="Let tasks for goals work on a copy of this git repository",
 )
 @click.option("--no-repo", is_flag=True, help="Stop giving tasks the repository")
-@common_options
 def turn_on(invocation: Invocation, budget: float | None, repo: str | None, no_repo: bool) -> None:
     """Turn autonomy on, or change its budget or repository, and list what it still needs.
 
@@ -56,11 +52,8 @@ def turn_on(invocation: Invocation, budget: float | None, repo: str | None, no_r
 
 
 @group.command(
-    "off",
-    short_help="Turn autonomy off, and stop its tasks.",
-    epilog=output.format_examples("peer autonomy off"),
+    "off", short_help="Turn autonomy off, and stop its tasks.", examples=["peer autonomy off"]
 )
-@common_options
 def turn_off(invocation: Invocation) -> None:
     """Turn autonomy off, and stop its queued and running tasks. Finished results stay."""
     peer = invocation.open_peer()
@@ -73,10 +66,9 @@ def turn_off(invocation: Invocation) -> None:
 @group.command(
     "show",
     short_help="Show what ran and what it cost.",
-    epilog=output.format_examples("peer autonomy show", "peer autonomy show --since 7d --json"),
+    examples=["peer autonomy show", "peer autonomy show --since 7d --json"],
 )
 @click.option("--since", default="24h", metavar="TIME", help="Period to cover  [default: 24h]")
-@common_options
 def show_autonomy(invocation: Invocation, since: str) -> None:
     """Show what autonomy ran, what that cost, and what it still needs.
 

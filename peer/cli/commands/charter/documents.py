@@ -10,7 +10,6 @@ import click
 
 from peer.cli.commands.charter import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.signing import (
     load_charters,
     open_documents,
@@ -44,17 +43,13 @@ from soma_protocol.names import describe_scope
 Json = dict[str, Any]
 
 
-@group.command(
-    "show",
-    epilog=output.format_examples("peer charter show", "peer charter show --toml > charter.toml"),
-)
+@group.command("show", examples=["peer charter show", "peer charter show --toml > charter.toml"])
 @click.option(
     "--toml",
     is_flag=True,
     help="Print the charter as a TOML draft that you can edit",
 )
 @scope_option
-@common_options
 def show_charter(invocation: Invocation, toml: bool, scope: str | None) -> None:
     """Show the effective charter of the whole network or of --scope.
 
@@ -77,14 +72,10 @@ def show_charter(invocation: Invocation, toml: bool, scope: str | None) -> None:
 
 
 @group.command(
-    "diff",
-    epilog=output.format_examples(
-        "peer charter diff charter.toml", "peer charter diff lab.toml --json"
-    ),
+    "diff", examples=["peer charter diff charter.toml", "peer charter diff lab.toml --json"]
 )
 @click.argument("file", type=expand_user_path)
 @scope_option
-@common_options
 def diff_charter(invocation: Invocation, file: str, scope: str | None) -> None:
     """Show what signing FILE would change, without signing it.
 
@@ -102,11 +93,11 @@ def diff_charter(invocation: Invocation, file: str, scope: str | None) -> None:
 @group.command(
     "sign",
     short_help="Sign a charter draft, or the pending documents.",
-    epilog=output.format_examples(
+    examples=[
         "peer charter sign charter.toml",
         "peer charter sign",
         "peer charter sign 3.roster.0a1b2c3d.4e5f6a7b.sig --to signed.sig",
-    ),
+    ],
 )
 @click.argument("file", required=False, type=expand_user_path)
 @scope_option
@@ -119,7 +110,6 @@ def diff_charter(invocation: Invocation, file: str, scope: str | None) -> None:
 )
 @root_key_option
 @passphrase_option
-@common_options
 def sign_documents(
     invocation: Invocation,
     *,
@@ -244,9 +234,8 @@ def _cosign_file(
     output.print_committed(invocation, value, lambda: [summary])
 
 
-@group.command("publish", epilog=output.format_examples("peer charter publish signed.sig"))
+@group.command("publish", examples=["peer charter publish signed.sig"])
 @click.argument("file", type=expand_user_path)
-@common_options
 def publish_document(invocation: Invocation, file: str) -> None:
     """Publish the signed document in FILE to the shared folder."""
     data = _read_signed_document(file)
@@ -270,9 +259,8 @@ def publish_document(invocation: Invocation, file: str) -> None:
 @group.command(
     "pending",
     short_help="List the documents that need more signatures.",
-    epilog=output.format_examples("peer charter pending", "peer charter pending --json"),
+    examples=["peer charter pending", "peer charter pending --json"],
 )
-@common_options
 def list_pending(invocation: Invocation) -> None:
     """List the documents that need more signatures, and the stewards who can sign them."""
     rows = list_pending_rows(open_documents(invocation))

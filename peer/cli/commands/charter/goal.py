@@ -10,7 +10,6 @@ import click
 from peer.cli.arguments import reason_option, require_single_line, text_options
 from peer.cli.commands.charter import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.signing import load_charters, open_signing, passphrase_option, scope_option
 from peer.core.validation import validate_goal_id
 from peer.formatting import output
@@ -26,11 +25,8 @@ Json = dict[str, Any]
 @group.group(
     "goal",
     invoke_without_command=True,
-    epilog=output.format_examples(
-        'peer charter goal add clean-stock "Know what we have."', "peer charter goal list"
-    ),
+    examples=['peer charter goal add clean-stock "Know what we have."', "peer charter goal list"],
 )
-@common_options
 def command(invocation: Invocation) -> None:
     """Add, list and retire the goals of the network.
 
@@ -43,16 +39,15 @@ def command(invocation: Invocation) -> None:
 
 @command.command(
     "add",
-    epilog=output.format_examples(
+    examples=[
         'peer charter goal add clean-stock "Know what we have."',
         'peer charter goal add dry-store "Keep it dry." --scope store.eu',
-    ),
+    ],
 )
 @click.argument("id")
 @text_options
 @scope_option
 @passphrase_option
-@common_options
 def add_network_goal(
     invocation: Invocation,
     id: str,
@@ -82,16 +77,15 @@ def add_network_goal(
 
 @command.command(
     "retire",
-    epilog=output.format_examples(
+    examples=[
         "peer charter goal retire clean-stock",
         'peer charter goal retire clean-stock --reason "We know it."',
-    ),
+    ],
 )
 @click.argument("id")
 @reason_option()
 @scope_option
 @passphrase_option
-@common_options
 def retire_network_goal(
     invocation: Invocation, id: str, reason: str, scope: str | None, passphrase_file: str | None
 ) -> None:
@@ -108,14 +102,10 @@ def retire_network_goal(
 
 
 @command.command(
-    "list",
-    epilog=output.format_examples(
-        "peer charter goal list", "peer charter goal list --all --as core --json"
-    ),
+    "list", examples=["peer charter goal list", "peer charter goal list --all --as core --json"]
 )
 @click.option("--all", "include_all", is_flag=True, help="Include retired goals")
 @click.option("--scope", metavar="S", help="Only the goals of this scope's charter")
-@common_options
 def list_network_goals(invocation: Invocation, include_all: bool, scope: str | None) -> None:
     """List a peer's goals as of its last tick.
 

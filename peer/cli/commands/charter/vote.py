@@ -9,7 +9,7 @@ import click
 from peer.cli.arguments import parse_item_id, reason_option
 from peer.cli.commands.charter import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import allow_secret_option, common_options
+from peer.cli.options import allow_secret_option
 from peer.core.text import format_count, format_minute
 from peer.formatting import output
 from peer.voting.proposals import ProposalStatus, find_round_blocker
@@ -18,29 +18,27 @@ from peer.voting.regional import ClusterTally
 
 @group.group(
     "vote",
-    epilog=output.format_examples(
+    examples=[
         "peer charter vote propose pace slow",
         "peer charter vote list",
         "peer charter vote cast k3vab2c7 yes",
-    ),
+    ],
 )
-@common_options
 def command(invocation: Invocation) -> None:
     """Propose a value, list the proposals, and vote."""
 
 
 @command.command(
     "propose",
-    epilog=output.format_examples(
+    examples=[
         "peer charter vote propose pace slow",
         'peer charter vote propose pace slow --reason "the drive cannot keep up"',
-    ),
+    ],
 )
 @click.argument("key")
 @click.argument("value")
 @reason_option("Why the others should agree")
 @allow_secret_option
-@common_options
 def propose_value(invocation: Invocation, key: str, value: str, reason: str) -> None:
     """Publicly propose VALUE for KEY.
 
@@ -61,10 +59,9 @@ def propose_value(invocation: Invocation, key: str, value: str, reason: str) -> 
         )
 
 
-@command.command("cast", epilog=output.format_examples("peer charter vote cast k3vab2c7 yes"))
+@command.command("cast", examples=["peer charter vote cast k3vab2c7 yes"])
 @click.argument("id", callback=parse_item_id)
 @click.argument("ballot", metavar="yes|no", type=click.Choice(("yes", "no")))
-@common_options
 def cast_vote(invocation: Invocation, id: str, ballot: str) -> None:
     """Publicly vote on a proposal from `peer charter vote list`.
 
@@ -74,14 +71,10 @@ def cast_vote(invocation: Invocation, id: str, ballot: str) -> None:
     output.print_sent(invocation, invocation.open_peer().vote(id, ballot == "yes"))
 
 
-@command.command(
-    "list",
-    epilog=output.format_examples("peer charter vote list", "peer charter vote list --all --json"),
-)
+@command.command("list", examples=["peer charter vote list", "peer charter vote list --all --json"])
 @click.option(
     "--all", "include_all", is_flag=True, help="Include vetoed, void and outdated proposals"
 )
-@common_options
 def list_proposals(invocation: Invocation, include_all: bool) -> None:
     """List open, agreed and rejected proposals as of your last tick.
 

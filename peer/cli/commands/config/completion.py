@@ -7,21 +7,19 @@ from click.shell_completion import get_completion_class
 
 from peer.cli.commands.config import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 
 
 @group.command(
     "completion",
     short_help="Print the completion script of a shell.",
-    epilog=output.format_examples(
+    examples=[
         "peer config completion bash > ~/.local/share/bash-completion/completions/peer",
         'peer config completion zsh > "${fpath[1]}/_peer"',
         "peer config completion fish > ~/.config/fish/completions/peer.fish",
-    ),
+    ],
 )
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
-@common_options
 def command(invocation: Invocation, shell: str) -> None:
     """Print the completion script for SHELL; save it in the shell's completion directory."""
     root = click.get_current_context().find_root()

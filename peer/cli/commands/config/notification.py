@@ -8,7 +8,6 @@ import click
 
 from peer.cli.commands.config import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 from peer.integrations.notifications.sync import send_test_notification
 
@@ -16,11 +15,8 @@ from peer.integrations.notifications.sync import send_test_notification
 @group.command(
     "test-notification",
     short_help="Send a test notification.",
-    epilog=output.format_examples(
-        "peer config test-notification", "peer config test-notification --as core --json"
-    ),
+    examples=["peer config test-notification", "peer config test-notification --as core --json"],
 )
-@common_options
 def command(invocation: Invocation) -> None:
     """Send a test notification to each target in the setting notify.urls, and to Telegram.
 

@@ -12,7 +12,6 @@ import click
 from peer.agents.base.accounts import record_user_environment
 from peer.cli.commands.config import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.core.local_peer import open_peer
 from peer.formatting import output
 from peer.scheduling.install import (
@@ -37,30 +36,25 @@ SCHEDULER_OPTION = click.option(
 DRY_RUN_OPTION = click.option("--dry-run", is_flag=True, help="Show the steps without running them")
 
 
-@group.group(
-    "schedule",
-    epilog=output.format_examples("peer config schedule install", "peer config schedule show"),
-)
-@common_options
+@group.group("schedule", examples=["peer config schedule install", "peer config schedule show"])
 def command(invocation: Invocation) -> None:
     """Run `peer tick` regularly with the system's scheduler."""
 
 
 @command.command(
     "install",
-    epilog=output.format_examples(
+    examples=[
         "peer config schedule install",
         'peer config schedule install --cron "0 */2 * * *" --as core',
         "peer config schedule install --scheduler cron --dry-run",
         "peer config schedule install --daemon --all",
-    ),
+    ],
 )
 @CRON_OPTION
 @SCHEDULER_OPTION
 @DAEMON_OPTION
 @ALL_OPTION
 @DRY_RUN_OPTION
-@common_options
 def install_job(
     invocation: Invocation,
     cron: str | None,
@@ -100,13 +94,9 @@ def install_job(
 
 
 @command.command(
-    "show",
-    epilog=output.format_examples(
-        "peer config schedule show", "peer config schedule show --all --json"
-    ),
+    "show", examples=["peer config schedule show", "peer config schedule show --all --json"]
 )
 @ALL_OPTION
-@common_options
 def show_job(invocation: Invocation, all_peers: bool) -> None:
     """Show the installed job, its next run and the location of its log."""
     action = partial(inspect_schedule, invocation.home)
@@ -114,14 +104,10 @@ def show_job(invocation: Invocation, all_peers: bool) -> None:
 
 
 @command.command(
-    "remove",
-    epilog=output.format_examples(
-        "peer config schedule remove", "peer config schedule remove --dry-run"
-    ),
+    "remove", examples=["peer config schedule remove", "peer config schedule remove --dry-run"]
 )
 @ALL_OPTION
 @DRY_RUN_OPTION
-@common_options
 def remove_job(invocation: Invocation, all_peers: bool, dry_run: bool) -> None:
     """Remove the installed job; the peer itself is not changed."""
     action = partial(remove_schedule, invocation.home, dry_run=dry_run)
@@ -131,15 +117,12 @@ def remove_job(invocation: Invocation, all_peers: bool, dry_run: bool) -> None:
 @command.command(
     "print",
     short_help="Print the files that `install` would write.",
-    epilog=output.format_examples(
-        "peer config schedule print", "peer config schedule print --scheduler launchd"
-    ),
+    examples=["peer config schedule print", "peer config schedule print --scheduler launchd"],
 )
 @CRON_OPTION
 @SCHEDULER_OPTION
 @DAEMON_OPTION
 @ALL_OPTION
-@common_options
 def print_job(
     invocation: Invocation, cron: str | None, scheduler: str | None, daemon: bool, all_peers: bool
 ) -> None:

@@ -11,7 +11,6 @@ import click
 from peer.agents.base.accounts import record_user_environment
 from peer.cli.commands.config import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.core.config import settings, settings_editor
 from peer.core.config.settings import ResolvedSetting
 from peer.core.task_environment import is_called_by_agent
@@ -31,9 +30,8 @@ _ENGINE_SETTINGS = ("work.light", "work.normal", "work.hard", "work.expose_login
 @group.command(
     "show",
     short_help="List every setting with its value and meaning.",
-    epilog=output.format_examples("peer config show", "peer config show --as core --json"),
+    examples=["peer config show", "peer config show --as core --json"],
 )
-@common_options
 def show_settings(invocation: Invocation) -> None:
     """List every setting with its meaning, its value and the source of the value."""
     folder, _ = invocation.identity()
@@ -44,18 +42,17 @@ def show_settings(invocation: Invocation) -> None:
 @group.command(
     "set",
     short_help="Change one setting.",
-    epilog=output.format_examples(
+    examples=[
         'peer config set schedule.cron "0 */2 * * *"',
         "peer config set run.poll_s 5 --as core",
         "peer config set run.poll_s --default",
-    ),
+    ],
 )
 @click.argument("name")
 @click.argument("value", required=False)
 @click.option(
     "--default", "default", is_flag=True, help="Reset the setting by removing it from settings.toml"
 )
-@common_options
 def set_setting(invocation: Invocation, name: str, value: str | None, default: bool) -> None:
     """Set NAME to VALUE in settings.toml, leaving all other lines unchanged."""
     if (value is None) != default:
@@ -117,10 +114,7 @@ def _check_engine_setting(invocation: Invocation, name: str, value: str) -> Iter
         )
 
 
-@group.command(
-    "path", epilog=output.format_examples("peer config path", "peer config path --as core")
-)
-@common_options
+@group.command("path", examples=["peer config path", "peer config path --as core"])
 def print_settings_path(invocation: Invocation) -> None:
     """Print the path of settings.toml, even if it is absent."""
     folder, _ = invocation.identity()

@@ -7,7 +7,7 @@ import click
 from peer.cli.arguments import parse_timestamp_ms, require_text, text_options, topic_option
 from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import allow_secret_option, common_options
+from peer.cli.options import allow_secret_option
 from peer.core.validation import to_permille, validate_topics
 from peer.formatting import output
 from peer.knowledge.scope import describe_scope
@@ -16,12 +16,12 @@ from peer.knowledge.scope import describe_scope
 @group.command(
     "add",
     short_help="Publish what you learned.",
-    epilog=output.format_examples(
+    examples=[
         'peer knowledge add "copper conducts" --topic metal --confidence 0.9',
         'peer knowledge add "the lab is closed" --topic lab --valid-until 14d',
         'peer knowledge add "pure copper conducts" --topic metal --supersedes k3vab2c7',
         'peer knowledge add "the VPN drops at midnight" --everywhere',
-    ),
+    ],
 )
 @text_options
 @topic_option
@@ -59,7 +59,6 @@ from peer.knowledge.scope import describe_scope
 )
 @click.option("--squad", metavar="SQUAD", help="Apply it only to this squad of yours")
 @allow_secret_option
-@common_options
 def command(
     invocation: Invocation,
     text: str | None,

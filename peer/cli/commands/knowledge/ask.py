@@ -7,15 +7,13 @@ import click
 from peer.cli.arguments import parse_peer, require_text, text_options, topic_option
 from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import allow_secret_option, common_options
+from peer.cli.options import allow_secret_option
 from peer.core.validation import validate_topics
 from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
 
 
-@group.command(
-    "ask", epilog=output.format_examples('peer knowledge ask "what conducts?" --topic metal')
-)
+@group.command("ask", examples=['peer knowledge ask "what conducts?" --topic metal'])
 @text_options
 @topic_option
 @click.option(
@@ -27,7 +25,6 @@ from peer.formatting.messages import format_quoted_text
 )
 @click.option("--squad", metavar="SQUAD", help="Ask only this squad of yours")
 @allow_secret_option
-@common_options
 def command(
     invocation: Invocation,
     text: str | None,

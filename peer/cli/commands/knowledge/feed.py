@@ -9,7 +9,6 @@ import click
 from peer.cli.arguments import parse_peer
 from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 from peer.formatting.messages import format_message
 from peer.mail.message import Message
@@ -20,11 +19,11 @@ PREVIEW_LINES = 6
 @group.command(
     "feed",
     short_help="List published items, newest first.",
-    epilog=output.format_examples(
+    examples=[
         "peer knowledge feed",
         "peer knowledge feed librarian --limit 5",
         "peer knowledge feed --json",
-    ),
+    ],
 )
 @click.argument("name", required=False)
 @click.option(
@@ -34,7 +33,6 @@ PREVIEW_LINES = 6
     default=50,
     help="Maximum number of results  [default: 50]",
 )
-@common_options
 def command(invocation: Invocation, name: str | None, limit: int) -> None:
     """List the items published by all peers or by NAME, newest first, as of your last tick."""
     author = None if name is None else parse_peer(name)

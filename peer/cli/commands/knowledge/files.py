@@ -12,7 +12,7 @@ import click
 from peer.cli.arguments import topic_option
 from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import allow_secret_option, common_options
+from peer.cli.options import allow_secret_option
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.knowledge.markdown.commands import ImportSummary
@@ -30,11 +30,11 @@ _MAX_LISTED = 20
 @group.command(
     "import",
     short_help="Publish the sections of Markdown files as insights.",
-    epilog=output.format_examples(
+    examples=[
         "peer knowledge import CLAUDE.md",
         "peer knowledge import docs/runbooks --everywhere --dry-run",
         "peer knowledge import ~/.claude/projects --follow",
-    ),
+    ],
 )
 @click.argument("path", type=click.Path(readable=False))
 @click.option("--follow", is_flag=True, help="Also publish later changes, in every tick")
@@ -47,7 +47,6 @@ _MAX_LISTED = 20
 @click.option("--squad", metavar="SQUAD", help="Apply them only to this squad of yours")
 @topic_option
 @allow_secret_option
-@common_options
 def import_files(
     invocation: Invocation, /, path: str, follow: bool, yes: bool, dry_run: bool, **scope: Any
 ) -> None:
@@ -111,8 +110,7 @@ def _limit_lines(lines: list[str]) -> Iterator[str]:
         yield output.dim(f"  and {len(lines) - _MAX_LISTED} more; --json lists all")
 
 
-@group.command("imports", epilog=output.format_examples("peer knowledge imports"))
-@common_options
+@group.command("imports", examples=["peer knowledge imports"])
 def list_imports(invocation: Invocation) -> None:
     """List the imported and followed paths."""
     imports = invocation.open_peer().knowledge_imports()
@@ -131,13 +129,13 @@ def _format_imports(imports: list[ImportSummary]) -> list[str]:
 
 @group.command(
     "unfollow",
-    epilog=output.format_examples(
-        "peer knowledge unfollow ~/.claude/projects", "peer knowledge unfollow notes --retract"
-    ),
+    examples=[
+        "peer knowledge unfollow ~/.claude/projects",
+        "peer knowledge unfollow notes --retract",
+    ],
 )
 @click.argument("path", type=click.Path(readable=False))
 @click.option("--retract", is_flag=True, help="Also retract the insights that came from it")
-@common_options
 def unfollow_path(invocation: Invocation, path: str, retract: bool) -> None:
     """Stop publishing the changes in an imported path."""
     result = invocation.open_peer().unfollow_knowledge(path, retract=retract)
@@ -150,11 +148,10 @@ def unfollow_path(invocation: Invocation, path: str, retract: bool) -> None:
 @group.command(
     "export",
     short_help="Write the current insights as Markdown files.",
-    epilog=output.format_examples("peer knowledge export team-knowledge"),
+    examples=["peer knowledge export team-knowledge"],
 )
 @click.argument("directory", metavar="DIR", type=click.Path(readable=False))
 @click.option("--all", "include_untrusted", is_flag=True, help="Include untrusted insights")
-@common_options
 def export_files(invocation: Invocation, directory: str, include_untrusted: bool) -> None:
     """Write the current insights to DIR, as one Markdown file per repository and squad.
 

@@ -10,7 +10,6 @@ import click
 
 from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.progress import Progress
 from peer.core.config.settings import load_settings
 from peer.core.text import format_count
@@ -24,9 +23,8 @@ from peer.storage import open_home_in
 from soma_protocol.errors import HomeError
 
 
-@group.command("index", epilog=output.format_examples("peer knowledge index"))
+@group.command("index", examples=["peer knowledge index"])
 @click.option("--download-only", is_flag=True, help="Only download the model; this needs no peer")
-@common_options
 def index_knowledge(invocation: Invocation, download_only: bool) -> None:
     """Turn on semantic search: download the model and build the index.
 

@@ -10,7 +10,7 @@ import click
 from peer.cli.arguments import id_argument, parse_peer, reason_option, require_text, topic_option
 from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import allow_secret_option, common_options
+from peer.cli.options import allow_secret_option
 from peer.core.text import format_count
 from peer.core.validation import parse_duration_ms, validate_topics
 from peer.formatting import output
@@ -27,9 +27,11 @@ PREVIEW_LINES = 4
 
 @group.command(
     "list",
-    epilog=output.format_examples(
-        "peer knowledge list", "peer knowledge list metal", "peer knowledge list metal --json"
-    ),
+    examples=[
+        "peer knowledge list",
+        "peer knowledge list metal",
+        "peer knowledge list metal --json",
+    ],
 )
 @click.argument("topics", nargs=-1)
 @click.option(
@@ -39,7 +41,6 @@ PREVIEW_LINES = 4
     default=20,
     help="Maximum number of results  [default: 20]",
 )
-@common_options
 def list_knowledge(invocation: Invocation, topics: tuple[str, ...], limit: int) -> None:
     """List the insights about TOPICS; without TOPICS, list the topics.
 
@@ -110,9 +111,8 @@ def _format_insights(
         yield output.dim(f"{format_count(omitted, 'more insight')}; {search_hint}")
 
 
-@group.command("endorse", epilog=output.format_examples("peer knowledge endorse k3vab2c7"))
+@group.command("endorse", examples=["peer knowledge endorse k3vab2c7"])
 @id_argument
-@common_options
 def endorse_insight(invocation: Invocation, id: str) -> None:
     """Publicly endorse an item that another peer published.
 
@@ -125,27 +125,22 @@ def endorse_insight(invocation: Invocation, id: str) -> None:
 @group.command(
     "dispute",
     short_help="Publicly dispute another peer's item.",
-    epilog=output.format_examples(
-        'peer knowledge dispute k3vab2c7 --reason "measured twice, it is 58"'
-    ),
+    examples=['peer knowledge dispute k3vab2c7 --reason "measured twice, it is 58"'],
 )
 @id_argument
 @reason_option("What is wrong with the item", required=True)
 @allow_secret_option
-@common_options
 def dispute_insight(invocation: Invocation, id: str, reason: str) -> None:
     """Publicly dispute an item that another peer published, giving a reason."""
     output.print_sent(invocation, invocation.open_peer().dispute(id, require_text(reason)))
 
 
 @group.command(
-    "retract",
-    epilog=output.format_examples('peer knowledge retract k3vab2c7 --reason "I measured wrongly"'),
+    "retract", examples=['peer knowledge retract k3vab2c7 --reason "I measured wrongly"']
 )
 @id_argument
 @reason_option("Why you retract the item")
 @allow_secret_option
-@common_options
 def retract_insight(invocation: Invocation, id: str, reason: str) -> None:
     """Publicly retract an item that you published.
 
@@ -162,9 +157,10 @@ def retract_insight(invocation: Invocation, id: str, reason: str) -> None:
 
 @group.command(
     "graph",
-    epilog=output.format_examples(
-        "peer knowledge graph metal | dot -Tsvg > metal.svg", "peer knowledge graph metal --json"
-    ),
+    examples=[
+        "peer knowledge graph metal | dot -Tsvg > metal.svg",
+        "peer knowledge graph metal --json",
+    ],
 )
 @click.argument("topics", nargs=-1)
 @click.option(
@@ -174,7 +170,6 @@ def retract_insight(invocation: Invocation, id: str, reason: str) -> None:
     default=200,
     help="Maximum number of insights  [default: 200]",
 )
-@common_options
 def print_graph(invocation: Invocation, topics: tuple[str, ...], limit: int) -> None:
     """Print the knowledge graph in Graphviz format.
 
@@ -191,15 +186,14 @@ def print_graph(invocation: Invocation, topics: tuple[str, ...], limit: int) -> 
 
 @group.command(
     "digest",
-    epilog=output.format_examples(
+    examples=[
         "peer knowledge digest",
         "peer knowledge digest --topic metal --since 30d",
         "peer knowledge digest --json",
-    ),
+    ],
 )
 @topic_option
 @click.option("--since", metavar="TIME", default="7d", help="How far back, in days  [default: 7d]")
-@common_options
 def print_digest(invocation: Invocation, topics: tuple[str, ...], since: str) -> None:
     """Summarize recent knowledge.
 
@@ -213,13 +207,9 @@ def print_digest(invocation: Invocation, topics: tuple[str, ...], since: str) ->
 
 
 @group.command(
-    "experts",
-    epilog=output.format_examples(
-        "peer knowledge experts metal", "peer knowledge experts metal tin --json"
-    ),
+    "experts", examples=["peer knowledge experts metal", "peer knowledge experts metal tin --json"]
 )
 @click.argument("topics", metavar="TOPIC...", nargs=-1, required=True)
-@common_options
 def list_experts(invocation: Invocation, topics: tuple[str, ...]) -> None:
     """Rank peers by their expertise in the given topics.
 
@@ -262,11 +252,10 @@ def _format_experts(ranking: list[Expert], topics: tuple[str, ...]) -> Iterator[
 @group.group(
     "mentor",
     invoke_without_command=True,
-    epilog=output.format_examples("peer knowledge mentor", "peer knowledge mentor ask librarian"),
+    examples=["peer knowledge mentor", "peer knowledge mentor ask librarian"],
 )
 @click.pass_context
-@common_options
-def show_mentoring(invocation: Invocation, ctx: click.Context) -> None:
+def show_mentoring(ctx: click.Context, invocation: Invocation) -> None:
     """Show your mentor and your mentees.
 
     A mentor sends a newcomer a digest of what to learn first. A new peer asks for a mentor
@@ -279,11 +268,9 @@ def show_mentoring(invocation: Invocation, ctx: click.Context) -> None:
 
 
 @show_mentoring.command(
-    "ask",
-    epilog=output.format_examples("peer knowledge mentor ask", "peer knowledge mentor ask scout"),
+    "ask", examples=["peer knowledge mentor ask", "peer knowledge mentor ask scout"]
 )
 @click.argument("name", required=False)
-@common_options
 def ask_mentor(invocation: Invocation, name: str | None) -> None:
     """Ask NAME, or the most knowledgeable peer, to be your mentor."""
     output.print_sent(invocation, invocation.open_peer().ask_mentor(name and parse_peer(name)))
@@ -292,12 +279,9 @@ def ask_mentor(invocation: Invocation, name: str | None) -> None:
 @show_mentoring.command(
     "decline",
     short_help="Stop looking for a mentor, or refuse a peer.",
-    epilog=output.format_examples(
-        "peer knowledge mentor decline", "peer knowledge mentor decline scout"
-    ),
+    examples=["peer knowledge mentor decline", "peer knowledge mentor decline scout"],
 )
 @click.argument("name", required=False)
-@common_options
 def decline_mentor(invocation: Invocation, name: str | None) -> None:
     """Stop looking for a mentor, or refuse NAME as both mentor and mentee."""
     sent = invocation.open_peer().decline_mentor(name and parse_peer(name))
@@ -308,9 +292,8 @@ def decline_mentor(invocation: Invocation, name: str | None) -> None:
     output.print_note("preference saved; no peer had to be notified")
 
 
-@show_mentoring.command("end", epilog=output.format_examples("peer knowledge mentor end librarian"))
+@show_mentoring.command("end", examples=["peer knowledge mentor end librarian"])
 @click.argument("name")
-@common_options
 def end_mentoring(invocation: Invocation, name: str) -> None:
     """End the mentoring relation with NAME and notify NAME."""
     output.print_sent(invocation, invocation.open_peer().end_mentoring(parse_peer(name)))

@@ -6,7 +6,6 @@ import click
 
 from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 from soma_protocol.errors import NotFoundError, UsageError
 
@@ -14,16 +13,15 @@ from soma_protocol.errors import NotFoundError, UsageError
 @group.command(
     "mute",
     short_help="Hide knowledge from a topic, a peer or a cluster.",
-    epilog=output.format_examples(
+    examples=[
         "peer knowledge mute payroll",
         "peer knowledge mute ada@lab.eu",
         "peer knowledge mute @lab.eu",
         "peer knowledge mute payroll --remove",
-    ),
+    ],
 )
 @click.argument("subject", metavar="TOPIC|NAME|@CLUSTER", required=False)
 @click.option("--remove", is_flag=True, help="Unmute it")
-@common_options
 def command(invocation: Invocation, subject: str | None, *, remove: bool) -> None:
     """Hide knowledge from a topic, a peer or a cluster; without an argument, list what is muted.
 

@@ -10,7 +10,6 @@ import click
 
 from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.progress import Progress
 from peer.core.task_environment import is_called_by_agent
 from peer.core.text import format_count
@@ -23,12 +22,12 @@ from peer.knowledge.recall import RecallResult
 @group.command(
     "search",
     short_help="Search the network's knowledge.",
-    epilog=output.format_examples(
+    examples=[
         "peer knowledge search which metal conducts best",
         "peer knowledge search battery fire --topic power --from scout --since 30d",
         "peer knowledge search copper --max-tokens 2000 --json",
         "peer knowledge search --since k3vab2c7.1532",
-    ),
+    ],
 )
 @click.argument("query", nargs=-1)
 @click.option("--topic", metavar="T", help="Only items about topic T")
@@ -66,7 +65,6 @@ from peer.knowledge.recall import RecallResult
 @click.option("--keywords-only", is_flag=True, help="Use only full-text search")
 @click.option("--hybrid", is_flag=True, help="Also use semantic search; fail if it is unavailable")
 @click.option("--embed-all", is_flag=True, help="First compute embeddings for all new items")
-@common_options
 def command(
     invocation: Invocation,
     /,

@@ -7,7 +7,6 @@ from collections.abc import Iterator, Sequence
 from peer.cli.arguments import id_argument
 from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.core.text import Row, format_minute
 from peer.formatting import output
 from peer.formatting.messages import OPINION_LABELS, format_insight
@@ -20,12 +19,9 @@ _PREVIEW_CHARS = 200
 @group.command(
     "show",
     short_help="Show the evidence for and against an insight.",
-    epilog=output.format_examples(
-        "peer knowledge show k3vab2c7", "peer knowledge show k3vab2c7 --json"
-    ),
+    examples=["peer knowledge show k3vab2c7", "peer knowledge show k3vab2c7 --json"],
 )
 @id_argument
-@common_options
 def command(invocation: Invocation, id: str) -> None:
     """Explain an insight's certainty: its endorsements, disputes and sources.
 

@@ -12,7 +12,6 @@ import click
 from peer.cli.arguments import parse_name
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.signing import link_option, open_signing, passphrase_option
 from peer.core.keys import list_public_keys
 from peer.formatting import output
@@ -29,7 +28,7 @@ from soma_protocol.governance.documents import Roster
 @group.command(
     "admit",
     short_help="As a steward, make a peer a member.",
-    epilog=output.format_examples(
+    examples=[
         "peer member admit",
         "peer member admit core",
         "peer member admit core --fingerprint abcde-fghi-jklm-nopqr-stuv-wxyz",
@@ -37,7 +36,7 @@ from soma_protocol.governance.documents import Roster
         "peer member admit core --reuse --fingerprint FP",
         "peer member admit lee --steward --fingerprint FP",
         "peer member admit plant --link plant.eu --root FP",
-    ),
+    ],
 )
 @click.argument("name", required=False)
 @click.option("--fingerprint", metavar="FP", help="The key's fingerprint, as reported by its owner")
@@ -54,7 +53,6 @@ from soma_protocol.governance.documents import Roster
 @link_option
 @click.option("--root", metavar="FP", help="Root fingerprint of the linked cluster")
 @passphrase_option
-@common_options
 def command(
     invocation: Invocation,
     *,

@@ -6,7 +6,6 @@ import click
 
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.core.clock import SystemClock
 from peer.formatting import output
 from peer.membership.export import export_peer
@@ -20,10 +19,9 @@ from peer.storage.paths import expand_user_path
 @group.command(
     "export",
     short_help="Export a peer to a file, to move it to another machine.",
-    epilog=output.format_examples("peer member export core.peer --as core"),
+    examples=["peer member export core.peer --as core"],
 )
 @click.argument("file", type=expand_user_path)
-@common_options
 def command(invocation: Invocation, file: str) -> None:
     """Export a peer with its key and all its data to FILE, and stop it on this machine.
 

@@ -6,7 +6,6 @@ import click
 
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 from peer.membership.export import import_peer
 from peer.storage.paths import expand_user_path
@@ -15,10 +14,9 @@ from peer.storage.paths import expand_user_path
 @group.command(
     "import",
     short_help="Import an exported peer on this machine.",
-    epilog=output.format_examples("peer member import core.peer --network /mnt/team"),
+    examples=["peer member import core.peer --network /mnt/team"],
 )
 @click.argument("file", type=expand_user_path)
-@common_options
 def command(invocation: Invocation, file: str) -> None:
     """Import the peer in FILE; --network gives the shared folder's path on this machine."""
     _, identity = import_peer(invocation.home, file, invocation.network)

@@ -9,7 +9,6 @@ import click
 from peer.cli.arguments import parse_name
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.signing import link_option, open_signing, passphrase_option, settle_invitations
 from peer.core.text import format_timestamp
 from peer.core.validation import parse_duration_ms
@@ -24,13 +23,13 @@ from soma_protocol.errors import HumanNeededError, UsageError
 @group.command(
     "invite",
     short_help="Print the command that adds a peer on another machine.",
-    epilog=output.format_examples(
+    examples=[
         "peer member invite codex",
         "peer member invite server --squad dev",
         "peer member invite codex --for 2h",
         "peer member invite plant --link plant.eu",
         "peer member invite --cancel codex",
-    ),
+    ],
 )
 @click.argument("name")
 @click.option("--for", "time", metavar="TIME", help="How long the code is valid  [default: 1d]")
@@ -38,7 +37,6 @@ from soma_protocol.errors import HumanNeededError, UsageError
 @link_option
 @click.option("--cancel", is_flag=True, help="Cancel the unused code for NAME")
 @passphrase_option
-@common_options
 def command(
     invocation: Invocation,
     *,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 from peer.membership.join import leave_network
 from peer.platform.shell import quote_argument
@@ -13,12 +12,7 @@ from peer.scheduling.install import (
 )
 
 
-@group.command(
-    "leave",
-    short_help="Leave the network.",
-    epilog=output.format_examples("peer member leave --as core"),
-)
-@common_options
+@group.command("leave", short_help="Leave the network.", examples=["peer member leave --as core"])
 def command(invocation: Invocation) -> None:
     """Leave the network and notify the other peers, so that they do not report you as dead.
 

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.core.text import Row, one_line
 from peer.formatting import output
 from peer.formatting.status import build_neighbour_rows
@@ -21,9 +20,8 @@ _TITLE_CHARS = 55
 @group.command(
     "list",
     short_help="List the other members and whether they are alive.",
-    epilog=output.format_examples("peer member list", "peer member list --as core --json"),
+    examples=["peer member list", "peer member list --as core --json"],
 )
-@common_options
 def command(invocation: Invocation) -> None:
     """List the other members, their state, engines and announced work as of your last tick.
 

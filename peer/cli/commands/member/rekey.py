@@ -8,19 +8,14 @@ import click
 
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 from peer.membership.join import RekeyResult, request_new_key
 
 
 @group.command(
-    "rekey",
-    epilog=output.format_examples(
-        "peer member rekey --as core", "peer member rekey --as core --compromised"
-    ),
+    "rekey", examples=["peer member rekey --as core", "peer member rekey --as core --compromised"]
 )
 @click.option("--compromised", is_flag=True, help="The old key may be compromised")
-@common_options
 def command(invocation: Invocation, compromised: bool) -> None:
     """Create a new key for a peer and ask the stewards to admit it.
 

@@ -8,7 +8,6 @@ import click
 
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.text import format_count
 from peer.formatting import output
@@ -22,10 +21,9 @@ _RESTORED = "the git remote was restored; peers add any missing files at their n
 @group.command(
     "repair",
     short_help="Recover a peer whose home was damaged or restored.",
-    epilog=output.format_examples("peer member repair --as core", "peer member repair --remote"),
+    examples=["peer member repair --as core", "peer member repair --remote"],
 )
 @click.option("--remote", is_flag=True, help="Only restore the git remote's ref, not the home")
-@common_options
 def command(invocation: Invocation, remote: bool) -> None:
     """Recover a peer after its home was damaged, lost or restored from a backup.
 

@@ -8,7 +8,6 @@ import click
 
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 from peer.views.reputation import ReputationSummary
 
@@ -16,12 +15,9 @@ from peer.views.reputation import ReputationSummary
 @group.command(
     "reputation",
     short_help="Show other peers' reputation and the evidence for it.",
-    epilog=output.format_examples(
-        "peer member reputation", "peer member reputation librarian --json"
-    ),
+    examples=["peer member reputation", "peer member reputation librarian --json"],
 )
 @click.argument("name", required=False)
-@common_options
 def command(invocation: Invocation, name: str | None) -> None:
     """Show the other peers' reputation from 0 to 1, or all the evidence about NAME.
 

@@ -10,7 +10,6 @@ import click
 from peer.cli.arguments import reason_option, require_single_line
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.signing import (
     format_pending_signatures,
     open_signing,
@@ -35,16 +34,16 @@ _MAX_LISTED_CHANGES = 50
 
 @group.command(
     "revoke",
-    epilog=output.format_examples(
-        'peer member revoke core --reason "its laptop was stolen"', "peer member revoke ann '*.eu'"
-    ),
+    examples=[
+        'peer member revoke core --reason "its laptop was stolen"',
+        "peer member revoke ann '*.eu'",
+    ],
 )
 @click.argument("subject", metavar="WHO")
 @click.argument("scope_", metavar="[SCOPE]", required=False)
 @reason_option()
 @root_key_option
 @passphrase_option
-@common_options
 def command(
     invocation: Invocation,
     subject: str,

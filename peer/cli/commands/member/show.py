@@ -9,17 +9,13 @@ import click
 
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 from peer.formatting.status import format_next_tick, format_tick_time
 from peer.health.heartbeats import describe_heartbeat
 
 
-@group.command(
-    "show", epilog=output.format_examples("peer member show", "peer member show librarian --json")
-)
+@group.command("show", examples=["peer member show", "peer member show librarian --json"])
 @click.argument("name", required=False)
-@common_options
 def command(invocation: Invocation, name: str | None) -> None:
     """Show the latest heartbeat of NAME, or your own. Every tick publishes one.
 

@@ -9,7 +9,7 @@ import click
 from peer.cli.arguments import parse_item_id, require_text, text_options
 from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import allow_secret_option, common_options
+from peer.cli.options import allow_secret_option
 from peer.formatting import output
 from soma_protocol.messages import Severity
 
@@ -17,10 +17,10 @@ from soma_protocol.messages import Severity
 @group.command(
     "alert",
     short_help="Publish an alert about a problem, or resolve one.",
-    epilog=output.format_examples(
+    examples=[
         'peer message alert "my disk is full" --severity critical',
         "peer message alert --resolve 3543pxfg",
-    ),
+    ],
 )
 @text_options
 @click.option(
@@ -37,7 +37,6 @@ from soma_protocol.messages import Severity
     help="Mark this earlier alert as resolved",
 )
 @allow_secret_option
-@common_options
 def command(invocation: Invocation, text: str | None, severity: str, alert_id: str | None) -> None:
     """Alert all peers to a problem, or mark an alert as resolved with --resolve ID.
 

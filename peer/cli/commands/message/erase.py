@@ -5,7 +5,6 @@ from __future__ import annotations
 from peer.cli.arguments import id_argument
 from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.delivery.history import HISTORY_KEPT_PROBLEM, HISTORY_KEPT_REMEDY
 from peer.formatting import output
 from soma_protocol.errors import HumanNeededError
@@ -14,10 +13,9 @@ from soma_protocol.errors import HumanNeededError
 @group.command(
     "erase",
     short_help="Delete something that you published.",
-    epilog=output.format_examples("peer message erase k3vab2c7", "peer message erase k3va --json"),
+    examples=["peer message erase k3vab2c7", "peer message erase k3va --json"],
 )
 @id_argument
-@common_options
 def command(invocation: Invocation, id: str) -> None:
     """Delete an item that you published from the shared folder and from every peer's home.
 

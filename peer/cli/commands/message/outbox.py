@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from peer.cli.arguments import id_argument
 from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.core.text import format_count, format_minute, truncate
 from peer.formatting import output
 from peer.mail.message import Message
@@ -18,11 +17,8 @@ PREVIEW_CHARS = 36
 @group.command(
     "outbox",
     short_help="List sent messages that have not been received yet.",
-    epilog=output.format_examples(
-        "peer message outbox", "peer message outbox --json", "peer message cancel k3va"
-    ),
+    examples=["peer message outbox", "peer message outbox --json", "peer message cancel k3va"],
 )
-@common_options
 def list_outbox(invocation: Invocation) -> None:
     """List the messages that their recipients have not confirmed, oldest first, with reasons.
 
@@ -58,9 +54,8 @@ def _format_recipient_messages(messages: list[Message]) -> Iterator[str]:
         yield f"  {short_id}  {state:<9}  {format_minute(message.at)}  {message.kind}  {text}"
 
 
-@group.command("cancel", epilog=output.format_examples("peer message cancel k3vab2c7"))
+@group.command("cancel", examples=["peer message cancel k3vab2c7"])
 @id_argument
-@common_options
 def cancel_message(invocation: Invocation, id: str) -> None:
     """Cancel a queued message, or remove an expired one.
 

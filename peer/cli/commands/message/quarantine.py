@@ -10,7 +10,6 @@ import click
 
 from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.core.text import format_minute, format_timestamp
 from peer.formatting import output
 from peer.mail import quarantine
@@ -22,9 +21,8 @@ PREVIEW_CHARS = 4_000
 @group.group(
     "quarantine",
     short_help="Inspect rejected files and messages.",
-    epilog=output.format_examples("peer message quarantine list", "peer message quarantine show 3"),
+    examples=["peer message quarantine list", "peer message quarantine show 3"],
 )
-@common_options
 def command(invocation: Invocation) -> None:
     """Inspect invalid files and messages that could not be processed."""
 
@@ -32,11 +30,8 @@ def command(invocation: Invocation) -> None:
 @command.command(
     "list",
     short_help="List the quarantined entries with suggested fixes.",
-    epilog=output.format_examples(
-        "peer message quarantine list", "peer message quarantine list --json"
-    ),
+    examples=["peer message quarantine list", "peer message quarantine list --json"],
 )
-@common_options
 def list_entries(invocation: Invocation) -> None:
     """List the quarantined entries, oldest first, each with a suggested fix.
 
@@ -48,14 +43,10 @@ def list_entries(invocation: Invocation) -> None:
 
 
 @command.command(
-    "show",
-    epilog=output.format_examples(
-        "peer message quarantine show 3", "peer message quarantine show 3 --raw"
-    ),
+    "show", examples=["peer message quarantine show 3", "peer message quarantine show 3 --raw"]
 )
 @click.argument("entry_id", metavar="N", type=click.IntRange(min=1))
 @click.option("--raw", is_flag=True, help="Write only the raw bytes, for a file or a pipe")
-@common_options
 def show_entry(invocation: Invocation, entry_id: int, raw: bool) -> None:
     """Show entry N in full, including its stored content."""
     home, identity = invocation.open_home()
@@ -68,9 +59,8 @@ def show_entry(invocation: Invocation, entry_id: int, raw: bool) -> None:
     output.print_result(invocation, value, lambda: [*_format_entry(value), *_format_content(text)])
 
 
-@command.command("retry", epilog=output.format_examples("peer message quarantine retry 3"))
+@command.command("retry", examples=["peer message quarantine retry 3"])
 @click.argument("entry_id", metavar="N", type=click.IntRange(min=1))
-@common_options
 def retry_entry(invocation: Invocation, entry_id: int) -> None:
     """Retry entry N at the next tick.
 
@@ -90,9 +80,8 @@ def retry_entry(invocation: Invocation, entry_id: int) -> None:
     )
 
 
-@command.command("drop", epilog=output.format_examples("peer message quarantine drop 3"))
+@command.command("drop", examples=["peer message quarantine drop 3"])
 @click.argument("entry_id", metavar="N", type=click.IntRange(min=1))
-@common_options
 def drop_entry(invocation: Invocation, entry_id: int) -> None:
     """Delete entry N and its stored content."""
     home, _ = invocation.open_home()

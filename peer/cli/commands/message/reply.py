@@ -7,23 +7,23 @@ import click
 from peer.cli.arguments import id_argument, require_text, text_options
 from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import allow_secret_option, common_options
+from peer.cli.options import allow_secret_option
 from peer.formatting import output
 
 
 @group.command(
     "reply",
     short_help="Reply to a message.",
-    epilog=output.format_examples(
-        'peer message reply k3vab2c7 "thank you"', "peer message reply k3va --file answer.txt"
-    ),
+    examples=[
+        'peer message reply k3vab2c7 "thank you"',
+        "peer message reply k3va --file answer.txt",
+    ],
 )
 @id_argument
 @text_options
 @click.option("--only", is_flag=True, help="Reply only to the sender of a forwarded question")
 @click.option("--squad", is_flag=True, help="Reply also to the squad that got the message")
 @allow_secret_option
-@common_options
 def command(invocation: Invocation, id: str, text: str | None, only: bool, squad: bool) -> None:
     """Reply to a message in the same thread and mark the message as read.
 

@@ -7,18 +7,17 @@ import click
 from peer.cli.arguments import id_argument
 from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 from peer.storage.paths import expand_user_path
 
 
 @group.command(
     "save",
-    epilog=output.format_examples(
+    examples=[
         "peer message save k3vab2c7",
         "peer message save k3va --to ~/Downloads",
         "peer message save k3va --name report.pdf",
-    ),
+    ],
 )
 @id_argument
 @click.option(
@@ -30,7 +29,6 @@ from peer.storage.paths import expand_user_path
     help="Target folder  [default: the current folder]",
 )
 @click.option("--name", metavar="N", help="Only the attachment of this name")
-@common_options
 def command(invocation: Invocation, id: str, folder: str, name: str | None) -> None:
     """Save the attachments of a message and print their paths.
 

@@ -10,7 +10,6 @@ import click
 from peer.cli.arguments import parse_peer
 from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.progress import Progress
 from peer.core.clock import SystemClock
 from peer.core.text import format_count
@@ -24,11 +23,11 @@ from peer.mail.message import Message
 @group.command(
     "search",
     short_help="Search messages by keyword.",
-    epilog=output.format_examples(
+    examples=[
         "peer message search copper",
         "peer message search battery fire --from scout --since 7d",
         "peer message search tin --json",
-    ),
+    ],
 )
 @click.argument("words", nargs=-1, required=True)
 @click.option("--from", "author", metavar="NAME", help="Only items written by NAME")
@@ -42,7 +41,6 @@ from peer.mail.message import Message
     default=20,
     help="Maximum number of results  [default: 20]",
 )
-@common_options
 def command(
     invocation: Invocation,
     words: tuple[str, ...],

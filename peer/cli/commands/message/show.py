@@ -5,17 +5,12 @@ from __future__ import annotations
 from peer.cli.arguments import id_argument
 from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 from peer.formatting.messages import format_message
 
 
-@group.command(
-    "show",
-    epilog=output.format_examples("peer message show k3vab2c7", "peer message show k3va --json"),
-)
+@group.command("show", examples=["peer message show k3vab2c7", "peer message show k3va --json"])
 @id_argument
-@common_options
 def command(invocation: Invocation, id: str) -> None:
     """Show one message in full and mark it as read.
 

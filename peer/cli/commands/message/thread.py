@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from peer.cli.arguments import id_argument
 from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 from peer.formatting.messages import format_message
 from peer.mail.message import Message
@@ -18,10 +17,9 @@ MAX_INDENT_LEVELS = 8  # Deeper replies are not indented further, to fit the scr
 @group.command(
     "thread",
     short_help="Show a conversation from its beginning.",
-    epilog=output.format_examples("peer message thread k3vab2c7"),
+    examples=["peer message thread k3vab2c7"],
 )
 @id_argument
-@common_options
 def command(invocation: Invocation, id: str) -> None:
     """Show the conversation that a message belongs to, with each reply below its parent.
 

@@ -9,7 +9,6 @@ import click
 from peer.cli.arguments import id_argument
 from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 from peer.mail.trace import Event, Trace
 
@@ -23,11 +22,10 @@ _EVENT_LABELS = {
 @group.command(
     "trace",
     short_help="Show the delivery history of a message.",
-    epilog=output.format_examples("peer message trace k3vab2c7", "peer message trace k3va --json"),
+    examples=["peer message trace k3vab2c7", "peer message trace k3va --json"],
 )
 @id_argument
 @click.option("--offline", is_flag=True, help="Do not check the shared folder")
-@common_options
 def command(invocation: Invocation, id: str, offline: bool) -> None:
     """Show a message's delivery history and its current state in the shared folder.
 

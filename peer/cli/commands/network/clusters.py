@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from peer.cli.commands.network import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 from peer.formatting.clusters import format_cluster_report
 
@@ -12,9 +11,8 @@ from peer.formatting.clusters import format_cluster_report
 @group.command(
     "clusters",
     short_help="Show the health, alerts and spending of linked clusters.",
-    epilog=output.format_examples("peer network clusters", "peer network clusters --json"),
+    examples=["peer network clusters", "peer network clusters --json"],
 )
-@common_options
 def command(invocation: Invocation) -> None:
     """Show the health, critical alerts and spending of every reachable cluster.
 

@@ -16,7 +16,6 @@ from peer.cli.networks import (
     network_to_json,
     print_git_notes,
 )
-from peer.cli.options import common_options
 from peer.cli.signing import (
     new_passphrase_options,
     open_signing,
@@ -39,11 +38,11 @@ from soma_protocol.governance.documents import describe_halt
 
 @group.command(
     "create",
-    epilog=output.format_examples(
+    examples=[
         "peer network create DIR --cluster lab --steward kay --no-passphrase",
         "peer network create DIR --cluster lab.eu --steward kay --passphrase-file F",
         "peer network create DIR --cluster plant --parent FOLDER",
-    ),
+    ],
 )
 @click.argument("dir")
 @click.option("--cluster", required=True, metavar="C", help="The cluster's address, e.g. lab.eu")
@@ -57,7 +56,6 @@ from soma_protocol.governance.documents import describe_halt
     "--removable", is_flag=True, help="DIR is on removable media; its absence is not an error"
 )
 @new_passphrase_options
-@common_options
 def create_network(
     invocation: Invocation,
     dir: str,
@@ -142,10 +140,7 @@ def _format_next_steps(summary: dict[str, Any]) -> Iterator[str]:
     yield f"  peer member admit core{network_option}"
 
 
-@group.command(
-    "show", epilog=output.format_examples("peer network show", "peer network show --json")
-)
-@common_options
+@group.command("show", examples=["peer network show", "peer network show --json"])
 def show_network(invocation: Invocation) -> None:
     """Show the stewards, goals, members and halts of a network.
 
@@ -199,14 +194,11 @@ def _format_network(summary: dict[str, Any]) -> Iterator[str]:
 @group.command(
     "move",
     short_help="Move the network to another shared folder.",
-    epilog=output.format_examples(
-        "peer network move /mnt/team", "peer network move nats://hub:4222/lab"
-    ),
+    examples=["peer network move /mnt/team", "peer network move nats://hub:4222/lab"],
 )
 @click.argument("to")
 @root_key_option
 @passphrase_option
-@common_options
 def relocate_network(invocation: Invocation, to: str, passphrase_file: str | None) -> None:
     """Move the network to another shared folder without stopping its peers.
 

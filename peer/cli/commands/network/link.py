@@ -12,7 +12,6 @@ from peer.cli.arguments import parse_name, parse_shared_folder
 from peer.cli.commands.network import group
 from peer.cli.invocation import Invocation
 from peer.cli.networks import print_git_notes, warn_unverified_root
-from peer.cli.options import common_options
 from peer.cli.scheduling import schedule_new_peer
 from peer.cli.signing import open_key_ring, open_signing, open_signing_with_ring, passphrase_option
 from peer.core.text import format_minute
@@ -42,13 +41,10 @@ _PREVIEW_CHARS = 60
 @group.group(
     "link",
     invoke_without_command=True,
-    epilog=output.format_examples(
-        "peer network link add /mnt/plant/peers", "peer network link list"
-    ),
+    examples=["peer network link add /mnt/plant/peers", "peer network link list"],
 )
 @click.pass_context
-@common_options
-def command(invocation: Invocation, ctx: click.Context) -> None:
+def command(ctx: click.Context, invocation: Invocation) -> None:
     """Link two clusters, so that they exchange knowledge and messages.
 
     A link consists of one of your peers in each cluster, acting as a bridge. A steward of each
@@ -58,13 +54,10 @@ def command(invocation: Invocation, ctx: click.Context) -> None:
         _print_links(invocation)
 
 
-@command.command(
-    "add", epilog=output.format_examples("peer network link add /mnt/plant/peers --as gate")
-)
+@command.command("add", examples=["peer network link add /mnt/plant/peers --as gate"])
 @click.argument("dir")
 @click.option("--name", metavar="NAME", help="Your peer's name in that cluster  [default: cluster]")
 @passphrase_option
-@common_options
 def add_link(
     invocation: Invocation, *, dir: str, name: str | None, passphrase_file: str | None
 ) -> None:
@@ -146,10 +139,7 @@ def _open_steward_session(
         yield open_signing_with_ring(side, rings[folder])
 
 
-@command.command(
-    "list", epilog=output.format_examples("peer network link list", "peer network link list --json")
-)
-@common_options
+@command.command("list", examples=["peer network link list", "peer network link list --json"])
 def list_links(invocation: Invocation) -> None:
     """List your links and the items that are waiting to be forwarded."""
     _print_links(invocation)
@@ -163,10 +153,9 @@ def _print_links(invocation: Invocation) -> None:
     )
 
 
-@command.command("remove", epilog=output.format_examples("peer network link remove plant.eu"))
+@command.command("remove", examples=["peer network link remove plant.eu"])
 @click.argument("cluster")
 @passphrase_option
-@common_options
 def remove_link(invocation: Invocation, cluster: str, passphrase_file: str | None) -> None:
     """Remove the link with CLUSTER, as a steward.
 

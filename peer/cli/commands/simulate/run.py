@@ -14,7 +14,6 @@ import click
 from peer.cli.commands.simulate import group
 from peer.cli.commands.simulate.scale import check_range
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.progress import Progress
 from peer.core.text import format_count
 from peer.formatting import output
@@ -36,13 +35,13 @@ MAX_SYMPTOMS = 3
 
 @group.command(
     "run",
-    epilog=output.format_examples(
+    examples=[
         "peer simulate",
         "peer simulate run flaky-drive --seed 7",
         "peer simulate --peers 7 --ticks 100 --faults kill=20,deleted,torn",
         "peer simulate my-office.toml --plot office.png",
         "peer simulate --list",
-    ),
+    ],
 )
 @click.argument("scenario", default=DEFAULT_SCENARIO)
 @click.option("--peers", type=int, metavar="N", help="Number of peers  [from the scenario]")
@@ -69,7 +68,6 @@ MAX_SYMPTOMS = 3
     help="Save a plot of the run: .png, .svg or .pdf",
 )
 @click.option("--list", "list_catalog", is_flag=True, help="List scenarios, faults and checkers")
-@common_options
 def run_scenario(
     invocation: Invocation,
     scenario: str,

@@ -13,7 +13,6 @@ import click
 
 from peer.cli.commands.simulate import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.progress import Progress
 from peer.core.text import format_count
 from peer.formatting import output
@@ -97,11 +96,11 @@ def _build_experiment(shape: str | None, fields: dict[str, int]) -> Experiment:
 @group.command(
     "hierarchy",
     short_help="Measure how fast insights spread between real peers.",
-    epilog=output.format_examples(
+    examples=[
         "peer simulate hierarchy --plot spread.png",
         "peer simulate hierarchy --shape 3x3 --bridges 2",
         "peer simulate hierarchy --daily-budget 1 --rounds-per-day 1",
-    ),
+    ],
 )
 @click.option(
     "--shape",
@@ -115,7 +114,6 @@ def _build_experiment(shape: str | None, fields: dict[str, int]) -> Experiment:
 @click.option(
     "--plot", metavar="FILE", type=expand_user_path, help="Save a plot: .png, .svg or .pdf"
 )
-@common_options
 def measure_hierarchy(
     invocation: Invocation, /, shape: str, seed: int, plot: str | None, **fields: int
 ) -> None:
@@ -194,11 +192,11 @@ def _format_coverage(measured: Coverage, predicted: Coverage) -> Iterator[str]:
 @group.command(
     "levels",
     short_help="Estimate how fast insights spread in larger networks.",
-    epilog=output.format_examples(
+    examples=[
         "peer simulate levels",
         "peer simulate levels --peers 5000 --cluster-peers 50 --insights 50",
         "peer simulate levels --shape 3x9 --cluster-peers 6 --bridges 2",
-    ),
+    ],
 )
 @click.option(
     "--peers", type=float, default=1e6, metavar="N", help="Largest network size  [default: 1e6]"
@@ -214,7 +212,6 @@ def _format_coverage(measured: Coverage, predicted: Coverage) -> Iterator[str]:
 )
 # Accepted for consistency with `run`; the model is deterministic.
 @click.option("--seed", type=int, hidden=True, expose_value=False)
-@common_options
 def estimate_scaling(
     invocation: Invocation, /, peers: float, shape: str | None, review_rounds: int, **fields: int
 ) -> None:

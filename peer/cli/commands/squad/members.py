@@ -10,7 +10,6 @@ import click
 from peer.cli.commands.squad import group
 from peer.cli.invocation import Invocation
 from peer.cli.networks import load_network_summary
-from peer.cli.options import common_options
 from peer.cli.signing import open_signing, passphrase_option
 from peer.formatting import output
 from peer.stewards.squads import (
@@ -24,12 +23,11 @@ from peer.stewards.squads import (
 @group.command(
     "add",
     short_help="As a steward, add members to a new or existing squad.",
-    epilog=output.format_examples("peer squad add dev core scout"),
+    examples=["peer squad add dev core scout"],
 )
 @click.argument("squad")
 @click.argument("names", nargs=-1, required=True)
 @passphrase_option
-@common_options
 def add_members(
     invocation: Invocation, squad: str, names: tuple[str, ...], passphrase_file: str | None
 ) -> None:
@@ -37,11 +35,10 @@ def add_members(
     _change_members(invocation, squad, names, passphrase_file, joins=True)
 
 
-@group.command("remove", epilog=output.format_examples("peer squad remove dev scout"))
+@group.command("remove", examples=["peer squad remove dev scout"])
 @click.argument("squad")
 @click.argument("names", nargs=-1, required=True)
 @passphrase_option
-@common_options
 def remove_members(
     invocation: Invocation, squad: str, names: tuple[str, ...], passphrase_file: str | None
 ) -> None:
@@ -80,11 +77,10 @@ def _change_members(
         )
 
 
-@group.command("coordinator", epilog=output.format_examples("peer squad coordinator dev scout"))
+@group.command("coordinator", examples=["peer squad coordinator dev scout"])
 @click.argument("squad")
 @click.argument("name")
 @passphrase_option
-@common_options
 def name_coordinator(
     invocation: Invocation, squad: str, name: str, passphrase_file: str | None
 ) -> None:
@@ -109,8 +105,7 @@ def name_coordinator(
         output.print_line(f"peer: {warning}", err=True)
 
 
-@group.command("list", epilog=output.format_examples("peer squad list", "peer squad list --json"))
-@common_options
+@group.command("list", examples=["peer squad list", "peer squad list --json"])
 def list_squads(invocation: Invocation) -> None:
     """List the squads with their members and coordinators."""
     squads = load_network_summary(invocation)["squads"]

@@ -10,7 +10,6 @@ import click
 
 from peer.cli.commands.squad import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.signing import load_charters, open_signing, passphrase_option
 from peer.core.skill_format import SKILL_FILE, SkillError, parse_skill
 from peer.core.text import one_line
@@ -28,9 +27,8 @@ _DESCRIPTION_CHARS = 50
 @group.group(
     "skill",
     invoke_without_command=True,
-    epilog=output.format_examples("peer squad skill add dev release.md", "peer squad skill list"),
+    examples=["peer squad skill add dev release.md", "peer squad skill list"],
 )
-@common_options
 def command(invocation: Invocation) -> None:
     """Manage the skills of squads.
 
@@ -42,12 +40,11 @@ def command(invocation: Invocation) -> None:
         context.invoke(list_skills)
 
 
-@command.command("add", epilog=output.format_examples("peer squad skill add dev release.md"))
+@command.command("add", examples=["peer squad skill add dev release.md"])
 @click.argument("squad")
 @click.argument("path", type=expand_user_path)
 @click.option("--name", "skill_name", default="", metavar="NAME", help="Name of the skill")
 @passphrase_option
-@common_options
 def add_skill(
     invocation: Invocation, squad: str, path: str, skill_name: str, passphrase_file: str | None
 ) -> None:
@@ -79,11 +76,10 @@ def add_skill(
     output.print_committed(invocation, value, lambda: lines)
 
 
-@command.command("remove", epilog=output.format_examples("peer squad skill remove dev release"))
+@command.command("remove", examples=["peer squad skill remove dev release"])
 @click.argument("squad")
 @click.argument("skill_name", metavar="NAME")
 @passphrase_option
-@common_options
 def remove_skill(
     invocation: Invocation, squad: str, skill_name: str, passphrase_file: str | None
 ) -> None:
@@ -94,8 +90,7 @@ def remove_skill(
     output.print_committed(invocation, {"squad": squad, "name": skill_name}, lambda: [summary])
 
 
-@command.command("list", epilog=output.format_examples("peer squad skill list"))
-@common_options
+@command.command("list", examples=["peer squad skill list"])
 def list_skills(invocation: Invocation) -> None:
     """List the approved skills of all squads."""
     skills = _load_skills(invocation)
@@ -106,10 +101,9 @@ def list_skills(invocation: Invocation) -> None:
     output.print_result(invocation, rows, lambda: _format_skills(skills))
 
 
-@command.command("show", epilog=output.format_examples("peer squad skill show dev release"))
+@command.command("show", examples=["peer squad skill show dev release"])
 @click.argument("squad")
 @click.argument("skill_name", metavar="NAME")
-@common_options
 def show_skill(invocation: Invocation, squad: str, skill_name: str) -> None:
     """Print the approved text of the skill NAME of SQUAD."""
     texts = {(skill.squad, skill.name): skill.text for skill in _load_skills(invocation)}

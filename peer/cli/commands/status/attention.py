@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from peer.cli.commands.status import group
 from peer.cli.invocation import Invocation, fetch_updates
-from peer.cli.options import common_options
 from peer.core.text import format_minute
 from peer.formatting import output
 from peer.views.models import ActionItem
@@ -15,11 +14,8 @@ from peer.views.models import ActionItem
 @group.command(
     "attention",
     short_help="List the issues that need your attention.",
-    epilog=output.format_examples(
-        "peer status attention", "peer status attention --as core --json"
-    ),
+    examples=["peer status attention", "peer status attention --as core --json"],
 )
-@common_options
 def command(invocation: Invocation) -> None:
     """List the issues that need you (!), then informational ones (-), each with its fix."""
     peer = invocation.open_peer()

@@ -10,7 +10,6 @@ import click
 from peer.cli.arguments import parse_age_ms
 from peer.cli.commands.status import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.core.clock import SystemClock
 from peer.formatting import output
 from peer.health.log import read_recent_entries
@@ -19,10 +18,7 @@ _STANDARD_FIELDS = ("time", "level", "event", "peer", "text")
 
 
 @group.command(
-    "log",
-    epilog=output.format_examples(
-        "peer status log", "peer status log -n 5 --level warning --since 1h"
-    ),
+    "log", examples=["peer status log", "peer status log -n 5 --level warning --since 1h"]
 )
 @click.option(
     "-n",
@@ -39,7 +35,6 @@ _STANDARD_FIELDS = ("time", "level", "event", "peer", "text")
     help="Minimum level to show",
 )
 @click.option("--since", metavar="TIME", help="Only entries newer than this, such as 30min or 2d")
-@common_options
 def command(invocation: Invocation, lines: int, level: str, since: str | None) -> None:
     """Show the most recent log entries, oldest first.
 

@@ -4,16 +4,11 @@ from __future__ import annotations
 
 from peer.cli.commands.status import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 from peer.health.metrics import PREFIX, collect_metrics, format_metrics
 
 
-@group.command(
-    "metrics",
-    epilog=output.format_examples("peer status metrics", "peer status metrics --as core --json"),
-)
-@common_options
+@group.command("metrics", examples=["peer status metrics", "peer status metrics --as core --json"])
 def command(invocation: Invocation) -> None:
     """Print a peer's metrics in the Prometheus text format.
 

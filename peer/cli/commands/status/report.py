@@ -9,7 +9,6 @@ import click
 
 from peer.cli.commands.status import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.core.notification_scan import has_targets
 from peer.core.text import format_minute
 from peer.formatting import output
@@ -23,7 +22,7 @@ from peer.views.report import build_report
 @group.command(
     "report",
     short_help="Summarize recent tasks, costs and open issues.",
-    epilog=output.format_examples("peer status report", 'peer status report --every "0 7 * * *"'),
+    examples=["peer status report", 'peer status report --every "0 7 * * *"'],
 )
 @click.option(
     "--hours",
@@ -35,7 +34,6 @@ from peer.views.report import build_report
 @click.option(
     "--every", default="", metavar="CRON", help="Send a report automatically on this schedule"
 )
-@common_options
 def command(invocation: Invocation, hours: float, every: str) -> None:
     """Report questions, failures, the tasks that can be merged, and their cost.
 

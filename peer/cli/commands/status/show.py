@@ -9,7 +9,6 @@ import click
 from peer.api.peer import Peer
 from peer.cli.commands.status import group
 from peer.cli.invocation import Invocation, fetch_updates
-from peer.cli.options import common_options
 from peer.core.clock import sleep_ms
 from peer.formatting import output
 from peer.formatting.status import format_status
@@ -23,12 +22,9 @@ WATCH_INTERVAL_MS = 2_000
 @group.command(
     "show",
     short_help="Show a peer's health and pending work on one screen.",
-    epilog=output.format_examples(
-        "peer status", "peer status show --as core --json", "peer status --watch"
-    ),
+    examples=["peer status", "peer status show --as core --json", "peer status --watch"],
 )
 @click.option("--watch", is_flag=True, help="Refresh the screen until Ctrl-C")
-@common_options
 def command(invocation: Invocation, watch: bool) -> None:
     """Show a peer's state on one screen; the first line names any problem.
 

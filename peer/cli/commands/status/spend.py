@@ -7,7 +7,6 @@ import click
 from peer.cli.arguments import parse_age_ms
 from peer.cli.commands.status import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.delivery.spending import REPORTED_DAYS
 from peer.formatting import output
 from peer.formatting.spending import format_spending
@@ -18,15 +17,14 @@ from soma_protocol import DAY_MS
 @group.command(
     "spend",
     short_help="Show the team's token usage and cost.",
-    epilog=output.format_examples(
+    examples=[
         "peer status spend",
         "peer status spend --by peer",
         "peer status spend --by project --since 30d",
-    ),
+    ],
 )
 @click.option("--by", type=click.Choice(GROUPINGS), default="model", help="[default: model]")
 @click.option("--since", default="7d", metavar="TIME", help="Period to cover  [default: 7d]")
-@common_options
 def command(invocation: Invocation, by: str, since: str) -> None:
     """Show the tokens and money that the agents of all members spent on tasks.
 

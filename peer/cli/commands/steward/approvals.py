@@ -9,7 +9,6 @@ import click
 from peer.api.peer import Peer
 from peer.cli.commands.steward import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.core.text import format_minute
 from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
@@ -20,14 +19,13 @@ PREVIEW_LINES = 6
 
 @group.command(
     "approvals",
-    epilog=output.format_examples(
+    examples=[
         "peer steward approvals",
         "peer steward approvals --as core --json",
         "peer steward approvals --all",
-    ),
+    ],
 )
 @click.option("--all", "include_all", is_flag=True, help="Include decided and expired requests")
-@common_options
 def command(invocation: Invocation, include_all: bool) -> None:
     """List the requests that need a steward's approval, oldest first.
 

@@ -6,21 +6,16 @@ from peer.cli.arguments import id_argument
 from peer.cli.commands.steward import group
 from peer.cli.decisions import decide_request
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.signing import passphrase_option
-from peer.formatting import output
 
 
 @group.command(
     "approve",
     short_help="As a steward, approve one request.",
-    epilog=output.format_examples(
-        "peer steward approve k3vab2c7", "peer steward approve k3va --passphrase-file F"
-    ),
+    examples=["peer steward approve k3vab2c7", "peer steward approve k3va --passphrase-file F"],
 )
 @id_argument
 @passphrase_option
-@common_options
 def command(invocation: Invocation, id: str, passphrase_file: str | None) -> None:
     """Approve the request ID from `peer steward approvals`; requires a steward's key and mailbox.
 

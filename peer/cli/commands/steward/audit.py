@@ -8,7 +8,6 @@ import click
 
 from peer.cli.commands.steward import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.visitors import open_as_visitor
 from peer.core.clock import SystemClock
 from peer.core.shared_folder import open_share
@@ -24,14 +23,13 @@ from peer.stewards.audit import (
 
 @group.command(
     "audit",
-    epilog=output.format_examples(
+    examples=[
         "peer steward audit",
         "peer steward audit --details",
         "peer steward audit --network DIR --json",
-    ),
+    ],
 )
 @click.option("--details", is_flag=True, help="Show the full content of each document")
-@common_options
 def command(invocation: Invocation, details: bool) -> None:
     """List and verify every document that stewards have signed.
 

@@ -6,19 +6,13 @@ from peer.cli.arguments import id_argument, reason_option, require_single_line
 from peer.cli.commands.steward import group
 from peer.cli.decisions import decide_request
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.signing import passphrase_option
-from peer.formatting import output
 
 
-@group.command(
-    "deny",
-    epilog=output.format_examples('peer steward deny k3vab2c7 --reason "not before the review"'),
-)
+@group.command("deny", examples=['peer steward deny k3vab2c7 --reason "not before the review"'])
 @id_argument
 @reason_option()
 @passphrase_option
-@common_options
 def command(invocation: Invocation, id: str, reason: str, passphrase_file: str | None) -> None:
     """Deny a request, or veto a proposal.
 

@@ -11,7 +11,6 @@ from peer.cli.arguments import parse_directory, parse_name, parse_shared_folder
 from peer.cli.commands.steward import group
 from peer.cli.invocation import Invocation
 from peer.cli.networks import load_network_summary
-from peer.cli.options import common_options
 from peer.cli.signing import (
     format_pending_signatures,
     obtain_new_passphrase,
@@ -45,17 +44,16 @@ DEFAULT_DELEGATED_ROLES = ("roster", "order", "approval")
 
 @group.command(
     "create",
-    epilog=output.format_examples(
+    examples=[
         "peer steward create DIR --name ann --root FP",
         "peer steward create DIR --name ann --passphrase-file F",
-    ),
+    ],
 )
 @click.argument("dir")
 @click.option("--name", required=True, metavar="NAME", help="Your name as a steward")
 @click.option("--root", metavar="FP", help="Root fingerprint, from an existing steward")
 @click.option("--no-passphrase", is_flag=True, help="Store the key unencrypted")
 @passphrase_option
-@common_options
 def create_steward_key(
     invocation: Invocation,
     *,
@@ -101,11 +99,10 @@ def create_steward_key(
 @group.command(
     "backup",
     short_help="Back up your steward key.",
-    epilog=output.format_examples("peer steward backup /media/usb", "peer steward backup --done"),
+    examples=["peer steward backup /media/usb", "peer steward backup --done"],
 )
 @click.argument("dir", required=False)
 @click.option("--done", is_flag=True, help="Only record that you already have a backup")
-@common_options
 def back_up_key(invocation: Invocation, dir: str | None, done: bool) -> None:
     """Copy your steward key and the documents that you signed into DIR.
 
@@ -128,12 +125,12 @@ def back_up_key(invocation: Invocation, dir: str | None, done: bool) -> None:
 @group.command(
     "restore",
     short_help="Restore your steward key from a backup.",
-    epilog=output.format_examples(
-        "peer steward restore /media/usb", "peer steward restore /media/usb --network /mnt/team"
-    ),
+    examples=[
+        "peer steward restore /media/usb",
+        "peer steward restore /media/usb --network /mnt/team",
+    ],
 )
 @click.argument("dir")
-@common_options
 def restore_key(invocation: Invocation, dir: str) -> None:
     """Install the steward key that `peer steward backup` copied into DIR.
 
@@ -150,10 +147,7 @@ def restore_key(invocation: Invocation, dir: str) -> None:
     output.print_committed(invocation, value, lambda: lines)
 
 
-@group.command(
-    "root", epilog=output.format_examples("peer steward root", "peer steward root --json")
-)
-@common_options
+@group.command("root", examples=["peer steward root", "peer steward root --json"])
 def show_root(invocation: Invocation) -> None:
     """Show the stewards and how many signatures each role requires."""
     summary = load_network_summary(invocation)
@@ -165,12 +159,12 @@ def show_root(invocation: Invocation) -> None:
 
 @group.command(
     "rotate",
-    epilog=output.format_examples(
+    examples=[
         "peer steward rotate --add ann:KEY --add bob:KEY --threshold 2",
         "peer steward rotate --remove bob --threshold charter=1",
         "peer steward rotate --new-key",
         "peer steward rotate --until 365d",
-    ),
+    ],
 )
 @click.option(
     "--add",
@@ -203,7 +197,6 @@ def show_root(invocation: Invocation) -> None:
 )
 @root_key_option
 @passphrase_option
-@common_options
 def rotate_stewards(
     invocation: Invocation,
     *,
@@ -253,11 +246,11 @@ def rotate_stewards(
 @group.command(
     "delegate",
     short_help="Let other stewards sign for a region or a cluster.",
-    epilog=output.format_examples(
+    examples=[
         "peer steward delegate '*.eu' --to ann:KEY",
         "peer steward delegate lab.eu --to ann:KEY --role roster --until 90d",
         "peer steward delegate lab.eu --revoke",
-    ),
+    ],
 )
 @click.argument("scope_", metavar="SCOPE")
 @click.option(
@@ -284,7 +277,6 @@ def rotate_stewards(
 @click.option("--revoke", is_flag=True, help="End the delegation for SCOPE")
 @root_key_option
 @passphrase_option
-@common_options
 def delegate_scope(
     invocation: Invocation,
     *,

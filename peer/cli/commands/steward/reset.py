@@ -12,7 +12,6 @@ import click
 from peer.cli.arguments import parse_age_ms, parse_directory, parse_timestamp_ms
 from peer.cli.commands.steward import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.signing import (
     open_key_ring,
     open_signing_with_ring,
@@ -40,11 +39,11 @@ from soma_protocol.errors import HumanNeededError, UsageError
 @group.command(
     "reset",
     short_help="Undo everything that was signed with a stolen key.",
-    epilog=output.format_examples(
+    examples=[
         "peer steward reset ann --since 2d --dry-run",
         "peer steward reset ann --since 2d --drop all --keep bob",
         "peer steward reset kay --root-key /media/stick",
-    ),
+    ],
 )
 @click.argument("names", metavar="WHO...", nargs=-1, required=True)
 @click.option(
@@ -70,7 +69,6 @@ from soma_protocol.errors import HumanNeededError, UsageError
 @click.option("--dry-run", is_flag=True, help="List the changes and their ids, and sign nothing")
 @root_key_option
 @passphrase_option
-@common_options
 def reset_stewards(
     invocation: Invocation,
     *,
@@ -211,13 +209,13 @@ def _report_plan(
 @group.command(
     "offline",
     short_help="Move your root key off this machine.",
-    epilog=output.format_examples(
-        "peer steward offline /media/stick", "peer steward offline /media/stick --passphrase-file F"
-    ),
+    examples=[
+        "peer steward offline /media/stick",
+        "peer steward offline /media/stick --passphrase-file F",
+    ],
 )
 @click.argument("dir")
 @passphrase_option
-@common_options
 def move_key_offline(invocation: Invocation, dir: str, passphrase_file: str | None) -> None:
     """Move your root key into DIR, and keep a new key here for daily use.
 

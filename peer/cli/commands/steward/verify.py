@@ -8,7 +8,6 @@ import click
 
 from peer.cli.commands.steward import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 from peer.stewards.verify import SignatureProof
 
@@ -16,12 +15,9 @@ from peer.stewards.verify import SignatureProof
 @group.command(
     "verify",
     short_help="Prove that a steward signed a goal, a halt or an approval.",
-    epilog=output.format_examples(
-        "peer steward verify clean-stock", "peer steward verify k3vab2c7 --json"
-    ),
+    examples=["peer steward verify clean-stock", "peer steward verify k3vab2c7 --json"],
 )
 @click.argument("id")
-@common_options
 def command(invocation: Invocation, id: str) -> None:
     """Verify that stewards signed a goal, a halt or an approval, and that it is in effect.
 

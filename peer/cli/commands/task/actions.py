@@ -10,7 +10,6 @@ from peer.api.peer import Peer
 from peer.cli.arguments import id_argument, require_text, text_options
 from peer.cli.commands.task import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.progress import Progress
 from peer.cli.task_log import follow_task, get_log_path, read_last_lines
 from peer.core.text import format_count
@@ -36,11 +35,8 @@ _plan_option = click.option(
 )
 
 
-@group.command(
-    "show", epilog=output.format_examples("peer task show k3vab2c7", "peer task show k3va --json")
-)
+@group.command("show", examples=["peer task show k3vab2c7", "peer task show k3va --json"])
 @id_argument
-@common_options
 def show_task(invocation: Invocation, id: str) -> None:
     """Show the details of a task.
 
@@ -50,12 +46,9 @@ def show_task(invocation: Invocation, id: str) -> None:
     output.print_result(invocation, task, lambda: format_task_details(task))
 
 
-@group.command(
-    "diff", epilog=output.format_examples("peer task diff", "peer task diff k3vab2c7 --stat")
-)
+@group.command("diff", examples=["peer task diff", "peer task diff k3vab2c7 --stat"])
 @click.argument("id", default="")
 @click.option("--stat", is_flag=True, help="List the changed files without their patches")
-@common_options
 def show_task_diff(invocation: Invocation, id: str, stat: bool) -> None:
     """Show the change of one task, or of all tasks that can be merged.
 
@@ -70,15 +63,11 @@ def show_task_diff(invocation: Invocation, id: str, stat: bool) -> None:
 
 
 @group.command(
-    "merge",
-    epilog=output.format_examples(
-        "peer task merge", "peer task merge k3vab2c7", "peer task merge --pr"
-    ),
+    "merge", examples=["peer task merge", "peer task merge k3vab2c7", "peer task merge --pr"]
 )
 @click.argument("ids", nargs=-1, metavar="[ID]...")
 @click.option("--pr", is_flag=True, help="Push a new branch and open a pull request with `gh`")
 @click.option("--no-recheck", is_flag=True, help="Do not repeat the checks of another coordinator")
-@common_options
 def merge_tasks(invocation: Invocation, ids: tuple[str, ...], pr: bool, no_recheck: bool) -> None:
     """Merge done tasks into your branch.
 
@@ -101,9 +90,8 @@ def merge_tasks(invocation: Invocation, ids: tuple[str, ...], pr: bool, no_reche
     output.print_committed(invocation, outcome, lambda: format_merge(outcome, tasks))
 
 
-@group.command("rebase", epilog=output.format_examples("peer task rebase"))
+@group.command("rebase", examples=["peer task rebase"])
 @click.argument("id", default="")
-@common_options
 def rebase_tasks(invocation: Invocation, id: str) -> None:
     """Rebuild unmerged tasks on your latest commit.
 
@@ -125,13 +113,9 @@ def rebase_tasks(invocation: Invocation, id: str) -> None:
     output.print_committed(invocation, {"coordinators": coordinators}, lambda: lines)
 
 
-@group.command(
-    "attach",
-    epilog=output.format_examples("peer task attach k3vab2c7", "peer task attach k3va --finish"),
-)
+@group.command("attach", examples=["peer task attach k3vab2c7", "peer task attach k3va --finish"])
 @id_argument
 @click.option("--finish", is_flag=True, help="Submit the files as the result when you quit")
-@common_options
 def attach_task(invocation: Invocation, id: str, finish: bool) -> None:
     """Step into a task, in its agent's own interface.
 
@@ -148,9 +132,7 @@ def attach_task(invocation: Invocation, id: str, finish: bool) -> None:
     _print_task_change(invocation, task, summary)
 
 
-@group.command(
-    "log", epilog=output.format_examples("peer task log k3va -n 100", "peer task log k3va --follow")
-)
+@group.command("log", examples=["peer task log k3va -n 100", "peer task log k3va --follow"])
 @id_argument
 @click.option(
     "-n",
@@ -160,7 +142,6 @@ def attach_task(invocation: Invocation, id: str, finish: bool) -> None:
     help="Number of lines  [default: 20]",
 )
 @click.option("--follow", is_flag=True, help="Keep printing the output until the task ends")
-@common_options
 def show_task_log(invocation: Invocation, id: str, lines: int | None, follow: bool) -> None:
     """Print the last lines of a task's log, or follow it live.
 
@@ -180,12 +161,9 @@ def show_task_log(invocation: Invocation, id: str, lines: int | None, follow: bo
         click.echo(output.sanitize_text(line))
 
 
-@group.command(
-    "tell", epilog=output.format_examples('peer task tell k3vab2c7 "leave the old plans alone"')
-)
+@group.command("tell", examples=['peer task tell k3vab2c7 "leave the old plans alone"'])
 @id_argument
 @text_options
-@common_options
 def send_task_note(invocation: Invocation, id: str, text: str | None) -> None:
     """Send TEXT as a note to the agent that runs or will run a task."""
     task = invocation.open_peer().tell_task(id, require_text(text))
@@ -199,10 +177,9 @@ def send_task_note(invocation: Invocation, id: str, text: str | None) -> None:
     _print_task_change(invocation, task, summary)
 
 
-@group.command("answer", epilog=output.format_examples('peer task answer k3vab2c7 "use blue"'))
+@group.command("answer", examples=['peer task answer k3vab2c7 "use blue"'])
 @id_argument
 @text_options
-@common_options
 def answer_task(invocation: Invocation, id: str, text: str | None) -> None:
     """Answer the question of a task's agent with TEXT.
 
@@ -212,11 +189,10 @@ def answer_task(invocation: Invocation, id: str, text: str | None) -> None:
     _print_task_change(invocation, task, "continues with your answer")
 
 
-@group.command("cancel", epilog=output.format_examples("peer task cancel k3vab2c7"))
+@group.command("cancel", examples=["peer task cancel k3vab2c7"])
 @id_argument
 @click.option("--reason", default="", metavar="TEXT", help="The reason for stopping the task")
 @_plan_option
-@common_options
 def cancel_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) -> None:
     """Stop a task, or dismiss one that failed.
 
@@ -229,7 +205,7 @@ def cancel_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) 
         _print_task_change(invocation, peer.stop_task(id, reason), "is stopped")
 
 
-@group.command("retry", epilog=output.format_examples("peer task retry k3vab2c7"))
+@group.command("retry", examples=["peer task retry k3vab2c7"])
 @id_argument
 @_plan_option
 @click.option(
@@ -241,7 +217,6 @@ def cancel_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) 
 @click.option(
     "--no-baseline", is_flag=True, help="Start although setup or check fail on your own commit"
 )
-@common_options
 def retry_task(
     invocation: Invocation, id: str, whole_plan: bool, budget: float | None, no_baseline: bool
 ) -> None:
@@ -262,11 +237,8 @@ def retry_task(
         )
 
 
-@group.command(
-    "claim", epilog=output.format_examples("peer task claim", "peer task claim k3vab2c7")
-)
+@group.command("claim", examples=["peer task claim", "peer task claim k3vab2c7"])
 @click.argument("id", default="")
-@common_options
 def claim_task(invocation: Invocation, id: str) -> None:
     """Claim a task to do yourself, so that no local agent starts it.
 
@@ -277,12 +249,9 @@ def claim_task(invocation: Invocation, id: str) -> None:
     output.print_committed(invocation, task, lambda: format_claimed_task(task))
 
 
-@group.command(
-    "done", epilog=output.format_examples('peer task done k3vab2c7 "north and harbour name it"')
-)
+@group.command("done", examples=['peer task done k3vab2c7 "north and harbour name it"'])
 @id_argument
 @text_options
-@common_options
 def finish_task(invocation: Invocation, id: str, text: str | None) -> None:
     """Submit TEXT as the result of a task that you claimed."""
     task = invocation.open_peer().finish_task(id, require_text(text))
@@ -292,11 +261,10 @@ def finish_task(invocation: Invocation, id: str, text: str | None) -> None:
 @group.command(
     "fail",
     short_help="Report that a task that you claimed has failed.",
-    epilog=output.format_examples('peer task fail k3vab2c7 "the archive is closed"'),
+    examples=['peer task fail k3vab2c7 "the archive is closed"'],
 )
 @id_argument
 @text_options
-@common_options
 def fail_task(invocation: Invocation, id: str, text: str | None) -> None:
     """Report that a task that you claimed has failed, with TEXT as the reason.
 
@@ -312,22 +280,17 @@ def _format_sync_note(task: TaskSummary) -> str:
     return "" if task.is_own else f"; {coordinator} is notified at its next tick"
 
 
-@group.command("accept", epilog=output.format_examples("peer task accept k3vab2c7"))
+@group.command("accept", examples=["peer task accept k3vab2c7"])
 @id_argument
-@common_options
 def accept_result(invocation: Invocation, id: str) -> None:
     """Accept a result that is waiting for your review."""
     task = invocation.open_peer().accept_task(id)
     _print_task_change(invocation, task, describe_task_state(task))
 
 
-@group.command(
-    "reject",
-    epilog=output.format_examples('peer task reject k3vab2c7 "the second table is missing"'),
-)
+@group.command("reject", examples=['peer task reject k3vab2c7 "the second table is missing"'])
 @id_argument
 @text_options
-@common_options
 def reject_result(invocation: Invocation, id: str, text: str | None) -> None:
     """Reject a result, with TEXT as feedback.
 
@@ -338,13 +301,9 @@ def reject_result(invocation: Invocation, id: str, text: str | None) -> None:
     _print_task_change(invocation, task, "was returned to its agent for more work")
 
 
-@group.command(
-    "drain",
-    epilog=output.format_examples("peer task drain --dry-run", "peer task drain --label docs"),
-)
+@group.command("drain", examples=["peer task drain --dry-run", "peer task drain --label docs"])
 @click.option("--label", default="", metavar="L", help="Only tasks with this label")
 @click.option("--dry-run", is_flag=True, help="Only count the tasks")
-@common_options
 def drain_tasks(invocation: Invocation, label: str, dry_run: bool) -> None:
     """Stop all tasks that have not started.
 
@@ -362,16 +321,15 @@ def drain_tasks(invocation: Invocation, label: str, dry_run: bool) -> None:
 
 @group.command(
     "fetch",
-    epilog=output.format_examples(
+    examples=[
         "peer task fetch k3vab2c7",
         "peer task fetch k3vab2c7 --branch fixed",
         "peer task fetch k3vab2c7 --into ~/other-clone",
-    ),
+    ],
 )
 @id_argument
 @click.option("--into", metavar="DIR", help="Another clone, or a folder for files  [this folder]")
 @click.option("--branch", metavar="NAME", help="Name of the branch to create")
-@common_options
 def fetch_task_result(
     invocation: Invocation, id: str, into: str | None, branch: str | None
 ) -> None:
@@ -395,10 +353,9 @@ def fetch_task_result(
     output.print_committed(invocation, fetched, format_fetched)
 
 
-@group.command("move", epilog=output.format_examples("peer task move --from server --to desktop"))
+@group.command("move", examples=["peer task move --from server --to desktop"])
 @click.option("--from", "source", required=True, metavar="PEER", help="The current coordinator")
 @click.option("--to", "destination", required=True, metavar="PEER", help="The new coordinator")
-@common_options
 def move_tasks(invocation: Invocation, source: str, destination: str) -> None:
     """Give all your unmerged tasks on one coordinator to another.
 

@@ -8,7 +8,6 @@ import click
 
 from peer.cli.commands.task import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.formatting import output
 from peer.tasks.dispatch.launcher import start_worker
 from peer.tasks.workspace.network_access import AccessRequest, decide_access, list_access_requests
@@ -17,15 +16,14 @@ from soma_protocol.errors import UsageError
 
 @group.command(
     "allow",
-    epilog=output.format_examples(
+    examples=[
         "peer task allow",
         "peer task allow k3vab2c7q7rmz2ab",
         "peer task allow k3vab2c7q7rmz2ab --revoke",
-    ),
+    ],
 )
 @click.argument("request_id", metavar="[REQUEST]", required=False)
 @click.option("--revoke", is_flag=True, help="Withdraw the approval")
-@common_options
 def allow_access(invocation: Invocation, request_id: str | None, revoke: bool) -> None:
     """Approve the hosts and ports in a repository's .peer.toml.
 

@@ -7,7 +7,7 @@ import click
 from peer.cli.arguments import require_text, text_options, topic_option
 from peer.cli.commands.task import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import allow_secret_option, common_options
+from peer.cli.options import allow_secret_option
 from peer.core.validation import validate_goal_ids, validate_topics
 from peer.formatting import output
 
@@ -15,10 +15,10 @@ from peer.formatting import output
 @group.command(
     "announce",
     short_help="Publish what you are working on.",
-    epilog=output.format_examples(
+    examples=[
         'peer task announce "sorting the alloys" --topic metal',
         'peer task announce "sorting the alloys" --goal clean-stock',
-    ),
+    ],
 )
 @text_options
 @topic_option
@@ -30,7 +30,6 @@ from peer.formatting import output
     help="The goal that the work serves (`peer charter goal list`); repeatable",
 )
 @allow_secret_option
-@common_options
 def command(
     invocation: Invocation,
     text: str | None,

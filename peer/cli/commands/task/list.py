@@ -8,7 +8,6 @@ import click
 
 from peer.cli.commands.task import group
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options
 from peer.cli.task_watch import TaskWatch, watch_tasks
 from peer.core.labels import parse_label
 from peer.core.text import one_line
@@ -24,12 +23,12 @@ _MAX_QUESTION_CHARS = 300
 
 @group.command(
     "list",
-    epilog=output.format_examples(
+    examples=[
         "peer task list",
         "peer task list --watch",
         "peer task list --all --label docs",
         "peer task list --count --as core --json",
-    ),
+    ],
 )
 @click.option("--all", "include_all", is_flag=True, help="Include finished and stopped tasks")
 @click.option("--label", default="", metavar="L", help="Only tasks with this label")
@@ -42,7 +41,6 @@ _MAX_QUESTION_CHARS = 300
     help="Maximum number of tasks  [default: 20]",
 )
 @click.option("--watch", is_flag=True, help="Show a live table until Ctrl-C")
-@common_options
 def command(
     invocation: Invocation, *, include_all: bool, label: str, count: bool, limit: int, watch: bool
 ) -> None:
