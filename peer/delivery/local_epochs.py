@@ -155,7 +155,7 @@ def start_new_epoch(
             home.state.delete(
                 state_keys.USES_INVITATION_KEY
             )  # The invitation key is no longer in use.
-            home.problems.resolve("rekey", clock.wall_ms())
+            home.problems.resolve_all("rekey", clock.wall_ms())
         for stale_key in (state_keys.PAUSE_REASON, state_keys.HEARTBEAT, state_keys.EXPORTED_AT):
             home.state.delete(stale_key)
         home.problems.resolve("paused", clock.wall_ms())

@@ -517,6 +517,7 @@ def request_new_key(peer: LocalPeer, *, is_compromised: bool = False) -> RekeyRe
         peer.next_signer = next_signer
         fingerprint = format_fingerprint(compute_fingerprint(next_signer.public))
         with peer.home.transaction():
+            peer.home.problems.resolve_all("rekey", peer.clock.wall_ms(), keep=[fingerprint])
             peer.home.problems.open_or_update(
                 "rekey",
                 "critical",
@@ -525,6 +526,7 @@ def request_new_key(peer: LocalPeer, *, is_compromised: bool = False) -> RekeyRe
                 f"a steward must run `peer member admit {peer.name} --rekey --fingerprint "
                 f"{fingerprint}`",
                 peer.clock.wall_ms(),
+                fingerprint,
             )
         publish_card(peer.identity, peer.share, peer.signer, peer.clock, next_signer)
     return RekeyResult(peer.name, peer.fingerprint, fingerprint, already_requested)

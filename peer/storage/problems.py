@@ -53,7 +53,7 @@ ProblemKind = Literal[
     "outage",
     "paused",
     "refused_page",  # Its recipient and number, and the rule.
-    "rekey",
+    "rekey",  # The fingerprint of the new key.
     "relocation",
     "retained_files",
     "revoked_key",
@@ -116,7 +116,7 @@ class Problem(NamedTuple):
 
     @property
     def key(self) -> str:
-        """The opaque identifier by which escalations refer to the problem."""
+        """The identifier by which escalations refer to the problem."""
         return ":".join(filter(None, (self.kind, self.author, self.subject)))
 
 

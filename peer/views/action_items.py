@@ -327,11 +327,11 @@ def _list_admissions(peer: LocalPeer) -> list[ActionItem]:
     except ShareError:
         return []  # The outage is reported separately.
     # A peer that still has its old key escalates the new one itself. One that lost its key cannot.
-    remedies = [item.remedy for item in _list_escalations(peer) if item.subject == "rekey"]
+    escalated = {(item.sender, item.subject) for item in _list_escalations(peer)}
     invited_names = {reminder.name for reminder in invited}
     items = []
     for applicant in applicants:
-        is_escalated = any(applicant.command in remedy for remedy in remedies)
+        is_escalated = (applicant.name, f"rekey:{applicant.fingerprint}") in escalated
         if not (applicant.member and (is_escalated or applicant.name in invited_names)):
             items.append(_make_applicant_item(peer, applicant))
     return items + [

@@ -88,7 +88,7 @@ def test_peer_keeps_using_old_key_until_its_new_key_is_admitted(tmp_path: Path) 
     assert not requested.already_requested
     assert request_new_key(core).fingerprint == requested.fingerprint
     assert request_new_key(core).already_requested
-    assert [problem.key for problem in homes.list_problems(core)] == ["rekey"]
+    assert [problem.kind for problem in homes.list_problems(core)] == ["rekey"]
     for _ in range(2):
         send_note(core, "scout", "still the old key")
         network.run_rounds(2)

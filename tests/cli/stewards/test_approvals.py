@@ -194,7 +194,7 @@ def test_escalation_appears_in_steward_items_and_inbox(network: TwoHomeNetwork) 
     core("tick")
     kay("tick")
     (row,) = kay("status", "attention", "--as", "kay", "--json").json
-    assert (row["subject"], row["from"]) == ("rekey", "core")
+    assert (row["subject"], row["from"]) == (f"rekey:{fingerprint}", "core")
     assert row["text"].startswith("core: ")
     assert fingerprint in row["text"]
     assert "core suggests:" in kay("status", "attention", "--as", "kay").stdout
