@@ -36,6 +36,15 @@ from soma_protocol.wire import AtMost, Count, Line, Scope
 GOAL_STATES: Final = ("active", "retired")
 _RULE: Final = "AUTH-1"
 _MISSING: Final = object()
+# A rule or budget with a former name would restrict nothing.
+_RENAMED_EFFECTS: Final = {
+    "carry": "forward",
+    "delegate": "delegate-answer",
+    "engage": "handle-task",
+    "enter": "record-escalation",
+    "remember": "store-knowledge",
+    "settle": "resolve-alert",
+}
 
 
 @record(kw_only=True)
@@ -237,6 +246,9 @@ def _convert_table(location: str, row: Any, allowed_keys: list[str]) -> Any:
     for key, choices in (("state", GOAL_STATES), ("verdict", STRICTNESS)):
         if key in row and row[key] not in choices:
             raise _make_value_error(location, key, row[key])
+    effect = str(row.get("effect", row.get("resource")))
+    if current := _RENAMED_EFFECTS.get(effect):
+        raise UsageError(f"{location}the effect `{effect}` was renamed; write `{current}`")
     if "per" not in row:
         return row
     per = re.fullmatch(r"([0-9]{1,16})(ms|s|m|h|d)", str(row["per"]))

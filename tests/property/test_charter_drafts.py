@@ -16,7 +16,10 @@ from soma_protocol.governance.effective import STRICTNESS
 from tests.support.samples import CHARTER, NETWORK
 from tests.support.strategies import clusters, names, texts
 
-words = st.from_regex(r"[a-z0-9][a-z0-9._/-]{0,10}", fullmatch=True)
+FORMER_EFFECTS = ("carry", "delegate", "engage", "enter", "remember", "settle")
+words = st.from_regex(r"[a-z0-9][a-z0-9._/-]{0,10}", fullmatch=True).filter(
+    lambda word: word not in FORMER_EFFECTS
+)
 patterns = words | st.just("*")
 lines = st.text(st.characters(exclude_categories=["Cs", "Cc"]), max_size=40)
 positive = st.integers(1, limits.int_abs_max)
@@ -255,3 +258,17 @@ def test_empty_charter_draft_has_a_valid_commented_out_example_of_each_section()
     rows = [line for line in lines[first:] if line.startswith("[[") or " = " in line]
     uncommented = parse_draft("\n".join(row for row in rows if "has state" not in row))
     assert all(getattr(uncommented, name) for name in ("goals", "policy", "budgets", "votable"))
+
+
+@pytest.mark.parametrize(
+    "template",
+    [
+        'policy = [{effect = "NAME", kind = "*", verdict = "forbidden"}]',
+        'budgets = [{resource = "NAME", amount = 0, per = "1h"}]',
+    ],
+)
+def test_draft_with_a_former_effect_name_is_refused(template: str) -> None:
+    assert parse_draft(template.replace("NAME", "send")) != CharterDraft()
+    for effect in FORMER_EFFECTS:
+        with pytest.raises(UsageError):
+            parse_draft(template.replace("NAME", effect))
