@@ -7,6 +7,7 @@ import hashlib
 import json
 import os
 import socket
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -21,7 +22,10 @@ from peer.agents.selection.engines import load_engines
 from peer.agents.selection.login_exposure import find_login_refusal
 from peer.core.config.settings import build_settings
 from peer.core.local_peer import LocalPeer
-from peer.storage.tasks.options import TaskOrigin
+from peer.platform.shell import quote_argument
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
+from peer.tasks.dispatch.select_engine import select_engine
+from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy.confinement import is_own_task
 from peer.tasks.submission import submit
 from soma_protocol.errors import UsageError
@@ -216,3 +220,21 @@ def test_error_of_a_configured_agent_names_the_setting_that_fixes_it(
     error: str, setting: str
 ) -> None:
     assert setting in CustomProfile("agent").explain_error(error)[:300]
+
+
+@pytest.mark.parametrize("name", ["gemini", "opencode"])
+def test_command_with_a_built_in_name_does_not_expose_its_login_to_a_question(
+    peer: LocalPeer, name: str
+) -> None:
+    peer.settings = build_settings(
+        {f"engines.{name}": quote_argument(sys.executable), "work.hosts": "example.com"}
+    )
+    task = submit.add_task(
+        peer,
+        "Answer it.",
+        options=TaskOptions(engine=name),
+        origin=TaskOrigin(question_id="a" * 26),
+    )
+    outcome = select_engine(peer, task, "on")
+    assert isinstance(outcome, AttemptOutcome)
+    assert outcome.error == find_login_refusal(peer, name, "", is_own_task=False)

@@ -78,7 +78,7 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
 
     def find_obstacle(name: str, model: str) -> str:
         is_custom = name in (*peer.settings.engines, *peer.settings.acp)
-        is_built_in_acp = isinstance(load_engines().get(name), AcpEngine)
+        is_built_in_acp = not is_custom and isinstance(load_engines().get(name), AcpEngine)
         # Without a sandbox, nothing keeps an ACP agent's file tools in the task's directory.
         if mode == "no-shell" and (is_custom or (is_built_in_acp and not is_answer)):
             return describe_missing_sandbox(peer, f"the engine {name}")
