@@ -17,6 +17,7 @@ from peer.integrations.a2a.requests import Submission
 from peer.integrations.mcp.task_tools import AttemptTools
 from peer.integrations.mcp.team_tools import TaskSubmitter
 from peer.integrations.notifications import telegram
+from peer.storage.tasks.options import TaskOrigin
 from peer.tasks.submission import prepare, submit
 from peer.tasks.submission.request import NewTask
 from peer.web.tasks import submit_task
@@ -154,3 +155,14 @@ def test_agent_cannot_leave_the_sandbox(core: Peer) -> None:
     request = NewTask(TEXT, options=TaskOptions(no_sandbox=True))
     with pytest.raises(HumanNeededError):
         core.submit_prepared(prepare.prepare_tasks(core.context, request, "agent"))
+
+
+@pytest.mark.parametrize(
+    "origin", [TaskOrigin(question_id="a" * 26), TaskOrigin(proposal_id="a" * 26)]
+)
+def test_reply_gets_no_warning_and_adds_no_subtask(core: Peer, origin: TaskOrigin) -> None:
+    parent = submit.add_task(core.context, "Reply to it.", origin=origin)
+    prepared = prepare.prepare_tasks(core.context, NewTask(TEXT), "agent", parent=parent)
+    assert not prepared.may_warn
+    with pytest.raises(HumanNeededError):
+        core.submit_prepared(prepared)

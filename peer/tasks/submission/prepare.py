@@ -138,7 +138,7 @@ def prepare_tasks(
     if plan is not None:
         prepared.key = _compute_plan_id(plan._replace(tasks=tasks), key or "", parent)
     if channel != "internal":
-        prepared.may_warn = parent is None or not list_readers(peer, parent)
+        prepared.may_warn = not (parent and (parent.origin.is_reply or list_readers(peer, parent)))
         _predict_tasks(peer, prepared, notes)
     return prepared
 
