@@ -274,6 +274,7 @@ class Locator:
         if network is None or network not in {identity.network for identity in all_identities}:
             from peer.platform.shell import quote_argument
 
+            _refuse_old_folder(path)
             raise WrongShareError(
                 f"no peer in {self.home} uses the shared folder {path}; check --network, or run "
                 f"`peer join {quote_argument(path)} --name NAME`. Non-members can use "
@@ -285,6 +286,19 @@ class Locator:
             for folder, identity in candidates
             if identity.network == network and (identity.cluster == cluster or role == "stewards")
         ]
+
+
+def _refuse_old_folder(path: str) -> None:
+    """Raise `WrongShareError` for a directory of version 0.3 or older. No server is contacted."""
+    from peer.core.shared_folder import fetch_marker
+    from peer.governance.verify_documents import refuse_old_marker
+    from peer.storage.paths import is_url
+
+    try:
+        marker = b"" if is_url(path) else fetch_marker(path)
+    except (ShareError, UsageError):
+        return
+    refuse_old_marker(marker)
 
 
 def _read_marker_ids(path: str) -> tuple[str | None, str]:

@@ -25,7 +25,7 @@ from peer.delivery.card import publish_card
 from peer.delivery.key_state import load_pending_key
 from peer.delivery.local_epochs import EpochHistory, load_epoch_history, start_new_epoch
 from peer.governance.refresh import refresh_documents
-from peer.governance.verify_documents import refuse_old_marker, verify_network_marker
+from peer.governance.verify_documents import verify_network_marker
 from peer.storage import create_home, open_home, state_keys
 from peer.storage.database import Database
 from peer.storage.paths import (
@@ -132,12 +132,10 @@ def repair_remote(peer: LocalPeer) -> bool:
 
 def _restore_marker(peer: LocalPeer, *, may_replace_network: bool) -> None:
     """Rewrite a missing or invalid `NETWORK.json`; raise `WrongShareError` for another network."""
-    data = b""
     try:
         data = peer.share.read(layout.MARKER, layout.MARKER_BYTES_MAX)
         cluster, root = verify_network_marker(data, None)
     except (MissingError, OversizedError, SpecialFileError, WrongShareError):
-        refuse_old_marker(data)
         obstacles = [layout.MARKER]
     else:
         if (root.digest, cluster) == (peer.identity.network, peer.identity.cluster):

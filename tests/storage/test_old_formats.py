@@ -10,11 +10,14 @@ import pytest
 from peer.governance.verify_documents import verify_network_marker
 from peer.integrations.agents.fast_hook import can_skip_hook
 from peer.locator import Locator
+from peer.membership import repair
 from peer.membership.export import import_peer
 from peer.stewards.create_network import check_not_a_network
 from peer.stewards.keyring import restore_steward
 from peer.storage.paths import START_AGAIN_REMEDY, OldHomeError
 from soma_protocol.errors import WrongShareError
+from soma_registry import layout
+from tests.support.tasks.network import make_squad_network
 
 OLD_FILES = {
     "identity.json": b'{"cluster":"lab","key":"k","name":"kay","network":"abababab","share":"/"}',
@@ -65,3 +68,18 @@ def test_old_marker_tells_only_a_newcomer_to_start_again(network: str | None) ->
     with pytest.raises(WrongShareError) as raised:
         verify_network_marker(OLD_MARKER, network)
     assert (START_AGAIN_REMEDY in str(raised.value)) == (network is None)
+
+
+def test_selecting_an_old_shared_folder_gives_the_advice(tmp_path: Path) -> None:
+    (tmp_path / "NETWORK.json").write_bytes(OLD_MARKER)
+    with pytest.raises(WrongShareError) as raised:
+        Locator(home=str(tmp_path / "home"), network=str(tmp_path), environment={}).identity()
+    assert START_AGAIN_REMEDY in str(raised.value)
+
+
+def test_forged_old_marker_does_not_prevent_the_repair_of_a_remote() -> None:
+    peer = make_squad_network("core").peers["core"]
+    marker = peer.share.read(layout.MARKER, layout.MARKER_BYTES_MAX)
+    peer.share.write(layout.MARKER, OLD_MARKER)
+    repair._restore_marker(peer, may_replace_network=False)
+    assert peer.share.read(layout.MARKER, layout.MARKER_BYTES_MAX) == marker
