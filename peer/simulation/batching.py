@@ -14,8 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from typing import NamedTuple, TypeVar
 
-from peer.simulation.drive import DriveView, copy_tree, peek_node
-from peer.simulation.faulty_share import Killed
+from peer.simulation.drive import DriveView, Killed, copy_tree, peek_node
 from soma_protocol.errors import MissingError, ShareError
 from soma_registry.interface import Entry, Rank, Share, read_sequentially
 from soma_registry.memory import MemoryShare

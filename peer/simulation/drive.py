@@ -30,6 +30,10 @@ _UNLIMITED = 1 << 30
 StepHook = Callable[[str, str, str, bytes], None]
 
 
+class Killed(BaseException):
+    """Simulated process death; derives from `BaseException` so that handlers cannot catch it."""
+
+
 class StaleEntry(NamedTuple):
     """An outdated file or folder that a machine still sees at a path, as if from a cache.
 

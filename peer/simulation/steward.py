@@ -6,8 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
-from peer.simulation.drive import DriveView, StepHook
-from peer.simulation.faulty_share import Killed
+from peer.simulation.drive import DriveView, Killed, StepHook
 from peer.simulation.ledger import Ledger
 from peer.simulation.machine import VirtualClock
 from peer.simulation.rng import SeededRng

@@ -22,8 +22,7 @@ from peer.delivery.local_epochs import load_epoch_history, start_new_epoch
 from peer.mail.attachments import AttachmentSource
 from peer.mail.send import Sent, send_items
 from peer.membership import join
-from peer.simulation.drive import Drive
-from peer.simulation.faulty_share import Killed
+from peer.simulation.drive import Drive, Killed
 from peer.simulation.instance import Backup, Instance, ObservedSigner
 from peer.simulation.ledger import ALL, Ledger
 from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home

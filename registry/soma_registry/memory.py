@@ -3,7 +3,7 @@
 Folders are dicts, files are bytes, and special files (links, FIFOs, sockets, devices) are None. It
 follows SHARE-1 to SHARE-17 and SHARE-19 to SHARE-21, and a stateful test in `tests/contract` checks
 that it matches the folder backend. It has no modes, space limits or power cuts;
-`peer.simulation.faulty_share` injects such faults.
+`peer.simulation.faults` injects such faults.
 """
 
 from __future__ import annotations

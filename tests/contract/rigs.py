@@ -17,13 +17,13 @@ import pytest
 
 from peer.simulation.batching import BatchingView
 from peer.simulation.drive import Drive
-from peer.simulation.faulty_share import FaultyShare
 from peer.simulation.rng import SeededRng
 from soma_registry.folder import FolderShare
 from soma_registry.interface import Share
 from soma_registry.memory import MemoryShare
 from soma_registry.platform import SUPPORTS_DIR_FD
 from tests.contract.git_rig import GitRig
+from tests.support.faulty_share import FaultyShare
 
 FOLDER_ACCESS_MODES = [
     pytest.param(True, id="by descriptor", marks=pytest.mark.posix),

@@ -20,7 +20,6 @@ from functools import partial
 from typing import Any
 
 from peer.core import clock
-from peer.simulation.faulty_share import Fault, FaultyShare
 from soma_protocol import DAY_MS
 from soma_protocol.page import ALL
 from soma_registry.interface import Share
@@ -37,6 +36,7 @@ from tests.crash.processes import (
     run_in_fork,
 )
 from tests.crash.world import PEERS, QUARTER_DAY_MS, Operation
+from tests.support.faulty_share import Fault, FaultyShare
 
 RANDOM_RUN_STEPS = 40
 MAX_RUN_DAYS = 110  # Problems about expired messages are kept for only 90 days.

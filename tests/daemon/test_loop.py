@@ -24,7 +24,6 @@ from peer.daemon.loop import (
 from peer.daemon.watcher import FolderScanner, NullNotifier
 from peer.delivery import download
 from peer.mail.attachments import AttachmentSource
-from peer.simulation.faulty_share import Call, Fault, FaultyShare
 from peer.stewards.halts import sign_halt
 from peer.storage import state_keys
 from soma_protocol import HOUR_MS
@@ -33,6 +32,7 @@ from soma_registry import layout
 from soma_registry.memory import MemoryShare
 from tests.support import homes
 from tests.support.daemon_loop import BERLIN, MINUTE_MS, LoopHarness, set_local_time
+from tests.support.faulty_share import Call, Fault, FaultyShare
 from tests.support.network import Network
 
 

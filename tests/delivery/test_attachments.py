@@ -11,7 +11,6 @@ import pytest
 from peer.core.config.settings import MessageSettings, Settings
 from peer.delivery import download, upload
 from peer.mail.attachments import AttachmentSource
-from peer.simulation.faulty_share import Fault, FaultyShare
 from peer.storage import state_keys
 from peer.storage.mail.blobs import MemoryBlobStore, PartialBlob
 from soma_protocol import canonical, limits, peer_documents, wire
@@ -21,6 +20,7 @@ from soma_protocol.peer_documents import Receipt
 from soma_registry import layout, outbox
 from soma_registry.interface import Share
 from tests.support import homes
+from tests.support.faulty_share import Fault, FaultyShare
 from tests.support.network import (
     CLUSTER,
     DAY_MS,

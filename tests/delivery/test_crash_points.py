@@ -18,11 +18,11 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from peer.simulation.faulty_share import Fault
 from peer.storage import state_keys
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Question
 from tests.support import homes
+from tests.support.faulty_share import Fault
 from tests.support.network import (
     CLUSTER,
     WRITE_OPERATIONS,

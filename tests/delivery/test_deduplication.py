@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from peer.simulation.faulty_share import Fault, Killed
+from peer.simulation.drive import Killed
 from peer.tick import process, routing
 from soma_protocol import canonical
 from soma_protocol.effect import Escalate
 from soma_protocol.messages import Question
 from soma_registry import layout
 from tests.support import homes
+from tests.support.faulty_share import Fault
 from tests.support.network import (
     CLUSTER,
     FIVE_PEERS,

@@ -13,7 +13,6 @@ import pytest
 from peer.core.shared_folder import call_with_timeout
 from peer.mail.pending import list_pending_messages
 from peer.mail.send import send_items
-from peer.simulation.faulty_share import Fault, FaultyShare
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import (
     HomeError,
@@ -30,6 +29,7 @@ from soma_protocol.errors import (
 from soma_protocol.messages import Note, Question
 from soma_registry.memory import MemoryShare
 from tests.support import homes
+from tests.support.faulty_share import Fault, FaultyShare
 from tests.support.network import (
     FIVE_PEERS,
     SIX_HOURS_MS,

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from peer.simulation.faulty_share import Fault
 from soma_registry import layout
 from soma_registry.memory import Node
+from tests.support.faulty_share import Fault
 from tests.support.network import SIX_HOURS_MS, Network, deny_access, hide_path, make_network
 
 INBOX = "peers/scout/inbox"

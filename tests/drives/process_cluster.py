@@ -25,7 +25,6 @@ from peer.core.shared_folder import MAX_STALL_MS, open_share
 from peer.core.tick_report import TickReport
 from peer.mail.send import send_items
 from peer.membership.join import join_network
-from peer.simulation.faulty_share import FaultyShare
 from peer.stewards.admission import admit_peer
 from peer.stewards.create_network import create_network
 from peer.stewards.signing import SigningSession
@@ -37,6 +36,7 @@ from soma_protocol.messages import Note
 from soma_protocol.page import ALL
 from tests.drives import request_counts
 from tests.support import homes
+from tests.support.faulty_share import FaultyShare
 from tests.support.fork_server import start_server
 from tests.support.network import FIVE_PEERS
 from tests.support.peer_cli import CliResult, PeerCli

@@ -17,7 +17,6 @@ from typing import Any
 from peer.core.tick_report import TickReport
 from peer.mail.attachments import AttachmentSource
 from peer.mail.send import send_items
-from peer.simulation.faulty_share import FaultyShare
 from peer.tick.routing import HANDLERS, Handler, HandlerView, Received
 from soma_protocol.effect import Effect
 from soma_protocol.errors import OversizedError, ShareError, SpecialFileError
@@ -28,6 +27,7 @@ from soma_registry.interface import Entry, read_sequentially
 from soma_registry.memory import MemoryShare, Node
 from tests.fuzz import stewards
 from tests.fuzz.signature_mutations import INSIDER, AttackerKeys
+from tests.support.faulty_share import FaultyShare
 from tests.support.network import CLUSTER, Network, deny_access, sign_halt
 
 NAMES = ("core", "scout", "smith", "warden")

@@ -18,7 +18,7 @@ from peer.mail.erase import erase_item
 from peer.mail.mailbox import Mailbox
 from peer.mail.send import send_items
 from peer.mail.trace import trace_message
-from peer.simulation.faulty_share import Fault, Killed
+from peer.simulation.drive import Killed
 from peer.stewards.halts import sign_halt
 from peer.views.briefing import build_briefing
 from soma_protocol import canonical
@@ -34,6 +34,7 @@ from soma_protocol.messages import (
 from soma_protocol.opinion import Opinion
 from soma_protocol.page import ALL
 from tests.support import homes
+from tests.support.faulty_share import Fault
 from tests.support.links import add_bridge, make_linked_clusters, publish_forgery, run_all_rounds
 from tests.support.network import Network
 

@@ -13,7 +13,6 @@ from peer.core.local_peer import LocalPeer
 from peer.governance import approval_requests
 from peer.mail.cancel import Cancelled, cancel_message
 from peer.mail.replies import retract_item
-from peer.simulation.faulty_share import Fault
 from peer.stewards.decisions import (
     DecisionResult,
     find_decision_subject,
@@ -32,6 +31,7 @@ from soma_protocol.messages import Answer, Insight, Question, Request
 from soma_protocol.signing import Signer
 from soma_registry import layout
 from tests.support import homes
+from tests.support.faulty_share import Fault
 from tests.support.network import DAY_MS, Killed, Network, make_insight, make_network
 
 APPROVE = Rule(effect="publish", kind="insight", verdict="approve")

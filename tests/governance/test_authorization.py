@@ -13,7 +13,6 @@ from peer.delivery.write_heartbeat import build_heartbeat
 from peer.governance import authorization
 from peer.governance.authorization import get_effective_document
 from peer.membership.join import join_network
-from peer.simulation.faulty_share import Fault
 from peer.stewards.admission import admit_peer
 from peer.stewards.halts import sign_halt, sign_resume
 from peer.stewards.signing import SigningSession
@@ -33,6 +32,7 @@ from soma_protocol.messages import Question
 from soma_protocol.signing import Signer, sign_envelope
 from soma_registry import layout
 from tests.support import homes
+from tests.support.faulty_share import Fault
 from tests.support.network import (
     CLUSTER,
     FIVE_PEERS,

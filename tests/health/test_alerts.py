@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from peer.health import alerts
-from peer.simulation.faulty_share import Killed
+from peer.simulation.drive import Killed
 from peer.stewards import decisions
 from peer.stewards.halts import sign_halt
 from peer.views.action_items import list_action_items

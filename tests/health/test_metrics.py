@@ -17,9 +17,9 @@ from peer.core.config.settings import MetricsSettings, Settings
 from peer.core.local_peer import LocalPeer
 from peer.health import metrics
 from peer.health.log import read_recent_entries
-from peer.simulation.faulty_share import Fault
 from peer.tick.runner import run_monitored_tick
 from soma_protocol.errors import ShareUnavailableError
+from tests.support.faulty_share import Fault
 from tests.support.network import FIVE_PEERS, FolderNetwork, Network
 
 # These follow https://prometheus.io/docs/practices/naming/ and `promtool check metrics`.

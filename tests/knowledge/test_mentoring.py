@@ -22,7 +22,7 @@ from peer.knowledge.mentoring.relations import (
     end_mentoring,
     request_mentor,
 )
-from peer.simulation.faulty_share import Fault, Killed
+from peer.simulation.drive import Killed
 from peer.storage import state_keys
 from peer.tick import routing
 from peer.views.briefing import build_briefing
@@ -31,6 +31,7 @@ from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Dispute, Endorsement, Insight, Mentoring, Note
 from tests.support import homes
+from tests.support.faulty_share import Fault
 from tests.support.network import CLUSTER, DAY_MS, Network, make_insight, make_network
 
 ESTABLISHED_PEERS = ("core", "librarian", "scout")

@@ -15,7 +15,6 @@ from peer.knowledge import recall as recall_module
 from peer.knowledge.recall import KnowledgeSearch, Query, RecallResult, ignore_progress
 from peer.mail.cancel import cancel_message
 from peer.mail.erase import erase_item
-from peer.simulation.faulty_share import Fault
 from peer.storage import Home, create_home
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.governance.documents import Rule
@@ -32,6 +31,7 @@ from soma_protocol.messages import (
     build_item,
 )
 from tests.support import homes
+from tests.support.faulty_share import Fault
 from tests.support.network import Network, SeededEntropy, make_insight, make_network
 
 SECRET = "the vault is behind the mirror"

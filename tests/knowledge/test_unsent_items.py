@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from peer.mail.cancel import cancel_message
-from peer.simulation.faulty_share import Fault
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Question
 from tests.support import homes
+from tests.support.faulty_share import Fault
 from tests.support.network import make_insight, make_network
 
 UNAVAILABLE = Fault(name="unavailable", times=-1)

@@ -12,7 +12,7 @@ from peer.mail.attachments import AttachmentSource
 from peer.mail.erase import erase_item
 from peer.mail.mailbox import Mailbox
 from peer.mail.save_attachments import save_attachments
-from peer.simulation.faulty_share import Fault, Killed
+from peer.simulation.drive import Killed
 from peer.stewards.halts import sign_halt
 from peer.storage import Home
 from peer.storage.mail.blobs import MemoryBlobStore
@@ -22,6 +22,7 @@ from soma_protocol.messages import Alert, Body, Dispute, Endorsement, Erasure, N
 from soma_protocol.page import verify_page
 from soma_registry import layout
 from tests.support import homes
+from tests.support.faulty_share import Fault
 from tests.support.network import Network, fail_always, make_insight, make_network
 from tests.support.peer_cli import NAMES
 from tests.support.peer_cli import make_network as make_cli_network

@@ -6,13 +6,13 @@ import pytest
 
 from peer.mail.attachments import AttachmentSource
 from peer.mail.pending import list_pending_messages
-from peer.simulation.faulty_share import Fault
 from peer.stewards.halts import sign_halt
 from peer.storage import state_keys
 from peer.tick.runner import run_monitored_tick
 from soma_protocol import HOUR_MS, limits
 from soma_protocol.errors import ShareUnavailableError
 from tests.support import homes
+from tests.support.faulty_share import Fault
 from tests.support.network import CLUSTER, FIVE_PEERS, Network
 
 

@@ -8,11 +8,11 @@ from dataclasses import replace
 import pytest
 
 from peer.mail.trace import inspect_shared_folder, trace_message
-from peer.simulation.faulty_share import Fault
 from soma_protocol import peer_documents
 from soma_protocol.peer_documents import RefusedPage, StreamReceipt, verify_receipt
 from soma_registry import layout
 from tests.support import homes
+from tests.support.faulty_share import Fault
 from tests.support.network import CLUSTER, FIVE_PEERS, Network
 
 PATH = layout.receipt_path("librarian", CLUSTER, "core")

@@ -23,7 +23,6 @@ from peer.mail.mailbox import Mailbox
 from peer.mail.save_attachments import save_attachments
 from peer.mail.send import send_items
 from peer.membership.repair import repair_home
-from peer.simulation.faulty_share import Fault, FaultyShare
 from peer.storage import create_home, paths
 from soma_protocol import canonical
 from soma_protocol.errors import (
@@ -37,6 +36,7 @@ from soma_protocol.errors import (
 from soma_protocol.messages import Note
 from soma_registry import layout
 from tests.support import homes
+from tests.support.faulty_share import Fault, FaultyShare
 from tests.support.network import (
     CLUSTER,
     FolderNetwork,

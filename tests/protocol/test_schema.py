@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from soma_protocol import canonical
-from soma_protocol.schema import DIALECT, build_schemas, render_schema
 from tests.support.samples import DOCUMENTS
+from tests.support.schemas import DIALECT, build_schemas, render_schema
 from tests.support.write_schemas import FOLDER, write_schemas
 
 Schema = dict[str, Any]
@@ -230,7 +230,7 @@ def test_json_schema_declares_its_dialect_and_id_and_has_no_unused_or_missing_de
 
 @pytest.mark.integration
 def test_importing_schema_module_does_not_import_pydantic() -> None:
-    program = "import sys, soma_protocol.schema; print('pydantic' in sys.modules)"
+    program = "import sys, tests.support.schemas; print('pydantic' in sys.modules)"
     process = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
     assert process.stdout == "False\n", process.stderr
 

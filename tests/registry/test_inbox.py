@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from peer.simulation.faulty_share import FaultyShare
 from soma_protocol import limits
 from soma_protocol.errors import MissingError, OversizedError, SpecialFileError
 from soma_registry import inbox, layout
 from soma_registry.layout import PageName
 from soma_registry.memory import MemoryShare
+from tests.support.faulty_share import FaultyShare
 
 ONE = PageName("core", "abcdefg2", 1)
 TEN = PageName("core", "abcdefg2", 10)

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from peer.simulation.faulty_share import FaultyShare
 from soma_protocol import limits
 from soma_protocol.errors import OversizedError, SpecialFileError
 from soma_registry import layout, outbox
 from soma_registry.interface import Share
 from soma_registry.layout import PageName
 from soma_registry.memory import MemoryShare
+from tests.support.faulty_share import FaultyShare
 
 ONE, TWO, TEN = (PageName("core", "abcdefg2", seq) for seq in (1, 2, 10))
 

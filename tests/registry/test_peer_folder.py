@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from peer.simulation.faulty_share import Fault, FaultyShare
 from soma_protocol import limits
 from soma_protocol.errors import MissingError, OversizedError, ShareDeniedError
 from soma_registry import peer_folder
 from soma_registry.interface import content_digest
 from soma_registry.memory import MemoryShare
+from tests.support.faulty_share import Fault, FaultyShare
 
 
 def test_peer_identity_card_can_be_written_and_read_back_up_to_its_size_limit(

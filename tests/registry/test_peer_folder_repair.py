@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from peer.simulation.faulty_share import Fault, FaultyShare
 from soma_protocol.errors import (
     MissingError,
     ShareDeniedError,
@@ -14,6 +13,7 @@ from soma_protocol.errors import (
 from soma_registry import layout, peer_folder
 from soma_registry.memory import MemoryShare
 from tests.registry.conftest import populate_share
+from tests.support.faulty_share import Fault, FaultyShare
 
 PATH = "peers/core/outbox/mail/scout/abcdefg2.1.page"
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from peer.simulation.faulty_share import Fault, FaultyShare
 from soma_protocol import limits
 from soma_protocol.errors import ShareUnavailableError
 from soma_registry.memory import MemoryShare
 from soma_registry.peer_folder import try_read_receipt, write_receipt
+from tests.support.faulty_share import Fault, FaultyShare
 
 PATH = "peers/scout/receipts/lab.eu/core.json"
 

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from peer.simulation.faulty_share import FaultyShare
 from soma_protocol import limits
 from soma_protocol.errors import (
     MissingError,
@@ -22,6 +21,7 @@ from soma_protocol.governance.verify import (
 from soma_registry import layout, steward_documents
 from soma_registry.folder import FolderShare
 from soma_registry.memory import MemoryShare
+from tests.support.faulty_share import FaultyShare
 from tests.support.protocol_checks import verify_non_root_document
 from tests.support.samples import CHARTER_DATA, ORDER_DATA, ROOT_DATA, ROSTER_DATA, TRUST
 

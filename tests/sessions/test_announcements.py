@@ -13,7 +13,6 @@ from peer.delivery.write_heartbeat import build_heartbeat
 from peer.governance.muting import set_muted
 from peer.sessions.collisions import check_edits
 from peer.sessions.registry import record_activity
-from peer.simulation.faulty_share import Fault
 from peer.tick.presence import PresenceSync, fetch_presence, publish_presence
 from peer.views.status import list_neighbours, list_sessions
 from soma_protocol import DAY_MS, limits, wire
@@ -27,6 +26,7 @@ from tests.support.agents.sessions import (
     configure_sessions,
     open_session,
 )
+from tests.support.faulty_share import Fault
 from tests.support.network import FakeClock, Network
 from tests.support.peer_cli import make_network
 

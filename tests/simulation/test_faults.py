@@ -10,10 +10,9 @@ from dataclasses import replace
 import pytest
 
 from peer.simulation import faults, run
-from peer.simulation.drive import walk_files
+from peer.simulation.drive import Killed, walk_files
 from peer.simulation.faults import files, membership
 from peer.simulation.faults.files import restore_steward_documents
-from peer.simulation.faulty_share import Killed
 from peer.simulation.instance import Instance
 from peer.simulation.plan import BATCH_FAULTS, Plan, Scenario
 from peer.simulation.rng import SeededRng

@@ -6,15 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from peer.simulation.faulty_share import (
-    CONFLICT_SUFFIX,
-    FAULT_NAMES,
-    OPERATIONS,
-    Call,
-    Fault,
-    FaultyShare,
-    Killed,
-)
+from peer.simulation.drive import Killed
 from soma_protocol.errors import (
     MissingError,
     ShareDeniedError,
@@ -24,6 +16,14 @@ from soma_protocol.errors import (
 )
 from soma_registry.interface import Share
 from soma_registry.memory import MemoryShare
+from tests.support.faulty_share import (
+    CONFLICT_SUFFIX,
+    FAULT_NAMES,
+    OPERATIONS,
+    Call,
+    Fault,
+    FaultyShare,
+)
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from itertools import count
 import pytest
 
 from peer.governance.authorization import get_authorization
-from peer.simulation.faulty_share import Fault, FaultyShare, Killed
+from peer.simulation.drive import Killed
 from peer.stewards import history
 from peer.stewards.admission import sign_member_changes
 from peer.stewards.audit import AuditHistory, read_history
@@ -24,6 +24,7 @@ from soma_protocol.governance.documents import ROSTER, Member, MemberKey, Roster
 from soma_protocol.governance.history_pack import HistoryPack, decode_pack, encode_pack
 from soma_protocol.signing import Envelope
 from soma_registry import layout, steward_documents
+from tests.support.faulty_share import Fault, FaultyShare
 from tests.support.governance.stewards import Stewards
 from tests.support.network import CLUSTER, Network, fail_always, make_network
 

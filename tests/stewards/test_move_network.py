@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.simulation.faulty_share import Killed
+from peer.simulation.drive import Killed
 from peer.stewards.move_network import move_network
 from soma_registry.folder import FolderShare
 from tests.support.daemon_process import DaemonProcess, read_processed_texts, start_daemon

@@ -7,9 +7,9 @@ from collections import Counter
 import pytest
 
 from peer.mail.mailbox import Mailbox
-from peer.simulation.faulty_share import Fault
 from peer.storage import statistics
 from tests.support import homes
+from tests.support.faulty_share import Fault
 from tests.support.network import FIVE_PEERS, Network
 
 

@@ -29,7 +29,7 @@ from peer.delivery.local_epochs import load_epoch_history, start_new_epoch
 from peer.governance.verify_documents import verify_network_marker
 from peer.mail.send import Sent, send_items
 from peer.membership.join import join_network
-from peer.simulation.faulty_share import Fault, FaultyShare, Killed
+from peer.simulation.drive import Killed
 from peer.stewards.admission import admit_peer
 from peer.stewards.catalog import DocumentCatalog, build_catalog
 from peer.stewards.create_network import create_network
@@ -72,6 +72,7 @@ from soma_registry.interface import Share
 from soma_registry.layout import PageName
 from soma_registry.memory import MemoryShare
 from tests.support import homes
+from tests.support.faulty_share import Fault, FaultyShare
 
 CLUSTER = "lab.eu"
 FIVE_PEERS = ("core", "librarian", "scout", "smith", "warden")

@@ -24,10 +24,10 @@ from typing import Any
 
 from peer.core import shared_folder
 from peer.core.local_peer import LocalPeer
-from peer.simulation.faulty_share import Fault, FaultyShare
 from peer.storage import Home
 from soma_protocol.messages import Note, Question
 from tests.support import homes
+from tests.support.faulty_share import Fault, FaultyShare
 from tests.support.network import (
     FolderNetwork,
     make_insight,

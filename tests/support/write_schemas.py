@@ -1,6 +1,6 @@
 """Write the protocol's JSON schemas: `python -m tests.support.write_schemas [FOLDER]`.
 
-`soma_protocol.schema` builds them without I/O, and a test checks that the files are up to date.
+`tests.support.schemas` builds them without I/O, and a test checks that the files are up to date.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ import os
 import sys
 
 import soma_protocol
-from soma_protocol import schema
+from tests.support.schemas import build_schemas, render_schema
 
 FOLDER = os.path.join(os.path.dirname(soma_protocol.__file__), "schemas")
 
@@ -17,10 +17,7 @@ FOLDER = os.path.join(os.path.dirname(soma_protocol.__file__), "schemas")
 def write_schemas(folder: str) -> list[str]:
     """Write every schema, delete all other `.json` files, and return the written file names."""
     os.makedirs(folder, exist_ok=True)
-    files = {
-        f"{name}.json": schema.render_schema(document)
-        for name, document in schema.build_schemas().items()
-    }
+    files = {f"{name}.json": render_schema(document) for name, document in build_schemas().items()}
     for stale in set(os.listdir(folder)) - files.keys():
         if stale.endswith(".json"):
             os.unlink(os.path.join(folder, stale))

@@ -14,9 +14,9 @@ import pytest
 from peer import Peer
 from peer.core import local_peer, lock
 from peer.core.tick_report import TickReport
-from peer.simulation.faulty_share import Fault, FaultyShare
 from soma_protocol.effect import Effect
 from soma_protocol.handler import HandlerView, Received
+from tests.support.faulty_share import Fault, FaultyShare
 from tests.support.links import ClusterCli, find_admit_commands
 
 pytestmark = pytest.mark.integration

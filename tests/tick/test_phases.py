@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from peer.core import lock
-from peer.simulation.faulty_share import Fault
 from soma_protocol.errors import ShareError, ShareUnavailableError, WrongShareError
 from soma_registry import layout
+from tests.support.faulty_share import Fault
 from tests.support.network import FolderNetwork, fail_always, make_network
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from peer.core.shared_folder import MAX_STALL_MS
-from peer.simulation.drive import CALL_MS, Lag, peek_node
+from peer.simulation.drive import CALL_MS, Killed, Lag, peek_node
 from peer.simulation.faults import register_fault
 from peer.simulation.faults.files import (
     choose_affected_views,
@@ -14,7 +14,6 @@ from peer.simulation.faults.files import (
     remove_node,
     write_node,
 )
-from peer.simulation.faulty_share import Killed
 from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 
-from peer.simulation.drive import DRIVE_LAGS, DriveView, peek_node
+from peer.simulation.drive import DRIVE_LAGS, DriveView, Killed, peek_node
 from peer.simulation.faults import MIN_HONEST_PEERS, register_fault
 from peer.simulation.faults.files import draw_duration_ms, get_visible_store
-from peer.simulation.faulty_share import Killed
 from peer.simulation.instance import Backup, Instance, StepAction
 from peer.simulation.machine import ObservedDatabase
 from peer.simulation.rng import SeededRng

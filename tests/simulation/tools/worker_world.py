@@ -24,7 +24,7 @@ from types import SimpleNamespace
 from unittest import mock
 
 from peer.core.local_peer import LocalPeer
-from peer.simulation.faulty_share import Killed
+from peer.simulation.drive import Killed
 from peer.simulation.machine import VirtualClock
 from peer.simulation.rng import SeededRng
 from peer.storage import Home

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from peer.simulation.faulty_share import Killed
+from peer.simulation.drive import Killed
 from peer.storage import Home, create_home, state_keys
 from peer.storage.database import Database
 from soma_protocol.governance.verify import StewardDocument

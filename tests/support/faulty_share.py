@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple, TypeVar
 
+from peer.simulation.drive import Killed
 from soma_protocol.errors import (
     MissingError,
     ShareDeniedError,
@@ -35,10 +36,6 @@ _WRITES = (*_FILE_WRITES, "remove", "make_folder")
 _LISTINGS = ("entries", "names")
 OPERATIONS = ("read", "read_part", *_LISTINGS, *_WRITES)
 CONFLICT_SUFFIX = ".sync-conflict-20261121-015315-N3EJAFG"  # Syncthing's format.
-
-
-class Killed(BaseException):
-    """Simulated process death; derives from `BaseException` so that handlers cannot catch it."""
 
 
 class Call(NamedTuple):
