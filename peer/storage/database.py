@@ -408,6 +408,13 @@ class Database:
                     _create_schema(self._connection)
 
 
+class Store:
+    """The base class of a group of queries that run on a home's shared connection."""
+
+    def __init__(self, db: Database) -> None:
+        self._db = db
+
+
 def split_batches(values: Sequence[T]) -> Iterator[Sequence[T]]:
     """Yield slices that are short enough to be bound to one query."""
     for start in range(0, len(values), _MAX_BOUND_VALUES):

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeVar, overload
 
 from peer.storage import state_keys
-from peer.storage.database import Database
+from peer.storage.database import Database, Store
 from peer.storage.state_keys import BytesKey, IntKey, Key, KeyFamily, TextKey
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import HomeError
@@ -20,11 +20,11 @@ T = TypeVar("T")
 _MAX_CACHED_MISSES = 200  # Beyond this many entries, absent keys are no longer cached.
 
 
-class KeyValueStore:
+class KeyValueStore(Store):
     """The table `key_value`. Writes require a transaction."""
 
     def __init__(self, db: Database) -> None:
-        self._db = db
+        super().__init__(db)
         self._stamp = db.get_change_stamp("key_value")
         self._values: dict[str, Any] = {}  # None caches an absent key.
         self._suffixes: dict[str, list[str]] = {}  # Cached by prefix.

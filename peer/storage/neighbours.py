@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from peer.storage.database import ChangeStamp, Database
+from peer.storage.database import ChangeStamp, Database, Store
 
 
 class Neighbour(NamedTuple):
@@ -84,14 +84,14 @@ _UPSERT_HISTORY = f"""
 """
 
 
-class NeighbourStore:
+class NeighbourStore(Store):
     """Neighbours and their liveness history, in the tables `neighbour` and `liveness_history`.
 
     Writes require a transaction.
     """
 
     def __init__(self, db: Database) -> None:
-        self._db = db
+        super().__init__(db)
         self._stamp: ChangeStamp | None = None
         self._rows: dict[str, Neighbour] = {}
         self._last_recorded: tuple[ChangeStamp | None, int] | None = None

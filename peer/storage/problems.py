@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Container
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 from soma_protocol import DAY_MS
 
 if TYPE_CHECKING:
@@ -125,11 +125,8 @@ _HEALTH_CHECK = "kind = 'health_check'"
 _ORDER = "ORDER BY since_ms, kind, author, subject"
 
 
-class ProblemStore:
+class ProblemStore(Store):
     """Open and resolved problems, in the table `problem`. Writes require a transaction."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def open(
         self,

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 
 
 class ApprovalRecord(NamedTuple):
@@ -59,15 +59,12 @@ _SELECT_APPROVALS = (
 )
 
 
-class ApprovalStore:
+class ApprovalStore(Store):
     """Approval requests, the stewards notified of them, and audit counts.
 
     Uses the tables `approval_request`, `approval_recipient` and `action_count`. Writes require a
     transaction.
     """
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def add(self, request: ApprovalRecord, cause: str | None) -> None:
         """Store a new approval request. `cause` identifies its trigger, to prevent duplicates."""

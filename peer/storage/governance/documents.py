@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from peer.storage.database import ChangeStamp, Database
+from peer.storage.database import ChangeStamp, Database, Store
 from soma_protocol.records import record
 
 if TYPE_CHECKING:
@@ -40,14 +40,14 @@ class StoredDocument:
     keys: str = ""
 
 
-class DocumentStore:
+class DocumentStore(Store):
     """Verified steward documents, and records of announced ones that are missing (withheld).
 
     Uses the tables `document` and `withheld_document`. Writes require a transaction.
     """
 
     def __init__(self, db: Database) -> None:
-        self._db = db
+        super().__init__(db)
         self._derived: dict[str, tuple[ChangeStamp, Any]] = {}
 
     def get_derived(self, name: str, compute: Callable[[], T]) -> T:

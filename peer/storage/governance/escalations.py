@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 
 
 class SentEscalation(NamedTuple):
@@ -47,14 +47,11 @@ class EscalationTopic(NamedTuple):
     row_id: int
 
 
-class EscalationStore:
+class EscalationStore(Store):
     """Problems reported to stewards (escalations), and the latest received report on each.
 
     Uses the tables `sent_escalation` and `received_escalation`. Writes require a transaction.
     """
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def list_sent(self) -> list[SentEscalation]:
         """Return the problems that were reported to stewards and not yet reported as resolved."""

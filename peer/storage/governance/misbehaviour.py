@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 from soma_protocol import DAY_MS
 
 
@@ -25,11 +25,8 @@ class MisbehaviourProof(NamedTuple):
     day: int
 
 
-class MisbehaviourStore:
+class MisbehaviourStore(Store):
     """Proofs of misbehaviour, in the table `misbehaviour`. Writes require a transaction."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def add(self, offender: str, kind: str, key: str, data: bytes, now_ms: int) -> None:
         """Store a proof, unless one of the same kind exists for this peer and key.

@@ -8,14 +8,12 @@ agreed.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
+from peer.storage.database import Store
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Certificate, Item, Proposal, Vote, item_hash
 from soma_protocol.voting import Choice, SignedBallot, Slot, get_choice, get_slot, verify_vote
-
-if TYPE_CHECKING:
-    from peer.storage.database import Database
 
 MAX_CERTIFICATE_BODIES = 3  # Per key; older certificates lose their body.
 
@@ -73,14 +71,11 @@ _SELECT_PROPOSALS = "SELECT hash, id, author, key, roster, version, value, reaso
 _MATCH_SLOT = "key = ? AND roster = ? AND roster_hash = ? AND version = ?"
 
 
-class VoteStore:
+class VoteStore(Store):
     """Proposals, ballots, and certificates (proofs that a quorum agreed on a value).
 
     Writes require a transaction.
     """
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     # Proposals.
 

@@ -16,9 +16,9 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import field
 from typing import NamedTuple
 
-from peer.storage.database import Database, make_placeholders, split_batches
-from peer.storage.knowledge import index as knowledge_index
+from peer.storage.database import Database, Store, make_placeholders, split_batches
 from peer.storage.knowledge import vectors
+from peer.storage.knowledge.index import remove_from_index
 from peer.storage.lasting_sql import LASTING_NODE_SQL
 from soma_protocol import canonical
 from soma_protocol.knowledge import EDGE_KINDS, EdgeKind, IncomingEdge, extract_edges
@@ -135,14 +135,11 @@ class KnowledgeEdge(NamedTuple):
     target: str
 
 
-class KnowledgeStore:
+class KnowledgeStore(Store):
     """The knowledge graph, in the tables `node`, `node_topic`, `edge` and `endorsement`.
 
     Writes require a transaction.
     """
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def add(self, item: Item, audience: str, topics: Iterable[str], day: int) -> None:
         """Add an item to the graph with its topics and edges. This is idempotent.
@@ -672,7 +669,7 @@ class KnowledgeStore:
         if node is None or node.author != author or not node.is_public:
             return False
         if node.kind in _OPINION_KINDS:
-            knowledge_index.remove_from_index(self._db, node.row_id, node.data)
+            remove_from_index(self._db, node.row_id, node.data)
             self._db.write(
                 "UPDATE node SET data = ? WHERE row_id = ?", strip(node.data), node.row_id
             )
@@ -722,7 +719,7 @@ class KnowledgeStore:
 
     def _delete_nodes(self, row_ids: Sequence[int]) -> None:
         for node in self.get_by_row_ids(row_ids).values():
-            knowledge_index.remove_from_index(self._db, node.row_id, node.data)
+            remove_from_index(self._db, node.row_id, node.data)
             vectors.delete_vector(self._db, node.row_id, node.id if node.is_public else None)
             _remove_support(self._db, node, self.get_outgoing_links(node.row_id))
         for table, column in (

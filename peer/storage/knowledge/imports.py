@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 
 
 class ImportOptions(NamedTuple):
@@ -57,11 +57,8 @@ class ImportedPart(NamedTuple):
     insight_id: str
 
 
-class ImportStore:
+class ImportStore(Store):
     """The tables `imported_path` and `imported_part`. Writes require a transaction."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def list_paths(self) -> list[ImportedPath]:
         """Return the imported paths, in alphabetical order."""

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from peer.storage.database import Database, Row
+from peer.storage.database import Database, Row, Store
 from peer.storage.tokenizer import STEMMING_TOKENIZER, extract_body_text
 from soma_protocol import canonical
 from soma_protocol.messages import Announcement, Answer, Insight, Question
@@ -167,11 +167,11 @@ class Corpus(NamedTuple):
     values: tuple[str, ...] = ()
 
 
-class KnowledgeIndex:
+class KnowledgeIndex(Store):
     """The full-text index of the knowledge graph, in the lazily created table `knowledge_fts`."""
 
     def __init__(self, db: Database) -> None:
-        self._db = db
+        super().__init__(db)
         # Each search needs its terms twice, so the last selection is cached.
         self._cached_terms: tuple[object, tuple[list[str], int]] = None, ([], 0)
 

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from peer.storage.database import Store
 from soma_protocol.mentoring import Mentorship, apply_message, apply_timeouts
 
 if TYPE_CHECKING:
-    from peer.storage.database import Database
     from soma_protocol.messages import Item
 
 
-class MentoringStore:
+class MentoringStore(Store):
     """Mentoring relations, in the table `mentoring`. Writes require a transaction."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def list_all(self) -> list[Mentorship]:
         """Return all relations as stored, without applying timeouts, sorted by peer and role."""

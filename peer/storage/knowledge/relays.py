@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
-from peer.storage.database import Database, make_placeholders, split_batches
+from peer.storage.database import Database, Store, make_placeholders, split_batches
 from peer.storage.problems import ProblemKind
 from soma_protocol.messages import Item, load_stored_item
 from soma_protocol.page import ALL
@@ -63,14 +63,11 @@ class ItemSource(NamedTuple):
     bridge: str | None
 
 
-class RelayStore:
+class RelayStore(Store):
     """Forwarded items and pending forwards, in the tables `forwarded_item` and `forward_queue`.
 
     Writes require a transaction.
     """
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def record_forwarded(
         self, ids: Iterable[str], key: str, relay_id: str, bridge: str, source: str, day: int

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 from soma_protocol import DAY_MS
 
 KEEP_MS = 30 * DAY_MS  # A conversation that is resumed later may be shown an insight again.
 
 
-class ShownInsightStore:
+class ShownInsightStore(Store):
     """The table `shown_insight`. Writes require a transaction."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def list_digests(self, conversation: str) -> set[str]:
         """Return the digests of the texts that a conversation has been shown."""

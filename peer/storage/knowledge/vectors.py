@@ -17,7 +17,7 @@ from collections import defaultdict
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Database, Store
 from peer.storage.knowledge.index import SEARCHABLE_KINDS
 from soma_protocol import canonical
 
@@ -50,11 +50,8 @@ class NodeVector(NamedTuple):
     is_copy: bool = False  # Whether it came from the shared index.
 
 
-class VectorStore:
+class VectorStore(Store):
     """Node embeddings, in the lazily created tables `vector`, `vector_code` and `vector_range`."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def list_unembedded(self, max_nodes: int) -> tuple[list[tuple[int, bytes]], RowRange | None]:
         """Return the next batch of nodes that need an embedding, newest first.

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 
 if TYPE_CHECKING:
     from soma_protocol.messages import Item
@@ -38,14 +38,11 @@ _FROM_OPEN_ATTACHMENTS = (
 )
 
 
-class AttachmentStore:
+class AttachmentStore(Store):
     """Attachment metadata, and the plaintext of the messages that the local peer encrypted.
 
     Uses the tables `attachment` and `sent_plaintext`. Writes require a transaction.
     """
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def add(self, items: Iterable[Item], *, is_local: bool) -> None:
         """Record the attachments of newly stored items. `is_local` marks outgoing items."""

@@ -12,7 +12,7 @@ import hashlib
 from collections.abc import Iterable
 
 from peer.storage import state_keys
-from peer.storage.database import Database
+from peer.storage.database import Store
 from soma_protocol import canonical
 from soma_protocol.messages import id_of_hash
 from soma_protocol.page import ALL, erase_items
@@ -23,14 +23,11 @@ _SET_FLAG = "INSERT OR REPLACE INTO key_value (name, value) VALUES (?, 1)"
 _CONTENT_FIELDS = ("attachments", "body", "salt")
 
 
-class ErasureStore:
+class ErasureStore(Store):
     """The hashes of erased items, and the removal of their content.
 
     Uses the table `erased_item`. Writes require a transaction unless stated otherwise.
     """
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def get_erased_hashes(self, author: str) -> frozenset[str]:
         """Return the hashes of the items that an author has erased."""
@@ -128,7 +125,7 @@ class ErasureStore:
         """Remove a published item's content from every table. An opinion keeps its effect."""
         from peer.storage.knowledge import relays
         from peer.storage.knowledge.graph import KnowledgeStore
-        from peer.storage.mail import index as mail_index
+        from peer.storage.mail.index import remove_from_index
 
         was_known = KnowledgeStore(self._db).erase(author, item_id, strip_content)
         row = self._db.read_one(
@@ -156,7 +153,7 @@ class ErasureStore:
             "UPDATE task SET text = '', result = NULL, result_metadata = '{}' WHERE cause = ?",
             item_id,
         )
-        mail_index.remove_from_index(self._db, row_id)
+        remove_from_index(self._db, row_id)
 
     def _delete_private_records(self, item_id: str) -> None:
         from peer.storage.tasks.private_records import PrivateRecordStore

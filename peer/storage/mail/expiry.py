@@ -7,21 +7,18 @@ the removal of pages by `peer.tick.retention`.
 
 from __future__ import annotations
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 from peer.storage.mail.retention import COUNT_NON_RELAY_SQL, AgeCutoff, PageRef
 
 _OPEN_PAGE = "due_ms IS NOT NULL AND acknowledged_at IS NULL"
 _UNDELIVERED_ITEM = "due_ms IS NOT NULL AND state IN ('waiting', 'paged')"
 
 
-class ExpiryStore:
+class ExpiryStore(Store):
     """The delivery deadlines of outgoing items and pages.
 
     Uses the `due_ms` columns of `item` and `outgoing_page`. Writes require a transaction.
     """
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def set_page_deadline(self, page_id: int, row_ids: list[int], due_ms: int) -> None:
         """Set a page's deadline, and give it to those of its items that have none.

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.storage.database import Database
+from peer.storage.database import Database, Store
 from peer.storage.tokenizer import extract_body_text
 from soma_protocol import canonical
 from soma_protocol.knowledge import separate_cjk
@@ -18,11 +18,8 @@ _BATCH = 1_000  # Items per transaction, so that other processes can write in be
 _INDEX_EXISTS = "SELECT 1 FROM sqlite_master WHERE name = 'indexed_item'"
 
 
-class MailIndex:
+class MailIndex(Store):
     """The full-text index of messages, in the lazily created `mail_fts` and `indexed_item`."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def search(
         self, words: list[str], *, author: str | None, since_ms: int, max_hits: int

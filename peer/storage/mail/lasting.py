@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 from peer.storage.lasting_sql import LASTING_NODE_SQL, build_withdrawn_sql
 from peer.storage.mail.retention import RetentionStore
 
@@ -45,11 +45,8 @@ class LastingItem(NamedTuple):
     page_id: int | None
 
 
-class LastingStore:
+class LastingStore(Store):
     """The local peer's lasting items. Writes require a transaction."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def list_published(self, now_ms: int, linked_clusters: Collection[str]) -> list[LastingItem]:
         """Return the local peer's lasting items by rank, and newest first within a rank.

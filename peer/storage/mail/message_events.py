@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 
 ROUTED = "routed"
 WITHHELD = "withheld"
@@ -38,11 +38,8 @@ class MessageEvent(NamedTuple):
     reason: str = ""
 
 
-class MessageEventStore:
+class MessageEventStore(Store):
     """The session events of received and sent messages. Writes require a transaction."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def add(self, item_id: str, event: str, session_id: int, now_ms: int, reason: str = "") -> None:
         """Record an event of a received message. An id that names no such message is ignored.

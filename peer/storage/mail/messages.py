@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 from peer.storage.mail.message_events import MessageEventStore
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
@@ -119,11 +119,8 @@ def _build_inbox_condition(include_read: bool, row_ids: list[int] | None) -> str
     return f"{condition} AND item.row_id IN ({', '.join(f'{row_id:d}' for row_id in row_ids)})"
 
 
-class MessageStore:
+class MessageStore(Store):
     """Read access to sent and received items. The only write is marking them as read."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def list_inbox(
         self, *, include_read: bool, limit: int = -1, row_ids: list[int] | None = None

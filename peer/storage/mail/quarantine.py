@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Database, Store
 from soma_protocol import limits
 from soma_protocol.errors import OversizedError, RuleError, ShareError, SpecialFileError
 
@@ -73,7 +73,7 @@ def to_rule_violation(error: ShareError) -> RuleError | None:
     return RuleError("LAYOUT-9", error.reason) if isinstance(error, SpecialFileError) else None
 
 
-class QuarantineStore:
+class QuarantineStore(Store):
     """Quarantined files, and files that may be incomplete and await a second read.
 
     Uses the tables `quarantine` and `incomplete_file`. Writes require a transaction.
@@ -83,7 +83,7 @@ class QuarantineStore:
     """
 
     def __init__(self, db: Database) -> None:
-        self._db = db
+        super().__init__(db)
         self.needs_trim = False
         self._added = 0
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 from peer.storage.mail.sent import WITHDRAWN
 from soma_protocol import DAY_MS, canonical, wire
 
@@ -21,14 +21,11 @@ RESEND_DAYS = 15
 _RESEND_MS = RESEND_DAYS * DAY_MS
 
 
-class ReceiptStore:
+class ReceiptStore(Store):
     """Received receipts, and the acknowledgement state of outgoing pages.
 
     Uses the tables `incoming_receipt` and `outgoing_page`. Writes require a transaction.
     """
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def save(self, receipt: Receipt, now_ms: int) -> bool:
         """Store a receipt, or return False if its epoch already has one that is at least as new.

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from peer.storage.database import NEXT_ITEM_ID_SQL, Database
+from peer.storage.database import NEXT_ITEM_ID_SQL, Store
 from peer.storage.mail.messages import INTERNAL
 from soma_protocol.records import record
 
@@ -95,15 +95,12 @@ _STREAM_COLUMNS = (
 )
 
 
-class ReceivedStore:
+class ReceivedStore(Store):
     """Received pages and items, their numbered sequences (streams), and the receipts owed.
 
     Uses the tables `incoming_stream`, `incoming_page`, `item`, `damaged_page` and
     `outgoing_receipt`. Writes require a transaction.
     """
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def get_stream(self, stream: Stream) -> IncomingStream | None:
         """Return how far an author's sequence of pages (stream) was received, or None."""

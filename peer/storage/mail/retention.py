@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.storage.database import NEXT_ITEM_ID_SQL, NEXT_PAGE_ID_SQL, Database
+from peer.storage.database import NEXT_ITEM_ID_SQL, NEXT_PAGE_ID_SQL, Store
 from peer.storage.lasting_sql import LASTING_ITEM_SQL
 from peer.storage.mail.erasures import strip_content
 from peer.storage.mail.messages import IN_INBOX_SQL
@@ -41,14 +41,11 @@ MAX_EPOCHS_PER_PEER = 8
 MAX_DAMAGED_PER_AUTHOR = 1_000
 
 
-class RetentionStore:
+class RetentionStore(Store):
     """Expiry and pruning for the tables that would otherwise grow forever.
 
     Writes require a transaction.
     """
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def record_day(self, day: int, days_kept: int) -> None:
         """Record the current row ids as the cutoff for `day`, keeping `days_kept` older cutoffs."""
@@ -320,7 +317,7 @@ class RetentionStore:
             Whether there was such an item.
         """
         from peer.storage.knowledge import graph
-        from peer.storage.mail import index as mail_index
+        from peer.storage.mail.index import remove_from_index
 
         row = self._db.read_one(
             "SELECT row_id, data FROM item WHERE id = ? AND is_local = 1"
@@ -338,7 +335,7 @@ class RetentionStore:
             row_id,
         )
         self._db.write("DELETE FROM sent_plaintext WHERE item = ?", item_id)
-        mail_index.remove_from_index(self._db, row_id)
+        remove_from_index(self._db, row_id)
         graph.remove_node(self._db, item_id)
         return True
 

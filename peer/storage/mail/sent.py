@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from peer.storage.database import NEXT_ITEM_ID_SQL, NEXT_PAGE_ID_SQL, ChangeStamp, Database
+from peer.storage.database import NEXT_ITEM_ID_SQL, NEXT_PAGE_ID_SQL, ChangeStamp, Database, Store
 
 if TYPE_CHECKING:
     from soma_protocol.messages import Item
@@ -72,14 +72,14 @@ _SELECT_PAGES = (
 )
 
 
-class SentStore:
+class SentStore(Store):
     """Outgoing items and pages, and the state of the page sequence (stream) to each audience.
 
     Writes require a transaction.
     """
 
     def __init__(self, db: Database) -> None:
-        self._db = db
+        super().__init__(db)
         self._cached_stream: tuple[ChangeStamp, OutgoingStream] | None = None
 
     def add(
@@ -458,11 +458,11 @@ class SentStore:
         return count
 
 
-class UnsentMonitor:
+class UnsentMonitor(Store):
     """A cheap check for outgoing work that other processes left in the home."""
 
     def __init__(self, db: Database) -> None:
-        self._db = db
+        super().__init__(db)
         self._version: int | None = None
 
     def has_external_write(self) -> bool:

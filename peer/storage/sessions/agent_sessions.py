@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 from peer.storage.mail.message_events import ROUTED, MessageEventStore
 from peer.storage.mail.messages import IN_INBOX_SQL
 
@@ -60,11 +60,6 @@ class AgentSession(NamedTuple):
     waker: str
     waker_problem: str
     wake_depth: int
-
-    @property
-    def repository_id(self) -> str:
-        """Identifies the repository on any machine: its first commit, or else its name."""
-        return self.root_commit or self.repository
 
 
 class RoutedMessage(NamedTuple):
@@ -150,11 +145,8 @@ _SELECT_SESSIONS = f"SELECT id, {', '.join(AgentSession._fields[1:])} FROM agent
 _UNREAD = f"{IN_INBOX_SQL} AND item.read_at IS NULL"
 
 
-class AgentSessionStore:
+class AgentSessionStore(Store):
     """Sessions and the routing of their messages and tasks. Writes require a transaction."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def add(self, columns: Mapping[str, object]) -> int:
         """Store a session with the given fields of `AgentSession`, and return its id."""

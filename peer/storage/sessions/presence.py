@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 
 
 class RemoteSession(NamedTuple):
@@ -48,11 +48,8 @@ class FileEdit(NamedTuple):
 _EDIT_COLUMNS = ", ".join(FileEdit._fields)
 
 
-class PresenceStore:
+class PresenceStore(Store):
     """Remote sessions, local and remote edits, and warnings. Writes require a transaction."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def list_remote_peers(self) -> set[str]:
         """Return the names of the neighbours whose latest heartbeat lists a session."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Literal, NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Database, Store
 from peer.storage.mail.message_events import (
     CONTINUED,
     WAKE_FAILED,
@@ -72,11 +72,11 @@ _SELECT_DECISIONS = (
 )
 
 
-class WakeStore:
+class WakeStore(Store):
     """Wake-ups and their causes. Writes require a transaction."""
 
     def __init__(self, db: Database) -> None:
-        self._db = db
+        super().__init__(db)
         self._events = MessageEventStore(db)
 
     def add(
