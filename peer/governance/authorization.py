@@ -37,6 +37,7 @@ from soma_protocol.governance.documents import (
     scope_contains,
 )
 from soma_protocol.governance.effective import (
+    DocumentSummary,
     EffectiveDocuments,
     Policy,
     build_policy,
@@ -45,7 +46,6 @@ from soma_protocol.governance.effective import (
     is_authorized,
     is_void,
 )
-from soma_protocol.governance.effective import StoredDocument as DocumentSummary
 from soma_protocol.governance.trust import (
     BODY_TYPES,
     SIGNING_RULES,
@@ -199,7 +199,7 @@ def skip_void_file(home: Home, path: str, digest: str) -> bool:
 
 
 def get_effective_document(
-    home: Home, network: str, type_: str, scope: str, now_ms: int = 0
+    home: Home, network: str, type_: str, scope: str
 ) -> StoredDocument | None:
     """Return the steward document of a type that currently applies to a scope, or None.
 
@@ -208,22 +208,20 @@ def get_effective_document(
         network: The network id.
         type_: The document type, such as `CHARTER`.
         scope: The document's exact scope, such as `*` or a cluster name.
-        now_ms: The wall-clock time, if known.
     """
-    digest = load_effective_documents(home, network, now_ms).newest.get((type_, scope))
+    digest = load_effective_documents(home, network).newest.get((type_, scope))
     return None if digest is None else home.documents.get(digest)
 
 
-def load_effective_roster(home: Home, network: str, cluster: str, now_ms: int = 0) -> Roster | None:
+def load_effective_roster(home: Home, network: str, cluster: str) -> Roster | None:
     """Return a cluster's current roster with revoked keys marked as compromised, or None.
 
     Args:
         home: The home that stores the documents.
         network: The network id.
         cluster: The cluster's name.
-        now_ms: The wall-clock time, if known.
     """
-    trust = load_effective_documents(home, network, now_ms).trust
+    trust = load_effective_documents(home, network).trust
     return home.documents.get_derived(
         f"roster:{cluster}", lambda: _load_roster(home, trust, cluster)
     )

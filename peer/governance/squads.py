@@ -1,4 +1,4 @@
-"""Look up squads in the effective roster."""
+"""Look up squads in the effective roster. Ticks import this module."""
 
 from __future__ import annotations
 
@@ -44,3 +44,13 @@ def list_squad_members(peer: LocalPeer, squad: str) -> list[str]:
     roster = get_authorization(peer).roster
     members = roster.members if roster else ()
     return [member.name for member in members if member.active and squad in member.squads]
+
+
+def find_squad_coordinator(peer: LocalPeer, squad: str) -> str:
+    """Return the full address of a squad's coordinator, or "" if it has none (SQUAD-1).
+
+    The address is the local peer's own if it is the coordinator.
+    """
+    roster = get_authorization(peer).roster
+    name = None if roster is None else roster.get_squad_coordinator(squad)
+    return "" if name is None else peer.full_address(name)

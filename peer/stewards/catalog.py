@@ -31,8 +31,8 @@ from soma_protocol.governance.documents import (
 )
 from soma_protocol.governance.effective import (
     TRUST_DOCUMENT_TYPES,
+    DocumentSummary,
     EffectiveDocuments,
-    StoredDocument,
     compute_effective_documents,
 )
 from soma_protocol.governance.trust import (
@@ -104,7 +104,7 @@ class DocumentCatalog:
         """Return the signing permissions that verify the whole history, including void parts."""
         return list_former_trusts(self.documents, self.effective, self.files)
 
-    def list_confirmed(self) -> list[StoredDocument]:
+    def list_confirmed(self) -> list[DocumentSummary]:
         """Return the summaries of all documents except the unconfirmed halts."""
         summaries = self.documents.list_summaries()
         return [entry for entry in summaries if entry.digest not in self.unconfirmed_halts]

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError, ShareError, ShareUnavailableError
 from soma_protocol.governance.documents import ORDER, ROSTER
-from soma_protocol.governance.effective import TRUST_DOCUMENT_TYPES, StoredDocument
+from soma_protocol.governance.effective import TRUST_DOCUMENT_TYPES, DocumentSummary
 from soma_protocol.governance.trust import BODY_TYPES, STOP_ACTIONS, Trust
 from soma_protocol.governance.verify import StewardDocument, verify_document
 
@@ -152,7 +152,7 @@ def _read_unverified_metadata(data: bytes, key: bytes) -> CachedFile | None:
 class DocumentEntry(NamedTuple):
     """A verified document's summary, its file, and the signing permissions used to verify it."""
 
-    summary: StoredDocument
+    summary: DocumentSummary
     file: CachedFile
     trust: Trust
 
@@ -181,7 +181,7 @@ class VerifiedDocuments(Mapping[str, StewardDocument]):
             self._parsed[digest] = document
             self._size += len(document.data)
         slot = document.type, document.scope, document.number
-        summary = StoredDocument(*slot, digest, document.keys, lambda: self[digest].body)
+        summary = DocumentSummary(*slot, digest, document.keys, lambda: self[digest].body)
         self._entries[digest] = DocumentEntry(summary, file, trust)
 
     def __getitem__(self, digest: str) -> StewardDocument:
@@ -229,6 +229,6 @@ class VerifiedDocuments(Mapping[str, StewardDocument]):
         """Iterate over the documents of the given types, parsing one at a time."""
         return (self[summary.digest] for summary in self.list_summaries() if summary.type in types)
 
-    def list_summaries(self) -> list[StoredDocument]:
+    def list_summaries(self) -> list[DocumentSummary]:
         """Return the summaries of all documents, in the order in which they were added."""
         return [entry.summary for entry in self._entries.values()]

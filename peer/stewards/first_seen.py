@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from peer.storage.paths import DOCUMENTS_FOLDER, open_private
 from soma_protocol.governance.documents import DELEGATION
-from soma_protocol.governance.effective import StoredDocument
+from soma_protocol.governance.effective import DocumentSummary
 from soma_protocol.governance.verify import StewardDocument
 from soma_registry import layout
 
@@ -72,7 +72,7 @@ class FirstSeenLog:
 
     def record(
         self,
-        documents: Iterable[StoredDocument | StewardDocument],
+        documents: Iterable[DocumentSummary | StewardDocument],
         now_ms: int,
         *,
         signed_here: bool = False,
@@ -117,7 +117,7 @@ class FirstSeenLog:
                 file.write(text.encode())
         return list(added)
 
-    def _get_archive_time_ms(self, document: StoredDocument | StewardDocument) -> int | None:
+    def _get_archive_time_ms(self, document: DocumentSummary | StewardDocument) -> int | None:
         """Return when a document that predates its record was archived, or None if it was not."""
         if self._folder is None:
             return None

@@ -35,7 +35,7 @@ from soma_protocol.errors import (
 )
 from soma_protocol.governance.documents import CHARTER, DELEGATION, ROSTER, Charter, Roster
 from soma_protocol.governance.effective import (
-    StoredDocument,
+    DocumentSummary,
     find_voting_dependencies,
     is_authorized,
     is_void,
@@ -106,7 +106,7 @@ def compact_rosters(
             archive.discard(path)
 
 
-def _get_path(roster: StoredDocument) -> str:
+def _get_path(roster: DocumentSummary) -> str:
     return layout.document_path(ROSTER, roster.number, roster.digest)
 
 
@@ -133,7 +133,7 @@ def iter_former_versions(catalog: DocumentCatalog, share: Share) -> Iterator[Ste
 
 def _select_superseded(
     catalog: DocumentCatalog, rosters: VerifiedDocuments
-) -> Iterator[StoredDocument]:
+) -> Iterator[DocumentSummary]:
     """Yield the rosters that are neither recent nor needed by any peer."""
     voting = _find_voting_rosters(_list_voting_charters(catalog))
     summaries = sorted(
@@ -173,7 +173,7 @@ def _select_superseded(
                 yield roster
 
 
-def _find_move_versions(history: Iterable[StoredDocument]) -> set[int]:
+def _find_move_versions(history: Iterable[DocumentSummary]) -> set[int]:
     """Return the versions on both sides of the latest move, given the rosters newest first."""
     later: Roster | None = None
     for summary in history:

@@ -28,8 +28,8 @@ from soma_protocol.governance.documents import (
     Root,
 )
 from soma_protocol.governance.effective import (
+    DocumentSummary,
     EffectiveDocuments,
-    StoredDocument,
     compute_effective_documents,
     find_voting_dependencies,
     is_authorized,
@@ -68,7 +68,7 @@ def is_restrictive(body: StewardBody) -> bool:
 
 
 def compute_state(
-    network: str, documents: Iterable[StoredDocument], now_ms: int
+    network: str, documents: Iterable[DocumentSummary], now_ms: int
 ) -> EffectiveDocuments:
     """Compute which documents are in effect.
 
@@ -83,8 +83,8 @@ def compute_state(
 
 
 def list_live_documents(
-    documents: Sequence[StoredDocument], effective: EffectiveDocuments, now_ms: int
-) -> list[StoredDocument]:
+    documents: Sequence[DocumentSummary], effective: EffectiveDocuments, now_ms: int
+) -> list[DocumentSummary]:
     """Return the documents other than roots that a newcomer needs in order to reach a state.
 
     Args:
@@ -95,7 +95,7 @@ def list_live_documents(
     trust = effective.trust
     current = {*effective.newest.values(), *find_voting_dependencies(documents, effective)}
 
-    def is_live(document: StoredDocument) -> bool:
+    def is_live(document: DocumentSummary) -> bool:
         if document.number:
             return (
                 document.type != ROOT
@@ -188,11 +188,11 @@ def keep_effective_documents(
         [] if change is None else [replace(change, generation=root.generation)]
     )
 
-    def build_root(kept: list[StoredDocument]) -> Root:
+    def build_root(kept: list[DocumentSummary]) -> Root:
         signers = {entry.digest: entry.keys for entry in kept}
         return replace(root, keep=build_keep_list(signers | _select_inherited(catalog, kept)))
 
-    def list_invalidated(kept: list[StoredDocument]) -> list[StoredDocument]:
+    def list_invalidated(kept: list[DocumentSummary]) -> list[DocumentSummary]:
         after = _predict_trust(catalog, [build_root(kept), *drafts], now_ms)
         return [document for document in live if not _is_accepted(document, after)]
 
@@ -203,7 +203,7 @@ def keep_effective_documents(
 
 
 def _select_inherited(
-    catalog: DocumentCatalog, kept: list[StoredDocument]
+    catalog: DocumentCatalog, kept: list[DocumentSummary]
 ) -> dict[str, frozenset[str]]:
     """Return the signers, by digest, of the current root's entries that may be needed again.
 
@@ -224,9 +224,9 @@ def _predict_trust(catalog: DocumentCatalog, drafts: Iterable[StewardBody], now_
     """Return the signing authority once the root's stewards have signed some drafts."""
     keys = frozenset(steward.key for steward in catalog.trust.root.stewards)
 
-    def summarize(body: StewardBody) -> StoredDocument:
+    def summarize(body: StewardBody) -> DocumentSummary:
         version = getattr(body, "version", 0)
-        return StoredDocument(
+        return DocumentSummary(
             body.type, get_document_scope(body), version, body.type, keys, lambda: body
         )
 
@@ -234,7 +234,7 @@ def _predict_trust(catalog: DocumentCatalog, drafts: Iterable[StewardBody], now_
     return compute_state(catalog.trust.network, documents, now_ms).trust
 
 
-def _is_accepted(document: StoredDocument, trust: Trust) -> bool:
+def _is_accepted(document: DocumentSummary, trust: Trust) -> bool:
     """Return whether a peer that sees a document for the first time would accept it."""
     return document.digest in trust.kept or (
         is_authorized(document, trust)
@@ -243,11 +243,11 @@ def _is_accepted(document: StoredDocument, trust: Trust) -> bool:
 
 
 def _limit_floods(
-    catalog: DocumentCatalog, documents: list[StoredDocument]
-) -> list[StoredDocument]:
+    catalog: DocumentCatalog, documents: list[DocumentSummary]
+) -> list[DocumentSummary]:
     """Reduce halts to the longest per scope, and a delegate's decisions to the quota (AUTH-26)."""
     quota = StewardQuota(catalog.trust)
-    chosen: dict[object, StoredDocument] = {}
+    chosen: dict[object, DocumentSummary] = {}
     for document in sorted(documents, key=_rank_for_keeping):
         body = document.load_body()
         if isinstance(body, Order) and document.digest not in catalog.trust.kept:
@@ -261,7 +261,7 @@ def _limit_floods(
     return list(chosen.values())
 
 
-def _rank_for_keeping(document: StoredDocument) -> tuple[bool, float, int, str]:
+def _rank_for_keeping(document: DocumentSummary) -> tuple[bool, float, int, str]:
     """Sort restrictions before grants, longer halts before shorter ones, and newer before older."""
     body = document.load_body()
     duration_ms = (

@@ -46,8 +46,8 @@ from soma_protocol.governance.documents import (
     Roster,
 )
 from soma_protocol.governance.effective import (
+    DocumentSummary,
     EffectiveDocuments,
-    StoredDocument,
     find_voting_dependencies,
     is_authorized,
 )
@@ -146,8 +146,8 @@ class ResetPlan:
                 )
         self.cut_ms = since_ms
         evidence.recover_rosters(self.cut_ms)
-        self._earlier: list[StoredDocument] = []
-        self._later: list[StoredDocument] = []
+        self._earlier: list[DocumentSummary] = []
+        self._later: list[DocumentSummary] = []
         for digest, document in evidence.documents.items():
             is_earlier = evidence.first_seen_ms[digest] < since_ms or evidence.is_reviewed(digest)
             (self._earlier if is_earlier else self._later).append(document)
@@ -175,7 +175,7 @@ class ResetPlan:
         """Return the clusters whose own shared folder may hold documents unknown to this home."""
         return sorted(self._rosters.keys() - self.evidence.clusters)
 
-    def select_documents(self, kept: Collection[str]) -> list[StoredDocument]:
+    def select_documents(self, kept: Collection[str]) -> list[DocumentSummary]:
         """Return the existing documents that survive, given the ids of the kept changes."""
         chosen = [entry for entry in self._candidates if entry.digest[:_ID_CHARS] in kept]
         newest = {
@@ -271,7 +271,7 @@ class ResetPlan:
         )
         return build_next_root(current, trust.digest, trust.network, change, self._now_ms)
 
-    def _compute_state(self, documents: list[StoredDocument]) -> EffectiveDocuments:
+    def _compute_state(self, documents: list[DocumentSummary]) -> EffectiveDocuments:
         return compute_state(self._signing.identity.network, documents, self._now_ms)
 
     def _load_roster(self, digest: str) -> Roster:
@@ -301,7 +301,7 @@ class ResetPlan:
                 settled = replay_key_handovers(settled, self._load_roster(previous.digest), roster)
         return RosterChanges(settled, latest, map(self._load_roster, honest))
 
-    def _list_candidates(self) -> list[StoredDocument]:
+    def _list_candidates(self) -> list[DocumentSummary]:
         """Return the documents other than roots and rosters that need a decision, oldest first."""
         orphans = [
             self.evidence.documents[self._before.newest[slot]]
@@ -335,7 +335,7 @@ class ResetPlan:
                     wanted.update(lifts)
         return collect_labels(wanted, self.evidence.catalog.documents.values())
 
-    def _describe_change(self, document: StoredDocument) -> Change:
+    def _describe_change(self, document: DocumentSummary) -> Change:
         body = document.load_body()
         if document.number:
             # A version replaces the whole document, so it is compared with the one at the cut.
@@ -417,7 +417,7 @@ class ResetPlan:
         return restored
 
 
-def _is_resume(document: StoredDocument) -> bool:
+def _is_resume(document: DocumentSummary) -> bool:
     return (
         not document.number
         and isinstance(body := document.load_body(), Order)
@@ -425,7 +425,7 @@ def _is_resume(document: StoredDocument) -> bool:
     )
 
 
-def _is_withdrawal(document: StoredDocument) -> bool:
+def _is_withdrawal(document: DocumentSummary) -> bool:
     return isinstance(body := document.load_body(), Delegation) and not body.roles
 
 

@@ -20,8 +20,8 @@ from peer.stewards.signing import SigningSession
 from peer.storage import Home
 from soma_protocol.errors import ShareError, UsageError
 from soma_protocol.governance.documents import ROOT, ROSTER, Root
-from soma_protocol.governance.effective import StoredDocument, is_void
-from soma_protocol.governance.remote_roster import to_stored_document
+from soma_protocol.governance.effective import DocumentSummary, is_void
+from soma_protocol.governance.remote_roster import to_document_summary
 from soma_protocol.governance.verify import StewardDocument
 
 
@@ -37,7 +37,7 @@ class ResetEvidence:
 
     def __init__(self, signing: SigningSession) -> None:
         self.catalog = signing.load_catalog()
-        self.documents: dict[str, StoredDocument] = {}
+        self.documents: dict[str, DocumentSummary] = {}
         self.clusters = {signing.identity.cluster} if signing.has_read_share else set()
         self._signing = signing
         self._sightings = signing.first_seen.read_all()
@@ -124,7 +124,7 @@ class ResetEvidence:
 
         def lacks_predecessor(digest: str) -> bool:
             entry = earlier[digest]
-            if isinstance(entry, StoredDocument):
+            if isinstance(entry, DocumentSummary):
                 return getattr(entry.load_body(), "prev", None) not in earlier
             previous = (entry.type, entry.scope, entry.number - 1)
             return entry.at_ms >= start_ms and previous not in versions
@@ -205,10 +205,10 @@ class ResetEvidence:
 
     def _add_document(self, document: StewardDocument | None) -> None:
         if document is not None:
-            summary = to_stored_document(document)
+            summary = to_document_summary(document)
             self._add(summary, lambda: document.data, self.first_seen_ms[document.digest])
 
-    def _add(self, document: StoredDocument, read: Callable[[], bytes], seen_ms: int) -> None:
+    def _add(self, document: DocumentSummary, read: Callable[[], bytes], seen_ms: int) -> None:
         digest = document.digest
         self.first_seen_ms[digest] = min(seen_ms, self.first_seen_ms.get(digest, seen_ms))
         is_rival_root = document.type == ROOT and digest not in self.catalog.effective.roots

@@ -16,7 +16,7 @@ from peer.agents.selection.usage_windows import list_windows, release_reserves
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_timestamp
 from peer.governance.authorization import get_authorization
-from peer.governance.coordinators import find_squad_coordinator
+from peer.governance.squads import find_squad_coordinator
 from peer.sandbox.probe import find_sandbox_problem
 from peer.storage import state_keys
 from peer.storage.tasks.options import TaskOptions

@@ -35,7 +35,7 @@ from soma_protocol.governance.documents import (
     Roster,
     Steward,
 )
-from soma_protocol.governance.effective import StoredDocument, compute_effective_documents
+from soma_protocol.governance.effective import DocumentSummary, compute_effective_documents
 from soma_protocol.governance.trust import (
     ROLES,
     SIGNING_RULES,
@@ -370,6 +370,6 @@ def test_which_steward_documents_take_effect_does_not_depend_on_their_arrival_or
     }
 
 
-def _make_stored(body: StewardBody, digest: str, keys: frozenset[str]) -> StoredDocument:
+def _make_stored(body: StewardBody, digest: str, keys: frozenset[str]) -> DocumentSummary:
     number = getattr(body, "version", 0)
-    return StoredDocument(body.type, get_document_scope(body), number, digest, keys, lambda: body)
+    return DocumentSummary(body.type, get_document_scope(body), number, digest, keys, lambda: body)

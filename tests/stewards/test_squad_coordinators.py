@@ -11,7 +11,7 @@ import pytest
 from peer import Peer
 from peer.agents.base.accounts import get_search_path
 from peer.agents.selection.ranking import list_offered_engines
-from peer.governance.coordinators import find_squad_coordinator
+from peer.governance.squads import find_squad_coordinator
 from peer.platform.programs import find_program
 from soma_protocol.governance.documents import Member, MemberKey, Roster
 from tests.support.peer_cli import PeerCli, make_network

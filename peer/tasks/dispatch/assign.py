@@ -19,9 +19,8 @@ from peer.core.labels import DIMENSIONS, accepts_labels, select_dimension
 from peer.core.local_peer import LocalPeer
 from peer.core.validation import validate_topics
 from peer.governance.authorization import get_authorization
-from peer.governance.coordinators import find_squad_coordinator
 from peer.governance.policy import evaluate_policy
-from peer.governance.squads import list_squad_members
+from peer.governance.squads import find_squad_coordinator, list_squad_members
 from peer.health.liveness import evaluate_liveness
 from peer.mail.recipients import resolve_recipient
 from peer.storage.neighbours import Neighbour

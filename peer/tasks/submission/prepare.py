@@ -22,10 +22,9 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.core.validation import check_utf8
 from peer.git.user_repository import UserRepository
-from peer.governance.coordinators import find_squad_coordinator
 from peer.governance.home_peers import open_home_peer
 from peer.governance.refresh import read_local_documents
-from peer.governance.squads import list_squad_members
+from peer.governance.squads import find_squad_coordinator, list_squad_members
 from peer.sessions.repository import find_repository
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task

@@ -68,7 +68,7 @@ _RULE_KINDS = {
 
 
 @record
-class StoredDocument:
+class DocumentSummary:
     """The metadata of a previously verified steward document, with a lazily loaded body.
 
     Attributes:
@@ -109,7 +109,7 @@ class EffectiveDocuments:
 
 
 def compute_effective_documents(
-    network: str, stored: Sequence[StoredDocument], now_ms: int
+    network: str, stored: Sequence[DocumentSummary], now_ms: int
 ) -> EffectiveDocuments | None:
     """Determine which steward documents are in effect, or return None without the first root.
 
@@ -118,7 +118,7 @@ def compute_effective_documents(
         stored: All documents that have been verified.
         now_ms: The later of the wall clock and the last time that the home recorded.
     """
-    by_type: dict[str, list[StoredDocument]] = {}
+    by_type: dict[str, list[DocumentSummary]] = {}
     for document in stored:
         by_type.setdefault(document.type, []).append(document)
     roots = _build_root_chain(network, by_type.pop(ROOT, []))
@@ -171,7 +171,9 @@ def compute_effective_documents(
 
 
 def _classify_revocations(
-    revocations: list[StoredDocument], root_trusts: list[Trust], delegations: list[SignedDelegation]
+    revocations: list[DocumentSummary],
+    root_trusts: list[Trust],
+    delegations: list[SignedDelegation],
 ) -> tuple[list[Revocation], list[Revocation]]:
     """Split the valid revocations into those by root stewards and those by delegates.
 
@@ -204,11 +206,11 @@ def _classify_revocations(
     )
 
 
-def _may_revoke(document: StoredDocument, trust: Trust) -> bool:
+def _may_revoke(document: DocumentSummary, trust: Trust) -> bool:
     return trust.find_grant("revocation", document.scope, document.keys) is not None
 
 
-def _build_root_chain(network: str, roots: Iterable[StoredDocument]) -> list[StoredDocument]:
+def _build_root_chain(network: str, roots: Iterable[DocumentSummary]) -> list[DocumentSummary]:
     """Order the roots from version 1 by following their `prev` digests.
 
     A home stores only the first successor that it saw for each root, so a thief with the keys of a
@@ -231,7 +233,7 @@ def _build_root_chain(network: str, roots: Iterable[StoredDocument]) -> list[Sto
 
 
 def _select_newest(
-    documents: list[StoredDocument], trust: Trust
+    documents: list[DocumentSummary], trust: Trust
 ) -> tuple[dict[tuple[str, str], str], frozenset[tuple[str, str]]]:
     """For each type and scope, pick the authorized document with the highest version.
 
@@ -239,7 +241,7 @@ def _select_newest(
     """
     newest: dict[tuple[str, str], str] = {}
     unauthorized: set[tuple[str, str]] = set()
-    by_type_and_scope: dict[tuple[str, str], list[StoredDocument]] = {}
+    by_type_and_scope: dict[tuple[str, str], list[DocumentSummary]] = {}
     for document in sorted(documents, key=lambda document: (-document.number, document.digest)):
         by_type_and_scope.setdefault((document.type, document.scope), []).append(document)
     for type_and_scope, ranked in by_type_and_scope.items():
@@ -253,20 +255,20 @@ def _select_newest(
     return newest, frozenset(unauthorized)
 
 
-def is_void(document: StoredDocument, trust: Trust) -> bool:
+def is_void(document: DocumentSummary, trust: Trust) -> bool:
     """Return whether a reset has voided a stored document."""
     return trust.root.generation is not None and trust.is_void(
         document.digest, document.load_body(), document.keys
     )
 
 
-def is_authorized(document: StoredDocument, trust: Trust) -> bool:
+def is_authorized(document: DocumentSummary, trust: Trust) -> bool:
     """Return whether the root keeps a stored document, or its signers may currently sign it."""
     return trust.authorizes(document.digest, document.load_body(), document.keys)
 
 
 def find_voting_dependencies(
-    stored: Sequence[StoredDocument], effective: EffectiveDocuments
+    stored: Sequence[DocumentSummary], effective: EffectiveDocuments
 ) -> frozenset[str]:
     """Return the digests of the charters and rosters that are needed to verify past votes.
 
@@ -275,7 +277,7 @@ def find_voting_dependencies(
     must be able to verify earlier decisions.
     """
     charters = {document.digest: document for document in stored if document.type == CHARTER}
-    rosters: dict[tuple[str, int], list[StoredDocument]] = {}
+    rosters: dict[tuple[str, int], list[DocumentSummary]] = {}
     for document in stored:
         if document.type == ROSTER:
             rosters.setdefault((document.scope, document.number), []).append(document)
@@ -301,12 +303,12 @@ def find_voting_dependencies(
     return frozenset(needed)
 
 
-def _select_roster(rosters: list[StoredDocument], trust: Trust) -> StoredDocument:
+def _select_roster(rosters: list[DocumentSummary], trust: Trust) -> DocumentSummary:
     """Among rosters of one version, prefer an authorized one, then the lowest digest."""
     return min(rosters, key=lambda roster: (not is_authorized(roster, trust), roster.digest))
 
 
-def _collect_active_halts(orders: list[StoredDocument], trust: Trust) -> dict[str, Order]:
+def _collect_active_halts(orders: list[DocumentSummary], trust: Trust) -> dict[str, Order]:
     """Return the halts that have not been lifted by a steward who may still resume."""
     valid_orders: dict[str, Order] = {}
     for document in orders:
@@ -322,7 +324,7 @@ def _collect_active_halts(orders: list[StoredDocument], trust: Trust) -> dict[st
     return find_active_halts(valid_orders)
 
 
-def _load_body_as(document: StoredDocument, body_type: type[T]) -> T:
+def _load_body_as(document: DocumentSummary, body_type: type[T]) -> T:
     body = document.load_body()
     assert isinstance(body, body_type)
     return body

@@ -25,8 +25,8 @@ from soma_protocol.governance.documents import (
     scope_contains,
 )
 from soma_protocol.governance.effective import (
+    DocumentSummary,
     EffectiveDocuments,
-    StoredDocument,
     compute_effective_documents,
     is_authorized,
 )
@@ -155,7 +155,7 @@ def can_replace_chain(
         *_verify_documents((*new.documents, *old.documents)), now_ms
     ).trust
     is_newer = trust.root.version >= old_trust.root.version and roster.number >= old_roster.number
-    if not is_authorized(to_stored_document(old_roster), combined_trust):
+    if not is_authorized(to_document_summary(old_roster), combined_trust):
         # The version numbers that a former steward used may be used again.
         is_newer |= (trust.root.version, roster.body.at) > (
             old_trust.root.version,
@@ -165,7 +165,7 @@ def can_replace_chain(
     omits_revocation = any(scope_overlaps(scope, new.cluster) for _, scope in omitted)
     return (
         is_newer
-        and is_authorized(to_stored_document(roster), combined_trust)
+        and is_authorized(to_document_summary(roster), combined_trust)
         and not omits_revocation
     )
 
@@ -249,7 +249,7 @@ def _find_effective_roster(proof: ClusterProof, now_ms: int = 0) -> tuple[Stewar
     if (
         newest is None
         or type_and_scope in ignoring_expiry.unauthorized
-        or not is_authorized(to_stored_document(newest), effective.trust)
+        or not is_authorized(to_document_summary(newest), effective.trust)
     ):
         raise RuleError(
             "LINK-18",
@@ -262,15 +262,15 @@ def _compute_effective(
     network: str, documents: Mapping[str, StewardDocument], now_ms: int = 0
 ) -> EffectiveDocuments:
     effective = compute_effective_documents(
-        network, [to_stored_document(document) for document in documents.values()], now_ms
+        network, [to_document_summary(document) for document in documents.values()], now_ms
     )
     assert effective is not None
     return effective
 
 
-def to_stored_document(document: StewardDocument) -> StoredDocument:
+def to_document_summary(document: StewardDocument) -> DocumentSummary:
     """Return the summary by which `effective` evaluates a verified document."""
-    return StoredDocument(
+    return DocumentSummary(
         document.type,
         document.scope,
         document.number,

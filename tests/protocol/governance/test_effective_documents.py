@@ -18,8 +18,8 @@ from soma_protocol.governance.documents import (
     Steward,
 )
 from soma_protocol.governance.effective import (
+    DocumentSummary,
     EffectiveDocuments,
-    StoredDocument,
     compute_effective_documents,
 )
 from soma_protocol.governance.trust import EXPIRY_GRACE_MS, ROLES, StewardBody, get_document_scope
@@ -30,10 +30,10 @@ KAY, LEE, EVE = (Signer(word * 32) for word in (b"k", b"l", b"e"))
 CHARTER = ("soma/charter/1", "*")
 
 
-def make_stored(body: StewardBody, digest: str, *signers: Signer) -> StoredDocument:
+def make_stored(body: StewardBody, digest: str, *signers: Signer) -> DocumentSummary:
     number = getattr(body, "version", 0)
     keys = frozenset(signer.key for signer in signers)
-    return StoredDocument(body.type, get_document_scope(body), number, digest, keys, lambda: body)
+    return DocumentSummary(body.type, get_document_scope(body), number, digest, keys, lambda: body)
 
 
 def make_root(
@@ -48,14 +48,14 @@ def make_root(
 FIRST_ROOT = make_stored(make_root(1, None, KAY, LEE), NETWORK, KAY)
 
 
-def make_charter(number: int, digest: str, signer: Signer) -> StoredDocument:
+def make_charter(number: int, digest: str, signer: Signer) -> DocumentSummary:
     prev = None if number == 1 else "0" * 64
     return make_stored(Charter(network=NETWORK, version=number, prev=prev, at=AT), digest, signer)
 
 
 def make_order(
     kind: str, digest: str, *signers: Signer, scope: str = "*", lifts: tuple[str, ...] = ()
-) -> StoredDocument:
+) -> DocumentSummary:
     ms = 5 if kind == "pause" else None
     body = Order(
         network=NETWORK,
@@ -69,7 +69,7 @@ def make_order(
     return make_stored(body, digest, *signers)
 
 
-def compute_effective(*documents: StoredDocument, now: int = AT) -> EffectiveDocuments:
+def compute_effective(*documents: DocumentSummary, now: int = AT) -> EffectiveDocuments:
     effective = compute_effective_documents(NETWORK, documents, now)
     assert effective is not None
     return effective
@@ -146,7 +146,7 @@ def test_newest_authorized_delegation_of_steward_rights_takes_effect() -> None:
 
     def make_delegation(
         scope: str, version: int, to: Signer, digest: str, by: Signer
-    ) -> StoredDocument:
+    ) -> DocumentSummary:
         stewards = (Steward(name="s", key=to.key),)
         body = Delegation(
             network=NETWORK,

@@ -77,8 +77,8 @@ from soma_protocol.canonical import decode, encode, sha256_hex
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import HEAD, Charter, DocumentHead, Role, Root, Steward
 from soma_protocol.governance.effective import (
+    DocumentSummary,
     EffectiveDocuments,
-    StoredDocument,
     compute_effective_documents,
 )
 from soma_protocol.governance.trust import (
@@ -376,7 +376,7 @@ def compute_effective(
         charters: The version, digest and signing key of each charter.
     """
     first_trust = make_first_trust((1,))
-    first_root = StoredDocument(
+    first_root = DocumentSummary(
         first_trust.root.type,
         "*",
         1,
@@ -390,14 +390,14 @@ def compute_effective(
             first_trust, make_role("root", [1]), make_role("charter", keys)
         )
         stored.append(
-            StoredDocument(
+            DocumentSummary(
                 second_root.type, "*", 2, "2" * 64, frozenset((KEYS[1].key,)), lambda: second_root
             )
         )
     for number, digest, key in charters:
         body = make_charter(first_trust, number)
         stored.append(
-            StoredDocument(
+            DocumentSummary(
                 body.type,
                 "*",
                 number,
