@@ -122,9 +122,7 @@ def list_key_files(folder: str) -> list[str]:
         raise HomeError(
             f"cannot list {folder}: {error.strerror}", "check the disk and the directory's owner"
         ) from error
-    retired_numbers = sorted(
-        (int(match[1]) for match in map(_match_retired_key_file, names) if match), reverse=True
-    )
+    retired_numbers = sorted(_parse_retired_numbers(names), reverse=True)
     candidates = [KEY_FILE, NEXT_KEY_FILE, *(f"{KEY_FILE}.{number}" for number in retired_numbers)]
     return [name for name in candidates if os.path.exists(os.path.join(folder, name))]
 
@@ -180,9 +178,7 @@ def complete_key_rotation(folder: str, key: str) -> None:
     current_seed = load_seed(folder)
     new_seed = _find_seed(folder, key)
     if current_seed != new_seed:
-        numbers = [
-            int(match[1]) for match in map(_match_retired_key_file, list_key_files(folder)) if match
-        ]
+        numbers = _parse_retired_numbers(list_key_files(folder))
         if all(load_seed(folder, f"{KEY_FILE}.{number}") != current_seed for number in numbers):
             store_key(folder, current_seed, f"{KEY_FILE}.{max(numbers, default=0) + 1}")
         store_key(folder, new_seed)
@@ -305,9 +301,7 @@ def promote_next_key_file(folder: str) -> None:
 
     The files are moved without being decrypted. Idempotent, even after a crash at any point.
     """
-    numbers = [
-        int(match[1]) for match in map(_match_retired_key_file, list_key_files(folder)) if match
-    ]
+    numbers = _parse_retired_numbers(list_key_files(folder))
     current = read_private(os.path.join(folder, KEY_FILE))
     if all(
         read_private(os.path.join(folder, f"{KEY_FILE}.{number}")) != current for number in numbers
@@ -345,3 +339,7 @@ def _decode_field(folder: str, fields: dict[str, Any], name: str, size: int) -> 
 
 def _damaged_key_error(folder: str) -> HomeError:
     return HomeError(f"the key in {folder} is damaged", "restore the key from a backup")
+
+
+def _parse_retired_numbers(names: list[str]) -> list[int]:
+    return [int(match[1]) for match in map(_match_retired_key_file, names) if match]

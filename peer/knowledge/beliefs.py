@@ -179,19 +179,14 @@ class Beliefs:
             counted_edges.append(edge)
         return counted_edges, lambda author: trust_by_author.get(author, self.get_trust(author))
 
-    def list_topic_insights(
-        self, topics: Sequence[str], max_hits: int, *, author: str | None = None
-    ) -> list[SearchHit]:
+    def list_topic_insights(self, topics: Sequence[str], max_hits: int) -> list[SearchHit]:
         """Return the insights on any of the topics: current ones first, then the best supported.
 
         Args:
             topics: The topics to list.
             max_hits: The maximum number of results.
-            author: If set, the full address of the only author to include.
         """
-        nodes = self.select_visible(
-            self.home.knowledge.list_by_topics(topics, MAX_NODES_PER_TOPIC, author)
-        )
+        nodes = self.select_visible(self.home.knowledge.list_by_topics(topics, MAX_NODES_PER_TOPIC))
         beliefs = self.compute_beliefs(nodes)
         topics_by_row_id = self.home.knowledge.get_topics([node.row_id for node in nodes])
         hits = [

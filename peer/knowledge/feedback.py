@@ -32,9 +32,7 @@ DEFAULT_REASON = "An agent tried this and reported it as wrong."
 Verdict = Literal["helped", "wrong"]
 
 
-def record_feedback(
-    peer: LocalPeer, helped: Iterable[str], wrong: Iterable[str], reason: str = ""
-) -> list[str]:
+def record_feedback(peer: LocalPeer, helped: Iterable[str], wrong: Iterable[str]) -> list[str]:
     """Publish an agent's feedback, skipping whatever cannot be published.
 
     Call it outside a transaction. It never raises because of an id, a halt or the charter.
@@ -43,7 +41,6 @@ def record_feedback(
         peer: The agent's peer.
         helped: The ids, or id prefixes, of the insights that helped, or one text that lists them.
         wrong: The same for the insights that were wrong. It takes precedence over `helped`.
-        reason: Why they were wrong. It is published.
 
     Returns:
         The full ids of the insights on which an opinion was sent.
@@ -53,7 +50,7 @@ def record_feedback(
     for verdict, prefixes in reports:
         for prefix in split_ids(prefixes):
             with suppress(SomaError):
-                rated_ids += _rate_insights(peer, prefix, verdict, reason)
+                rated_ids += _rate_insights(peer, prefix, verdict, reason="")
     return rated_ids
 
 

@@ -181,13 +181,12 @@ class World:
         """Return a peer's name in plans and results: its address if there are several clusters."""
         return f"{name}@{self.cluster}" if self.plan.scenario.links else name
 
-    def create_instance(self, name: str, *labels: str | int, home: Home | None = None) -> Instance:
+    def create_instance(self, name: str, *labels: str | int) -> Instance:
         """Create a simulated peer with its own key, clock, drive view and home.
 
         Args:
             name: The peer's short name.
             *labels: Additional RNG labels, which give a reused name a different key.
-            home: An existing home to use instead of a new one.
         """
         rng = self.make_rng("instance", name, *labels)
         signer = ObservedSigner(rng.random_bytes(32))
@@ -204,10 +203,9 @@ class World:
             max(len(self.instances), self.plan.peers or self.plan.scenario.peers[0])
             > LARGE_NETWORK_PEERS
         )
-        if home is None:
-            home = Home(ObservedDatabase(12) if is_large else ObservedDatabase())
-            with home.transaction():
-                home.state.begin_epoch(entropy.random_bytes)
+        home = Home(ObservedDatabase(12) if is_large else ObservedDatabase())
+        with home.transaction():
+            home.state.begin_epoch(entropy.random_bytes)
         instance = Instance(
             name=name,
             identity=identity,

@@ -200,7 +200,6 @@ class KnowledgeStore(Store):
         self,
         topics: Sequence[str],
         max_nodes: int,
-        author: str | None = None,
         kinds: Sequence[str] = (Insight.kind,),
     ) -> list[KnowledgeNode]:
         """Return the most endorsed and the newest nodes on any of some topics, newest first.
@@ -209,7 +208,6 @@ class KnowledgeStore(Store):
             topics: The topics.
             max_nodes: The limit. A fifth is reserved for the most endorsed nodes, and the rest is
                 filled from all authors in round-robin order.
-            author: If given, only this author's nodes are returned.
             kinds: The item kinds to include.
         """
         condition = (
@@ -217,18 +215,14 @@ class KnowledgeStore(Store):
             f" WHERE topic IN ({make_placeholders(topics)}))"
             f" AND kind IN ({', '.join(map(repr, kinds))})"
         )
-        values: list[object] = [*topics]
-        if author is not None:
-            condition += " AND author = ?"
-            values.append(author)
         supported_quota = max_nodes // 5
         return self._select_nodes(
             f"row_id IN (SELECT row_id FROM (SELECT row_id FROM node WHERE {condition}"
             " AND supporter_count > 0 ORDER BY supporter_count DESC, row_id DESC LIMIT ?))"
             f" OR {_build_round_robin_clause(condition)} ORDER BY row_id DESC",
-            *values,
+            *topics,
             supported_quota,
-            *values,
+            *topics,
             max_nodes - supported_quota,
         )
 
