@@ -141,7 +141,7 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         # Otherwise a worker would outlive each test that leaves a task unfinished.
         patch.setenv("PEER_WORK_AWAKE", "no")
         # Peers that a test builds in memory have the default settings, whatever the environment.
-        patch.setattr("peer.tasks.dispatch.awake.is_inhibitor_installed", lambda: False)
+        patch.setattr("peer.tasks.dispatch.launcher.is_inhibitor_installed", lambda: False)
         patch.setattr("peer.platform.sleep.SleepInhibitor.acquire", lambda inhibitor: None)
         fork_server.get_environment()  # Record it before any test changes it.
         patch.setattr(launcher, "start_background_process", fork_server.start_detached)

@@ -167,9 +167,9 @@ class TasksApi(RuntimeApi):
             NotFoundError: The task is unknown.
             UsageError: The task belongs to no plan, or nothing is left to cancel.
         """
-        from peer.tasks.submission import plans
+        from peer.tasks.submission import commands
 
-        tasks = plans.cancel_plan(self.context, id, reason)
+        tasks = commands.cancel_plan(self.context, id, reason)
         return self._start_worker_for_all([self._mark_seen(task) for task in tasks])
 
     def retry_plan(self, id: str, *, budget: float | None = None) -> list[TaskSummary]:
@@ -184,9 +184,9 @@ class TasksApi(RuntimeApi):
             UsageError: The task belongs to no plan, or nothing can be retried.
             HumanNeededError: An agent wants to change the budget.
         """
-        from peer.tasks.submission import plans
+        from peer.tasks.submission import commands
 
-        return self._start_worker_for_all(plans.retry_plan(self.context, id, budget))
+        return self._start_worker_for_all(commands.retry_plan(self.context, id, budget))
 
     def wait_for(
         self, task: TaskSummary, seconds: float, *, wait_if_deferred: bool = True

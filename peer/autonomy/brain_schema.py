@@ -25,11 +25,7 @@ _REQUIRED_FIELDS: Final[dict[str, dict[str, Any]]] = {
         "enum": ["low", "high"],
         "description": "use high if a human should approve the task first",
     },
-    "causes": {
-        "type": "array",
-        "items": {"type": "string"},
-        "description": "the IDs of the goals or triggers that justify the task",
-    },
+    "causes": _TEXTS | {"description": "the IDs of the goals or triggers that justify the task"},
     "progress": {
         "type": "string",
         "description": "the current status of the goal, in one sentence",

@@ -87,11 +87,7 @@ class TaskMirror:
 
     def keep_commits(self, owner_id: str, *commits: str) -> None:
         """Protect commits from garbage collection for as long as a task or a merge queue exists."""
-        commands = "".join(
-            f"update {_KEPT_REFS}{owner_id}/{commit} {commit}\n" for commit in set(commits)
-        )
-        with self._lock():
-            self.git.run("update-ref", "--stdin", stdin=commands)
+        self.change_refs({f"{_KEPT_REFS}{owner_id}/{commit}": commit for commit in commits}, ())
 
     def change_refs(self, updated: Mapping[str, str], deleted: Iterable[str]) -> None:
         """Point the `updated` refs at their commits, and remove the `deleted` ones."""

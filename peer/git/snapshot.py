@@ -5,26 +5,40 @@ process uses the peer's git directory and index, never the agent's. For a snapsh
 to a scratch directory, which is deleted unread: the new objects come back as a pack on standard
 output and are checked like those of another peer.
 
-Submodules and Git LFS files may have been filled in, by `peer.tasks.workspace.expand` or by a setup
-command. They are compared with the hashes in the parent commit, so the snapshot needs only the
-mirror. Each submodule that is checked out takes one more confined process, which reads the
+Submodules and Git LFS files may have been filled in, by `peer.tasks.workspace.checkout` or by a
+setup command. They are compared with the hashes in the parent commit, so the snapshot needs only
+the mirror. Each submodule that is checked out takes one more confined process, which reads the
 submodule's objects but not its configuration or index. No object of a submodule becomes part of the
 result.
+
+Git cannot compare a Git LFS file without running `git-lfs`, so `FileMatcher` hashes it. That class
+follows no link, and returns only its answer, never any content.
 """
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
+import stat
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
+from peer.core.clock import SystemClock
 from peer.git.bundles import store_pack
-from peer.git.command import SUBMODULE_MODE, Git, find_git, join_paths, split_paths
-from peer.git.external_content import TreeEntry, list_external_content
-from peer.git.file_matcher import FileMatcher
+from peer.git.command import (
+    BOUNDED_TIMEOUT_S,
+    SUBMODULE_MODE,
+    Git,
+    find_git,
+    infer_object_format,
+    join_paths,
+    split_paths,
+)
+from peer.git.external_content import LfsFile, TreeEntry, format_lfs_pointer, list_external_content
 from peer.git.mirror import StagingRepository, TaskMirror, borrow_objects
 from peer.git.read_only import (
+    REGULAR_FILE_MODES,
     ChangeRefusedError,
     format_paths,
     list_changes,
@@ -33,8 +47,10 @@ from peer.git.read_only import (
 )
 from peer.platform.deletion import delete_tree, is_real_directory
 from peer.platform.encoding import decode_losslessly, encode_losslessly
+from peer.platform.files import HAS_PERMISSION_BITS
 from peer.platform.shell import join_posix
-from soma_protocol.errors import SomaError
+from peer.sandbox.files import open_untrusted_file
+from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import record, replace
 
 # Maps the readable and the writable paths to the sandbox arguments that precede a command.
@@ -113,6 +129,7 @@ git read-tree "$SNAPSHOT_PARENT"
 git update-index -q --ignore-submodules --refresh >/dev/null || :
 git read-tree -m -u "$SNAPSHOT_PARENT" "$SNAPSHOT_TARGET"
 """
+_CHUNK_BYTES = 1 << 20
 
 
 @record
@@ -396,3 +413,63 @@ def _remove_placeholders(git: Git, parent: str, snapshot: Snapshot) -> Snapshot:
     git.run("read-tree", snapshot.tree)
     git.run("update-index", "-z", "--index-info", stdin=join_paths(removals))
     return Snapshot(git.run("write-tree"), snapshot.ignored_paths, tuple(omitted_files))
+
+
+class FileMatcher:
+    """Compares the files of one directory with git's hashes, within one limit on the total time."""
+
+    def __init__(self, directory: str) -> None:
+        self._directory = directory
+        self._clock = SystemClock()
+        self._deadline_ms = self._clock.monotonic_ms() + BOUNDED_TIMEOUT_S * 1_000
+
+    def has_content(self, file: LfsFile) -> bool:
+        """Return whether an LFS file has the content that its pointer names, and its mode."""
+        return self._hash_file(file.entry, "sha256", b"") == (file.sha256, file.size)
+
+    def is_unchanged(self, entry: TreeEntry) -> bool:
+        """Return whether a file holds an entry's blob, or the LFS content that the blob names.
+
+        Git also reports a file with the blob's exact bytes as modified if an attribute would
+        convert its line endings.
+        """
+        content = self._hash_file(entry, "sha256", b"")
+        if content is None:
+            return False
+        algorithm = infer_object_format(entry.hash)
+        sha256, size = content
+        pointer = format_lfs_pointer(sha256, size)
+        if hashlib.new(algorithm, _format_header(len(pointer)) + pointer).hexdigest() == entry.hash:
+            return True
+        return self._hash_file(entry, algorithm, _format_header(size)) == (entry.hash, size)
+
+    def _hash_file(self, entry: TreeEntry, algorithm: str, header: bytes) -> tuple[str, int] | None:
+        """Return the hash of a header and a file, and the file's size; None if its mode differs.
+
+        Raises:
+            ChangeRefusedError: The time limit has passed.
+        """
+        if entry.mode not in REGULAR_FILE_MODES:
+            return None
+        try:
+            file = open_untrusted_file(self._directory, entry.path)
+        except UsageError:
+            return None
+        with file:
+            is_executable = bool(os.fstat(file.fileno()).st_mode & stat.S_IXUSR)
+            if HAS_PERMISSION_BITS and is_executable != (entry.mode == "100755"):
+                return None
+            digest = hashlib.new(algorithm, header)
+            while chunk := file.read(_CHUNK_BYTES):
+                digest.update(chunk)
+                if self._clock.monotonic_ms() > self._deadline_ms:
+                    raise ChangeRefusedError(
+                        f"read-only files cannot be verified within {BOUNDED_TIMEOUT_S} seconds;"
+                        f" delete or restore large files such as {format_paths([entry.path])}"
+                    )
+            return digest.hexdigest(), file.tell()
+
+
+def _format_header(size: int) -> bytes:
+    """Return the header that git hashes before the content of a blob with this size in bytes."""
+    return b"blob %d\0" % size

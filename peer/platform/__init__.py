@@ -9,10 +9,12 @@
     terminal    terminal detection and width; see also `screen` and `pseudo_terminal`
     sleep       keeping the machine awake
     files       open flags, permission bits and durable writes
-    deletion    deleting an untrusted directory tree
+    deletion    deleting an untrusted directory tree; see also `temporary`
     system      the current user, the data directory and the boot id
     web         listening sockets and the browser; see also `unix_sockets`
     drives      the file system type of a path
+
+`job_objects` serves `process_trees` on Windows. `workspace_tools` has the API agent's tools.
 
 All other packages use these modules instead of `shlex`, `fcntl`, `psutil` or `isatty`, so that
 support for an operating system is added in one place. This package imports no other part of `peer`.

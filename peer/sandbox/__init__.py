@@ -8,9 +8,9 @@ command runs under Anthropic's sandbox-runtime (`srt`), as `launch` describes.
 - `account_paths` lists the relocated logins that the policy hides.
 - `kernel_settings` keeps `/proc/sys` read-only for the user root.
 - `ports` connects a sandbox to the approved ports of this machine.
-- `endpoints` adds the model of an agent that runs inside the sandbox.
 - `probe` tests whether the sandbox works on this machine, and installs `srt`.
 - `shims` keeps version managers from obeying files in an agent's directory.
+- `process` runs a task's processes, and checks the setting `work.wrap`.
 - `files` reads and writes files that a sandboxed process may have tampered with.
 
 `peer.tasks.policy.confinement` decides which tasks run in the sandbox. `docs/security.md` has the

@@ -13,11 +13,13 @@ from __future__ import annotations
 
 import glob
 import os
+import re
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 from typing import Literal
+from urllib.parse import urlsplit
 
 from peer.catalog import list_programs
 from peer.core.config.providers import list_key_sources
@@ -28,7 +30,7 @@ from peer.sandbox import indexes, toolchains
 from peer.sandbox.account_paths import list_account_paths
 from peer.sandbox.environment import allowed_environment
 from peer.sandbox.kernel_settings import protect_kernel_settings
-from peer.sandbox.ports import relay_port
+from peer.sandbox.ports import CAN_FORWARD_PORTS, LOOPBACK_HOSTS, MIN_PORT, PROXY_PORTS, relay_port
 from peer.storage.paths import (
     SANDBOX_FOLDER_PREFIX,
     get_default_home,
@@ -38,7 +40,7 @@ from peer.storage.paths import (
     list_identities,
 )
 from soma_protocol.errors import UsageError
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 
 # `on`: commands run in the sandbox. `off`: the user has turned it off. `unavailable`: there is no
 # sandbox, and commands run without one. `no-shell`: there is no sandbox, so no commands run.
@@ -68,6 +70,8 @@ _CREDENTIAL_PATHS = (
 )
 # These are readable only if the worker runs as root or belongs to a privileged group.
 _SYSTEM_SECRETS = ("/etc/shadow*", "/etc/gshadow*", "/etc/ssh/*_key", "/etc/ssl/private")
+_DEFAULT_PORTS = {"http": 80, "https": 443}
+_HOST = re.compile(r"[\w.:-]+", re.ASCII)  # A wildcard would allow other hosts too.
 
 
 @record(kw_only=True)
@@ -300,3 +304,41 @@ def _find_innermost(path: str, directories: Iterable[str]) -> str | None:
 
 def _locate_temporary_root() -> str:
     return os.path.realpath(_TEMPORARY_ROOT or tempfile.gettempdir())
+
+
+def allow_endpoints(sandbox: Sandbox, urls: Iterable[str]) -> Sandbox:
+    """Return a policy that can also connect to the host and port of each URL.
+
+    A port of this machine is forwarded where possible. Going through the proxy instead would keep
+    the agent's commands from reaching the servers that they start themselves.
+
+    Raises:
+        UsageError: A URL is not a valid HTTP address.
+        OSError: A port cannot be forwarded.
+    """
+    hosts = list(sandbox.hosts)
+    ports = list(sandbox.ports)
+    for host, port in map(_split_endpoint, urls):
+        can_listen = CAN_FORWARD_PORTS and port >= MIN_PORT and port not in PROXY_PORTS
+        if host in LOOPBACK_HOSTS and can_listen and sandbox.forward_port is not None:
+            sandbox.forward_port(port)
+            ports.append(port)
+        else:
+            hosts.append(f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
+    return replace(sandbox, hosts=tuple(dict.fromkeys(hosts)), ports=tuple(dict.fromkeys(ports)))
+
+
+def _split_endpoint(url: str) -> tuple[str, int]:
+    try:
+        parts = urlsplit(url)
+        host = parts.hostname or ""
+        port = parts.port or _DEFAULT_PORTS[parts.scheme]
+    except (KeyError, ValueError):
+        host = ""
+    if not _HOST.fullmatch(host):
+        # The URL is not shown, because it may include a password.
+        raise UsageError(
+            "the base URL of the agent's model is invalid; write it as https://HOST/PATH in the "
+            "agent's settings"
+        )
+    return host, port

@@ -11,7 +11,6 @@ agent program.
 - `inbox` lists the messages and finished tasks of one session.
 - `waking` decides whether those start or continue a turn.
 - `withheld` tells the user why they did not.
-- `claims` tracks the tasks that sessions have taken.
 - `announcements` puts sessions into heartbeats, and stores those of other peers.
 - `presence` lists the live sessions of the whole cluster.
 - `collisions` warns about files that another session has just edited.

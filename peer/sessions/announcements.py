@@ -103,11 +103,8 @@ def is_announcement_due(peer: LocalPeer) -> bool:
     sessions = describe_local_sessions(peer)
     if not sessions:
         return state.get(state_keys.SESSIONS_DIGEST) is not None
-    is_fresh = (
-        0
-        <= peer.clock.wall_ms() - state.get(state_keys.SESSIONS_ANNOUNCED_AT)
-        < REFRESH_INTERVAL_MS
-    )
+    age_ms = peer.clock.wall_ms() - state.get(state_keys.SESSIONS_ANNOUNCED_AT)
+    is_fresh = 0 <= age_ms < REFRESH_INTERVAL_MS
     return not is_fresh or state.get(state_keys.SESSIONS_DIGEST) != _compute_digest(peer, sessions)
 
 

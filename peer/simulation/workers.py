@@ -7,8 +7,6 @@ result identifies the attempt. Occasionally a user cancels a task.
 
 from __future__ import annotations
 
-from io import StringIO
-
 from peer.agents.selection import rate_limits
 from peer.core.local_peer import LocalPeer
 from peer.simulation import merge_queue
@@ -148,7 +146,7 @@ def _start_agent(world: World, instance: Instance, peer: LocalPeer, task: Task) 
     finish_ms = now_ms + rng.randrange(max_rounds * 1_000) * rng.randrange(world.every_ms) // 1_000
     with peer.home.transaction():
         run_id = peer.home.tasks.start_run(task, ENGINE, "", None, peer.clock.wall_ms())
-    attempt = Attempt(peer, task, None, StringIO())
+    attempt = Attempt(peer, task, None, lambda line: None)
     instance.agents.append(ScriptedAgent(attempt, task.lease_id, now_ms, finish_ms, run_id))
 
 

@@ -998,7 +998,7 @@ CREATE TABLE agent_task (
 ) WITHOUT ROWID;
 CREATE INDEX agent_task_session ON agent_task (session_id);
 
--- The tasks that sessions took to do themselves; see `peer.sessions.claims`.
+-- The tasks that sessions took to do themselves; see `peer.tasks.dispatch.claims`.
 CREATE TABLE agent_claim (
     task_id    TEXT PRIMARY KEY,
     session_id INTEGER NOT NULL

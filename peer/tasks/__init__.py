@@ -4,14 +4,16 @@ The submitter writes a task, its coordinator owns its state, and a worker runs o
 can have several of these roles. This package makes the decisions, each in one database transaction;
 `peer.worker` runs the agents and the merge queue.
 
-- Submitter: `submit` and `plans` add tasks, `submissions` sends them, `commands` controls them and
-  `takeover` replaces their coordinator. `merge` replays the results onto the user's branch,
-  and `user_review` limits it to those that the user has seen.
-- Coordinator: `dispatch` assigns tasks, `leases` expires assignments, `coordinator` applies events
-  and `publish` sends the records. `integration` and `reviews` decide which results land.
-- Worker: `assignee` accepts assignments, and `workspace` and `setup` prepare an agent's checkout.
-- All roles: `receive` routes task messages, `replica` stores a coordinator's records, and `queue`
-  ends attempts. `mirror` holds the commits, and `artifacts` transfers them.
-- `permissions`, `confinement`, `budgets` and `allowances` decide whether and how a task may run.
-- `brain` proposes tasks from the peer's goals, and `auto_answer` turns questions into tasks.
+Each subpackage imports only those below it:
+
+- `learning` publishes the lessons of finished tasks, and feedback on insights.
+- `merging` shows results to the submitter, and replays them onto the user's branch.
+- `replication` applies other peers' task messages, and replaces coordinators.
+- `submission` adds tasks and plans, and carries out the user's commands on them.
+- `dispatch` assigns tasks to peers and engines, and starts workers.
+- `transfer` sends records, commits and files, and verifies those that arrive.
+- `workspace` prepares checkouts, and runs their setup and checks.
+- `policy` decides whether a task may run, and how it is confined.
+- `lifecycle` changes a task's state: attempts, leases, reviews and the merge queue.
+- `budgets` limits what tasks may spend.
 """

@@ -10,6 +10,7 @@ from peer.agents.selection.ranking import list_candidates
 from peer.agents.selection.status import (
     clear_cooldown,
     get_cooldown,
+    list_engine_programs,
     read_cooldown,
 )
 from peer.agents.selection.usage_windows import list_windows, release_reserves
@@ -43,7 +44,7 @@ def clear_cooldowns(peer: LocalPeer) -> None:
 def describe_engines(peer: LocalPeer) -> list[dict[str, Any]]:
     """Return a JSON row for each agent program: whether it is installed, and any pause."""
     rows = list[dict[str, Any]]()
-    for name in select_engine.list_engine_names(peer):
+    for name in list_engine_programs(peer):
         engine = select_engine.get_engine(peer, name)
         cooldown = get_cooldown(peer, name)
         rows.append(

@@ -39,16 +39,13 @@ from peer.sandbox.process import TaskProcess, locate_group_records
 from peer.storage.tasks.rows import ResultMetadata, Task, TaskNote
 from peer.tasks.budgets import daily, limits
 from peer.tasks.dispatch.launcher import start_worker
-from peer.tasks.dispatch.select_engine import EngineChoice, select_engine
+from peer.tasks.dispatch.select_engine import EngineChoice, check_login, select_engine
 from peer.tasks.learning import feedback
-from peer.tasks.learning.lesson_line import extract_lesson
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy.permissions import get_access_level
 from peer.views.task_notes import format_note, is_from_submitter
 from peer.worker.attempt import Attempt, follow_output, resolve_sender_address
-from peer.worker.handover import build_opening_prompt
-from peer.worker.missing_login import check_login
-from peer.worker.prompt import build_prompt, join_sections
+from peer.worker.prompt import build_opening_prompt, build_prompt, join_sections
 from peer.worker.terminal_run import PAUSED, Terminal
 from peer.worker.turn_progress import TurnProgress
 from soma_protocol.errors import UsageError
@@ -187,7 +184,7 @@ class _RunSupervisor:
             self._estimate_cost(minimum=min(daily.MIN_RUN_COST, portion))
         with self._peer.home.transaction():
             # A postponed run stays open, so that it can be resumed.
-            ended_ms = self._now_ms() if outcome.retry_at_ms is None else None
+            ended_ms = self._peer.clock.wall_ms() if outcome.retry_at_ms is None else None
             self._peer.home.tasks.end_run(self._run_id, outcome.error, ended_ms)
             if ended_ms is None:
                 self._set_state("paused")
@@ -532,7 +529,7 @@ class _RunSupervisor:
         feedback.store_verdicts(self._peer, self._attempt.task, report.helped, report.wrong)
         metadata = ResultMetadata(gave_up=report.has_failed)
         outcome = AttemptOutcome(result=report.text, metadata=metadata)
-        return extract_lesson(outcome) if self._attempt.task.leaves_lesson else outcome
+        return feedback.extract_lesson(outcome) if self._attempt.task.leaves_lesson else outcome
 
     def _build_question_outcome(self, question: str) -> AttemptOutcome:
         if self._attempt.task.can_ask:
@@ -556,22 +553,21 @@ class _RunSupervisor:
             return AttemptOutcome(error=one_line(error, 300))
         self.is_engine_paused = True
         self._attempt.write_log(f"--- {self._choice.name} is paused: {one_line(error, 300)}")
-        return AttemptOutcome(error=one_line(error, 300), retry_at_ms=self._now_ms())
+        return AttemptOutcome(error=one_line(error, 300), retry_at_ms=self._peer.clock.wall_ms())
 
     def _start_cooldown(self, event: EngineEvent) -> bool:
         """Pause the engine or its model if an error is not the task's fault; return whether so."""
-        until_ms = rate_limits.cooldown_end_ms(event, self._now_ms())
+        until_ms = rate_limits.cooldown_end_ms(event, self._peer.clock.wall_ms())
         if until_ms is None:
             return False
         choice = self._choice
         if not self._attempt.is_trusted and isinstance(choice.engine, AcpEngine | CommandEngine):
-            until_ms = min(until_ms, self._now_ms() + rate_limits.MAX_UNTRUSTED_COOLDOWN_MS)
+            until_ms = min(
+                until_ms, self._peer.clock.wall_ms() + rate_limits.MAX_UNTRUSTED_COOLDOWN_MS
+            )
         name = format_cooldown_name(choice.name, choice.model if is_model_limit(event) else None)
         error = one_line(event.error, 300)
         kind = event.error_kind or classify_message(event.error)
         login_command = choice.engine.login_command
         rate_limits.start_cooldown(self._peer, name, error, until_ms, login_command, kind)
         return True
-
-    def _now_ms(self) -> int:
-        return self._peer.clock.wall_ms()

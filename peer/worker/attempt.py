@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
-from typing import IO
 
 from peer.core import lock
 from peer.core.clock import sleep_ms
@@ -65,15 +64,18 @@ class Attempt:
         lock_fd: The slot lock that child processes inherit, or None if leftover processes of an
             earlier task still hold it.
         is_trusted: Whether the user wrote the task and no other peer has influenced it.
+        write_log: Appends a line to the task's log.
         remarks: Sections for the agent's next prompt about the state of its working directory.
     """
 
-    def __init__(self, peer: LocalPeer, task: Task, lock_fd: int | None, log: IO[str]) -> None:
+    def __init__(
+        self, peer: LocalPeer, task: Task, lock_fd: int | None, log: Callable[[str], None]
+    ) -> None:
         self.peer = peer
         self.task = task
         self.lock_fd = lock_fd
         self.remarks: list[str] = []
-        self._log = log
+        self.write_log = log
         self._last_check_ms = peer.clock.monotonic_ms()
         self._heartbeat_seq = self._lease_age_ms = 0
         self.is_trusted = confinement.is_trusted(peer, task)
@@ -156,10 +158,7 @@ class Attempt:
         if self.task.options.files:
             shutil.copytree(os.path.join(self.folder, FILES), os.path.join(directory, FILES))
         for name, text in collect_context_files(self.peer, self.task).items():
-            with open(
-                os.path.join(directory, f"{name}.txt"), "w", encoding="utf-8", newline=""
-            ) as file:
-                file.write(text)
+            Path(directory, f"{name}.txt").write_bytes(text.encode())
         skill = self.skill
         if skill is None or not skill.folder:
             return
@@ -227,13 +226,6 @@ class Attempt:
         Path(self.inputs_directory, SETUP_OUTPUT).write_bytes(result.output.encode())
         return None
 
-    def write_log(self, text: str) -> None:
-        """Append a line to the task's log, which the user may be following."""
-        with suppress(OSError):  # A full disk must not abort the task.
-            if self._log.tell() < MAX_LOG_BYTES:
-                self._log.write(f"{text}\n")
-                self._log.flush()
-
     def check_interrupt(self) -> AttemptOutcome | None:
         """Return an outcome if the attempt must stop early, or None if it may continue.
 
@@ -291,24 +283,18 @@ class Attempt:
         return build_unconfined_environment(self.peer, is_trusted=self.is_trusted)
 
     @contextmanager
-    def open_sandbox(
-        self,
-        command: Sequence[str] = (),
-        directory: str | None = None,
-        git_directory: str | None = None,
-    ) -> Iterator[Sandbox | None]:
+    def open_sandbox(self, command: Sequence[str] = ()) -> Iterator[Sandbox | None]:
         """Build the sandbox policy for one run. Yield None if this attempt runs unconfined.
 
         Args:
             command: A command of the owner's. Its program and script are made readable.
-            directory: The working directory. The default is the agent's, with its git directory.
-            git_directory: The git directory that belongs to `directory`.
         """
         if self.sandbox_mode in ("off", "unavailable"):
             yield None
             return
         additions = NO_ADDITIONS
-        if directory is None and self.task.options.repo:
+        git_directory = None
+        if self.task.options.repo:
             workspace = setup.locate_workspace(self.folder)
             git_directory = workspace.git_directory
             queue = self.peer.home.merge_queues.get(self.task.code.queue)
@@ -316,7 +302,7 @@ class Attempt:
         with open_sandbox(
             self.peer,
             self.task.id[:8],
-            directory or self.workdir,
+            self.workdir,
             git_directory=git_directory,
             inputs=[self.inputs_directory],
             programs=[word for word in command[:2] if os.path.isabs(word) and os.path.isfile(word)],
@@ -340,15 +326,13 @@ class Attempt:
     def start_command(
         self,
         command: Sequence[str],
-        directory: str,
         sandbox: Sandbox | None,
         on_stderr: Callable[[str], None] | None = None,
     ) -> TaskProcess:
-        """Start a check, a shell task or one of the owner's programs.
+        """Start a shell task or one of the owner's programs in the working directory.
 
         Args:
             command: The program and its arguments.
-            directory: The working directory.
             sandbox: The policy from `open_sandbox`, or None to run the command unconfined.
             on_stderr: As for `start`.
 
@@ -360,7 +344,7 @@ class Attempt:
         environment = self.unconfined_environment() | self.identity_variables(
             resolve_sender_address(self.peer)
         )
-        return self.start(Launch(command, directory, environment), on_stderr)
+        return self.start(Launch(command, self.workdir, environment), on_stderr)
 
     def start(self, launch: Launch, on_stderr: Callable[[str], None] | None = None) -> TaskProcess:
         """Start a process for this attempt, through the user's `work.wrap` command if set.
@@ -438,10 +422,25 @@ def open_attempt(peer: LocalPeer, slot: int, task: Task) -> Iterator[Attempt]:
     with (
         _wait_for_previous_attempt(folder),
         record_attempt(peer, task.id, format_attempt_id(peer, task)),
-        open(os.path.join(folder, LOG), "a", encoding="utf-8", errors="replace", newline="") as log,
+        open_task_log(folder) as log,
         lock.try_acquire_inheritable(peer.folder, f"agent-{slot}.lock") as lock_fd,
     ):
         yield Attempt(peer, task, lock_fd, log)
+
+
+@contextmanager
+def open_task_log(folder: str) -> Iterator[Callable[[str], None]]:
+    """Yield a function that appends a line to the log in a task's folder."""
+    path = os.path.join(folder, LOG)
+    with open(path, "a", encoding="utf-8", errors="replace", newline="") as file:
+
+        def write_line(text: str) -> None:
+            with suppress(OSError):  # A full disk must not abort the task.
+                if file.tell() < MAX_LOG_BYTES:
+                    file.write(f"{text}\n")
+                    file.flush()
+
+        yield write_line
 
 
 def follow_output(

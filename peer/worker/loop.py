@@ -23,12 +23,13 @@ from peer.platform.sleep import SleepInhibitor
 from peer.sandbox.process import kill_leftover_processes
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import limits
-from peer.tasks.dispatch import assign, assignee, awake
+from peer.tasks.dispatch import assign, assignee
 from peer.tasks.dispatch.launcher import (
     MAX_IDLE_WAIT_MS,
     list_free_merge_queues,
     start_parallel_worker,
     start_worker,
+    update_inhibitor,
 )
 from peer.tasks.dispatch.shell_logins import wait_with_login
 from peer.tasks.learning import feedback, lessons
@@ -73,7 +74,7 @@ def run_worker(
         runner = make_runner(slot)
 
         def run_awake(peer: LocalPeer, task: Task) -> AttemptOutcome:
-            awake.update_inhibitor(peer, inhibitor)
+            update_inhibitor(peer, inhibitor)
             merge_thread.wake()  # The previous attempt's result lands while this one runs.
             if task.options.repo:
                 start_parallel_worker(peer)
@@ -118,7 +119,7 @@ def _run_until_idle(
         merge_thread.wake()
         _notify_user(peer)
         if merge_thread.is_busy:
-            awake.update_inhibitor(peer, inhibitor)
+            update_inhibitor(peer, inhibitor)
         if merge_thread.wait_for_step():
             continue
         if not find_work_blocker(peer) and wait_with_login(peer):
@@ -283,7 +284,7 @@ def _wait_for_due_task(
             is_due_soon = due_ms is not None and due_ms <= now_ms + MAX_IDLE_WAIT_MS
             if find_work_blocker(peer):
                 return False
-            if awake.update_inhibitor(peer, inhibitor):
+            if update_inhibitor(peer, inhibitor):
                 if is_outdated():
                     return False
             elif not is_due_soon:

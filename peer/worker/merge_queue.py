@@ -14,12 +14,12 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 
 from peer.core import lock
 from peer.core.local_peer import LocalPeer
-from peer.core.task_paths import LOG, RESULT_DIR, get_task_dir
+from peer.core.task_paths import RESULT_DIR, get_task_dir
 from peer.git import saved_work
 from peer.git.command import infer_object_format
 from peer.git.merge_trees import list_leftover_markers
@@ -37,6 +37,7 @@ from peer.tasks.merging.merge import update_user_branch
 from peer.tasks.policy import permissions
 from peer.tasks.submission.checkout_warnings import list_missing_dependencies
 from peer.tasks.transfer import artifacts
+from peer.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.tasks.transfer.result_files import locate_working_directory
 from peer.tasks.workspace import checks
 from peer.tasks.workspace.repositories import (
@@ -46,12 +47,12 @@ from peer.tasks.workspace.repositories import (
     open_mirror,
     require_mirror,
 )
-from peer.tasks.workspace.runner import AccessNeededError
+from peer.tasks.workspace.runner import AccessNeededError, CheckBlockedError, CheckStoppedError
 from peer.tasks.workspace.worktree import delete_workspace
-from peer.worker.attempt import MAX_LOG_BYTES, find_work_blocker
+from peer.worker.attempt import find_work_blocker, open_task_log
 from peer.worker.methods import reload_settings
 from soma_protocol.errors import SomaError, UsageError
-from soma_protocol.records import replace
+from soma_protocol.records import project, replace
 from soma_protocol.task_messages import CheckSummary
 from soma_protocol.tasks import ReasonCode
 
@@ -103,17 +104,19 @@ def _run_next_step(peer: LocalPeer, queue_id: str, should_stop: Callable[[], boo
     reload_settings(peer)
     step = _Step(peer, task, should_stop)
     try:
-        with step.open_log():
-            step.run()
-    except checks.CheckStoppedError:
+        folder = get_task_dir(peer, task.id)
+        make_private_folder(folder)
+        with open_task_log(folder) as log:
+            step.run(log)
+    except CheckStoppedError:
         pass
-    except checks.CheckBlockedError as error:
+    except CheckBlockedError as error:
         needs_access = isinstance(error, AccessNeededError)
         code: ReasonCode = "check_access_needed" if needs_access else "check_blocked"
         with peer.home.transaction():
             merge_state.postpone_task(peer, step.task, f"blocked: {error}", code, is_error=False)
     except (OSError, SomaError) as error:
-        is_error = not isinstance(error, artifacts.CommitsMissingError)
+        is_error = not isinstance(error, CommitsMissingError)
         with peer.home.transaction():
             merge_state.postpone_task(peer, step.task, str(error), is_error=is_error)
 
@@ -160,26 +163,10 @@ class _Step:
         self._halt_checked_ms = self._polled_ms
         self._log: Callable[[str], None] = lambda line: None
 
-    @contextmanager
-    def open_log(self) -> Iterator[None]:
-        """Append the output of the step's commands to the task's log."""
-        folder = get_task_dir(self._peer, self.task.id)
-        make_private_folder(folder)
-        with open(
-            os.path.join(folder, LOG), "a", encoding="utf-8", errors="replace", newline=""
-        ) as file:
-
-            def write_line(line: str) -> None:
-                with suppress(OSError):  # A full disk must not abort the check.
-                    if file.tell() < MAX_LOG_BYTES:
-                        print(line, file=file, flush=True)
-
-            self._log = write_line
-            yield
-
-    def run(self) -> None:
+    def run(self, log: Callable[[str], None]) -> None:
         """Do the next thing that the task needs, and record the result."""
         peer = self._peer
+        self._log = log
         if not self._receive_commits() or not self._authorize_commands():
             return
         queue = self._queue
@@ -214,7 +201,7 @@ class _Step:
         try:
             self.task = artifacts.unpack_received(peer, task)
         except SomaError as error:
-            if task.state != "merging" or isinstance(error, artifacts.CommitsMissingError):
+            if task.state != "merging" or isinstance(error, CommitsMissingError):
                 raise
             with peer.home.transaction():
                 if isinstance(error, ChangeRefusedError):
@@ -265,7 +252,7 @@ class _Step:
         result = self._run_checks(queue, queue.state.root, None)
         failure = result.describe() if result.status else ""
         with self._peer.home.transaction():
-            merge_state.record_baseline(self._peer, queue, failure, _describe_check(result))
+            merge_state.record_baseline(self._peer, queue, failure, project(CheckSummary, result))
 
     def _try_task_check(self, queue: MergeQueue) -> None:
         """Let a task start unless its own check cannot even be run. It may still fail."""
@@ -292,7 +279,7 @@ class _Step:
                 failure = result.describe()
         with peer.home.transaction():
             merge_state.record_task_baseline(
-                peer, queue, self.task, failure, _describe_check(result)
+                peer, queue, self.task, failure, project(CheckSummary, result)
             )
 
     def _land(self, queue: MergeQueue, mirror: TaskMirror) -> None:
@@ -317,8 +304,9 @@ class _Step:
             config = queue.state.config
             commands = f"{config.setup} {config.check} {task.options.check}"
             check_inputs = [path for path in summary.paths if affects_check(path, commands)]
-            check = replace(
-                _describe_check(result),
+            check = project(
+                CheckSummary,
+                result,
                 check_inputs=saved_work.limit_file_list(check_inputs),
                 tree=tree,
             )
@@ -394,7 +382,7 @@ class _Step:
             result = checks.run_directory_check(
                 self._peer, self.task, directory, log=self._log, should_stop=self._should_stop
             )
-            metadata = replace(metadata, check=_describe_check(result))
+            metadata = replace(metadata, check=project(CheckSummary, result))
         self._record_verdict(result, None, metadata)
 
     def _record_verdict(
@@ -407,9 +395,3 @@ class _Step:
                 merge_state.record_failed_check(peer, self._queue, self.task, reason, metadata)
             else:
                 merge_state.record_landing(peer, self._queue, self.task, commit, metadata)
-
-
-def _describe_check(result: checks.CheckResult) -> CheckSummary:
-    return CheckSummary(
-        status=result.status, output=result.output, command=result.command, sandbox=result.sandbox
-    )

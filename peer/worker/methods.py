@@ -198,7 +198,7 @@ def _collect_output(
         attempt.write_log(line)
 
     on_stderr = None if task.method == SHELL else handle_stderr
-    process = attempt.start_command(command, attempt.workdir, sandbox, on_stderr)
+    process = attempt.start_command(command, sandbox, on_stderr)
     files = [os.path.join(attempt.inputs_directory, FILES, name) for name in task.options.files]
     request = {"id": task.id, "attempt": task.attempt, "text": task.text, "files": files}
     process.write(canonical.encode(request).decode() if task.method != SHELL else "", last=True)

@@ -10,17 +10,20 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from itertools import takewhile
+from pathlib import Path
 
+from peer.agents.base.transcript import TranscriptEntry, read_transcript, summarize_call
 from peer.autonomy import brain, brain_prompt, votes
 from peer.catalog import list_instruction_files
 from peer.core.task_paths import FILES
+from peer.core.text import truncate
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights, list_shown_ids
 from peer.knowledge.relevance import find_relevant_insights
 from peer.sandbox.files import open_untrusted_file
 from peer.storage.tasks.rows import AgentRun
-from peer.tasks.learning.feedback import record_shown_insights
-from peer.tasks.learning.lesson_line import LESSON_PREFIX
+from peer.tasks.learning.feedback import LESSON_PREFIX, record_shown_insights
 from peer.tasks.lifecycle.context_files import (
     CHECK_OUTPUT,
     REVIEWED_NOTES,
@@ -137,6 +140,13 @@ _LESSON = (
 )
 _LESSON_WITH_TOOL = "pass it to `finish` as `learned`"
 _LESSON_WITH_OUTPUT = f"end your output with one line that starts with `{LESSON_PREFIX}`"
+_HANDOVER = (
+    "Another session began this task and could not finish it. Its changes are in your working"
+    " directory; check them, and continue from there. Its last messages and tool calls follow."
+)
+_TRANSCRIPT_BYTES = 1024 * 1024
+_MAX_STEPS = 30
+_MAX_MESSAGE_CHARS = 1_000
 
 
 def build_prompt(attempt: Attempt, run: AgentRun | None, *, has_tools: bool = True) -> str:
@@ -168,14 +178,7 @@ def build_prompt(attempt: Attempt, run: AgentRun | None, *, has_tools: bool = Tr
     prompt = join_sections([*_describe_task(attempt, has_tools), *note_texts])
     # The author of a question or proposal may erase it later, so no copy is kept.
     if not task.origin.is_reply:
-        with open(
-            os.path.join(attempt.folder, PROMPT_FILE),
-            "w",
-            encoding="utf-8",
-            errors="replace",
-            newline="",
-        ) as file:
-            file.write(prompt)
+        Path(attempt.folder, PROMPT_FILE).write_bytes(prompt.encode(errors="replace"))
     return prompt
 
 
@@ -362,3 +365,39 @@ def _quote_repository_instructions(directory: str) -> Iterator[str]:
             )
             yield f"{heading}\n{quote_untrusted(text)}"
     yield "Read any other CLAUDE.md or AGENTS.md that applies to the files that you change."
+
+
+def build_opening_prompt(
+    attempt: Attempt, earlier: list[AgentRun], resumed: AgentRun | None, *, has_tools: bool
+) -> str:
+    """Return the first prompt of a session. Call it before the session enters the transcript.
+
+    Args:
+        attempt: The attempt.
+        earlier: The task's earlier runs, oldest first.
+        resumed: The one of them that is resumed, or None if a new session starts.
+        has_tools: Whether the agent can call the task tools.
+    """
+    if not earlier or earlier[-1].ended_at is not None:
+        return build_prompt(attempt, resumed, has_tools=has_tools)
+    entries, _ = read_transcript(attempt.folder, _TRANSCRIPT_BYTES)
+    if resumed is None:
+        prompt = build_prompt(attempt, None, has_tools=has_tools)
+        return join_sections([prompt, *_describe_last_steps(entries)])
+    last_run = takewhile(lambda entry: entry.kind != "session", reversed(entries))
+    has_tokens = any(run.tokens for run in earlier if run.session_id == resumed.session_id)
+    if has_tokens or any(entry.kind == "call" for entry in last_run):
+        return build_prompt(attempt, resumed, has_tools=has_tools)
+    # The model has never answered, so the program may not have saved the task.
+    return join_sections([INTERRUPTED, build_prompt(attempt, None, has_tools=has_tools)])
+
+
+def _describe_last_steps(entries: list[TranscriptEntry]) -> list[str]:
+    """Return the last steps of an unfinished session, for an engine that cannot resume it."""
+    steps = [
+        summarize_call(entry) if entry.kind == "call" else truncate(entry.text, _MAX_MESSAGE_CHARS)
+        for entry in entries
+        if entry.kind in ("call", "message")
+    ]
+    text = "\n".join(steps[-_MAX_STEPS:])
+    return [f"{_HANDOVER} {UNTRUSTED_NOTICE}\n{quote_untrusted(text)}"] if steps else []

@@ -28,9 +28,18 @@ from peer.storage.tasks.rows import NO_METADATA, Task
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.workspace.runner import resolve_launch
-from peer.terminal import state as terminal_state
 from peer.terminal.keyboard import REMINDER, Keyboard
 from peer.terminal.relay import Screen, connect_viewer
+from peer.terminal.state import (
+    ATTACH_SOCKET,
+    FINISH_MARKER,
+    OPEN_ERROR,
+    PANE_SOCKET,
+    PENDING_PROMPT,
+    has_interface,
+    is_attached,
+    take_pending_prompt,
+)
 from peer.terminal.tmux import TmuxSession
 from peer.views.task_notes import format_note
 from peer.worker.attempt import Attempt
@@ -94,7 +103,7 @@ class Terminal:
             turn: The running turn.
             reported_session: The session that the engine has reported since, or "".
         """
-        listening = os.path.join(self._attempt.folder, terminal_state.ATTACH_SOCKET)
+        listening = os.path.join(self._attempt.folder, ATTACH_SOCKET)
         if self._interface is None or not os.path.exists(listening):
             return False
         if reported_session:
@@ -102,7 +111,7 @@ class Terminal:
         return self._is_attached() and self._interface.has_session(turn)
 
     def _is_attached(self) -> bool:
-        return terminal_state.is_attached(self._attempt.peer, self._attempt.task)
+        return is_attached(self._attempt.peer, self._attempt.task)
 
     def run(
         self,
@@ -124,18 +133,18 @@ class Terminal:
             turn = replace(turn, resumed=False, prompt=build_prompt(attempt, None))
         tmux = TmuxSession(attempt.folder) if self._is_detached else None
         run = _InterfaceRun(attempt, interface, tmux, record_event, check_interrupt)
-        prompt_path = os.path.join(attempt.folder, terminal_state.PENDING_PROMPT)
+        prompt_path = os.path.join(attempt.folder, PENDING_PROMPT)
         write_private(prompt_path, turn.prompt.encode(errors="replace"))
         try:
             outcome = run.supervise(replace(turn, prompt=self._build_opening(turn)))
         except (OSError, UsageError) as error:
             reason = one_line(f"cannot open the agent's interface: {error}", 400)
             attempt.write_log(f"--- {reason}")
-            write_private(os.path.join(attempt.folder, terminal_state.OPEN_ERROR), reason.encode())
+            write_private(os.path.join(attempt.folder, OPEN_ERROR), reason.encode())
             outcome = AttemptOutcome(error=reason, is_permanent=True) if tmux else None
         finally:
             run.close()
-            unread_prompt = terminal_state.take_pending_prompt(attempt.folder)
+            unread_prompt = take_pending_prompt(attempt.folder)
         self._is_detached = self._is_detached and not run.was_quit
         is_resumable = turn.resumed or (
             run.has_prompt if interface.reports_events else run.has_session
@@ -161,7 +170,7 @@ class Terminal:
 
 
 def _create_interface(attempt: Attempt, engine: str) -> Interface | None:
-    if not terminal_state.has_interface(attempt.peer, engine):
+    if not has_interface(attempt.peer, engine):
         return None
     program = get_program(engine)
     interface: Interface = program.load(program.terminal)(attempt.folder)
@@ -241,7 +250,7 @@ class _InterfaceRun:
 
     def _wait_for_viewer(self) -> dict[str, Any]:
         """Connect to the viewer and return its greeting, unless the user has left again."""
-        name = terminal_state.PANE_SOCKET if self._tmux else terminal_state.ATTACH_SOCKET
+        name = PANE_SOCKET if self._tmux else ATTACH_SOCKET
         deadline_ms = self._now_ms() + _VIEWER_TIMEOUT_MS
         while self._now_ms() < deadline_ms:
             if connected := connect_viewer(os.path.join(self._attempt.folder, name)):
@@ -390,9 +399,9 @@ class _InterfaceRun:
             output = one_line(" ".join(screen.get_recent_text().split())[-200:], 200)
             error = f"the agent exited with code {screen.exit_code}: {output}"
             self.last_event = EngineEvent(error=error)
-        marker = Path(self._attempt.folder, terminal_state.FINISH_MARKER)
-        is_attached = terminal_state.is_attached(self._peer, self._attempt.task)
-        if is_attached and marker.exists() and screen.exit_code == 0:
+        marker = Path(self._attempt.folder, FINISH_MARKER)
+        has_user = is_attached(self._peer, self._attempt.task)
+        if has_user and marker.exists() and screen.exit_code == 0:
             with self._peer.home.transaction():
                 task = self._reload_task()
                 if task.result is None:
@@ -415,7 +424,7 @@ class _InterfaceRun:
         return self._peer.home.tasks.get_by_row_id(self._attempt.task.row_id)
 
     def _is_watched(self) -> bool:
-        if terminal_state.is_attached(self._peer, self._attempt.task):
+        if is_attached(self._peer, self._attempt.task):
             return True
         return self._tmux is not None and self._tmux.has_clients()
 

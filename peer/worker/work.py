@@ -21,6 +21,7 @@ from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.lifecycle.updates import truncate_for_message
 from peer.tasks.merging.diff import read_commit_patch
 from peer.tasks.transfer import artifacts, attempt_logs
+from peer.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.tasks.workspace import worktree
 from peer.tasks.workspace.repositories import join_merge_queue, lacks_merge_queue, open_mirror
 from peer.tasks.workspace.setup import list_modified_paths
@@ -50,7 +51,7 @@ def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
         attempt.task = attempt.task._replace(code=task.code)
         if (interruption := attempt.check_interrupt()) is not None:
             return interruption
-    except artifacts.CommitsMissingError as error:
+    except CommitsMissingError as error:
         return AttemptOutcome(error=str(error), retry_at_ms=peer.clock.wall_ms() + HOUR_MS)
     except (OSError, SomaError) as error:
         return _describe_error(error)

@@ -13,15 +13,16 @@ from typing import TYPE_CHECKING
 import pytest
 
 from peer import agents, catalog
+from peer.agents.base.waker import select_hook_waker
 from peer.agents.connect.connector import list_connectors
 from peer.agents.selection.login_exposure import exposes_login
 from peer.agents.selection.ranking import select_model_engine
-from peer.agents.selection.wakers import select_hook_waker
+from peer.agents.selection.status import list_engine_programs
 from peer.catalog.descriptor import AgentProgram
 from peer.integrations.agents import install
 from peer.integrations.agents.edit_tools import list_edited_files
 from peer.sandbox.account_paths import list_account_paths
-from peer.tasks.dispatch.select_engine import get_engine, list_engine_names
+from peer.tasks.dispatch.select_engine import get_engine
 from tests.support.network import make_network
 
 if TYPE_CHECKING:
@@ -67,7 +68,7 @@ from peer.agents.base.command import CommandEngine
 from peer.agents.base.waker import Waker
 from peer.agents.connect.config_files import ServerEntry, SkillFile
 from peer.agents.connect.connector import SERVER, Connector
-from peer.agents.connect.locations import ConfigDirectory
+from peer.agents.connect.connector import ConfigDirectory
 
 ENGINE = CommandEngine("nova --print")
 CONNECTOR = Connector(
@@ -162,7 +163,7 @@ def test_new_program_can_be_connected_and_its_hooks_are_understood(
 def test_new_program_is_an_engine_whose_login_is_guarded(tmp_path: Path) -> None:
     peer = make_network().peers["core"]
     assert catalog.format_default_engines("hard").endswith(" nova:nova-large")
-    assert select_model_engine("nova-small", list_engine_names(peer)) == "nova"
+    assert select_model_engine("nova-small", list(list_engine_programs(peer))) == "nova"
     assert get_engine(peer, "nova").program == "nova"
     assert exposes_login(peer, "nova"), "it does not claim to protect its login"
     hidden = list_account_paths(peer, {"XDG_DATA_HOME": str(tmp_path)})

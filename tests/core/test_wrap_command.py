@@ -14,7 +14,6 @@ import pytest
 from peer.core import lock
 from peer.core.config.settings_editor import update_settings
 from peer.core.local_peer import LocalPeer, open_peer
-from peer.sandbox import wrap_command
 from peer.storage.paths import select_identity
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
@@ -97,7 +96,7 @@ def test_broken_wrapper_fails_the_task_before_anything_runs(
 def test_hanging_task_wrapper_command_times_out(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(wrap_command, "PROBE_TIMEOUT_S", 1)
+    monkeypatch.setattr("peer.sandbox.process.PROBE_TIMEOUT_S", 1)
     start = time.monotonic()
     task = run_task(
         open_wrapped_peer(cli, write_wrapper(cli.base, "import time; time.sleep(100)")), "true"

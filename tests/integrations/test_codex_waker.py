@@ -14,11 +14,10 @@ import click
 import pytest
 
 from peer import Peer
-from peer.agents.base.waker import ProgramState, WakeError
+from peer.agents.base.waker import ProgramState, WakeError, select_hook_waker
 from peer.agents.codex import threads
 from peer.agents.codex.daemon import describe_protocol_problem
 from peer.agents.codex.waker import CodexWaker
-from peer.agents.selection.wakers import select_hook_waker
 from peer.cli.invocation import Invocation
 from peer.integrations.mcp.main import build_server
 from peer.integrations.mcp.middleware import WakerMiddleware

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from peer.agents.base.waker import ProgramState
+from peer.agents.base.waker import ProgramState, select_hook_waker
 from peer.agents.gemini.waker import GeminiWaker
-from peer.agents.selection.wakers import select_hook_waker
 
 
 @pytest.fixture(autouse=True)

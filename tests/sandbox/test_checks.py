@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from peer.agents.base.accounts import record_user_environment
-from peer.tasks.workspace.checks import CheckBlockedError
 from peer.tasks.workspace.network_access import (
     decide_access,
     find_access_blocker,
     list_access_requests,
 )
+from peer.tasks.workspace.runner import CheckBlockedError
 from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import replace
 from tests.sandbox.support import Json, has_ended, join_squad, user_home

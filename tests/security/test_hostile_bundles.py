@@ -23,7 +23,8 @@ from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.lifecycle import transitions
 from peer.tasks.submission import submit
 from peer.tasks.transfer import private_attachments
-from peer.tasks.transfer.artifacts import CommitsMissingError, pack_artifacts, unpack_received
+from peer.tasks.transfer.artifacts import pack_artifacts, unpack_received
+from peer.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.tasks.transfer.result_files import locate_working_directory
 from peer.worker.merge_queue import run_merge_queues
 from soma_protocol.errors import RuleError, SomaError

@@ -17,7 +17,8 @@ from peer.tasks.budgets.limits import (
 )
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.replication import takeover
-from peer.tasks.submission import plans, submit
+from peer.tasks.submission import submit
+from peer.tasks.submission.commands import retry_plan
 from peer.tasks.transfer import allowances, records
 from peer.worker.loop import run_slot
 from soma_protocol import canonical, limits
@@ -398,7 +399,7 @@ def test_plan_fails_once_its_budget_is_spent_until_a_retry_raises_it(coordinator
         run_agents(network.peers[name], 1_000)
     exchange(network)
     assert get_outcome(network, second)[0] == "failed"
-    plans.retry_plan(core, second.id, 0.004)
+    retry_plan(core, second.id, 0.004)
     exchange(network)
     assert 0 < get_limit(scout, second) <= 3_000
     run_agents(scout, 500)

@@ -17,13 +17,13 @@ from peer.tasks.submission.submit import add_task
 from peer.tasks.transfer.private_attachments import MAX_PLAINTEXT_BYTES, pack_archive
 from peer.tasks.workspace import runner
 from peer.tasks.workspace.check_slots import clean_up_checks
-from peer.tasks.workspace.checks import CheckBlockedError, CheckStoppedError
 from peer.tasks.workspace.copies import (
     MAX_COPIED_BYTES,
     MAX_COPIED_FILES,
     load_copies,
     store_received_copies,
 )
+from peer.tasks.workspace.runner import CheckBlockedError, CheckStoppedError
 from peer.worker.loop import run_slot
 from peer.worker.merge_queue import run_merge_queues
 from peer.worker.methods import make_task_runner, reload_settings

@@ -10,7 +10,7 @@ from peer.core.local_peer import LocalPeer
 from peer.knowledge.trust import filter_trustworthy
 from peer.mail.send import send_items
 from peer.storage.tasks.options import TaskOptions
-from peer.tasks.learning.lesson_line import extract_lesson
+from peer.tasks.learning.feedback import extract_lesson
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.lifecycle.topics import derive_task_topics
 from peer.tasks.submission import submit

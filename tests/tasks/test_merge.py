@@ -16,8 +16,8 @@ from peer.storage.tasks.rows import NO_METADATA, Task
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.merging import merge
 from peer.tasks.submission import submit
-from peer.tasks.workspace.checks import CheckBlockedError
 from peer.tasks.workspace.repositories import open_mirror
+from peer.tasks.workspace.runner import CheckBlockedError
 from peer.views.models import TaskActionKind
 from peer.worker.methods import reload_settings
 from soma_protocol.errors import SomaError

@@ -9,7 +9,7 @@ import pytest
 from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import limits
-from peer.tasks.submission import plans
+from peer.tasks.submission import commands
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from tests.support import homes
 from tests.support.network import Network
@@ -114,12 +114,12 @@ def test_task_keys_replace_the_defaults(core: LocalPeer) -> None:
 
 def test_cancelled_plan_is_retried_in_order(core: LocalPeer) -> None:
     tasks = submit_source(core, CHAIN)
-    plans.cancel_plan(core, tasks[0].id)
+    commands.cancel_plan(core, tasks[0].id)
     assert list_states(core, tasks) == ["cancelled"] * 3
-    plans.retry_plan(core, tasks[2].id)
+    commands.retry_plan(core, tasks[2].id)
     assert list_states(core, tasks) == ["waiting", "open", "waiting"]
     assert run_ready_tasks(core) == ["one", "two", "three"]
-    for change in (plans.cancel_plan, plans.retry_plan):
+    for change in (commands.cancel_plan, commands.retry_plan):
         with pytest.raises(UsageError):
             change(core, tasks[0].id)
 
@@ -128,11 +128,11 @@ def test_cancelling_a_plan_stops_its_remote_task(network: Network, core: LocalPe
     tasks = submit_source(core, 'on = "scout"\n' + CHAIN)
     network.run_rounds(2)
     assert list_states(core, tasks) == ["waiting", "open", "waiting"]
-    plans.cancel_plan(core, tasks[0].id)
+    commands.cancel_plan(core, tasks[0].id)
     network.run_rounds(2)
     assert run_ready_tasks(network.peers["scout"]) == []
     assert list_states(core, tasks) == ["cancelled"] * 3
-    plans.retry_plan(core, tasks[0].id)
+    commands.retry_plan(core, tasks[0].id)
     network.run_rounds()
     assert run_ready_tasks(network.peers["scout"]) == ["one", "two", "three"]
 
@@ -147,12 +147,12 @@ def test_tasks_share_the_budget_and_only_the_user_raises_it(
     exhausted = limits.find_exhausted_budget(core, last)
     assert exhausted is not None
     assert not exhausted.refills
-    plans.cancel_plan(core, last.id)
+    commands.cancel_plan(core, last.id)
     with monkeypatch.context() as patch:
         patch.setenv("PEER_AGENT", core.address)
         with pytest.raises(HumanNeededError):
-            plans.retry_plan(core, last.id, 3)
-    plans.retry_plan(core, last.id, 3)
+            commands.retry_plan(core, last.id, 3)
+    commands.retry_plan(core, last.id, 3)
     assert limits.remaining_micro_usd(core, last) == 2_000_000
 
 
@@ -165,6 +165,6 @@ def test_agent_cannot_reach_the_plan_of_its_user(
     subtask = submit_source(core, CHAIN)[0]
     assert (subtask.cause, subtask.origin.by_agent) == (parent.id, True)
     with pytest.raises(HumanNeededError):
-        plans.cancel_plan(core, tasks[0].id)
+        commands.cancel_plan(core, tasks[0].id)
     with pytest.raises(HumanNeededError):
         submit_source(core, SECOND + f'after = ["{tasks[0].id}"]\n')

@@ -8,7 +8,7 @@ import pytest
 
 from peer.git.command import Git
 from peer.storage.tasks.options import TaskOptions
-from peer.tasks.submission.config_warnings import list_config_warnings
+from peer.tasks.submission.checkout_warnings import list_config_warnings
 from peer.tasks.workspace.copies import list_copied_files
 from peer.tasks.workspace.repo_config import read_repository_config
 from soma_protocol.errors import UsageError

@@ -19,8 +19,9 @@ from peer.tasks.merging import merge
 from peer.tasks.merging.results import fetch_result
 from peer.tasks.replication import takeover
 from peer.tasks.submission import commands
-from peer.tasks.transfer.artifacts import CommitsMissingError, unpack_all, unpack_received
-from peer.tasks.workspace.checks import CheckBlockedError
+from peer.tasks.transfer.artifacts import unpack_all, unpack_received
+from peer.tasks.transfer.commit_transfer import CommitsMissingError
+from peer.tasks.workspace.runner import CheckBlockedError
 from peer.tick.phases import run_tick
 from peer.tick.runner import run_monitored_tick
 from peer.views.tasks import list_task_items

@@ -15,16 +15,15 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from peer.agents.acp.profile import CustomProfile
+from peer.agents.acp.engine import CustomAcpEngine
 from peer.agents.gemini.login import load_gemini_login
 from peer.agents.opencode.login import load_opencode_login
-from peer.agents.selection.engines import load_engines
 from peer.agents.selection.login_exposure import find_login_refusal
 from peer.core.config.settings import build_settings
 from peer.core.local_peer import LocalPeer
 from peer.platform.shell import quote_argument
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
-from peer.tasks.dispatch.select_engine import select_engine
+from peer.tasks.dispatch.select_engine import load_engines, select_engine
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy.confinement import is_own_task
 from peer.tasks.submission import submit
@@ -219,7 +218,7 @@ def test_task_is_the_users_own_unless_other_peers_messages_led_to_it(
 def test_error_of_a_configured_agent_names_the_setting_that_fixes_it(
     error: str, setting: str
 ) -> None:
-    assert setting in CustomProfile("agent").explain_error(error)[:300]
+    assert setting in CustomAcpEngine("agent").explain_error(error)[:300]
 
 
 @pytest.mark.parametrize("name", ["gemini", "opencode"])

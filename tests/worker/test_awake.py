@@ -13,7 +13,7 @@ import pytest
 from peer.platform.processes import is_process_running
 from peer.platform.sleep import is_inhibitor_installed
 from peer.storage.tasks.options import TaskOptions
-from peer.tasks.dispatch.awake import is_awake_worker_needed
+from peer.tasks.dispatch.launcher import is_awake_worker_needed
 from peer.tasks.submission import submit
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network
@@ -30,7 +30,9 @@ def cli(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PeerCli:
     cli.env["PEER_WORK_AWAKE"] = ""
     for name, value in cli.env.items():
         monkeypatch.setenv(name, value)
-    monkeypatch.setattr("peer.tasks.dispatch.awake.is_inhibitor_installed", is_inhibitor_installed)
+    monkeypatch.setattr(
+        "peer.tasks.dispatch.launcher.is_inhibitor_installed", is_inhibitor_installed
+    )
     cli.env["PEER_NAME"] = "core"
     _install_inhibitor(cli, f'echo $$ > {tmp_path}/pid; shift $(($# - 1)); exec "$1"')
     return cli

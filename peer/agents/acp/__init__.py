@@ -7,5 +7,5 @@ sends is untrusted. The driver offers it neither files nor a terminal, and opens
 Messages are read with `base.event_fields`, because the SDK's models reject a whole message for
 one unknown value, which could hide a tool call or the end of a turn.
 
-The worker imports only `permissions` and its dependencies, which do not load the SDK.
+The worker imports `engine` and `permissions`, which do not load the SDK.
 """

@@ -19,7 +19,7 @@ from peer.agents.acp.agent_process import AgentProcess
 from peer.agents.acp.client import AgentClient
 from peer.agents.acp.connection import RpcError
 from peer.agents.acp.failures import MAX_ERROR_CHARS, describe_request_error
-from peer.agents.acp.job import AGENT_VARIABLE_PREFIX, Job, decode_job
+from peer.agents.acp.job import AGENT_VARIABLE_PREFIX, Job
 from peer.agents.base.driver import print_event
 from peer.agents.base.engine import EngineEvent
 from peer.agents.base.tool_socket import serve_task_tools
@@ -31,7 +31,7 @@ _LAST_OUTPUT_S = 2
 
 def main() -> None:
     """Serve the task's tools if the agent is sandboxed, and run the agent."""
-    job = decode_job(sys.argv[1])
+    job = Job(**json.loads(sys.argv[1]))
     # The SDK logs a traceback for each write to an agent that has exited, which we report once.
     logging.getLogger("asyncio").setLevel(logging.CRITICAL)
     environment = {

@@ -1,58 +1,57 @@
-"""The engine for agents that speak the Agent Client Protocol. It runs `peer.agents.acp`."""
+"""The engines and the interactive mode of agents that speak the Agent Client Protocol (ACP)."""
 
 from __future__ import annotations
 
-import json
 import os
-from pathlib import Path
+import re
+from abc import abstractmethod
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path, PurePath
 
 from peer.agents.acp.job import AGENT_VARIABLE_PREFIX, Job, encode_job
-from peer.agents.acp.profile import AcpProfile
-from peer.agents.base.driver import decode_event
+from peer.agents.base.driver import DriverEngine, decode_event
 from peer.agents.base.engine import EngineEvent, Turn
 from peer.agents.base.error_kinds import classify_message
+from peer.agents.base.tool_socket import serve_task_tools
+from peer.agents.base.whole_agent import (
+    AgentSetup,
+    append_fix,
+    explain_blocked_host,
+    launch_whole_agent,
+    prepare_state_directory,
+)
 from peer.core.version import python_command
+from peer.platform.shell import quote_posix, split_command
 from peer.sandbox.launch import Launch
-from soma_protocol.records import replace
+from soma_protocol.errors import UsageError
+from soma_protocol.records import project, replace
+
+_MISSING_LOGIN = re.compile(
+    r"authenticat|unauthori[sz]ed|logged in|api[ _-]?key|\b401\b", re.IGNORECASE
+)
+_LOGIN_FIX = (
+    "pass its key with `peer config set work.secrets VARIABLE`, or its login file with "
+    "`peer config set work.read PATH`"
+)
 
 
-class AcpEngine:
-    """The `Engine` for an ACP agent. Its profile knows how to start and confine the program."""
-
-    accepts_live_input = True
-    has_task_tools = True
-
-    def __init__(self, profile: AcpProfile) -> None:
-        self.profile = profile
-        self.program = profile.program
-        self.install_hint = profile.install_hint
-        self.login_command = profile.login_command
-        self.arguments = profile.arguments
-        self.paid_keys = profile.paid_keys
+class AcpEngine(DriverEngine):
+    """The `Engine` for an ACP agent. A subclass knows how to start and confine the program."""
 
     def launch(self, turn: Turn) -> Launch:
         """Return the command of the driver, which starts the agent inside the sandbox."""
-        agent = self.profile.launch_agent(turn)
-        job = Job(
+        agent = self.launch_agent(turn)
+        job = project(
+            Job,
+            turn,
             command=list(agent.command),
             directory=agent.directory,
-            folder=turn.folder,
-            inputs=turn.inputs,
             session=turn.session if turn.resumed else "",
-            model=turn.model,
-            server=list(turn.server),
-            server_environment=dict(turn.server_environment),
             socket_directory=turn.sandbox.control if turn.sandbox else "",
             schema=Path(turn.schema).read_text(encoding="utf-8") if turn.schema else "",
-            tools=list(turn.tools),
-            access_level=turn.access_level,
             has_shell=turn.has_shell,
-            is_trusted=turn.is_trusted,
-            can_ask=turn.can_ask,
             permission_answers=dict(turn.permission_answers),
-            spent_tokens=turn.spent_tokens,
-            spent_micro_usd=turn.spent_micro_usd,
-            record_prefix=turn.record_prefix,
         )
         # The task's MCP server inherits the driver's own variables, and needs no login.
         environment = replace(turn, login={}).program_environment()
@@ -61,27 +60,131 @@ class AcpEngine:
         command = [*python_command("peer.agents.acp"), encode_job(job)]
         return Launch(command, job.socket_directory or os.path.dirname(turn.folder), environment)
 
-    def login_environment(self) -> dict[str, str]:
-        """Return the variables that the agent needs in order to reach its model."""
-        return self.profile.login_environment()
-
-    def uses_custom_endpoint(self) -> bool:
-        """Return whether the owner has pointed the agent at another provider or a gateway."""
-        return self.profile.uses_custom_endpoint()
-
-    def encode_input(self, text: str) -> str:
-        """Return a prompt or note in the form that the driver reads from stdin."""
-        return json.dumps(text) + "\n"
-
     def parse_line(self, line: str) -> EngineEvent:
         """Convert one line of output from the driver into an event."""
         event = decode_event(line)
         # The explanation shortens the error and adds to its wording.
         kind = event.error_kind or classify_message(event.error)
         if event.error and kind != "usage_limit":
-            return replace(event, error=self.profile.explain_error(event.error), error_kind=kind)
+            return replace(event, error=self.explain_error(event.error), error_kind=kind)
         return event
 
-    def handle_exit(self, exit_code: int) -> EngineEvent:
-        """Return the error event for an exit of the driver in the middle of a turn."""
-        return EngineEvent(error=f"the agent exited with code {exit_code} without a result")
+    @abstractmethod
+    def launch_agent(self, turn: Turn) -> Launch:
+        """Return the command of the ACP server, which runs entirely in `turn.sandbox` if set.
+
+        The result's environment holds credentials. Call this in the process that has opened the
+        sandbox, which may have to forward the port of a local model.
+
+        Raises:
+            UsageError: The program's configuration cannot be used for this turn.
+            OSError: The program is not installed, or its files cannot be written.
+        """
+
+    def launch_terminal(self, turn: Turn, server: Sequence[str]) -> Launch:
+        """Return the command of the program's own interface; raise UsageError if it has none.
+
+        Args:
+            turn: The session to open, and its limits. A prompt that is not empty is submitted.
+            server: The command of the task's MCP server, as the agent can start it.
+        """
+        raise UsageError(f"{self.program} has no interactive interface")
+
+    def explain_error(self, error: str) -> str:
+        """Return an error of the agent, followed by its likely fix if there is one."""
+        return explain_blocked_host(error)
+
+
+class CustomAcpEngine(AcpEngine):
+    """The engine for a command in the setting `acp.NAME`."""
+
+    def __init__(self, command: str) -> None:
+        self.arguments: Sequence[str] = [
+            os.path.expanduser(word) for word in split_command(command)
+        ]
+        self.program = self.arguments[0]
+        self.install_hint = f"the program {self.program} was not found"
+
+    def launch_agent(self, turn: Turn) -> Launch:
+        """Return the configured command, with a home that keeps its sessions."""
+        if turn.access_level == "answer":
+            raise UsageError(
+                "an agent from the setting acp.NAME cannot be kept from running commands, so it "
+                "does not answer questions or plan; use another engine"
+            )
+        if turn.sandbox is None:
+            return launch_whole_agent(turn, self.arguments, AgentSetup(variables={}))
+        state = prepare_state_directory(turn)
+        home = turn.sandbox.environment["HOME"]
+        if home == turn.sandbox.scratch:  # Only a repository's task has a lasting home.
+            home = state
+        setup = AgentSetup(
+            variables={**turn.login, "HOME": home},
+            writable=(state,),
+            prefix=_build_link_prefix(turn.read_paths),
+        )
+        return launch_whole_agent(turn, self.arguments, setup)
+
+    def explain_error(self, error: str) -> str:
+        """Return an error of the agent, followed by its likely fix if there is one."""
+        if _MISSING_LOGIN.search(error):
+            return append_fix(error, _LOGIN_FIX)
+        return super().explain_error(error)
+
+
+def _build_link_prefix(paths: Sequence[str]) -> list[str]:
+    """Return a command prefix that links paths in the user's home into the agent's home.
+
+    An agent looks for its login below HOME. The links are made inside the sandbox, because the
+    agent can write that directory.
+    """
+    user_home = PurePath(os.path.expanduser("~"))
+    statements = []
+    for path in map(PurePath, map(os.path.expanduser, paths)):
+        if user_home in path.parents and os.path.exists(path):
+            link = f'"$HOME"/{quote_posix(str(path.relative_to(user_home)))}'
+            statements.append(
+                f'[ -e {link} ] || {{ mkdir -p "$(dirname {link})" && '
+                f"ln -s {quote_posix(str(path))} {link}; }}\n"
+            )
+    return ["/bin/sh", "-c", f'{"".join(statements)}exec "$@"', "sh"] if statements else []
+
+
+class AcpInterface:
+    """The `Interface` of an ACP agent, which runs wholly inside the sandbox.
+
+    Its session files are writable from there, so they are not read: no steps or usage are reported.
+    """
+
+    reports_events = False
+    safe_dialog = ""
+
+    def __init__(self, engine: AcpEngine, *, accepts_session_id: bool) -> None:
+        """Bind the interface to a program, which may take a new session's ID from its caller."""
+        self._engine = engine
+        self._accepts_session_id = accepts_session_id
+        self._unreported_session = ""
+
+    def has_session(self, turn: Turn) -> bool:
+        """Return whether a background run has reported the session."""
+        return turn.resumed
+
+    @contextmanager
+    def launch(self, turn: Turn) -> Iterator[Launch]:
+        """Yield the command that opens the interface, and serve the task's tools meanwhile."""
+        with ExitStack() as stack:
+            server = turn.server
+            if turn.sandbox is not None:
+                environment = turn.program_environment()
+                server = stack.enter_context(
+                    serve_task_tools(turn.sandbox.control, server, environment)
+                )
+            launch = self._engine.launch_terminal(turn, server)
+            self._unreported_session = turn.session if self._accepts_session_id else ""
+            yield launch
+
+    def read_events(self) -> Iterator[EngineEvent]:
+        """Yield the session's ID once, if it is known."""
+        if session := self._unreported_session:
+            self._unreported_session = ""
+            yield EngineEvent(session=session)

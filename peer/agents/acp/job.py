@@ -56,8 +56,3 @@ class Job:
 def encode_job(job: Job) -> str:
     """Return a job as the driver's argument."""
     return json.dumps({name: getattr(job, name) for name in field_names(job)})
-
-
-def decode_job(argument: str) -> Job:
-    """Parse the result of `encode_job`."""
-    return Job(**json.loads(argument))

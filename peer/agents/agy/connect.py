@@ -6,8 +6,7 @@ from peer.agents.connect.config_files import (
     ServerEntry,
     SkillFile,
 )
-from peer.agents.connect.connector import SERVER, Connector
-from peer.agents.connect.locations import ConfigDirectory
+from peer.agents.connect.connector import SERVER, ConfigDirectory, Connector
 
 CONNECTOR = Connector(
     name="agy",

@@ -4,6 +4,7 @@ It is a driver (see `peer.agents.base.driver`). It reads prompts and notes from 
 string per line, and calls the model until the model requests no more tools. The loop and the API
 key stay outside the sandbox. File and shell tools run inside it, in one process per session.
 
+- `engine`: the worker's side, which starts the driver.
 - `agent`: the loop.
 - `history`: the conversation, its crash-safe log, and trimming it to the model's context.
 - `client`: requests, errors, and adapting to a server that rejects part of a request.

@@ -8,8 +8,8 @@ import shutil
 import sys
 from collections.abc import Sequence
 
-from peer.agents.base.driver import decode_event
-from peer.agents.base.engine import EngineEvent, Turn
+from peer.agents.base.driver import DriverEngine
+from peer.agents.base.engine import Turn
 from peer.core.config.providers import Provider
 from peer.core.version import python_command
 from peer.platform import workspace_tools
@@ -23,14 +23,11 @@ _READ_TOOLS = ("read_file", "list_files", "search_files")
 _GRANTED_TOOLS = {"Bash": "shell", "Edit": "edit_file", "Write": "write_file"}
 
 
-class ApiEngine:
+class ApiEngine(DriverEngine):
     """The `Engine` for one model provider."""
 
     program = sys.executable
     install_hint = "allow pay-per-token usage with `peer config set api.paid yes`"
-    accepts_live_input = True
-    has_task_tools = True
-    paid_keys: Sequence[str] = ()
 
     def __init__(self, provider: Provider) -> None:
         self._provider = provider
@@ -89,22 +86,6 @@ class ApiEngine:
     def login_environment(self) -> dict[str, str]:
         """Return the variable with the provider's key, if it has one."""
         return {name: value for name, value in os.environ.items() if name == self._provider.key}
-
-    def uses_custom_endpoint(self) -> bool:
-        """Return True, because the user always configures this engine's URL."""
-        return True
-
-    def encode_input(self, text: str) -> str:
-        """Return a prompt or note in the form that the API agent reads from stdin."""
-        return f"{json.dumps(text)}\n"
-
-    def parse_line(self, line: str) -> EngineEvent:
-        """Convert one line of output from the API agent into an event."""
-        return decode_event(line)
-
-    def handle_exit(self, exit_code: int) -> EngineEvent:
-        """Return the error event for an exit of the API agent in the middle of a turn."""
-        return EngineEvent(error=f"the agent exited with code {exit_code} without a result")
 
 
 def _select_tools(turn: Turn) -> list[str]:

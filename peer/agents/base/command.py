@@ -49,7 +49,7 @@ _LONG_PROMPT = (
 )
 
 
-class CommandEngine:
+class CommandEngine(Engine):
     """The `Engine` for a configured command, which is run once per turn.
 
     The command has no session of its own, so each later turn resends the earlier prompts that this
@@ -74,7 +74,6 @@ class CommandEngine:
         self._built_in = (built_in or {}).get(os.path.basename(self.program))
         self.paid_keys = self._built_in.paid_keys if self._built_in else ()
         self.install_hint = f"the program {self.program} was not found"
-        self.login_command = ""
         self._prompt = ""
         self._stdin = ""
         self._output_lines = deque[str]()
@@ -104,10 +103,6 @@ class CommandEngine:
             return _LONG_PROMPT.format(path)
         # Not every program knows `--`, and it would not help where the prompt is an option's value.
         return f" {data.decode()}" if data.startswith(b"-") else data.decode()
-
-    def login_environment(self) -> dict[str, str]:
-        """Return no variables, because the user lists a command's secrets in `work.secrets`."""
-        return {}
 
     def uses_custom_endpoint(self) -> bool:
         """Return True, unless the command runs a built-in engine with its default provider."""

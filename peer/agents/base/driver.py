@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import sys
 
-from peer.agents.base.engine import EngineEvent, UsageWindow
+from peer.agents.base.engine import Engine, EngineEvent, UsageWindow
 from peer.agents.base.transcript import TranscriptEntry
 from soma_protocol.records import field_names
 
@@ -46,3 +46,19 @@ def decode_event(line: str) -> EngineEvent:
 
 def _list_field_values(value: object) -> list[object]:
     return [getattr(value, name) for name in field_names(value)]
+
+
+class DriverEngine(Engine):
+    """An engine whose program is a driver."""
+
+    def encode_input(self, text: str) -> str:
+        """Return a prompt or note in the form that the driver reads from stdin."""
+        return json.dumps(text) + "\n"
+
+    def parse_line(self, line: str) -> EngineEvent:
+        """Convert one line of output from the driver into an event."""
+        return decode_event(line)
+
+    def handle_exit(self, exit_code: int) -> EngineEvent:
+        """Return the error event for an exit of the driver in the middle of a turn."""
+        return EngineEvent(error=f"the agent exited with code {exit_code} without a result")

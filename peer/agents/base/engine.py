@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from typing import Literal, Protocol, runtime_checkable
 
@@ -164,7 +165,7 @@ class EngineEvent:
     usage_windows: tuple[UsageWindow, ...] = ()
 
 
-class Engine(Protocol):
+class Engine(ABC):
     """The way to start an agent program for a task, and to interpret its output.
 
     Attributes:
@@ -179,12 +180,13 @@ class Engine(Protocol):
 
     program: str
     install_hint: str
-    login_command: str
-    accepts_live_input: bool
-    has_task_tools: bool
-    arguments: Sequence[str]
-    paid_keys: Sequence[str]
+    login_command = ""
+    accepts_live_input = True
+    has_task_tools = True
+    arguments: Sequence[str] = ()
+    paid_keys: Sequence[str] = ()
 
+    @abstractmethod
     def launch(self, turn: Turn) -> Launch:
         """Return the command that runs the agent; it must enforce `turn.sandbox` if set.
 
@@ -193,17 +195,25 @@ class Engine(Protocol):
         """
 
     def login_environment(self) -> dict[str, str]:
-        """Return the variables that the program needs in order to reach its model."""
+        """Return the variables that the program needs in order to reach its model.
+
+        The worker adds those that the user lists in `work.secrets`.
+        """
+        return {}
 
     def uses_custom_endpoint(self) -> bool:
-        """Return whether the owner has pointed the program at another provider or a gateway."""
+        """Return whether the program may use another provider than its own, or a gateway."""
+        return True
 
+    @abstractmethod
     def encode_input(self, text: str) -> str:
         """Return a prompt or note in the form that the program reads from stdin."""
 
+    @abstractmethod
     def parse_line(self, line: str) -> EngineEvent:
         """Convert one line of the program's output into an event."""
 
+    @abstractmethod
     def handle_exit(self, exit_code: int) -> EngineEvent:
         """Return the final event for a program that exited without ending its turn."""
 

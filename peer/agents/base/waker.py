@@ -9,9 +9,11 @@ The defaults describe a program that cannot be woken and whose hooks follow Clau
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from peer.catalog import get_program, list_programs
 from soma_protocol.records import record
 
 HookPayload = Mapping[str, Any]
@@ -163,3 +165,36 @@ class Waker:
     def build_hook_continuation(self, event: str, notice: str) -> dict[str, Any]:
         """Return the hook output that extends the ending turn with a notice."""
         return {"decision": "block", "reason": notice}
+
+
+def parse_options(arguments: Sequence[str]) -> dict[str, str]:
+    """Return the value of each option in a command line, by the option's name without dashes.
+
+    As in yargs, `--approvalMode=x` is the same as `--approval-mode x`, and `-yp x` is the same as
+    `-y -p x`. The value of a flag is meaningless, because any word that follows it is taken for
+    one.
+    """
+    options = {}
+    for index, argument in enumerate(arguments):
+        if argument == "--":
+            break
+        option, separator, value = argument.partition("=")
+        if not separator and index + 1 < len(arguments):
+            value = "" if arguments[index + 1].startswith("-") else arguments[index + 1]
+        if option.startswith("--"):
+            options[re.sub("(?<=[a-z])(?=[A-Z])", "-", option[2:]).lower()] = value
+        elif re.fullmatch("-[a-zA-Z]+", option):
+            options |= dict.fromkeys(option[1:], value)
+    return options
+
+
+def create_waker(name: str, folder: str) -> Waker | None:
+    """Return the waker of the named program for the peer in `folder`, or None if it has none."""
+    program = get_program(name)
+    return program.load(program.waker)(folder) if program.waker else None
+
+
+def select_hook_waker(event: str, payload: HookPayload, folder: str) -> Waker:
+    """Return the waker of the program that made a hook call to the peer in `folder`."""
+    wakers = (create_waker(program.name, folder) for program in reversed(list_programs()))
+    return next(waker for waker in wakers if waker and waker.owns_hook(event, payload))

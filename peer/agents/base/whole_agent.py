@@ -19,8 +19,8 @@ from peer.agents.base.engine import Turn
 from peer.core.task_paths import AGENT_LOGIN
 from peer.core.text import one_line
 from peer.platform.programs import require_program
-from peer.sandbox.endpoints import allow_endpoints
 from peer.sandbox.launch import Launch, launch_in_sandbox
+from peer.sandbox.policy import allow_endpoints
 from peer.sandbox.probe import SANDBOX_REMEDY
 from peer.storage.paths import make_private_folder
 from soma_protocol.errors import UsageError

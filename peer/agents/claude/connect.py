@@ -15,13 +15,12 @@ from peer.agents.connect.config_files import (
     edit_object,
     remove_elements,
 )
-from peer.agents.connect.connector import IDENTITY_VARIABLES, SERVER, Connector
+from peer.agents.connect.connector import IDENTITY_VARIABLES, SERVER, ConfigDirectory, Connector
 from peer.agents.connect.hook_settings import (
     COMMON_EVENTS,
     build_hooks,
     list_hook_arguments,
 )
-from peer.agents.connect.locations import ConfigDirectory
 from peer.agents.connect.permissions import PRE_APPROVED_TOOLS
 from peer.agents.connect.plugin_systems import (
     ADD_MARKETPLACE,

@@ -15,7 +15,14 @@ from pathlib import Path
 
 from peer.agents.base.engine import Engine, EngineEvent, ErrorKind, Turn, UsageWindow
 from peer.agents.base.error_kinds import classify_status
-from peer.agents.base.event_fields import Json, parse_object, read_number, read_object, read_text
+from peer.agents.base.event_fields import (
+    Json,
+    list_objects,
+    parse_object,
+    read_number,
+    read_object,
+    read_text,
+)
 from peer.agents.base.reset_times import parse_reset_value
 from peer.agents.base.transcript import (
     TranscriptEntry,
@@ -23,6 +30,7 @@ from peer.agents.base.transcript import (
     format_tool_output,
     summarize_call,
 )
+from peer.agents.claude.waker import locate_claude_home, read_json
 from peer.core.task_environment import TASK_VARIABLE
 from peer.core.text import one_line
 from peer.platform.programs import require_program
@@ -85,15 +93,12 @@ _RUN_VARIABLES = {
 }
 
 
-class ClaudeEngine:
+class ClaudeEngine(Engine):
     """The `Engine` that runs Claude Code with streaming JSON input and output."""
 
     program = "claude"
     install_hint = "npm install -g @anthropic-ai/claude-code"
     login_command = "claude auth login"
-    accepts_live_input = True
-    has_task_tools = True
-    arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ("ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN")
 
     def __init__(self) -> None:
@@ -167,7 +172,7 @@ class ClaudeEngine:
 
         Claude Code ignores those settings with `--restricted`, so they must be passed explicitly.
         """
-        configured = _read_user_settings().get("env")
+        configured = read_json(os.path.join(locate_claude_home(), "settings.json")).get("env")
         variables = dict(os.environ)
         if isinstance(configured, dict):
             variables |= {name: str(value) for name, value in configured.items()}
@@ -280,7 +285,9 @@ def _restricted_variables(turn: Turn) -> dict[str, str]:
 def _restricted_settings(turn: Turn, environment: dict[str, str]) -> Json:
     """Return the settings that replace the user's, given the environment of the process."""
     settings: Json = {}
-    if key_helper := _read_user_settings().get("apiKeyHelper"):
+    if key_helper := read_json(os.path.join(locate_claude_home(), "settings.json")).get(
+        "apiKeyHelper"
+    ):
         # The helper runs unconfined, and must not load code from the agent's directory.
         settings["apiKeyHelper"] = f"cd / && {key_helper}"
     if turn.sandbox is not None and turn.has_shell:
@@ -293,20 +300,6 @@ def _restricted_settings(turn: Turn, environment: dict[str, str]) -> Json:
             **srt_settings(turn.sandbox),
         }
     return settings
-
-
-def locate_claude_home() -> str:
-    """Return the directory with the user's settings and sessions for Claude Code."""
-    return os.environ.get("CLAUDE_CONFIG_DIR") or os.path.expanduser("~/.claude")
-
-
-def _read_user_settings() -> Json:
-    """Return the user's settings. Like Claude Code, ignore a file that cannot be parsed."""
-    try:
-        settings = json.loads(Path(locate_claude_home(), "settings.json").read_bytes())
-    except (OSError, ValueError):
-        return {}
-    return settings if isinstance(settings, dict) else {}
 
 
 def _parse_system_event(event: Json) -> EngineEvent:
@@ -333,27 +326,15 @@ def _read_reset_time(window: Json) -> int:
     return parse_reset_value(read_number(window.get("resetsAt")), now_ms=0)
 
 
-def _list_content_blocks(event: Json) -> list[Json]:
-    message = event.get("message")
-    content = message.get("content") if isinstance(message, dict) else None
-    return (
-        [block for block in content if isinstance(block, dict)] if isinstance(content, list) else []
-    )
-
-
-def _has_type(block: Json, kind: str) -> bool:
-    return block.get("type") == kind
-
-
 def _parse_assistant_event(event: Json) -> EngineEvent:
     lines = list[str]()
     entries = list[TranscriptEntry]()
     calls = 0
-    for block in _list_content_blocks(event):
-        if _has_type(block, "text"):
+    for block in list_objects(event, "message", "content"):
+        if block.get("type") == "text":
             lines.append(str(block.get("text", "")))
             entries.append(TranscriptEntry("message", lines[-1]))
-        elif _has_type(block, "tool_use"):
+        elif block.get("type") == "tool_use":
             calls += 1
             arguments = format_tool_input(block.get("input"))
             entries.append(
@@ -370,8 +351,8 @@ def _parse_tool_results(event: Json) -> EngineEvent:
             format_tool_output(block.get("content")),
             str(block.get("tool_use_id")),
         )
-        for block in _list_content_blocks(event)
-        if _has_type(block, "tool_result")
+        for block in list_objects(event, "message", "content")
+        if block.get("type") == "tool_result"
     )
     return EngineEvent(transcript=entries, calls=-len(entries))
 

@@ -15,7 +15,8 @@ from peer.agents.base.engine import EngineEvent, Turn
 from peer.agents.base.event_fields import Json, read_number, read_object
 from peer.agents.base.interface import Interface, SessionFile
 from peer.agents.base.transcript import TranscriptEntry
-from peer.agents.claude.engine import ClaudeEngine, locate_claude_home
+from peer.agents.claude.engine import ClaudeEngine
+from peer.agents.claude.waker import locate_claude_home
 from peer.platform.shell import quote_posix
 from peer.sandbox.launch import Launch
 from soma_protocol.records import replace

@@ -16,13 +16,13 @@ from collections.abc import Callable, Sequence
 from functools import cached_property, partial
 from typing import Any
 
-from peer.agents.base.command_line import parse_options
 from peer.agents.base.waker import (
     HookPayload,
     ProgramState,
     WakeError,
     WakeMechanism,
     Waker,
+    parse_options,
 )
 from peer.agents.claude import monitor
 from peer.platform.processes import find_host_pid, read_command_line
@@ -68,8 +68,8 @@ class ClaudeWaker(Waker):
 
     def inspect(self) -> ProgramState:
         """Return whether the session is busy, according to Claude Code's status file."""
-        path = os.path.join(_get_config_directory(), "sessions", f"{self._host_pid}.json")
-        return ProgramState(is_busy=_IS_BUSY_BY_STATUS.get(str(_read_json(path).get("status"))))
+        path = os.path.join(locate_claude_home(), "sessions", f"{self._host_pid}.json")
+        return ProgramState(is_busy=_IS_BUSY_BY_STATUS.get(str(read_json(path).get("status"))))
 
     def list_mechanisms(self) -> Sequence[WakeMechanism]:
         """Return the monitor if it is running, and the socket if the session has one."""
@@ -148,24 +148,25 @@ def _may_bypass_prompts(arguments: Sequence[str]) -> bool | None:
         settings_option,
         os.path.join(project, "settings.local.json"),
         os.path.join(project, "settings.json"),
-        os.path.join(_get_config_directory(), "settings.json"),
+        os.path.join(locate_claude_home(), "settings.json"),
     )
     return _BYPASS_MODE in settings_option or any(
-        isinstance(permissions := _read_json(path).get("permissions"), dict)
+        isinstance(permissions := read_json(path).get("permissions"), dict)
         and permissions.get("defaultMode") == _BYPASS_MODE
         for path in paths
     )
 
 
-def _get_config_directory() -> str:
-    return os.environ.get("CLAUDE_CONFIG_DIR") or os.path.expanduser("~/.claude")
-
-
-def _read_json(path: str) -> dict[str, Any]:
-    """Return the JSON object in a file, or an empty one if the file is missing or invalid."""
+def read_json(path: str) -> dict[str, Any]:
+    """Return the object in a JSON file, or an empty one if the file is missing or invalid."""
     try:
         with open(path, "rb") as file:
             value = json.load(file)
     except (OSError, ValueError):
         return {}
     return value if isinstance(value, dict) else {}
+
+
+def locate_claude_home() -> str:
+    """Return the directory with the user's settings and sessions for Claude Code."""
+    return os.environ.get("CLAUDE_CONFIG_DIR") or os.path.expanduser("~/.claude")

@@ -18,14 +18,13 @@ from peer.agents.connect.config_files import (
     edit_object,
     read_setting,
 )
-from peer.agents.connect.connector import IDENTITY_VARIABLES, SERVER, Connector
+from peer.agents.connect.connector import IDENTITY_VARIABLES, SERVER, ConfigDirectory, Connector
 from peer.agents.connect.hook_settings import (
     COMMON_EVENTS,
     WITHOUT_HOOKS,
     build_hooks,
     is_our_hook,
 )
-from peer.agents.connect.locations import ConfigDirectory
 from peer.agents.connect.permissions import PRE_APPROVED_TOOLS
 from peer.agents.connect.plugin_status import PluginError, start_program
 from peer.agents.connect.plugin_systems import (

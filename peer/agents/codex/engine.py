@@ -67,15 +67,13 @@ _UNCONFINED_FEATURES = (
 _SHELL_FEATURES = ("shell_tool", "unified_exec")
 
 
-class CodexEngine:
+class CodexEngine(Engine):
     """The `Engine` that runs `codex exec`, one process per turn."""
 
     program = "codex"
     install_hint = "npm install -g @openai/codex"
     login_command = "codex login"
     accepts_live_input = False
-    has_task_tools = True
-    arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ("CODEX_API_KEY", "OPENAI_API_KEY")
     _error = ""  # The last one that Codex reported, unless it has continued since.
     _plain_line = ""  # The last line that is no event. It may explain an early exit.
@@ -282,17 +280,12 @@ def read_user_config() -> Json:
     except (OSError, UnicodeDecodeError, TOMLKitError) as error:
         # The parser's message could quote a secret, and this one may go to another peer.
         raise UsageError("Codex's config.toml cannot be parsed; repair it and retry") from error
-    return config | _get_table(_get_table(config, "profiles"), str(config.get("profile")))
-
-
-def _get_table(config: Json, name: str) -> Json:
-    table = config.get(name)
-    return table if isinstance(table, dict) else {}
+    return config | read_object(config, "profiles", str(config.get("profile")))
 
 
 def _select_provider(config: Json) -> Json:
     """Return the definition of the user's custom model provider, or an empty table."""
-    return _get_table(_get_table(config, "model_providers"), str(config.get("model_provider")))
+    return read_object(config, "model_providers", str(config.get("model_provider")))
 
 
 def _copy_model_settings() -> tuple[Json, dict[str, str]]:
@@ -357,13 +350,8 @@ def _transcribe_tool_item(item: Json, *, is_finished: bool) -> tuple[TranscriptE
 def _format_toml(value: object) -> str:
     """Format a value as inline TOML. Strings, lists and booleans are the same as in JSON."""
     if isinstance(value, dict):
-        return (
-            "{"
-            + ",".join(
-                f"{_format_toml(name)}={_format_toml(element)}" for name, element in value.items()
-            )
-            + "}"
-        )
+        pairs = (f"{_format_toml(name)}={_format_toml(item)}" for name, item in value.items())
+        return "{" + ",".join(pairs) + "}"
     return json.dumps(value, ensure_ascii=False)
 
 

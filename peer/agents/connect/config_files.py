@@ -49,9 +49,8 @@ for yours.
 class ConfigEntry(Protocol):
     """An entry that `peer connect` adds to, or removes from, one configuration file.
 
-    An entry's class may set two attributes to True. `is_self_identifying` means that only `peer
-    connect` writes such an entry, so finding one shows that the file was connected before.
-    `is_withdrawal` means that the entry only deletes content, which must never be restored.
+    An entry's class may set `is_self_identifying` to True. It means that only `peer connect` writes
+    such an entry, so finding one shows that the file was connected before.
     """
 
     @property

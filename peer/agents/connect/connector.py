@@ -12,6 +12,8 @@ The common kinds of entries are defined in `config_files` and `hook_settings`.
 
 from __future__ import annotations
 
+import hashlib
+import os
 from collections.abc import Callable
 
 from peer.agents.connect.config_documents import KeyPath
@@ -22,17 +24,61 @@ from peer.agents.connect.config_files import (
     SkillFile,
 )
 from peer.agents.connect.hook_settings import HookEntry
-from peer.agents.connect.locations import ConfigDirectory
 from peer.agents.connect.plugin_systems import (
     PluginSystem,
 )
 from peer.catalog import get_program, list_programs
 from peer.core.config.json_editor import Dialect
 from peer.health.doctor.findings import Findings
+from peer.storage.paths import expand_user_path
 from soma_protocol.records import record
 
 IDENTITY_VARIABLES = {"PEER_AGENT": "{name}", "PEER_HOME": "{home}", "PEER_PROGRAM": "{agent}"}
 SERVER = {"command": "{command}", "args": "{arguments}", "env": IDENTITY_VARIABLES}
+
+
+@record
+class ConfigDirectory:
+    """The configuration directory of an agent program.
+
+    Attributes:
+        default: The directory's path as the program's documentation gives it, such as `~/.codex`.
+        variable: The environment variable that relocates it, if there is one.
+        subdirectory: The directory's path relative to the value of that variable.
+        accepts_jsonc: Whether the program reads `NAME.jsonc` as well as `NAME.json`.
+    """
+
+    default: str
+    variable: str = ""
+    subdirectory: str = ""
+    accepts_jsonc: bool = False
+
+    def read_variables(self) -> dict[str, str]:
+        """Return the relocating variable with an absolute path as its value, if it is set."""
+        value = os.environ.get(self.variable)
+        return {self.variable: os.path.abspath(value)} if value else {}
+
+    def resolve(self, file: str = "") -> str:
+        """Return the absolute path of the directory, or of one of the program's files.
+
+        Args:
+            file: The file's default path. A file beside the default directory, such as
+                `~/.claude.json`, moves into a relocated one.
+        """
+        file = file or self.default
+        if base := os.environ.get(self.variable):
+            relative_path = os.path.relpath(file, self.default).removeprefix(f"..{os.sep}")
+            path = os.path.abspath(os.path.join(base, self.subdirectory, relative_path))
+        else:
+            path = expand_user_path(file)
+        # The user should not end up with two files.
+        if self.accepts_jsonc and path.endswith(".json") and not os.path.exists(path):
+            return f"{path}c" if os.path.exists(f"{path}c") else path
+        return path
+
+    def hash_path(self) -> str:
+        """Return eight hexadecimal digits that identify the directory's current location."""
+        return hashlib.sha256(os.fsencode(self.resolve())).hexdigest()[:8]
 
 
 @record(kw_only=True)

@@ -11,13 +11,12 @@ from peer.agents.connect.config_files import (
     ServerEntry,
     SkillFile,
 )
-from peer.agents.connect.connector import SERVER, Connector
+from peer.agents.connect.connector import SERVER, ConfigDirectory, Connector
 from peer.agents.connect.hook_settings import (
     HOOK_TIMEOUT_SECONDS,
     HookEntry,
     build_hooks,
 )
-from peer.agents.connect.locations import ConfigDirectory
 from peer.agents.connect.permissions import PRE_APPROVED_TOOLS
 from peer.agents.connect.plugin_systems import (
     PLUGIN_NAME,

@@ -14,15 +14,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from peer.agents.acp.engine import AcpEngine
+from peer.agents.acp.engine import AcpEngine, AcpInterface
 from peer.agents.acp.job import SERVER_NAME
-from peer.agents.acp.terminal import AcpInterface
 from peer.agents.base.engine import Engine, Turn
 from peer.agents.base.interface import Interface
 from peer.agents.base.whole_agent import (
     AgentSetup,
     create_private_directory,
-    explain_blocked_host,
     launch_whole_agent,
     prepare_state_directory,
 )
@@ -47,13 +45,12 @@ _RUN_VARIABLES = {
 }
 
 
-class GeminiProfile:
-    """The `AcpProfile` of Gemini CLI."""
+class GeminiEngine(AcpEngine):
+    """The engine of Gemini CLI."""
 
     program = "gemini"
     install_hint = "npm install -g @google/gemini-cli"
     login_command = "gemini"
-    arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ()  # A key never overrides the login that the user has selected.
 
     def login_environment(self) -> dict[str, str]:
@@ -70,7 +67,7 @@ class GeminiProfile:
         """Return the command of the ACP server."""
         return self._launch(turn, ["--acp"], [])
 
-    def launch_terminal(self, turn: Turn, server: Sequence[str]) -> Launch | None:
+    def launch_terminal(self, turn: Turn, server: Sequence[str]) -> Launch:
         """Return the command of Gemini CLI's own interface."""
         arguments = [f"--resume={turn.session}" if turn.resumed else f"--session-id={turn.session}"]
         # If the owner has narrowed `work.tools`, the interface asks the user instead.
@@ -80,10 +77,6 @@ class GeminiProfile:
         if turn.prompt:
             arguments.append(f"--prompt-interactive={turn.prompt}")
         return self._launch(turn, arguments, server)
-
-    def explain_error(self, error: str) -> str:
-        """Return an error of the agent, followed by its likely fix if there is one."""
-        return explain_blocked_host(error)
 
     def _launch(self, turn: Turn, arguments: Sequence[str], server: Sequence[str]) -> Launch:
         command = [self.program, *arguments]
@@ -191,7 +184,7 @@ def _list_project_configuration(turn: Turn) -> list[str]:
 
 def create_interface(task_folder: str) -> Interface:
     """Return the interactive interface for a task."""
-    return AcpInterface(GeminiProfile(), accepts_session_id=True)
+    return AcpInterface(GeminiEngine(), accepts_session_id=True)
 
 
-ENGINE: Engine = AcpEngine(GeminiProfile())
+ENGINE: Engine = GeminiEngine()

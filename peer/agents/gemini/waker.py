@@ -12,8 +12,7 @@ import os
 import zlib
 from functools import cached_property
 
-from peer.agents.base.command_line import parse_options
-from peer.agents.base.waker import HookPayload, ProgramState, Waker
+from peer.agents.base.waker import HookPayload, ProgramState, Waker, parse_options
 from peer.platform.processes import find_host_pid, read_command_line, uses_terminal
 
 _SESSION_VARIABLE = "GEMINI_SESSION_ID"  # Only hooks have it.

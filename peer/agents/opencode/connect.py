@@ -15,8 +15,7 @@ from peer.agents.connect.config_files import (
     SkillFile,
     edit_object,
 )
-from peer.agents.connect.connector import IDENTITY_VARIABLES, Connector
-from peer.agents.connect.locations import ConfigDirectory
+from peer.agents.connect.connector import IDENTITY_VARIABLES, ConfigDirectory, Connector
 from peer.agents.connect.permissions import PROMPTED_TOOLS
 from peer.core.version import PEER_COMMAND
 from soma_protocol.records import record

@@ -17,16 +17,14 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from peer.agents.acp.engine import AcpEngine
+from peer.agents.acp.engine import AcpEngine, AcpInterface
 from peer.agents.acp.job import SERVER_NAME
-from peer.agents.acp.terminal import AcpInterface
 from peer.agents.base.engine import Engine, Turn
 from peer.agents.base.event_fields import Json
 from peer.agents.base.interface import Interface
 from peer.agents.base.whole_agent import (
     AgentSetup,
     create_private_directory,
-    explain_blocked_host,
     launch_whole_agent,
     prepare_state_directory,
 )
@@ -61,13 +59,12 @@ _ISOLATION_VARIABLES = dict.fromkeys(
 )
 
 
-class OpencodeProfile:
-    """The `AcpProfile` of opencode."""
+class OpencodeEngine(AcpEngine):
+    """The engine of opencode."""
 
     program = "opencode"
     install_hint = "npm install -g opencode-ai"
     login_command = "opencode auth login"
-    arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ()  # A key never overrides the login that the user has stored.
 
     def login_environment(self) -> dict[str, str]:
@@ -80,10 +77,6 @@ class OpencodeProfile:
             return login.variables | referenced
         return {}
 
-    def uses_custom_endpoint(self) -> bool:
-        """Return True, because opencode has no provider of its own that a subscription covers."""
-        return True
-
     def launch_agent(self, turn: Turn) -> Launch:
         """Return the command of the ACP server."""
         # opencode retries a failed model request silently, except in this log.
@@ -94,7 +87,7 @@ class OpencodeProfile:
         # opencode does not pass on a subagent's permission request, and waits for it forever.
         return self._launch(turn, arguments, {"permission": rules | {"task": "deny"}})
 
-    def launch_terminal(self, turn: Turn, server: Sequence[str]) -> Launch | None:
+    def launch_terminal(self, turn: Turn, server: Sequence[str]) -> Launch:
         """Return the command of opencode's own interface."""
         arguments = [f"--session={turn.session}"] if turn.resumed else []
         if turn.prompt:
@@ -106,10 +99,6 @@ class OpencodeProfile:
         rules = {rule: "ask" for rule, tool in tools.items() if tool not in turn.tools}
         rules = {} if turn.uses_owner_settings else rules | _build_rules(turn)
         return self._launch(turn, arguments, {"mcp": {SERVER_NAME: entry}, "permission": rules})
-
-    def explain_error(self, error: str) -> str:
-        """Return an error of the agent, followed by its likely fix if there is one."""
-        return explain_blocked_host(error)
 
     def _launch(self, turn: Turn, arguments: Sequence[str], config: Json) -> Launch:
         if turn.uses_owner_settings:
@@ -232,7 +221,7 @@ def _renew_login(login: OpencodeLogin, home: str) -> None:
     }
     with suppress(subprocess.TimeoutExpired):
         subprocess.run(
-            resolve_command([OpencodeProfile.program, "run", "Reply with OK."]),
+            resolve_command([OpencodeEngine.program, "run", "Reply with OK."]),
             cwd=home,
             env=environment,
             stdin=subprocess.DEVNULL,
@@ -245,7 +234,7 @@ def _renew_login(login: OpencodeLogin, home: str) -> None:
 
 def create_interface(task_folder: str) -> Interface:
     """Return the interactive interface for a task."""
-    return AcpInterface(OpencodeProfile(), accepts_session_id=False)
+    return AcpInterface(OpencodeEngine(), accepts_session_id=False)
 
 
-ENGINE: Engine = AcpEngine(OpencodeProfile())
+ENGINE: Engine = OpencodeEngine()

@@ -13,14 +13,13 @@ import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
+from peer.agents.base.event_fields import Json, read_object
 from peer.core.config.json_editor import JsonError, parse_json
 from peer.sandbox.environment import select_variables
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record
 
-Json = dict[str, Any]
 _FALLBACK_PROVIDER = "opencode"  # Its free models need no login.
 # The variables and endpoints that are built into opencode's libraries. They also stand in for its
 # catalogue of providers, which it downloads on first use.
@@ -87,14 +86,14 @@ class OpencodeLogin:
     @property
     def has_credential(self) -> bool:
         """Whether any part may be a secret. A local model typically has none."""
-        options = _get_object(self.settings, "options")
-        models = _get_object(self.settings, "models")
+        options = read_object(self.settings, "options")
+        models = read_object(self.settings, "models")
         return bool(
             self.account
             or self.variables.keys() - _BASE_URL_VARIABLES.values()
             or any(value for name, value in options.items() if name not in _PUBLIC_OPTIONS)
-            or any(_get_object(models, name).get("headers") for name in models)
-            or any(_get_object(models, name, "options").get("apiKey") for name in models)
+            or any(read_object(models, name).get("headers") for name in models)
+            or any(read_object(models, name, "options").get("apiKey") for name in models)
             or any("@" in url or "?" in url for url in self.endpoints)
         )
 
@@ -110,15 +109,15 @@ def load_opencode_login(model: str) -> OpencodeLogin:
     """
     config = _load_config()
     accounts = _load_accounts()
-    catalogue = _load_catalogue()
+    catalogue = _parse_leniently(_read_text(locate_catalogue()))
     default_model = _find_default_model(config, accounts, catalogue)
     provider = (model if "/" in model else default_model).partition("/")[0]
     provider = provider or next(_list_usable_providers(config, accounts, catalogue))
     if model and "/" not in model:
         model = f"{provider}/{model}"
     model = model or default_model
-    settings = _get_object(config, "provider", provider)
-    account = _get_object(accounts, provider)
+    settings = read_object(config, "provider", provider)
+    account = read_object(accounts, provider)
     names = [*_list_variable_names(provider, config, catalogue), _BASE_URL_VARIABLES.get(provider)]
     variables = select_variables(os.environ, filter(None, names))
     variables = {name: value for name, value in variables.items() if value}
@@ -194,10 +193,6 @@ def _load_accounts() -> Json:
     return _parse_leniently(os.environ.get("OPENCODE_AUTH_CONTENT") or _read_text(path))
 
 
-def _load_catalogue() -> Json:
-    return _parse_leniently(_read_text(locate_catalogue()))
-
-
 def _parse_leniently(text: str) -> Json:
     """Parse one of opencode's own files. It also treats a damaged one as empty."""
     with suppress(ValueError):
@@ -208,7 +203,7 @@ def _parse_leniently(text: str) -> Json:
 
 def _find_default_model(config: Json, accounts: Json, catalogue: Json) -> str:
     """Return the configured model, else the one that was last selected, else an empty string."""
-    agent = _get_object(config, "agent", str(config.get("default_agent") or "build"))
+    agent = read_object(config, "agent", str(config.get("default_agent") or "build"))
     if model := agent.get("model") or config.get("model"):
         return str(model)
     path = _locate_directory("XDG_STATE_HOME", ".local/state") / "model.json"
@@ -231,7 +226,7 @@ def _list_usable_providers(config: Json, accounts: Json, catalogue: Json) -> Ite
         if _has_any_variable(provider, config, catalogue, ignored=_SHARED_VARIABLES)
     ]
     enabled = config.get("enabled_providers")
-    for provider in (*_get_object(config, "provider"), *accounts, *keyed):
+    for provider in (*read_object(config, "provider"), *accounts, *keyed):
         is_disabled = provider in (config.get("disabled_providers") or ())
         if not is_disabled and (not enabled or provider in enabled):
             yield provider
@@ -246,8 +241,8 @@ def _has_any_variable(
 
 
 def _list_variable_names(provider: str, config: Json, catalogue: Json) -> list[str]:
-    configured = _get_object(config, "provider", provider).get("env") or ()
-    listed = _get_object(catalogue, provider).get("env") or ()
+    configured = read_object(config, "provider", provider).get("env") or ()
+    listed = read_object(catalogue, provider).get("env") or ()
     built_in = _BUILT_IN_PROVIDERS.get(provider, ("", ""))[0].split()
     return [str(name) for name in (*configured, *listed, *built_in)]
 
@@ -255,11 +250,11 @@ def _list_variable_names(provider: str, config: Json, catalogue: Json) -> list[s
 def _find_endpoint(provider: str, model: str, settings: Json, catalogue: Json) -> str:
     """Return a provider's base URL, or an empty string if it is unknown."""
     candidates = (
-        _get_object(settings, "options").get("baseURL"),
-        _get_object(settings, "models", model, "provider").get("api"),
+        read_object(settings, "options").get("baseURL"),
+        read_object(settings, "models", model, "provider").get("api"),
         settings.get("api"),
-        _get_object(catalogue, provider, "models", model, "provider").get("api"),
-        _get_object(catalogue, provider).get("api"),
+        read_object(catalogue, provider, "models", model, "provider").get("api"),
+        read_object(catalogue, provider).get("api"),
         os.environ.get(_BASE_URL_VARIABLES.get(provider, "")),
         _BUILT_IN_PROVIDERS.get(provider, ("", ""))[1],
     )
@@ -269,20 +264,12 @@ def _find_endpoint(provider: str, model: str, settings: Json, catalogue: Json) -
     return _URL_VARIABLE.sub(lambda match: os.environ[match[1]], url)
 
 
-def _get_object(document: Json, *keys: str) -> Json:
-    """Return the object at a path of keys, or an empty one if anything else is there."""
-    for key in keys:
-        value = document.get(key)
-        document = value if isinstance(value, dict) else {}
-    return document
-
-
 def merge_objects(base: Json, override: Json) -> Json:
     """Merge two configurations recursively, as opencode does."""
     merged = dict(base)
     for key, value in override.items():
         merged[key] = (
-            merge_objects(_get_object(base, key), value) if isinstance(value, dict) else value
+            merge_objects(read_object(base, key), value) if isinstance(value, dict) else value
         )
     return merged
 

@@ -18,13 +18,13 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import Any
 
-from peer.agents.base.command_line import parse_options
 from peer.agents.base.waker import (
     HookPayload,
     ProgramState,
     WakeError,
     WakeMechanism,
     Waker,
+    parse_options,
 )
 from peer.platform.processes import find_host_pid, read_command_line
 

@@ -63,10 +63,8 @@ def clear_cooldown(peer: LocalPeer, engine: str) -> None:
 def clear_expired_cooldowns(peer: LocalPeer) -> None:
     """Clear the warnings about agent programs whose pause after an error ended over a day ago."""
     for engine in [*peer.home.state.list_suffixes(state_keys.ENGINE_COOLDOWN)]:
-        until_ms = int(
-            (peer.home.state.get(state_keys.ENGINE_COOLDOWN[engine]) or "0").partition(" ")[0]
-        )
-        if until_ms + DAY_MS < peer.clock.wall_ms():
+        stored = peer.home.state.get(state_keys.ENGINE_COOLDOWN[engine]) or "0"
+        if int(stored.partition(" ")[0]) + DAY_MS < peer.clock.wall_ms():
             clear_cooldown(peer, engine)
 
 

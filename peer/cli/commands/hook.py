@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from peer.agents.selection.wakers import select_hook_waker
+from peer.agents.base.waker import select_hook_waker
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.cli.options import PeerCommand

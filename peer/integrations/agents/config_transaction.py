@@ -236,8 +236,6 @@ class Transaction:
             known = FileRecord(target=os.path.realpath(path), before=before, after=text)
         else:
             before = _revert_record(path, known, entries, placeholders, previous)
-        withdrawals = [entry for entry in entries if getattr(entry, "is_withdrawal", False)]
-        before = _strip_file(path, withdrawals, placeholders, before)
         self._records[path] = replace(known, before=before, after=text)
 
     def remove_entries(

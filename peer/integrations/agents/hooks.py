@@ -19,8 +19,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from peer.agents.base.waker import HookPayload, Waker
-from peer.agents.selection.wakers import select_hook_waker
+from peer.agents.base.waker import HookPayload, Waker, select_hook_waker
 from peer.core.caller import UNREGISTERED, Caller
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line

@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterable
 from contextlib import closing
 
-from peer.agents.selection.wakers import create_waker
+from peer.agents.base.waker import create_waker
 from peer.core.config.settings import Settings, load_settings
 from peer.health.doctor.findings import Finding, Findings, finding_ok, finding_warn
 from peer.integrations.agents.receiver import is_receiving

@@ -14,8 +14,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from peer.agents.base.waker import Waker
-from peer.agents.selection.wakers import create_waker
+from peer.agents.base.waker import Waker, create_waker
 from peer.core.caller import UNREGISTERED
 from peer.core.task_environment import TASK_VARIABLE
 from peer.core.version import VERSION

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 from soma_protocol import canonical, wire
 from soma_protocol.task_messages import Allowance
 
@@ -58,11 +58,8 @@ def _decode_terms(text: str) -> Allowance:
     return wire.trusted(Allowance, canonical.decode(text.encode()))
 
 
-class AllowanceStore:
+class AllowanceStore(Store):
     """The tables `task_allowance` and `task_reservation`. Writes require a transaction."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def list_all(self) -> list[StoredAllowance]:
         """Return the latest allowance of each pair of a submitter and a coordinator."""

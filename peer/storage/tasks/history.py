@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Literal
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 from peer.storage.statistics import LEASE_EXPIRED
 from peer.storage.tasks.results import TaskResultStore
 from peer.storage.tasks.rows import MAX_USAGE, AgentRun, Task, TaskAttempt, TaskNote
@@ -17,11 +17,8 @@ _SELECT_RUNS = (
 )
 
 
-class TaskHistory:
+class TaskHistory(Store):
     """The tables that record what happened to tasks. Writes require a transaction."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def record_attempt(self, task: Task, attempt: TaskAttempt) -> None:
         """Add or replace an attempt at a task."""

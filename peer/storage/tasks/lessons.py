@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 
 # A worker shows a plain task as done before its coordinator has confirmed that, so the attempt's
 # outcome decides. `revision` is negative while a replica waits for a new coordinator.
@@ -37,11 +37,8 @@ class Lesson(NamedTuple):
     insight_id: str | None
 
 
-class LessonStore:
+class LessonStore(Store):
     """The table `lesson`, whose rows are deleted with their tasks. Writes require a transaction."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def add(self, task_row_id: int, attempt: int, text: str) -> None:
         """Store an attempt's lesson, unless one has already been published for that attempt."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 from soma_protocol import canonical, wire
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import replace
@@ -34,11 +34,8 @@ class MergeQueue(NamedTuple):
         return self.state.id
 
 
-class MergeQueueStore:
+class MergeQueueStore(Store):
     """The table `merge_queue`. Writes require a transaction."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def find(self, queue_id: str | None) -> MergeQueue | None:
         """Return the queue with this id, or None."""

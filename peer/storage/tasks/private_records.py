@@ -15,7 +15,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.storage.tokenizer import STEMMING_TOKENIZER
 from soma_protocol.tasks import BUILTIN_METHODS, THINK
@@ -58,11 +58,8 @@ class PrivateRecord(NamedTuple):
     at: int
 
 
-class PrivateRecordStore:
+class PrivateRecordStore(Store):
     """The table `private_record` and its index. Writes require a transaction."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def record_change(self, before: Task, after: Task, now_ms: int) -> None:
         """Update a task's records after it has changed state."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 from peer.storage.key_value import KeyValueStore
 from soma_protocol.knowledge import extract_keywords
 from soma_protocol.tasks import BUILTIN_METHODS, THINK, Outcome
@@ -50,11 +50,8 @@ class TaskResult(NamedTuple):
         return self.outcome in ACCEPTED_OUTCOMES
 
 
-class TaskResultStore:
+class TaskResultStore(Store):
     """The table `task_result`. Writes require a transaction."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def record(self, task: Task, attempt: int, worker: str, outcome: Outcome | None) -> None:
         """Store the outcome of an attempt if it says something about the worker (REP-10).
@@ -103,10 +100,10 @@ class TaskResultStore:
             " ORDER BY row_id"
         )
         return [
-            TaskResult(
-                task_id, worker, key, outcome, _parse_lines(labels), _parse_lines(keywords), day
+            TaskResult._make(
+                (*fields, frozenset(labels.splitlines()), frozenset(words.splitlines()), day)
             )
-            for task_id, worker, key, outcome, labels, keywords, day in rows
+            for *fields, labels, words, day in rows
         ]
 
 
@@ -120,7 +117,3 @@ def _is_evidence(task: Task) -> bool:
     if task.is_foreign and task.is_replica:
         return False
     return task.method != THINK and not (task.origin.review_of or task.origin.is_reply)
-
-
-def _parse_lines(lines: str) -> frozenset[str]:
-    return frozenset(lines.splitlines())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 from soma_protocol import DAY_MS
 
 # A run that failed or is starting without any usage has not reached a model.
@@ -42,11 +42,8 @@ class Usage(NamedTuple):
     submitter: str = ""
 
 
-class SpendingStore:
+class SpendingStore(Store):
     """Queries on the usage in the table `agent_run`, which outlives the tasks."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def list_local_usage(self, since_ms: int, now_ms: int) -> list[Usage]:
         """Return the usage of each agent that has run on this peer since a time, oldest first."""

@@ -45,6 +45,7 @@ _SET_OPEN_DEPENDENCIES = (
 )
 _NEEDS_BASELINE = "json_extract(code, '$.needs_baseline') IS 1"
 _UNBLOCKED = "open_dependencies + awaiting_approval = 0"  # Must match the index `task_due`.
+_IS_CURRENT = "row_id = ? AND attempt = ? AND state = 'running'"
 _OPEN_LOCALLY = "state = 'open' AND assignee IS NULL"
 _FOREIGN = "(submitter <> '' OR coordinator <> '')"  # Must match the index `task_foreign`.
 # A replica changes locally only while it is assigned to a local worker.
@@ -229,13 +230,8 @@ class TaskStore(TaskHistory):
             "state IN ('submitted', 'waiting', 'open') AND submitter = ''",
             f"{_FINISHED} AND since_ms >= {since_ms:d} AND state = 'done' AND submitter = ''",
         )
-        return [
-            load_task(row)
-            for condition in conditions
-            for row in self._db.read(
-                f"{_SELECT_TASKS} WHERE {condition} ORDER BY row_id DESC LIMIT 100"
-            )
-        ]
+        order = "ORDER BY row_id DESC LIMIT 100"
+        return [task for where in conditions for task in self._select(f"{where} {order}")]
 
     def has_delegated(self) -> bool:
         """Return whether another peer coordinates or runs a task that this peer has submitted."""
@@ -320,16 +316,6 @@ class TaskStore(TaskHistory):
         )
         return self._db.read_one(sql, recurring.id) is not None
 
-    def reschedule(self, row_id: int, next_run_ms: int, now_ms: int) -> None:
-        """Set the time at which a recurring task creates its next occurrence.
-
-        Args:
-            row_id: The recurring task's row id.
-            next_run_ms: The time of the next occurrence.
-            now_ms: The current time.
-        """
-        self.update(row_id, not_before_ms=next_run_ms, since_ms=now_ms)
-
     def has_open_task(self) -> bool:
         """Return whether any task is ready for a local worker."""
         return self._db.read_one(f"SELECT 1 FROM task WHERE {_OPEN_LOCALLY} LIMIT 1") is not None
@@ -339,13 +325,9 @@ class TaskStore(TaskHistory):
 
         A task that another peer coordinates counts only while it is assigned to a local worker.
         """
-        conditions = ("state = 'running'", "state = 'open'", "state = 'merging'")
+        states = ("'running'", "'open'", "'merging'", f"'waiting' AND {_UNBLOCKED}")
         queries = [
-            f"SELECT 1 FROM task WHERE {condition} AND {_CHANGES_LOCALLY}"
-            for condition in (
-                *conditions,
-                f"state = 'waiting' AND {_UNBLOCKED}",
-            )
+            f"SELECT 1 FROM task WHERE state = {state} AND {_CHANGES_LOCALLY}" for state in states
         ]
         return self._db.read_one(f"{' UNION ALL '.join(queries)} LIMIT 1") is not None
 
@@ -362,11 +344,8 @@ class TaskStore(TaskHistory):
             row = self._db.read_one(f"{sql} ORDER BY priority, row_id LIMIT 1")
         if row is None:
             return None
-        # The trigger `task_claimed_by_old_worker` requires two statements.
-        sql = "UPDATE task SET attempt = attempt + 1 WHERE row_id = ? AND coordinator = ''"
-        self._db.write(sql, *row)
-        sql = "UPDATE task SET state = 'running', slot = ?, since_ms = ? WHERE row_id = ?"
-        self._db.write(sql, slot, now_ms, *row)
+        sql = "UPDATE task SET state = 'running', slot = ?, since_ms = ?, attempt = attempt"
+        self._db.write(f"{sql} + (coordinator = '') WHERE row_id = ?", slot, now_ms, *row)
         task = self.get_by_row_id(*row)
         self.record_attempt(task, TaskAttempt(task.attempt, "", None))
         return task
@@ -545,7 +524,7 @@ class TaskStore(TaskHistory):
         if changed:
             self._update_private_records(task, now_ms)
         if changed and task.state == "done":
-            self._db.write("UPDATE task SET finished_day = NULL WHERE row_id = ?", task.row_id)
+            self.update(task.row_id, finished_day=None)
             self._recount_dependents(task)
         if changed and (task.state == "done" or state == "open"):
             self._db.write(
@@ -624,7 +603,7 @@ class TaskStore(TaskHistory):
     def _prepare_dependents_for_retry(self, task: Task) -> list[Task]:
         """Block the dependents of a retried task again, and return those that failed with it."""
         if task.options.every:
-            self._db.write("UPDATE task SET state = 'scheduled' WHERE row_id = ?", task.row_id)
+            self.update(task.row_id, state="scheduled")
         self._recount_dependents(task)
         # The task may have unmet dependencies, and an aggregate that was ready has one again.
         self._db.write(
@@ -677,9 +656,8 @@ class TaskStore(TaskHistory):
 
     def list_unreported_denials(self) -> list[Task]:
         """Return the assigned attempts whose denial was not yet reported to their coordinator."""
-        sql = f"{_SELECT_TASKS} WHERE {_FOREIGN} AND state = 'failed' AND coordinator <> ''"
-        sql += " AND assignee IS NULL"
-        return [load_task(row) for row in self._db.read_cached(sql)]
+        where = f"{_FOREIGN} AND state = 'failed' AND coordinator <> '' AND assignee IS NULL"
+        return self._select(where, cached=True)
 
     def submit_result(
         self, task_id: str, attempt: int, result: str | None, metadata: ResultMetadata
@@ -695,16 +673,11 @@ class TaskStore(TaskHistory):
         Returns:
             False if that attempt has already ended.
         """
-        return bool(
-            self._db.write(
-                "UPDATE task SET result = ?1, result_metadata = ?2, question = CASE WHEN ?1 IS"
-                " NULL THEN question END WHERE id = ?3 AND attempt = ?4 AND state = 'running'",
-                result,
-                encode_column(metadata),
-                task_id,
-                attempt,
-            )
+        sql = (
+            "UPDATE task SET result = ?1, result_metadata = ?2, question = CASE WHEN ?1 IS"
+            " NULL THEN question END WHERE id = ?3 AND attempt = ?4 AND state = 'running'"
         )
+        return bool(self._db.write(sql, result, encode_column(metadata), task_id, attempt))
 
     def submit_question(self, task: Task, question: str) -> bool:
         """Save an agent's question, in place of any result, while its attempt is still running.
@@ -712,23 +685,15 @@ class TaskStore(TaskHistory):
         Returns:
             False if that attempt has already ended.
         """
+        sql = "UPDATE task SET question = ?, result = NULL, result_metadata = '{}'"
         return bool(
-            self._db.write(
-                "UPDATE task SET question = ?, result = NULL, result_metadata = '{}'"
-                " WHERE row_id = ?"
-                " AND attempt = ? AND state = 'running'",
-                question,
-                task.row_id,
-                task.attempt,
-            )
+            self._db.write(f"{sql} WHERE {_IS_CURRENT}", question, task.row_id, task.attempt)
         )
 
     def withdraw_question(self, task: Task, question: str) -> None:
         """Delete the question of a running attempt, which the user has answered in a terminal."""
-        sql = (
-            "UPDATE task SET question = NULL WHERE row_id = ? AND attempt = ? AND state = 'running'"
-        )
-        self._db.write(f"{sql} AND question = ?", task.row_id, task.attempt, question)
+        sql = f"UPDATE task SET question = NULL WHERE {_IS_CURRENT} AND question = ?"
+        self._db.write(sql, task.row_id, task.attempt, question)
 
     def reopen_result(self, task: Task, metadata: ResultMetadata, now_ms: int) -> None:
         """Requeue a task that awaits review. Unlike a rejection, this keeps its result."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 from soma_protocol.tasks import State
 
 NEVER_SENT = -1
@@ -18,15 +18,12 @@ class Unsent(NamedTuple):
     address: str
 
 
-class TaskSyncStore:
+class TaskSyncStore(Store):
     """The table `task_subscriber`, and related columns of `task`. Writes require a transaction.
 
     A subscriber is a peer that has had a role in a task. On the coordinator, each gets the task's
     records. On the submitter, a coordinator with `NEVER_SENT` has yet to be sent the submission.
     """
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def subscribe(self, row_id: int, address: str, sent_revision: int = NEVER_SENT) -> None:
         """Add a subscriber or record the revision that it was sent; by default, send it again."""
@@ -68,8 +65,5 @@ class TaskSyncStore:
 
     def get_context(self, row_id: int) -> dict[str, str]:
         """Return the texts that a coordinator sent for the agent of an attempt, by file name."""
-        return dict(
-            json.loads(
-                self._db.read("SELECT context_files FROM task WHERE row_id = ?", row_id)[0][0]
-            )
-        )
+        rows = self._db.read("SELECT context_files FROM task WHERE row_id = ?", row_id)
+        return dict(json.loads(rows[0][0]))

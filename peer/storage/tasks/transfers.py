@@ -9,7 +9,7 @@ import json
 from collections.abc import Iterable, Sequence
 from typing import Literal, NamedTuple
 
-from peer.storage.database import Database
+from peer.storage.database import Store
 from soma_protocol import wire
 from soma_protocol.messages import Attachment
 
@@ -113,11 +113,8 @@ class TransferError(NamedTuple):
     is_fixable: bool = False
 
 
-class TransferStore:
+class TransferStore(Store):
     """The tables `transfer_*`. Writes require a transaction."""
-
-    def __init__(self, db: Database) -> None:
-        self._db = db
 
     def add_pending(self, transfer: PendingTransfer) -> None:
         """Queue a received message for unpacking."""
@@ -140,23 +137,13 @@ class TransferStore:
 
     def list_pending(self) -> list[PendingTransfer]:
         """Return the messages that wait to be unpacked, oldest first."""
-        return [
-            PendingTransfer(
-                item,
-                sender,
-                purpose,
-                Channel.from_key(channel) if channel else None,
-                task,
-                term,
-                attempt,
-                base,
-                _load_attachments(attachments),
-                row_id,
-            )
-            for row_id, item, sender, purpose, channel, task, term, attempt, base, attachments in (
-                self._db.read("SELECT * FROM transfer_pending ORDER BY row_id")
-            )
-        ]
+        rows = self._db.read("SELECT * FROM transfer_pending ORDER BY row_id")
+        transfers = []
+        for row_id, item, sender, purpose, key, *fields, attachments in rows:
+            channel = Channel.from_key(key) if key else None
+            values = (item, sender, purpose, channel, *fields, _load_attachments(attachments))
+            transfers.append(PendingTransfer._make((*values, row_id)))
+        return transfers
 
     def delete_pending(self, transfer: PendingTransfer) -> bool:
         """Remove a message from the queue. Return whether no other task needs its attachments."""

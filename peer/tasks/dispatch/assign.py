@@ -56,14 +56,6 @@ _MAX_TEXT_BYTES = limits.relayed_bytes_max // 3
 _CONTINUED_OUTCOMES = ("question", "conflict", "check_failed", "rejected", "landed", "done")
 
 
-def _check_pinned_worker(peer: LocalPeer, options: TaskOptions) -> None:
-    """Raise UsageError if the peer of `on` is outside the task's squad."""
-    if options.squad and peer.short_name(options.on) not in list_squad_members(peer, options.squad):
-        raise UsageError(
-            f"{options.on} is not in squad {options.squad}; name a member, or remove the squad"
-        )
-
-
 def select_coordinator(peer: LocalPeer, options: TaskOptions) -> str:
     """Return the full address of the peer that should own a new task, or "" for the local peer.
 
@@ -110,8 +102,11 @@ def validate_remote_task(
             f"squad {options.squad} has no members; ask a steward to run `peer squad add "
             f"{options.squad} NAME`"
         )
-    if options.on:
-        _check_pinned_worker(peer, options)
+    is_pinned = options.on and options.squad
+    if is_pinned and peer.short_name(options.on) not in list_squad_members(peer, options.squad):
+        raise UsageError(
+            f"{options.on} is not in squad {options.squad}; name a member, or remove the squad"
+        )
     for name in candidates:
         if peer.full_address(name) != peer.address:
             decision = evaluate_policy(peer, [TaskSubmission.kind], _resolve_worker(peer, name))
@@ -119,14 +114,9 @@ def validate_remote_task(
                 raise HumanNeededError(f"{decision.rule}; only a steward can change that")
     engine_offers.validate_remote_engine(peer, options)
     neighbours = peer.home.neighbours.all()
-    known_methods = {
-        *list_methods(peer),
-        *(
-            advertised
-            for name in candidates
-            for advertised in get_advertised_capacity(neighbours.get(name)).methods
-        ),
-    }
+    known_methods = set(list_methods(peer))
+    for name in candidates:
+        known_methods.update(get_advertised_capacity(neighbours.get(name)).methods)
     # A named peer may have a method that it has not advertised, and otherwise refuses the task.
     if method not in known_methods and not (options.on and is_method_name(method)):
         choices = ", ".join(sorted(known_methods))
@@ -391,14 +381,8 @@ def _count_free_slots(
     advertised_leases = sum(
         tasks.exists(task_id) and not tasks.get(task_id).coordinator for task_id in held_ids
     )
-    return (
-        capacity.free_slots
-        + advertised_leases
-        - sum(
-            assigned.assignee == peer.full_address(name)
-            for assigned in leases.list_assigned_tasks(peer)
-        )
-    )
+    assignees = [assigned.assignee for assigned in leases.list_assigned_tasks(peer)]
+    return capacity.free_slots + advertised_leases - assignees.count(peer.full_address(name))
 
 
 def _assign_locally(peer: LocalPeer, task: Task) -> None:

@@ -5,6 +5,9 @@ the members are sent its record. Any of them may claim it, and the first claim t
 claimed task ends when its claimant reports an outcome, or is reassigned like any other task.
 
 A task that an agent's session claimed is released when that session ends (SESS-49).
+
+A session's claim is recorded in the transaction that takes the task, and counts only while the
+local peer is still that task's worker. A successor is told about released tasks (SESS-49).
 """
 
 from __future__ import annotations
@@ -15,16 +18,19 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.validation import validate_text
 from peer.governance.squads import list_squad_members
-from peer.sessions.claims import list_orphaned_tasks, record_claim, record_release
+from peer.sessions.registry import list_live_sessions
 from peer.storage.tasks.rows import Task, TaskAttempt
 from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle import transitions, updates
 from peer.tasks.policy import permissions
+from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.messages import ItemHead, Note, build_item
 from soma_protocol.task_messages import TaskEvent
 
 MAX_ADVERTISED_TASKS = 10  # Each one costs a message to every member of the squad.
 _SESSION_ENDED = "the agent session that had taken the task ended"
+_MAX_TITLE_CHARS = 200
 
 
 def claim_task(peer: LocalPeer, prefix: str = "") -> Task:
@@ -48,7 +54,7 @@ def claim_task(peer: LocalPeer, prefix: str = "") -> Task:
         )
     with peer.home.transaction():
         task = tasks.get_by_row_id(task.row_id)
-        record_claim(peer, task)
+        _record_claim(peer, task)
         if (task.state, task.assignee) == ("running", peer.address):
             return task
         if task.is_replica and task.state == "open" and not task.runs_here:
@@ -161,16 +167,16 @@ def release_orphaned_tasks(peer: LocalPeer) -> list[Task]:
     Returns:
         The released tasks.
     """
-    if not list_orphaned_tasks(peer):
+    if not _list_orphaned_tasks(peer):
         return []
     tasks = peer.home.tasks
     now_ms = peer.clock.wall_ms()
     released = []
     with peer.home.transaction():
-        for task in list_orphaned_tasks(peer):
+        for task in _list_orphaned_tasks(peer):
             transitions.release_task(peer, task, _SESSION_ENDED)
             tasks.end_run(tasks.list_runs(task)[-1].row_id, _SESSION_ENDED, now_ms)
-            record_release(peer, task)
+            _record_release(peer, task)
             released.append(task)
         tasks.promote_due(now_ms)
     return released
@@ -235,3 +241,69 @@ def handle_claim(peer: LocalPeer, task: Task, author: str) -> None:
     )
     denial = TaskEvent(task=task.id, term=task.term, action="deny", text=reason)
     updates.send_update(peer, author, denial)
+
+
+def _record_claim(peer: LocalPeer, task: Task) -> None:
+    """Record the calling session as a task's holder. Must be called inside a transaction.
+
+    A user who takes a task replaces any session as its holder.
+
+    Raises:
+        UsageError: The caller is an agent, and another live session holds the task.
+    """
+    store = peer.home.agent_sessions
+    session_id = peer.caller.session_id
+    holder_id = store.list_claims().get(task.id)
+    if task.assignee == peer.address and session_id not in (None, holder_id):
+        for session in list_live_sessions(peer.home):
+            if session.id == holder_id:
+                raise UsageError(
+                    f"the session {session.name} has taken task {task.id[:8]}; take another task"
+                )
+    if session_id:
+        store.put_claim(task.id, session_id)
+    else:
+        store.delete_claim(task.id)
+
+
+def _list_orphaned_tasks(peer: LocalPeer) -> list[Task]:
+    """Return the running tasks that are held by sessions that have ended."""
+    home = peer.home
+    claims = home.agent_sessions.list_claims()
+    if not claims:
+        return []
+    live_ids = {session.id for session in list_live_sessions(home)}
+    return [
+        task
+        for task in home.tasks.list_dispatched()
+        if task.assignee == peer.address and task.id in claims and claims[task.id] not in live_ids
+    ]
+
+
+def _record_release(peer: LocalPeer, task: Task) -> None:
+    """Delete the claim on an orphaned task, and leave a note for its holder's successor.
+
+    Must be called inside the transaction that releases the task.
+    """
+    store = peer.home.agent_sessions
+    short_id = task.id[:8]
+    outcome = f"was queued again; `peer task show {short_id}` shows its state"
+    if task.is_replica:
+        outcome = f"was returned to {peer.short_name(task.coordinator)}, which coordinates it"
+    text = (
+        f"Task {short_id} was released, because the previous session here ended without finishing "
+        f"it. It {outcome}. Its text begins: {one_line(task.text, _MAX_TITLE_CHARS)}"
+    )
+    _post_notification(peer, store.list_claims()[task.id], text)
+    store.delete_claim(task.id)
+
+
+def _post_notification(peer: LocalPeer, session_id: int, text: str) -> None:
+    """Store a note that waits in the inbox for a session's successor, and never leaves the home."""
+    now_ms = peer.clock.wall_ms()
+    salt = canonical.encode_base32(peer.entropy.random_bytes(16))
+    head = ItemHead(author=peer.address, kind=Note.kind, salt=salt, at=now_ms, auto=True)
+    item = build_item(head, Note(text=text))
+    peer.home.received.add_direct(item, peer.address, now_ms, is_internal=True)
+    peer.home.agent_sessions.index_message(item.id, head)
+    peer.home.agent_sessions.reserve_message(item.id, session_id)

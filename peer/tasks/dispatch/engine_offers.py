@@ -114,7 +114,7 @@ def describe_missing_engine(
 def _list_eligible_workers(peer: LocalPeer, options: TaskOptions, submitter: str) -> list[str]:
     return [
         name
-        for name in _list_possible_workers(peer, options)
+        for name in list_possible_workers(peer, options)
         if options.on or options.on_submitter or peer.full_address(name) != submitter
     ]
 
@@ -125,7 +125,8 @@ def _describe_offer(name: str, engines: Sequence[str] | None) -> str:
     return f"{name} offers {', '.join(engines) or 'none'}"
 
 
-def _list_possible_workers(peer: LocalPeer, options: TaskOptions) -> list[str]:
+def list_possible_workers(peer: LocalPeer, options: TaskOptions) -> list[str]:
+    """Return the name of a remote task's pinned worker, or else those of its squad's members."""
     if options.on:
         return [peer.short_name(peer.full_address(options.on))]
     return list_squad_members(peer, options.squad)
@@ -148,7 +149,7 @@ def validate_remote_engine(peer: LocalPeer, options: TaskOptions) -> None:
     _validate_names(options)
     if not (engine or options.model):
         return
-    names = _list_possible_workers(peer, options)
+    names = list_possible_workers(peer, options)
     offers = [list_peer_engines(peer, name) for name in names]
     if options.on and "@" in names[0]:
         raise UsageError(
@@ -175,7 +176,7 @@ def check_tool_choice(
         return
     options = split_engine_option(options)
     _validate_names(options)
-    if options.is_remote and peer.name not in _list_possible_workers(peer, options):
+    if options.is_remote and peer.name not in list_possible_workers(peer, options):
         return  # The worker applies its own lists.
     for candidate in ranking.list_candidates(peer, options, origin)[:1]:
         if refusal := ranking.find_choice_refusal(peer, candidate):

@@ -2,6 +2,9 @@
 
 This is attempted whenever a task is added and at the end of every tick, but only if there is work.
 A worker that finds no free slot or no task exits at once.
+
+Workers also keep the machine from sleeping on idle. While all tasks are on other peers or delayed,
+one stays alive only for that, because a sleeping machine would not assign, check or retry anything.
 """
 
 from __future__ import annotations
@@ -27,16 +30,19 @@ from peer.core.task_environment import (
 from peer.core.task_paths import get_task_dir
 from peer.core.version import PEER_COMMAND
 from peer.platform.process_trees import CAN_LEAVE_PROCESS_TREE, start_background_process
+from peer.platform.sleep import SleepInhibitor, is_inhibitor_installed
+from peer.storage import state_keys
 from peer.storage.paths import get_home_root, write_private
-from peer.tasks.dispatch.awake import is_awake_worker_needed
 from peer.tasks.dispatch.shell_logins import is_login_needed
 from peer.tasks.lifecycle.merge_state import list_ready_tasks
 from soma_protocol import HOUR_MS
+from soma_protocol.errors import HomeError
 
 MAX_IDLE_WAIT_MS = HOUR_MS  # A later tick starts a worker for tasks that are due after this.
 _WORKER_REQUEST = "worker.request"  # In the identity's directory.
 # A daemon may run for weeks, so it must reap its children.
 _started_workers: list[subprocess.Popen[bytes]] = []
+_RETRY_INTERVAL_MS = HOUR_MS
 
 
 def start_worker(peer: LocalPeer, attached_task_id: str = "") -> bool:
@@ -157,3 +163,29 @@ def _is_worker_needed(peer: LocalPeer) -> bool:
         return True
     candidate_slots = list_worker_slots(peer) if tasks.has_open_task() else occupied_slots
     return any(not lock.is_held(peer.folder, slot_lock_name(slot)) for slot in candidate_slots)
+
+
+def is_awake_worker_needed(peer: LocalPeer) -> bool:
+    """Return whether it is worth starting a worker only to keep the machine awake."""
+    if not _should_stay_awake(peer) or not is_inhibitor_installed():
+        return False
+    refused_ms = peer.home.state.get(state_keys.INHIBITOR_REFUSED_AT)
+    return not 0 <= peer.clock.wall_ms() - refused_ms < _RETRY_INTERVAL_MS
+
+
+def update_inhibitor(peer: LocalPeer, inhibitor: SleepInhibitor) -> bool:
+    """Acquire or release a worker's request to stay awake, and return whether it is active."""
+    if not _should_stay_awake(peer):
+        inhibitor.release()
+        return False
+    inhibitor.acquire()
+    if inhibitor.is_active:
+        return True
+    if is_awake_worker_needed(peer):  # Otherwise every tick would start a worker to try again.
+        with suppress(HomeError), peer.home.transaction(durable=False):
+            peer.home.state.put(state_keys.INHIBITOR_REFUSED_AT, peer.clock.wall_ms())
+    return False
+
+
+def _should_stay_awake(peer: LocalPeer) -> bool:
+    return peer.settings.work.awake == "yes" and peer.home.tasks.has_active_task()

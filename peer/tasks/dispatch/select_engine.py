@@ -6,14 +6,15 @@ level. An interrupted session is resumed with the same engine.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
 
-from peer.agents.acp.engine import AcpEngine
-from peer.agents.acp.profile import CustomProfile
+from peer.agents.acp.engine import AcpEngine, CustomAcpEngine
 from peer.agents.api.engine import ApiEngine
+from peer.agents.base.accounts import load_account, override_environment
 from peer.agents.base.command import CommandEngine
 from peer.agents.base.engine import Engine
-from peer.agents.selection.engines import load_engines
+from peer.agents.selection.billing import list_withheld_keys
 from peer.agents.selection.login_exposure import find_login_refusal
 from peer.agents.selection.ranking import (
     Candidate,
@@ -28,8 +29,10 @@ from peer.agents.selection.status import (
     list_engine_programs,
     list_installed_engines,
 )
+from peer.catalog import get_program, list_programs
 from peer.core.config.providers import describe_disabled_provider, list_providers
 from peer.core.local_peer import LocalPeer
+from peer.sandbox.environment import PROXY_VARIABLES, select_variables
 from peer.sandbox.policy import SandboxMode
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import AgentRun, Task
@@ -41,7 +44,9 @@ from peer.terminal.state import is_attached
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import record
-from soma_protocol.tasks import THINK
+from soma_protocol.tasks import THINK, ReasonCode
+
+_PLACEHOLDER = "{}"  # Some of the variables are parsed as JSON.
 
 
 @record
@@ -113,12 +118,9 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
     permitted = [candidate for candidate, obstacle in obstacles.items() if not obstacle]
     if refusal := _find_refusal(peer, task, candidates, obstacles):
         # No other peer can take a task that was sent to this one.
-        is_final = bool(task.options.on) and task.result is None
-        return (
-            AttemptOutcome(error=refusal, is_permanent=True)
-            if is_final
-            else reject_task(peer, task, refusal)
-        )
+        if task.options.on and task.result is None:
+            return AttemptOutcome(error=refusal, is_permanent=True)
+        return reject_task(peer, task, refusal)
     for name, model in permitted:
         if is_engine_available(peer, name, model):
             # A plain command is never told the model, so its session must not name one.
@@ -209,7 +211,7 @@ def predict_engine(peer: LocalPeer, options: TaskOptions) -> str:
     candidates = [name for name, _ in entries]
     providers = list_providers(peer.settings)
     for name in candidates if options.engine else ():
-        if name in (*list_engine_names(peer), *providers):
+        if name in (*list_engine_programs(peer), *providers):
             continue
         if name in peer.home.neighbours.all():
             raise UsageError(
@@ -217,7 +219,7 @@ def predict_engine(peer: LocalPeer, options: TaskOptions) -> str:
                 f"--on {name}"
             )
         raise UsageError(
-            f"unknown engine {name[:40]!r}; choose from {', '.join(list_engine_names(peer))}, "
+            f"unknown engine {name[:40]!r}; choose from {', '.join(list_engine_programs(peer))}, "
             "or add one with `peer config set engines.NAME COMMAND`"
         )
     installed = [name for name in candidates if is_engine_installed(peer, name)]
@@ -238,18 +240,13 @@ def predict_engine(peer: LocalPeer, options: TaskOptions) -> str:
     return next(available, installed[0])
 
 
-def list_engine_names(peer: LocalPeer) -> list[str]:
-    """Return the names of all built-in and configured agent programs, installed or not."""
-    return list(list_engine_programs(peer))
-
-
 def get_engine(peer: LocalPeer, name: str) -> Engine:
-    """Return the engine that runs the agent program with a name from `list_engine_names`."""
+    """Return the engine that runs the agent program with a name from `list_engine_programs`."""
     command = peer.settings.engines.get(name)
     if command is not None:
         return CommandEngine(command, load_engines())
     if name in peer.settings.acp:
-        return AcpEngine(CustomProfile(peer.settings.acp[name]))
+        return CustomAcpEngine(peer.settings.acp[name])
     provider = list_providers(peer.settings).get(name)
     return load_engines()[name] if provider is None else ApiEngine(provider)
 
@@ -262,3 +259,62 @@ def is_engine_installed(peer: LocalPeer, name: str) -> bool:
 def is_engine_available(peer: LocalPeer, name: str, model: str | None = None) -> bool:
     """Return whether an agent program is installed and not paused after a rate limit or error."""
     return is_engine_installed(peer, name) and get_cooldown(peer, name, model) is None
+
+
+def load_engines() -> dict[str, Engine]:
+    """Return the built-in engines by name."""
+    return {
+        program.name: program.load(program.engine) for program in list_programs() if program.engine
+    }
+
+
+def check_login(peer: LocalPeer, task: Task, name: str, engine: Engine) -> AttemptOutcome | None:
+    """Return an outcome and warn the user if an engine would run without its account's secret.
+
+    The program would otherwise fall back to a stored login, which may be another account. Call
+    this inside `use_user_environment`.
+
+    Args:
+        peer: The local peer.
+        task: The task to run.
+        name: The name of the selected engine.
+        engine: That engine.
+    """
+    now_ms = peer.clock.wall_ms()
+    secrets = load_account(peer, task.origin.account).secrets
+    missing = _list_missing_secrets(peer, name, engine, [*secrets.keys() - os.environ.keys()])
+    if not missing:
+        if secrets:
+            with peer.home.transaction(durable=False):
+                peer.home.problems.resolve("missing_login", now_ms, name)
+        return None
+    problem = f"{name} needs {' and '.join(missing)}, and secrets are not stored"
+    command = f"`peer agent list --retry --as {peer.name}`"
+    remedy = f"run {command} in a shell that has the same value"
+    with peer.home.transaction():
+        advice = f"{remedy}; for unattended work, store the login in {name}'s own settings"
+        peer.home.problems.open_or_update(
+            "missing_login", "critical", f"tasks wait: {problem}", advice, now_ms, name
+        )
+    reason = f"the worker lacks a login that only a shell has: {problem}; {remedy}"
+    code: ReasonCode = "login_missing"
+    if task.is_replica or task.options.squad:  # A coordinator never fails a task for this reason.
+        reason = f"{ALL_PAUSED_REASON}: {name} needs a login that only a shell on {peer.name} has"
+        code = "engines_paused"
+    return AttemptOutcome(error=reason, reason_code=code, retry_at_ms=now_ms + HOUR_MS)
+
+
+def _list_missing_secrets(
+    peer: LocalPeer, name: str, engine: Engine, absent: list[str]
+) -> list[str]:
+    """Return those of the absent variables that an engine would use if they were set."""
+    if not absent:
+        return []
+    with override_environment(dict.fromkeys(absent, _PLACEHOLDER)):
+        login = engine.login_environment()
+        if name in (*peer.settings.engines, *peer.settings.acp):
+            login |= select_variables(os.environ, peer.settings.work.secrets.split())
+        login |= select_variables(os.environ, get_program(name).login_overrides)
+        login |= select_variables(os.environ, PROXY_VARIABLES)
+        withheld = list_withheld_keys(peer, engine)
+    return sorted(key for key in absent if login.get(key) == _PLACEHOLDER and key not in withheld)

@@ -5,6 +5,8 @@ and only those can be rated. The verdicts are stored too, so they survive a cras
 They are published whatever becomes of the result, but not for a submitter that the worker does not
 trust: its task text could have told the agent what to report. Nor are they published for a private
 task, such as that of an A2A client.
+
+An agent that has not called the tool `finish` gives its feedback and lesson in its last message.
 """
 
 from __future__ import annotations
@@ -18,9 +20,13 @@ from peer.knowledge.feedback import record_feedback, split_ids
 from peer.knowledge.visibility import list_reply_readers
 from peer.reputation.scores import ReputationScorer
 from peer.storage.tasks.rows import Task
-from soma_protocol.records import record
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from soma_protocol.records import record, replace
 
 _REPORT_LINE = re.compile(r"[*`\s]*(HELPED|WRONG|FAILED|LESSON)[*`]*:[*`]*(.*)")
+LESSON_PREFIX = "LESSON:"
+_LESSON_LINE = re.compile(rf"[ *_`]{{0,4}}{LESSON_PREFIX}(?:\*\*|__)?\s*(.*)")
+_MAX_TRAILING_LINES = 10  # A command's output includes whatever it logs before it exits.
 
 
 @record
@@ -113,3 +119,17 @@ def _list_instructors(peer: LocalPeer, task: Task) -> set[str]:
         ):
             addresses.add(proposal.author)
     return addresses - {""}
+
+
+def extract_lesson(outcome: AttemptOutcome) -> AttemptOutcome:
+    """Move a line `LESSON: TEXT` near the end of a result into the metadata.
+
+    The line stays in the result if there is nothing else.
+    """
+    lines = outcome.result.rstrip().split("\n")
+    for index in reversed(range(len(lines))[-_MAX_TRAILING_LINES:]):
+        if match := _LESSON_LINE.match(lines[index]):
+            result = "\n".join(lines[:index] + lines[index + 1 :]).strip() or outcome.result
+            metadata = replace(outcome.metadata, learned=match[1].strip())
+            return replace(outcome, result=result, metadata=metadata)
+    return outcome

@@ -378,9 +378,7 @@ def may_have_landed_elsewhere(peer: LocalPeer, task: Task) -> bool:
 def record_manual_merge(peer: LocalPeer, queue: MergeQueue, task: Task) -> bool:
     """Finish a task whose commits turned out to be in the user's new commit."""
     current = _reload_unchanged(peer, queue, task)
-    if current is None:
-        return False
-    return _finish_merged_task(peer, current)
+    return current is not None and _finish_merged_task(peer, current)
 
 
 def record_conflict(

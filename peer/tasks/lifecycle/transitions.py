@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from typing import Unpack
 
 from peer.core.local_peer import LocalPeer
 from peer.core.schedule import Timetable, check_cron
@@ -148,11 +149,7 @@ def finish_attempt(
         event = "enqueued"
     if task.origin.question_id:
         return send_auto_answer(peer, task, result, metadata)
-    with peer.home.db.atomic(durable=True):
-        now_ms = peer.clock.wall_ms()
-        return peer.home.tasks.apply_event(
-            task, event, now_ms, result=result, result_metadata=metadata, reason=""
-        )
+    return _commit_event(peer, task, event, result=result, result_metadata=metadata, reason="")
 
 
 def give_up_attempt(
@@ -185,6 +182,13 @@ def give_up_attempt(
         return fail_attempt(peer, task, reason, is_permanent=not has_other_workers)
 
 
+def _commit_event(
+    peer: LocalPeer, task: Task, event: Event, **changes: Unpack[TaskChanges]
+) -> bool:
+    with peer.home.db.atomic(durable=True):
+        return peer.home.tasks.apply_event(task, event, peer.clock.wall_ms(), **changes)
+
+
 def _keep_lesson(peer: LocalPeer, task: Task, metadata: ResultMetadata) -> None:
     """Store the lesson of a local attempt, which `lessons` publishes if the result is accepted."""
     if not task.leaves_lesson or metadata.by:  # Only the worker publishes a lesson.
@@ -213,23 +217,14 @@ def fail_attempt(peer: LocalPeer, task: Task, reason: str, *, is_permanent: bool
     if task.is_replica:
         return end_assignment(peer, task, "error", reason)
     failures = task.failed_attempts + 1
+    changes: TaskChanges = {"failed_attempts": failures, "reason": reason}
     now_ms = peer.clock.wall_ms()
-    is_final = is_permanent or failures >= tasks.MAX_ATTEMPTS
+    event: Event = "failed permanently"
+    if not is_permanent and failures < tasks.MAX_ATTEMPTS:
+        event = "failed"
+        changes.update({"not_before_ms": now_ms + tasks.retry_backoff_ms(failures), "result": None})
     with peer.home.db.atomic(durable=True):
-        if is_final:
-            return peer.home.tasks.apply_event(
-                task, "failed permanently", now_ms, failed_attempts=failures, reason=reason
-            )
-        retry_at_ms = now_ms + tasks.retry_backoff_ms(failures)
-        return peer.home.tasks.apply_event(
-            task,
-            "failed",
-            now_ms,
-            failed_attempts=failures,
-            reason=reason,
-            not_before_ms=retry_at_ms,
-            result=None,
-        )
+        return peer.home.tasks.apply_event(task, event, now_ms, **changes)
 
 
 def fail_budgeted_attempt(peer: LocalPeer, task: Task, reason: str, *, is_spent: bool) -> bool:
@@ -271,17 +266,9 @@ def pause_for_answer(
     question = question[: tasks.MAX_QUESTION_CHARS]
     if task.is_replica:
         return end_assignment(peer, task, "question", question, metadata)
-    now_ms = peer.clock.wall_ms()
-    with peer.home.db.atomic(durable=True):
-        return peer.home.tasks.apply_event(
-            task,
-            "asked",
-            now_ms,
-            question=question,
-            result=None,
-            result_metadata=metadata,
-            reason="",
-        )
+    return _commit_event(
+        peer, task, "asked", question=question, result=None, result_metadata=metadata, reason=""
+    )
 
 
 def release_task(
@@ -531,31 +518,25 @@ def send_auto_answer(peer: LocalPeer, task: Task, text: str, metadata: ResultMet
         False if nothing was sent because the question was read or the task ended first.
     """
     now_ms = peer.clock.wall_ms()
+
+    def end_task(event: Event, reason: str = "") -> bool:
+        return peer.home.tasks.apply_event(
+            task, event, now_ms, result=text, result_metadata=metadata, reason=reason
+        )
+
     if is_unknown_result(text):
         with peer.home.transaction():
-            return peer.home.tasks.apply_event(
-                task, "done", now_ms, result=text, result_metadata=metadata, reason=""
-            )
+            return end_task("done")
 
     def finish_task() -> None:
-        apply_event = peer.home.tasks.apply_event
-        if is_question_handled(peer, task) or not apply_event(
-            task, "done", now_ms, result=text, result_metadata=metadata, reason=""
-        ):
+        if is_question_handled(peer, task) or not end_task("done"):
             raise _AnswerObsoleteError
 
     try:
         send_reply(peer, task.origin.question_id, text, auto=True, in_transaction=finish_task)
     except _AnswerObsoleteError:
         with peer.home.transaction():
-            peer.home.tasks.apply_event(
-                task,
-                "cancelled",
-                now_ms,
-                result=text,
-                result_metadata=metadata,
-                reason=ALREADY_READ,
-            )
+            end_task("cancelled", ALREADY_READ)
         return False
     except SomaError as error:
         # If the reply was stored despite the error, the task is done and this has no effect.

@@ -54,9 +54,10 @@ from peer.tasks.policy.user_review import (
 from peer.tasks.submission.commands import stage_command, submit_command
 from peer.tasks.transfer.artifacts import unpack_queue
 from peer.tasks.transfer.submissions import is_unaccepted
-from peer.tasks.workspace.checks import CheckBlockedError, CheckResult, run_checks
+from peer.tasks.workspace.checks import CheckResult, run_checks
 from peer.tasks.workspace.repo_config import read_repository_config
 from peer.tasks.workspace.repositories import prepare_submission
+from peer.tasks.workspace.runner import CheckBlockedError
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.records import record, replace

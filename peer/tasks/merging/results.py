@@ -52,7 +52,7 @@ def fetch_result(peer: LocalPeer, prefix: str, into: str | None, branch: str | N
     """
     task = unpack_received(peer, peer.home.tasks.get(prefix))
     metadata = task.result_metadata
-    names = list(metadata.files)
+    names = [os.path.basename(name) for name in metadata.files]
     repo = task.options.repo
     folder = os.path.abspath(expand_user_path(into or "."))
     if branch and not repo:
@@ -62,7 +62,11 @@ def fetch_result(peer: LocalPeer, prefix: str, into: str | None, branch: str | N
         raise NotFoundError(f"task {task.id[:8]} has not produced any files or commits yet")
     if not names and (commit is None or metadata.changed == ()):
         raise NotFoundError(f"task {task.id[:8]} changed nothing in its repository")
-    copies = _plan_copies(os.path.join(get_task_dir(peer, task.id), RESULT_DIR), names, folder)
+    results = os.path.join(get_task_dir(peer, task.id), RESULT_DIR)
+    copies = [(os.path.join(results, name), os.path.join(folder, name)) for name in names]
+    for _, target in copies:
+        if os.path.lexists(target):
+            raise UsageError(f"{target} already exists; choose another directory with --into")
     target_repo = ""
     target_branch = ""
     if commit is not None:
@@ -80,15 +84,3 @@ def fetch_result(peer: LocalPeer, prefix: str, into: str | None, branch: str | N
         except OSError as error:
             raise HomeError(f"cannot write {target} ({error.strerror})") from error
     return FetchResult(task.id, target_repo, target_branch, tuple(target for _, target in copies))
-
-
-def _plan_copies(source: str, names: list[str], folder: str) -> list[tuple[str, str]]:
-    """Return the source and target path of each file, or raise UsageError if a target exists."""
-    copies = [
-        (os.path.join(source, name), os.path.join(folder, name))
-        for name in map(os.path.basename, names)
-    ]
-    for _, target in copies:
-        if os.path.lexists(target):
-            raise UsageError(f"{target} already exists; choose another directory with --into")
-    return copies

@@ -49,11 +49,9 @@ def delete_old_tasks(peer: LocalPeer) -> None:
             peer.home.merge_queues.delete(queue_id)
         peer.home.transfers.prune()
         if reasons:
-            text = (
-                f"{len(reasons)} old tasks were not deleted: {reasons[0]}"
-                if reasons[1:]
-                else reasons[0]
-            )
+            text = reasons[0]
+            if len(reasons) > 1:
+                text = f"{len(reasons)} old tasks were not deleted: {text}"
             remedy = "copy any files that you need, then delete that directory"
             peer.home.problems.open_or_update("retained_files", "warn", text, remedy, now_ms)
         else:

@@ -385,14 +385,10 @@ def get_access_level(peer: LocalPeer, task: Task) -> AccessLevel:
     if task.origin.review_of:  # Otherwise, a reviewer could land changes through a subtask.
         return "folder"
     trusted_squads = set() if task.origin.by_agent else {*peer.settings.work.trusted_squads.split()}
-    return (
-        "own"
-        if all(
-            list_shared_squads(peer, address) & trusted_squads
-            for address in list_involved_peers(peer, task)
-        )
-        else "folder"
-    )
+    for address in list_involved_peers(peer, task):
+        if not list_shared_squads(peer, address) & trusted_squads:
+            return "folder"
+    return "own"
 
 
 def list_involved_peers(peer: LocalPeer, task: Task) -> set[str]:

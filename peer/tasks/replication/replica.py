@@ -271,10 +271,3 @@ def handle_denial(peer: LocalPeer, task: Task, event: TaskEvent) -> None:
         submissions.fail_submission(peer, task, f"{name} refused: {event.text}")
     elif (task.state, task.assignee) == ("open", peer.address):
         peer.home.tasks.update(task.row_id, assignee=UNASSIGNED, reason=one_line(event.text, 300))
-
-
-def request_records(peer: LocalPeer, tasks: list[Task]) -> None:
-    """Ask the coordinators of the user's tasks for their current records, in a transaction."""
-    for task in tasks:
-        event = TaskEvent(task=task.id, term=task.term, action="sync")
-        updates.send_update(peer, task.coordinator, event)

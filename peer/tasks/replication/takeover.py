@@ -297,7 +297,10 @@ def check_own_epoch(peer: LocalPeer) -> None:
         if not may_send:
             return  # A halted peer does the rest once it is resumed.
         tasks = _select_movable(peer, peer.home.tasks.list_own_remote())
-        replica.request_records(peer, [task for task in tasks if task.is_replica])
+        for task in tasks:
+            if task.is_replica:  # Its coordinator sends the record again.
+                event = TaskEvent(task=task.id, term=task.term, action="sync")
+                updates.send_update(peer, task.coordinator, event)
         for task in tasks:
             if task.is_coordinated_here and task.state != "done":
                 _fence_own_task(peer, task, _choose_term(peer, task.term))

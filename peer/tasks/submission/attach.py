@@ -33,8 +33,8 @@ from peer.tasks.dispatch.launcher import start_worker
 from peer.tasks.lifecycle import merge_state, transitions
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.submission import commands
-from peer.terminal import state as terminal_state
 from peer.terminal import viewer
+from peer.terminal.state import ATTACH_LOCK, ATTACH_SOCKET, FINISH_MARKER, OPEN_ERROR, has_interface
 from peer.terminal.tmux import TmuxSession
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
@@ -69,13 +69,13 @@ def attach_task(peer: LocalPeer, task: Task, *, finish: bool, log: Callable[[str
     make_private_folder(folder)
     tmux = TmuxSession(folder)
     with _hold_attach_lock(folder, task):
-        marker = Path(folder, terminal_state.FINISH_MARKER)
-        error_file = Path(folder, terminal_state.OPEN_ERROR)
+        marker = Path(folder, FINISH_MARKER)
+        error_file = Path(folder, OPEN_ERROR)
         marker.unlink(missing_ok=True)
         error_file.unlink(missing_ok=True)
         if finish:
             marker.touch()
-        with viewer.listen_for_worker(os.path.join(folder, terminal_state.ATTACH_SOCKET)) as server:
+        with viewer.listen_for_worker(os.path.join(folder, ATTACH_SOCKET)) as server:
             _make_ready(peer, task)
             log(f"opening the agent of task {task.id[:8]}")
             connection = _wait_for_worker(peer, task, server, tmux)
@@ -130,7 +130,7 @@ def _check_task(peer: LocalPeer, task: Task) -> None:
     runs = peer.home.tasks.list_runs(task)
     is_current = runs and (task.state != "running" or runs[-1].attempt == task.attempt)
     engine = runs[-1].engine if is_current else task.options.engine.partition(":")[0]
-    if engine and not terminal_state.has_interface(peer, engine):
+    if engine and not has_interface(peer, engine):
         raise UsageError(
             f"the engine {engine[:40]} has no interactive interface; see the task with "
             f"`peer task show {short_id}`"
@@ -180,7 +180,7 @@ def _check_state(task: Task) -> None:
 @contextmanager
 def _hold_attach_lock(folder: str, task: Task) -> Iterator[None]:
     for _ in range(_LOCK_ATTEMPTS):  # A process that only tests the lock holds it for an instant.
-        with lock.try_acquire(folder, terminal_state.ATTACH_LOCK) as is_acquired:
+        with lock.try_acquire(folder, ATTACH_LOCK) as is_acquired:
             if is_acquired:
                 yield
                 return

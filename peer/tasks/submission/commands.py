@@ -17,6 +17,7 @@ from peer.core.validation import validate_text
 from peer.platform.files import sync_file
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks.rows import Task
+from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.tasks.dispatch import assign, assignee
 from peer.tasks.lifecycle import merge_state, transitions, updates
 from peer.tasks.policy import permissions, user_review
@@ -83,6 +84,7 @@ def stage_command(
     `files` are the stored attachments that another coordinator needs for the command.
     """
     permissions.check_can_modify(peer, task, is_note=action == "tell")
+    data = data or {}
     sender = ""
     if action in _NOTE_ACTIONS:
         text = validate_text(text)
@@ -93,11 +95,9 @@ def stage_command(
         return
     user_review.record_command(peer, task, action)
     if task.is_coordinated_here:
-        apply_command(peer, task, action, text, data or {}, sender)
-        if "queue" in (data or {}):  # The tasks continue from this commit if they move.
-            peer.home.merge_queues.set_submitted_state(
-                wire.trusted(MergeQueueState, (data or {})["queue"])
-            )
+        apply_command(peer, task, action, text, data, sender)
+        if "queue" in data:  # The tasks continue from this commit if they move.
+            peer.home.merge_queues.set_submitted_state(wire.trusted(MergeQueueState, data["queue"]))
     elif submissions.is_unaccepted(task):
         _apply_to_unaccepted_task(peer, task, action)
     else:
@@ -106,11 +106,11 @@ def stage_command(
             peer.home.tasks.record_verdict(task, "rejected")
         if action == "merged":
             merge_state.mark_merged(peer, task)
-        if "queue" in (data or {}):  # Later submissions and takeovers start from this commit.
-            state = wire.trusted(MergeQueueState, (data or {})["queue"])
+        if "queue" in data:  # Later submissions and takeovers start from this commit.
+            state = wire.trusted(MergeQueueState, data["queue"])
             path = peer.home.merge_queues.get(state.id).path
             submissions.store_own_queue(peer, task.coordinator, state, path)
-        submissions.queue_command(peer, task, action, text, data or {}, files)
+        submissions.queue_command(peer, task, action, text, data, files)
         peer.home.problems.resolve("denied_command", peer.clock.wall_ms(), task.id[:8])
 
 
@@ -235,7 +235,11 @@ def _retry_task(peer: LocalPeer, task: Task, data: dict[str, Any]) -> None:
     for revived in store.retry(task, now_ms):
         merge_state.admit_task(peer, revived, skip_baseline=skip_baseline)
     if cron := task.options.every:
-        store.reschedule(task.row_id, transitions.next_occurrence_ms(peer, cron, now_ms), now_ms)
+        store.update(
+            task.row_id,
+            not_before_ms=transitions.next_occurrence_ms(peer, cron, now_ms),
+            since_ms=now_ms,
+        )
 
 
 def report_denied_command(peer: LocalPeer, task: Task, reason: str) -> None:
@@ -262,11 +266,9 @@ def _identify_sender(peer: LocalPeer, task: Task) -> str:
     if not is_called_by_agent():
         return ""
 
-    from peer.tasks.policy.confinement import (
-        runs_unconfined,  # Deferred: idle ticks load this module.
-    )
+    from peer.tasks.policy import confinement  # Deferred: idle ticks load this module.
 
-    if runs_unconfined(peer, task):
+    if confinement.runs_unconfined(peer, task):
         raise HumanNeededError(
             f"task {task.id[:8]} runs without a sandbox, so only its user may instruct it"
         )
@@ -332,3 +334,86 @@ def _export_task(task: Task) -> dict[str, object]:
         "priority": task.priority,
         "added_at": task.added_at,
     }
+
+
+def cancel_plan(peer: LocalPeer, prefix: str, reason: str = "") -> list[Task]:
+    """Cancel the unfinished and failed tasks of a plan, and return them.
+
+    Args:
+        peer: The local peer.
+        prefix: The ID of any task of the plan, or a unique prefix of it.
+        reason: An optional explanation to store with the tasks.
+
+    Raises:
+        UsageError: The task belongs to no plan, or nothing is left to cancel.
+    """
+    store = peer.home.tasks
+    with peer.home.transaction():
+        cancelled = [
+            task
+            for task in _list_modifiable_tasks(peer, prefix)
+            if task.state not in ("done", "cancelled") and task.pending_action != "cancel"
+        ]
+        # Dependents go first, because cancelling their dependency would mark them as failed.
+        for task in reversed(cancelled):
+            stage_command(peer, task, "cancel", reason)
+    if not cancelled:
+        raise UsageError("every task of this plan is already done or stopped")
+    assign.sync_tasks(peer, cancelled)
+    return [store.get_by_row_id(task.row_id) for task in cancelled]
+
+
+def retry_plan(peer: LocalPeer, prefix: str, budget: float | None = None) -> list[Task]:
+    """Requeue the failed and cancelled tasks of a plan, and return them.
+
+    Args:
+        peer: The local peer.
+        prefix: The ID of any task of the plan, or a unique prefix of it.
+        budget: The plan's new budget in dollars, including the cost so far. Zero is no limit.
+
+    Raises:
+        UsageError: The task belongs to no plan, nothing can be retried, or a dependency outside the
+            plan has failed.
+        HumanNeededError: An agent wants to change the budget.
+    """
+    if budget is not None and is_called_by_agent():
+        raise HumanNeededError("only the user can change a plan's budget; remove --budget")
+    if budget is not None and not 0 <= budget <= MAX_BUDGET_DOLLARS:
+        raise UsageError(f"invalid budget {budget}; use 0 to {MAX_BUDGET_DOLLARS} dollars")
+    store = peer.home.tasks
+    data = {} if budget is None else {"plan_budget": to_micro_usd(budget)}
+    with peer.home.transaction():
+        tasks = _list_modifiable_tasks(peer, prefix)
+        retried = [task for task in tasks if _can_retry(task)]
+        if not retried:
+            raise UsageError("no task of this plan has failed or was stopped")
+        if budget is not None:
+            store.set_plan_budget(tasks[0].plan or "", to_micro_usd(budget))
+        retried_ids = {task.id for task in retried}
+        for task in retried:
+            current = store.get_by_row_id(task.row_id)
+            predecessor_ids = {other.id for other in store.list_dependencies(task)}
+            # A failed task is requeued with its dependency, also by a remote coordinator.
+            is_revived = (
+                task.state == "failed" and task.open_dependencies and predecessor_ids & retried_ids
+            )
+            if _can_retry(current) and not (task.is_replica and is_revived):
+                stage_command(peer, current, "retry", data=data)
+    assign.sync_tasks(peer, retried)
+    return [store.get_by_row_id(task.row_id) for task in retried]
+
+
+def _can_retry(task: Task) -> bool:
+    has_ended = task.state in ("failed", "cancelled") or task.pending_action == "cancel"
+    return (has_ended or merge_state.is_paused_by_baseline(task)) and task.pending_action != "retry"
+
+
+def _list_modifiable_tasks(peer: LocalPeer, prefix: str) -> list[Task]:
+    """Return all tasks of a task's plan, after checking that the caller may modify them."""
+    member = peer.home.tasks.get(prefix)
+    if member.plan is None:
+        raise UsageError(f"task {member.id[:8]} is not part of a plan; remove --plan")
+    tasks = peer.home.tasks.list_by_plan(member.plan)
+    for task in tasks:
+        permissions.check_can_modify(peer, task)
+    return tasks

@@ -15,6 +15,7 @@ from peer.tasks.dispatch.engine_offers import (
     describe_missing_engine,
     list_home_engines,
     list_peer_engines,
+    list_possible_workers,
 )
 from peer.tasks.lifecycle.leases import get_advertised_capacity
 from peer.tasks.lifecycle.methods import uses_agent
@@ -56,11 +57,7 @@ def describe_blocker(
         return _describe_pause(peer, options, origin)
     if reason := describe_missing_engine(peer, options, origin):
         return f"{reason}\nthe task waits until one does; {_ENGINES_HINT}"
-    candidates = (
-        [peer.short_name(peer.full_address(options.on))]
-        if options.on
-        else list_squad_members(peer, options.squad)
-    )
+    candidates = list_possible_workers(peer, options)
     if any(
         name == peer.name or "@" in name or list_shared_squads(peer, peer.full_address(name))
         for name in candidates

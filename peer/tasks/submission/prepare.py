@@ -36,8 +36,11 @@ from peer.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.tasks.policy.confinement import describe_missing_confinement
 from peer.tasks.policy.permissions import get_calling_task
 from peer.tasks.policy.readers import list_readers
-from peer.tasks.submission.checkout_warnings import list_checkout_warnings
-from peer.tasks.submission.config_warnings import list_access_warnings, list_config_warnings
+from peer.tasks.submission.checkout_warnings import (
+    list_access_warnings,
+    list_checkout_warnings,
+    list_config_warnings,
+)
 from peer.tasks.submission.current_repository import describe_uncommitted_files, select_repository
 from peer.tasks.submission.eligibility import describe_blocker, describe_reviewer_problem
 from peer.tasks.submission.plan_file import Plan

@@ -336,7 +336,11 @@ def _insert_task(
         plan=prepared.key if prepared.plan else None,
     )
     if task.coordinator:
-        return _store_as_replica(peer, added, task)
+        if task.queue is not None:
+            submissions.store_own_queue(peer, task.coordinator, task.queue, options.repo)
+            peer.home.tasks.set_code(added, TaskCode(queue=task.queue.id))
+        submissions.mark_submitted(peer, added, task.coordinator)
+        return peer.home.tasks.get_by_row_id(added.row_id)
     if task.queue is not None:
         merge_state.accept_submission(peer, "", task.queue, options.repo)
         peer.home.tasks.set_code(added, TaskCode(queue=task.queue.id))
@@ -345,15 +349,6 @@ def _insert_task(
     if not needs_approval:
         return added
     permissions.request_run_approval(peer, added, task.decision)
-    return peer.home.tasks.get_by_row_id(added.row_id)
-
-
-def _store_as_replica(peer: LocalPeer, added: Task, task: _AuthorizedTask) -> Task:
-    """Prepare a task that was just added for its submission to another peer."""
-    if task.queue is not None:
-        submissions.store_own_queue(peer, task.coordinator, task.queue, task.options.repo)
-        peer.home.tasks.set_code(added, TaskCode(queue=task.queue.id))
-    submissions.mark_submitted(peer, added, task.coordinator)
     return peer.home.tasks.get_by_row_id(added.row_id)
 
 
@@ -482,6 +477,8 @@ def _add_occurrence(peer: LocalPeer, template: Task, now_ms: int) -> None:
             merge_state.admit_task(peer, tasks.get(task_id))
             for note in tasks.list_notes(template):
                 tasks.add_note(tasks.get(task_id), note.sender, note.text, now_ms)
-        tasks.reschedule(
-            template.row_id, next_occurrence_ms(peer, template.options.every, now_ms), now_ms
+        tasks.update(
+            template.row_id,
+            not_before_ms=next_occurrence_ms(peer, template.options.every, now_ms),
+            since_ms=now_ms,
         )

@@ -52,7 +52,6 @@ from peer.storage.tasks.transfers import (
 )
 from peer.tasks.lifecycle import reviews
 from peer.tasks.transfer import attempt_logs, commit_transfer
-from peer.tasks.transfer.commit_transfer import CommitsMissingError as CommitsMissingError  # noqa: PLC0414
 from peer.tasks.transfer.commit_verification import import_result, verify_claims
 from peer.tasks.transfer.private_attachments import (
     decrypt_attachments,

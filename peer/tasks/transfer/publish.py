@@ -22,6 +22,7 @@ from peer.tasks.budgets.portions import get_reserved_portion
 from peer.tasks.lifecycle import leases, transitions, updates
 from peer.tasks.lifecycle.context_files import collect_context_files
 from peer.tasks.transfer import artifacts, records
+from peer.tasks.transfer.commit_transfer import CommitsMissingError
 from soma_protocol import limits
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Attachment
@@ -112,7 +113,7 @@ def _send_record(peer: LocalPeer, task: Task, address: str, *, may_pack: bool) -
                 return False
             task, files = _pack_attachments(peer, task, address)
         message = records.fit_message(peer, _build_message(peer, task, address), address)
-    except artifacts.CommitsMissingError:
+    except CommitsMissingError:
         return False
     except (OSError, SomaError) as error:
         if _is_assigned(task, address):

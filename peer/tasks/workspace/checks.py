@@ -38,24 +38,12 @@ from peer.tasks.workspace.runner import (
     TIMEOUT_STATUS,
     AccessNeededError,
     CheckBlockedError,
-    CheckStoppedError,
     CommandRunner,
     Step,
 )
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 from soma_protocol.task_records import RepositoryConfig
-
-__all__ = [
-    "CheckBlockedError",
-    "CheckResult",
-    "CheckStoppedError",
-    "fill_package_cache",
-    "prepare_additions",
-    "require_access",
-    "run_checks",
-    "run_directory_check",
-]
 
 HISTORY_DEPTH = 50  # Commits. As in most CI systems, a check does not get the whole history.
 MAX_REMEMBERED_PASSES = 500  # Per repository.
@@ -89,14 +77,6 @@ class CheckResult:
         return f"{subject} failed with exit code {self.status}"
 
 
-def _discard_line(line: str) -> None:
-    pass
-
-
-def _never_stop() -> bool:
-    return False
-
-
 def run_checks(
     peer: LocalPeer,
     queue: MergeQueue,
@@ -104,8 +84,8 @@ def run_checks(
     task: Task | None = None,
     *,
     included: Sequence[Task] = (),
-    log: Callable[[str], None] = _discard_line,
-    should_stop: Callable[[], bool] = _never_stop,
+    log: Callable[[str], None] = lambda line: None,
+    should_stop: Callable[[], bool] = lambda: False,
 ) -> CheckResult:
     """Run setup and the checks on a commit. Must not be called inside a transaction.
 
@@ -165,8 +145,8 @@ def run_directory_check(
     task: Task,
     directory: str,
     *,
-    log: Callable[[str], None] = _discard_line,
-    should_stop: Callable[[], bool] = _never_stop,
+    log: Callable[[str], None] = lambda line: None,
+    should_stop: Callable[[], bool] = lambda: False,
 ) -> CheckResult:
     """Run the check of a task without a repository, and repeat it once if it fails.
 

@@ -25,8 +25,7 @@ from peer.sandbox.environment import allowed_environment
 from peer.sandbox.launch import Launch, launch_in_sandbox
 from peer.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxAdditions, SandboxMode, open_sandbox
 from peer.sandbox.probe import update_sandbox_problem
-from peer.sandbox.process import TaskProcess
-from peer.sandbox.wrap_command import check_wrap_command
+from peer.sandbox.process import TaskProcess, check_wrap_command
 from peer.tasks.policy.confinement import describe_missing_sandbox
 from soma_protocol.errors import HumanNeededError, SomaError
 from soma_protocol.records import record

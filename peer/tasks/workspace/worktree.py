@@ -25,7 +25,7 @@ from typing import Any
 
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import get_task_dir
-from peer.git.command import Git, infer_object_format
+from peer.git.command import infer_object_format
 from peer.git.external_content import list_external_content
 from peer.git.merge_trees import MergeResult, list_leftover_markers
 from peer.git.mirror import open_staging_repository
@@ -292,12 +292,8 @@ class _Workspace:
         """Replace the checkout with one that has a commit's files on top of the attempt's base."""
         if self.state.has_directory:
             self._update(has_directory=False, has_unsaved_work=False)
-        checkout = self._checkout
-        create_checkout(self._peer, self._queue, self._mirror, commit, checkout)
+        git = create_checkout(self._peer, self._queue, self._mirror, commit, self._checkout)
         # Nothing has run in the new checkout yet.
-        git = Git.isolated(
-            checkout.directory, GIT_DIR=checkout.git_directory, GIT_WORK_TREE=checkout.directory
-        )
         git.run("reset", "--quiet", self._base)
 
     def _move_checkout(self, commit: str) -> bool:

@@ -246,7 +246,7 @@ class World:
             mock.patch.object(loop, "sleep_ms", pause),
             mock.patch.object(loop, "kill_leftover_processes"),
             mock.patch("peer.platform.sleep.SleepInhibitor.acquire"),
-            mock.patch("peer.tasks.dispatch.awake.is_inhibitor_installed", return_value=False),
+            mock.patch("peer.tasks.dispatch.launcher.is_inhibitor_installed", return_value=False),
             mock.patch.object(transitions, "MAX_INTERRUPTIONS", MAX_INTERRUPTIONS),
             mock.patch.object(launcher, "start_background_process", start),
         ):

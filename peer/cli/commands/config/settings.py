@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from peer.agents.base.accounts import record_user_environment
+from peer.agents.selection.status import list_engine_programs
 from peer.cli.commands.config import group
 from peer.cli.invocation import Invocation
 from peer.core.config import settings, settings_editor
@@ -18,7 +19,6 @@ from peer.formatting import output
 from peer.formatting.terminal import wrap_line
 from peer.governance.authorization import get_authorization
 from peer.scheduling.install import find_installed_scheduler
-from peer.tasks.dispatch import select_engine
 from soma_protocol.errors import HumanNeededError, UsageError
 
 MAX_COLUMNS = 80
@@ -105,7 +105,7 @@ def _check_engine_setting(invocation: Invocation, name: str, value: str) -> Iter
     """Yield warnings about a setting that names engines and will have no effect."""
     peer = invocation.open_context()
     for agent in (entry.partition(":")[0] for entry in value.split()):
-        if agent not in select_engine.list_engine_names(peer):
+        if agent not in list_engine_programs(peer):
             yield f"warning: unknown engine {agent}; run `peer agent list` to list them"
     if name == "answer.engine" and value and get_authorization(peer).is_mailbox:
         yield (
