@@ -10,8 +10,9 @@ from benchmarks.history import network_with_history
 from benchmarks.measure import Target, Trial, compare, measure, print_verdict
 from peer.api.peer import Peer
 from peer.core.local_peer import LocalPeer
-from peer.web import events, pages
+from peer.web import pages
 from peer.web.models import PageBuilder, PageRequest
+from peer.web.server import stream_changes
 
 ROUNDS = 30
 FEW = 100
@@ -76,7 +77,7 @@ def _make_render_trial(peer: LocalPeer, build_page: PageBuilder) -> Trial:
 async def _measure_idle_cpu(peer: LocalPeer) -> float:
     """Return the fraction of a core used while waiting for changes to an idle home."""
     assert peer.folder is not None
-    changes = events.stream_changes(peer.folder, "/", lambda: False)
+    changes = stream_changes(peer.folder, "/", lambda: False)
     await anext(changes)
     before = time.process_time()
     next_change = asyncio.ensure_future(anext(changes))

@@ -18,10 +18,6 @@ if TYPE_CHECKING:
     from peer.knowledge.recall import RecallResult, SizeFunction
 
 
-def _ignore_progress(done: int, total: int, label: str) -> None:
-    """Discard a progress report."""
-
-
 class KnowledgeApi(PeerBase):
     """`Peer` methods that query the local knowledge graph, and import and export Markdown."""
 
@@ -41,7 +37,7 @@ class KnowledgeApi(PeerBase):
         embed_all: bool = False,
         private: bool = True,
         all_squads: bool = False,
-        progress: Callable[[int, int, str], None] = _ignore_progress,
+        progress: Callable[[int, int, str], None] = lambda done, total, label: None,
         size: SizeFunction | None = None,
     ) -> RecallResult:
         """Search the stored knowledge, best match first.
@@ -128,8 +124,7 @@ class KnowledgeApi(PeerBase):
         """
         from peer.core.validation import validate_topics
 
-        valid_topics = validate_topics(topics)
-        return self._provenance.list_insights(valid_topics, limit)
+        return self._provenance.list_insights(validate_topics(topics), limit)
 
     def why(self, id: str) -> InsightExplanation:
         """Explain an insight: its origin, and every endorsement and dispute of it.
@@ -288,8 +283,7 @@ class KnowledgeApi(PeerBase):
         from peer.core.validation import validate_topics
         from peer.knowledge.graph import build_graph
 
-        valid_topics = validate_topics(topics)
-        return build_graph(self._provenance, valid_topics, limit)
+        return build_graph(self._provenance, validate_topics(topics), limit)
 
     @property
     def _provenance(self) -> Provenance:

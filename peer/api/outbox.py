@@ -256,8 +256,6 @@ class OutboxApi(PeerBase):
             of them, or "unknown-goal" if a given goal is not in effect. The item is published in
             both cases.
         """
-        from dataclasses import replace
-
         from peer.governance.authorization import get_authorization
         from peer.mail.send import build_announcement
 

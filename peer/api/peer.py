@@ -21,32 +21,18 @@ The mixins import their dependencies lazily, because every command loads this mo
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
 from peer.api.autonomy import AutonomyApi
-from peer.api.clusters import ClustersApi
 from peer.api.inbox import InboxApi
 from peer.api.knowledge import KnowledgeApi
 from peer.api.merging import MergingApi
 from peer.api.outbox import OutboxApi
 from peer.api.reputation import ReputationApi
-from peer.api.spending import SpendingApi
 from peer.locator import Locator
 
-if TYPE_CHECKING:
-    from types import TracebackType
 
-
-class Peer(
-    OutboxApi,
-    InboxApi,
-    KnowledgeApi,
-    ReputationApi,
-    MergingApi,
-    AutonomyApi,
-    SpendingApi,
-    ClustersApi,
-):
+class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, MergingApi, AutonomyApi):
     """A local identity that sends and receives messages, shares knowledge and runs tasks.
 
     Attributes:
@@ -86,10 +72,5 @@ class Peer(
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        error_type: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *exc_info: object) -> None:
         self.close()

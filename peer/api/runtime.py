@@ -7,19 +7,24 @@ from threading import Event
 from typing import TYPE_CHECKING, TypeVar
 
 from peer.api.base import PeerBase
+from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError, ShareUnavailableError, UsageError
 
 if TYPE_CHECKING:
+    from peer.core.text import Row
     from peer.core.tick_report import TickReport
     from peer.stewards.verify import SignatureProof
     from peer.views.activity import ActivityEntry
     from peer.views.briefing import Briefing
+    from peer.views.clusters import ClusterReport
     from peer.views.models import ActionItem, Approval, Goal, Neighbour, Session, Status
     from soma_protocol.handler import Handler
     from soma_protocol.health_issues import HealthIssue
 
 C = TypeVar("C", bound="Callable[[], Iterable[HealthIssue]]")
 H = TypeVar("H", bound="Handler")
+
+_CACHE_ENTRIES = 4_096  # The routes to many clusters share the rosters of their first hops.
 
 
 def _ignore_event(*args: object) -> None:
@@ -274,3 +279,58 @@ class RuntimeApi(PeerBase):
         from peer.views.action_items import list_action_items
 
         return list_action_items(self.context)
+
+    def clusters(self, *, offline: bool = False) -> ClusterReport:
+        """Return every reachable cluster with its health, critical alerts and spending.
+
+        The report also says which clusters have confirmed each halt. The latest summaries are read
+        first. If that fails, `self.warning` is set and those that were read earlier are used.
+
+        Args:
+            offline: Do not read the shared folder.
+        """
+        from peer.tick.summaries import refresh_summaries
+        from peer.views.clusters import build_cluster_report
+        from soma_protocol.cache import enable_cache
+
+        self.warning = None
+        with enable_cache(_CACHE_ENTRIES):
+            if not offline and not refresh_summaries(self.context):
+                self.warning = "could not read the latest summaries; check with `peer status`"
+            return build_cluster_report(self.context)
+
+    def spending(self, by: str = "model", *, days: float = 7, offline: bool = False) -> Row:
+        """Return the token usage and cost of the agents of all members of the cluster.
+
+        The latest heartbeats are read first, for at most two seconds. If that fails,
+        `self.warning` is set and the heartbeats that were read earlier are used.
+
+        Args:
+            by: The grouping: peer, project, model, label, pillar or department.
+            days: The period to cover. Other members report only their last 35 days.
+            offline: Do not read the shared folder.
+
+        Returns:
+            The total `tokens`, `cost` in US dollars, `runs`, and `unpriced_runs`, which reported no
+            cost. `groups` lists the same figures for each group, whose name is untrusted text.
+            `members` lists them for each peer, with the `state` and `age_s` of its report.
+            `budgets` has the state of each budget of the whole cluster.
+
+        Raises:
+            UsageError: The grouping is unknown.
+        """
+        from peer.governance.authorization import get_authorization
+        from peer.tick.presence import fetch_presence
+        from peer.views.spending import collect_usage, summarize_spending
+
+        peer = self.context
+        self.warning = None
+        try:
+            is_alone = not get_authorization(peer).active_members - {peer.name}
+            is_current = offline or fetch_presence(peer) or is_alone
+        except HomeError:  # An agent's sandbox can read the home, but not write to it.
+            is_current = False
+        if not is_current:
+            self.warning = "could not read the latest heartbeats; check with `peer status`"
+        members = collect_usage(peer, peer.clock.wall_ms() - round(days * DAY_MS))
+        return summarize_spending(peer, members, by)

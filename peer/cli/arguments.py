@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 import click
 
-from peer.cli.options import PeerCommand
+from peer.cli.options import PeerCommand, context_option
 from peer.core.text import UNITS_MS
 from peer.core.validation import (
     check_utf8,
@@ -84,18 +84,9 @@ def reason_option(
 
 def _file_option(label: str) -> Callable[[C], C]:
     """Return a decorator that adds `--file` and saves its value in the click context."""
-
-    def store_path(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
-        ctx.meta[_FILE_KEY] = value
-
-    return click.option(
-        "--file",
-        metavar="F",
-        type=expand_user_path,
-        is_eager=True,
-        expose_value=False,
-        callback=store_path,
-        help=f"Read the {label} from a file; - is stdin",
+    help = f"Read the {label} from a file; - is stdin"
+    return context_option(
+        "--file", _FILE_KEY, metavar="F", type=expand_user_path, is_eager=True, help=help
     )
 
 
@@ -109,15 +100,19 @@ def _resolve_text(ctx: click.Context, param: click.Parameter, value: str | None)
     return _read_text_file(file or "-")
 
 
-def topic_option(command: Decorated) -> Decorated:
-    """Add a repeatable `--topic` option, passed to the command as `topics`."""
+topic_option = click.option(
+    "--topic", "topics", multiple=True, metavar="T", help="Topic; repeatable"
+)
+
+
+def number_option(
+    name: str, minimum: int, maximum: int | None = None, *, default: int, help: str
+) -> Callable[[C], C]:
+    """Return a decorator that adds a bounded integer option, with its default in the help."""
+    bounds = click.IntRange(minimum, maximum)
     return click.option(
-        "--topic",
-        "topics",
-        multiple=True,
-        metavar="T",
-        help="Topic; repeatable",
-    )(command)
+        name, type=bounds, default=default, metavar="N", help=f"{help}  [default: {default}]"
+    )
 
 
 def parse_item_id(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:

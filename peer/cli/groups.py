@@ -88,7 +88,7 @@ class PackageGroup(PeerGroup):
         """Import modules until one has added the subcommand `name`, starting with its namesake."""
         files = sorted(os.listdir(importlib.import_module(self._package).__path__[0]))
         modules = [file[:-3] for file in files if file.endswith(".py") and file[0].isalpha()]
-        modules.sort(key=lambda module: (module.rstrip("_") != name, module != self._main_module))
+        modules.sort(key=lambda module: (module != name, module != self._main_module))
         for module in modules:
             if name not in self.commands:
                 importlib.import_module(f"{self._package}.{module}")

@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from peer.cli.invocation import Invocation
 
 
-P = ParamSpec("P")
+C = TypeVar("C", bound=Callable[..., Any])
 R = TypeVar("R")
 _ALLOW_SECRET_KEY = "peer.cli.allow_secret"
 # Agents may not run these commands or groups, nor any command that takes a steward's passphrase.
@@ -69,39 +69,34 @@ def make_common_options() -> list[click.Parameter]:
 
 def make_help_option() -> click.Option:
     """Create the `-h`/`--help` option, avoiding the slow translation lookup of click's own."""
-
-    def show(ctx: click.Context, option: click.Parameter, value: object) -> None:
-        if value and not ctx.resilient_parsing:
-            click.echo(ctx.get_help(), color=ctx.color)
-            ctx.exit()
-
-    return click.Option(
-        ["-h", "--help"],
-        is_flag=True,
-        is_eager=True,
-        expose_value=False,
-        callback=show,
-        help="Show this message and exit.",
+    return _make_exit_option(
+        ["-h", "--help"], "Show this message and exit.", click.Context.get_help
     )
 
 
 def make_version_option() -> click.Option:
     """Create the `--version` option of the root group."""
 
+    def get_version(ctx: click.Context) -> str:
+        from peer.core.version import NAME
+
+        return NAME
+
+    return _make_exit_option(["--version"], "Name and version of this software", get_version)
+
+
+def _make_exit_option(
+    names: list[str], help: str, get_text: Callable[[click.Context], str]
+) -> click.Option:
+    """Create a flag that prints a text and exits."""
+
     def show(ctx: click.Context, option: click.Parameter, value: object) -> None:
         if value and not ctx.resilient_parsing:
-            from peer.core.version import NAME
-
-            click.echo(NAME)
+            click.echo(get_text(ctx), color=ctx.color)
             ctx.exit()
 
     return click.Option(
-        ["--version"],
-        is_flag=True,
-        is_eager=True,
-        expose_value=False,
-        callback=show,
-        help="Name and version of this software",
+        names, is_flag=True, is_eager=True, expose_value=False, callback=show, help=help
     )
 
 
@@ -132,19 +127,22 @@ def _run_command(function: Callable[..., R], /, **arguments: object) -> R:
         raise
 
 
-def allow_secret_option(command: Callable[P, R]) -> Callable[P, R]:
-    """Add `--allow-secret`, which takes effect in the peers that the `Invocation` opens."""
+def context_option(name: str, key: str, **attributes: Any) -> Callable[[C], C]:
+    """Return a decorator like `click.option` that stores the value in the context's `meta[key]`."""
 
-    def store(ctx: click.Context, option: click.Parameter, value: bool) -> None:
-        ctx.meta[_ALLOW_SECRET_KEY] = value
+    def store(ctx: click.Context, option: click.Parameter, value: object) -> None:
+        ctx.meta[key] = value
 
-    return click.option(
-        "--allow-secret",
-        is_flag=True,
-        expose_value=False,
-        callback=store,
-        help="Send the text even if it seems to contain a key or token",
-    )(command)
+    return click.option(name, expose_value=False, callback=store, **attributes)
+
+
+# This takes effect in the peers that the `Invocation` opens.
+allow_secret_option = context_option(
+    "--allow-secret",
+    _ALLOW_SECRET_KEY,
+    is_flag=True,
+    help="Send the text even if it seems to contain a key or token",
+)
 
 
 def _make_option(name: str, **attributes: Any) -> click.Option:

@@ -10,8 +10,7 @@ from click.core import ParameterSource
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.cli.progress import Progress
-from peer.cli.submission import confirm_and_submit
-from peer.cli.task_start import Waiting, report_start
+from peer.cli.submission import Waiting, confirm_and_submit, report_start
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.formatting.tasks import describe_task_state

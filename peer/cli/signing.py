@@ -17,6 +17,7 @@ from typing import Any
 import click
 
 from peer.cli.invocation import Invocation
+from peer.cli.options import context_option
 from peer.cli.visitors import open_as_visitor
 from peer.core import keys, lock
 from peer.core.clock import SystemClock, SystemEntropy
@@ -47,6 +48,28 @@ _DESCRIPTOR_KEY = "peer.cli.passphrase"
 _ROOT_KEY_FOLDER_KEY = "peer.cli.root_key"
 _MAX_DESCRIPTOR = 2**31 - 1  # The largest value of a C int.
 
+descriptor_option = context_option(
+    "--passphrase-fd",
+    _DESCRIPTOR_KEY,
+    metavar="N",
+    type=click.IntRange(0, _MAX_DESCRIPTOR),
+    help="Read the passphrase from this file descriptor; 0 is stdin",
+)
+# This supplies an offline root key to the command's signing session.
+root_key_option = context_option(
+    "--root-key",
+    _ROOT_KEY_FOLDER_KEY,
+    metavar="DIR",
+    type=expand_user_path,
+    help="Folder to which `peer steward offline` moved your root key",
+)
+link_option = click.option(
+    "--link", metavar="C", help="Let the peer forward knowledge from cluster C as a bridge"
+)
+scope_option = click.option(
+    "--scope", metavar="S", help="For a peer, a cluster or a region  [default: the network]"
+)
+
 
 def passphrase_option(command: Any) -> Any:
     """Add `--passphrase-file` and `--passphrase-fd` for unlocking a steward's key.
@@ -59,21 +82,6 @@ def passphrase_option(command: Any) -> Any:
         type=expand_user_path,
         help="File with the passphrase of the steward's key",
     )(descriptor_option(command))
-
-
-def descriptor_option(command: Any) -> Any:
-    """Add `--passphrase-fd`, which reads a steward's passphrase from a file descriptor.
-
-    The value is stored in the click context.
-    """
-    return click.option(
-        "--passphrase-fd",
-        metavar="N",
-        type=click.IntRange(0, _MAX_DESCRIPTOR),
-        expose_value=False,
-        callback=_store_descriptor,
-        help="Read the passphrase from this file descriptor; 0 is stdin",
-    )(command)
 
 
 def new_passphrase_options(command: Any) -> Any:
@@ -90,35 +98,12 @@ def new_passphrase_options(command: Any) -> Any:
     return no_passphrase_option(file_option(descriptor_option(command)))
 
 
-def root_key_option(command: Any) -> Any:
-    """Add `--root-key`, which supplies an offline root key to the command's signing session."""
-
-    def store_folder(ctx: click.Context, option: click.Parameter, value: str | None) -> None:
-        ctx.meta[_ROOT_KEY_FOLDER_KEY] = value
-
-    return click.option(
-        "--root-key",
-        metavar="DIR",
-        type=expand_user_path,
-        expose_value=False,
-        callback=store_folder,
-        help="Folder to which `peer steward offline` moved your root key",
-    )(command)
-
-
 def parse_threshold(text: str) -> tuple[str, int]:
     """Parse `N` or `ROLE=N` into a role, "*" for all roles, and a threshold."""
     role, equals, number = text.rpartition("=")
     if not re.fullmatch("[1-9][0-9]{0,3}", number) or bool(role) != bool(equals):
         raise UsageError(f"invalid threshold {text[:40]!r}; use a form such as 2 or charter=2")
     return role or "*", int(number)
-
-
-def link_option(command: Any) -> Any:
-    """Add `--link`, which lets a new member act as a bridge to another cluster."""
-    return click.option(
-        "--link", metavar="C", help="Let the peer forward knowledge from cluster C as a bridge"
-    )(command)
 
 
 def parse_scope(text: str) -> str:
@@ -128,13 +113,6 @@ def parse_scope(text: str) -> str:
         return check_scope(scope)
     except RuleError as error:
         raise UsageError(f"invalid scope {text[:80]!r}: {error.reason}") from error
-
-
-def scope_option(command: Any) -> Any:
-    """Add `--scope`, which limits a command to a peer, a cluster or a region."""
-    return click.option(
-        "--scope", metavar="S", help="For a peer, a cluster or a region  [default: the network]"
-    )(command)
 
 
 def load_charters(
@@ -163,12 +141,6 @@ def load_charters(
     resolved_scope = peer.full_address(scope) if scope == peer.name else parse_scope(scope or "*")
     address = peer.address if applicable_only else None
     return list(load_effective_charters(peer.home, identity.network, address)), resolved_scope
-
-
-def _store_descriptor(ctx: click.Context, option: click.Parameter, value: int | None) -> None:
-    """Save the value of `--passphrase-fd` in the click context."""
-    if value is not None:
-        ctx.meta[_DESCRIPTOR_KEY] = value
 
 
 def _get_descriptor() -> int | None:

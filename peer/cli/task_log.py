@@ -7,7 +7,7 @@ import sys
 from collections import deque
 from collections.abc import Iterator
 from itertools import count
-from queue import Empty, SimpleQueue
+from queue import SimpleQueue
 from threading import Thread
 
 import click
@@ -71,8 +71,9 @@ def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
             if (state := describe_task_state(task)) != last_state:
                 last_state = state
                 output.print_note(f"{task.id[: output.ID_CHARS]}  {state}")
-            for text in _drain_input(input_lines):
-                peer.tell_task(task.id, text)
+            while not input_lines.empty():
+                if text := input_lines.get().strip():
+                    peer.tell_task(task.id, text)
             sleep_ms(_POLL_INTERVAL_MS)
     except KeyboardInterrupt:
         output.print_note(f"{task.id[: output.ID_CHARS]} continues in the background")
@@ -118,14 +119,3 @@ def _start_stdin_reader() -> SimpleQueue[str]:
     if is_terminal(sys.stdin):
         Thread(target=read, daemon=True).start()
     return lines
-
-
-def _drain_input(input_lines: SimpleQueue[str]) -> Iterator[str]:
-    """Yield the non-empty lines that are in the queue now."""
-    while True:
-        try:
-            text = input_lines.get_nowait().strip()
-        except Empty:
-            return
-        if text:
-            yield text

@@ -97,9 +97,7 @@ class Ping:
         # ends.
         try:
             opener = urllib.request.build_opener(
-                _TrackingHttpHandler(self._connections),
-                _TrackingHttpsHandler(self._connections),
-                _SafeRedirectHandler(),
+                _TrackingHandler(self._connections), _SafeRedirectHandler()
             )
             opener.open(self._request, timeout=self._timeout_s + 1).close()
         except urllib.error.HTTPError as error:
@@ -111,30 +109,21 @@ class Ping:
             self._error = f"{type(reason).__name__}: {getattr(reason, 'strerror', None) or ''}"
 
 
-class _TrackingHttpHandler(urllib.request.HTTPHandler):
+class _TrackingHandler(urllib.request.HTTPHandler, urllib.request.HTTPSHandler):
+    """Records its connections, so that another thread can shut them down."""
+
     def __init__(self, connections: list[http.client.HTTPConnection]) -> None:
         super().__init__()
         self._connections = connections
 
-    def http_open(self, request: urllib.request.Request) -> Any:
-        return self.do_open(self._connect, request)
+    def do_open(self, http_class: Any, req: urllib.request.Request, **http_conn_args: Any) -> Any:
+        """Send a request over a new connection, which is recorded."""
 
-    def _connect(self, host: str, **options: Any) -> http.client.HTTPConnection:
-        self._connections.append(http.client.HTTPConnection(host, **options))
-        return self._connections[-1]
+        def connect(*args: Any, **options: Any) -> http.client.HTTPConnection:
+            self._connections.append(http_class(*args, **options))
+            return self._connections[-1]
 
-
-class _TrackingHttpsHandler(urllib.request.HTTPSHandler):
-    def __init__(self, connections: list[http.client.HTTPConnection]) -> None:
-        super().__init__()
-        self._connections = connections
-
-    def https_open(self, request: urllib.request.Request) -> Any:
-        return self.do_open(self._connect, request)
-
-    def _connect(self, host: str, **options: Any) -> http.client.HTTPConnection:
-        self._connections.append(http.client.HTTPSConnection(host, **options))
-        return self._connections[-1]
+        return super().do_open(connect, req, **http_conn_args)
 
 
 class _SafeRedirectHandler(urllib.request.HTTPRedirectHandler):

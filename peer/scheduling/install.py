@@ -130,7 +130,7 @@ def install_schedule(
     if on_fallback is not None:
         for problem in problems:
             on_fallback(selected.name, problem)
-    changes = {"changed": bool(steps), "dry_run": dry_run, "steps": _steps_to_json(steps)}
+    changes = {"changed": bool(steps), "dry_run": dry_run, "steps": list(map(_step_to_json, steps))}
     summary = _plan_to_json(plan, selected) | changes
     if isinstance(selected, Launchd) and not dry_run:
         summary["access_problem"] = find_access_problem(selected, plan)
@@ -214,7 +214,7 @@ def remove_schedule(
         "label": plan.label,
         "changed": bool(steps),
         "dry_run": dry_run,
-        "steps": _steps_to_json(steps),
+        "steps": list(map(_step_to_json, steps)),
     }
 
 
@@ -330,15 +330,9 @@ def _plan_to_json(plan: SchedulePlan, selected: Scheduler) -> dict[str, Any]:
     }
 
 
-def _steps_to_json(steps: list[InstallStep]) -> list[dict[str, str]]:
-    """Convert installation steps to JSON rows."""
-    rows = []
-    for step in steps:
-        if isinstance(step, RunCommand):
-            row = {"run": " ".join(step.argv)} | ({"text": step.stdin} if step.stdin else {})
-        elif isinstance(step, RemoveFile):
-            row = {"remove": step.path}
-        else:
-            row = {"write": step.path, "text": step.text}
-        rows.append(row)
-    return rows
+def _step_to_json(step: InstallStep) -> dict[str, str]:
+    if isinstance(step, RunCommand):
+        return {"run": " ".join(step.argv)} | ({"text": step.stdin} if step.stdin else {})
+    if isinstance(step, RemoveFile):
+        return {"remove": step.path}
+    return {"write": step.path, "text": step.text}

@@ -41,7 +41,6 @@ from peer.voting import proposals
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.messages import Answer, Endorsement, Insight, Question
-from soma_protocol.names import to_short_name
 from soma_protocol.records import record
 
 MIN_BUDGET_TOKENS = 400
@@ -166,7 +165,7 @@ class Briefing(JsonModel):
     @property
     def tokens(self) -> int:
         """An upper estimate of the number of tokens in the briefing's text."""
-        return estimate_tokens(self.as_text())
+        return -(-len(self.as_text().encode()) // BYTES_PER_TOKEN)
 
     def to_json(self) -> Row:
         """Return the briefing's JSON fields, including its token estimate."""
@@ -176,11 +175,6 @@ class Briefing(JsonModel):
 def measure_text_bytes(briefing: Briefing) -> int:
     """Return the size of a briefing's text in UTF-8 bytes, including the final newline."""
     return len(briefing.as_text().encode()) + 1
-
-
-def estimate_tokens(text: str) -> int:
-    """Return an upper estimate of the number of model tokens in a text."""
-    return -(-len(text.encode()) // BYTES_PER_TOKEN)
 
 
 SizeFunction = Callable[[Briefing], int]  # Measures a briefing in bytes.
@@ -492,7 +486,7 @@ class _EntryCollector:
             if edge.link == "retracts" and challenger.author != node.author:
                 continue  # Only the author can retract an insight.
             yield self._make_node_entry(
-                node, f"{_CHALLENGE_VERBS[edge.link]} by {self._short_name(challenger.author)}"
+                node, f"{_CHALLENGE_VERBS[edge.link]} by {self._peer.short_name(challenger.author)}"
             )
 
     def _list_announcements(self) -> Iterator[BriefingEntry]:
@@ -591,9 +585,6 @@ class _EntryCollector:
     def _make_node_entry(self, node: KnowledgeNode, label: str) -> BriefingEntry:
         author = models.label_author(self._beliefs, node)
         return BriefingEntry(f"{node.id[:8]} {label}", node.id, author, models.summarize_item(node))
-
-    def _short_name(self, address: str) -> str:
-        return to_short_name(address, self._peer.identity.cluster)
 
 
 def _to_single_line(text: str) -> str:

@@ -34,6 +34,8 @@ from peer.stewards.verify import format_halt_row, list_signed_goals, list_signed
 from peer.storage import state_keys, statistics
 from peer.storage.paths import Identity, diagnose_unwritable_disk
 from peer.tasks.budgets.cluster import list_cluster_budgets
+from peer.tasks.dispatch.engine_offers import list_peer_engines
+from peer.tasks.dispatch.team_work import AnnouncedWork
 from peer.views import tasks
 from peer.views.action_items import find_outage, list_action_items
 from peer.views.models import (
@@ -347,3 +349,24 @@ def _revoked_row(body: Revocation) -> Row:
     """Describe a key that is revoked within a scope."""
     fingerprint = format_key_fingerprint(body.key)
     return {"fingerprint": fingerprint, "scope": body.scope, "reason": body.reason}
+
+
+def build_peer_rows(
+    peer: LocalPeer, neighbours: Sequence[Neighbour], work: Sequence[AnnouncedWork]
+) -> list[Row]:
+    """Return each member's JSON object, with its announced `work` and its offered `engines`.
+
+    The engines are None if the member's heartbeats do not tell.
+    """
+    return [
+        neighbour.to_json()
+        | {
+            "engines": list_peer_engines(peer, neighbour.name),
+            "work": [
+                {"id": entry.id, "state": entry.state, "text": entry.text}
+                for entry in work
+                if entry.peer == neighbour.name
+            ],
+        }
+        for neighbour in neighbours
+    ]

@@ -25,8 +25,8 @@ from peer.storage import state_keys
 from peer.views.action_items import summarize_action_items
 from peer.views.models import Neighbour, Status
 from peer.web import charts, clusters, filters, merging, plans, stewards, tasks
+from peer.web.clusters import build_topology
 from peer.web.models import FormResult, Page, PageBuilder, PageRequest
-from peer.web.topology import build_topology
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace

@@ -11,8 +11,10 @@ once. Pages are built in `pages`, and forms are handled in `actions`.
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections import OrderedDict
+from collections.abc import AsyncIterator, Callable
 from contextlib import closing, suppress
 from functools import partial
 from socket import socket
@@ -36,12 +38,13 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from peer.api.peer import Peer
 from peer.core.clock import SystemClock, SystemEntropy
+from peer.core.task_paths import LOG, TASKS_DIR, TRANSCRIPT
 from peer.daemon.upgrade import is_installation_replaced
 from peer.formatting.output import encode_json
 from peer.platform.web import allow_port_reuse
 from peer.storage import open_home_in
 from peer.storage.paths import Identity
-from peer.web import actions, auth, events, json_api, pages, review
+from peer.web import actions, auth, json_api, pages, review
 from peer.web.models import FormHandler, FormResult, PageBuilder, PageRequest
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
 
@@ -77,6 +80,9 @@ _ERROR_STATUS_CODES: dict[type, int] = {
     NotFoundError: 404,
     ShareError: 503,
 }
+
+POLL_INTERVAL_S = 0.5
+_CHANGED = "data: changed\n\n"
 
 
 class Dashboard:
@@ -221,7 +227,7 @@ async def _handle_login(dashboard: Dashboard, request: Request) -> Response:
 
 async def _handle_events(dashboard: Dashboard, request: Request) -> Response:
     page = request.query_params.get("page", "")
-    changes = events.stream_changes(dashboard.folder, page, dashboard.is_shutting_down)
+    changes = stream_changes(dashboard.folder, page, dashboard.is_shutting_down)
     return StreamingResponse(changes, media_type="text/event-stream")
 
 
@@ -348,3 +354,34 @@ def serve_dashboard(dashboard: Dashboard, listener: socket) -> None:
     """Serve the dashboard on a listening socket until a signal stops it."""
     dashboard.server = create_server(create_app(dashboard))
     run_server(dashboard.server, listener)
+
+
+async def stream_changes(
+    folder: str, page: str, should_stop: Callable[[], bool]
+) -> AsyncIterator[str]:
+    """Yield a server-sent event immediately, and then whenever the home or a task's log changes.
+
+    A browser allows only six connections per host, so a hidden page closes its stream.
+
+    Args:
+        folder: The identity's directory.
+        page: The path of the open page. For a task's page, its log and transcript are watched too.
+        should_stop: Returns True once the stream must end.
+    """
+    task_folder = os.path.join(folder, TASKS_DIR, os.path.basename(page))
+    paths = [os.path.join(task_folder, name) for name in (LOG, TRANSCRIPT)]
+    with closing(open_home_in(folder)) as home:
+        previous = None
+        while not should_stop():
+            current = home.db.get_data_version(), [_get_file_size(path) for path in paths]
+            if current != previous:
+                previous = current
+                yield _CHANGED
+            await asyncio.sleep(POLL_INTERVAL_S)
+
+
+def _get_file_size(path: str) -> int:
+    try:
+        return os.stat(path).st_size
+    except OSError:  # Only task pages have a log.
+        return 0

@@ -20,7 +20,8 @@ from peer.api.runtime import RuntimeApi
 from peer.core import lock
 from peer.core.text import JsonModel
 from peer.views.models import Neighbour, Status
-from peer.web import auth, events, json_api, pages, server
+from peer.web import auth, json_api, pages, server
+from peer.web.server import POLL_INTERVAL_S, stream_changes
 from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network
@@ -338,12 +339,10 @@ def test_event_stream_emits_event_when_home_changes(
     stop_flags: list[bool] = []
 
     async def listen() -> None:
-        changes = events.stream_changes(
-            str(cli.get_peer_dir("core")), "/", lambda: bool(stop_flags)
-        )
+        changes = stream_changes(str(cli.get_peer_dir("core")), "/", lambda: bool(stop_flags))
         await anext(changes)  # The stream always starts with one event.
         waiting = asyncio.ensure_future(anext(changes))
-        await asyncio.sleep(3 * events.POLL_INTERVAL_S)
+        await asyncio.sleep(3 * POLL_INTERVAL_S)
         assert not waiting.done()
         core.send("kay", "now")
         assert await asyncio.wait_for(waiting, 5)

@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from functools import cache
 from typing import Any
 
 import click
 
 from peer.agents.connect.connector import Connector, list_connectors, load_connector
+from peer.api.autonomy import AutonomyApi
 from peer.cli.arguments import parse_peer
-from peer.cli.autonomy_offer import AutonomyOffer
+from peer.cli.autonomy_status import format_autonomy_status
 from peer.cli.invocation import Invocation
 from peer.cli.options import PeerCommand
 from peer.cli.scheduling import EVERY_OPTION, NEVER, schedule_and_tick
 from peer.cli.signing import open_signing, passphrase_option
 from peer.core import keys
+from peer.core.autonomy import get_daily_budget, is_autonomous
+from peer.core.task_environment import is_called_by_agent
 from peer.formatting import output
 from peer.integrations.agents.connect import ConnectResult, connect_agent, disconnect_agent
 from peer.integrations.agents.connections import list_installed_agents
@@ -28,9 +33,12 @@ from peer.integrations.agents.identity import (
 )
 from peer.integrations.agents.install import build_placeholders
 from peer.platform.shell import join_command
+from peer.platform.terminal import is_terminal
 from peer.scheduling.install import describe_cron, install_default_schedule, remove_schedule
 from peer.stewards.signing import SigningSession
 from peer.storage import paths
+from peer.storage.paths import Identity
+from peer.tasks.budgets.limits import format_dollars
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 
 Json = dict[str, Any]
@@ -278,3 +286,60 @@ def _print_mcp_config(invocation: Invocation) -> None:
         "env": {"PEER_AGENT": placeholders["name"], "PEER_HOME": placeholders["home"]},
     }
     output.print_json({"mcpServers": {"peer": server}})
+
+
+class AutonomyOffer:
+    """The offers of one `peer connect` command: one for each peer whose autonomy is off.
+
+    A user at a terminal is asked. Scripts and agents get a line with the command instead.
+    """
+
+    def __init__(self, invocation: Invocation) -> None:
+        self._invocation = invocation
+        self._is_interactive = (
+            not invocation.json
+            and not is_called_by_agent()
+            and all(map(is_terminal, (sys.stdin, sys.stderr)))
+        )
+        self._budgets: dict[Identity, str] = {}
+
+    def add_peer(self, identity: Identity) -> list[str]:
+        """Include a peer in the offer, and return the notes to print if the user is not asked."""
+        with closing(self._open_peer(identity)) as peer:
+            if identity in self._budgets or is_autonomous(peer.context):
+                return []
+            self._budgets[identity] = format_dollars(get_daily_budget(peer.context))
+        return [] if self._is_interactive else [self._describe_command(identity)]
+
+    def ask_user(self) -> None:
+        """At a terminal, ask about each peer, and turn autonomy on if the user agrees."""
+        if not self._is_interactive:
+            return
+        for identity, budget in self._budgets.items():
+            name = get_display_name(self._invocation, identity)
+            question = (
+                f"\nWith autonomy, {name} answers questions, pursues goals and votes on its own.\n"
+                f"Turn it on, for up to {budget} a day?"
+            )
+            try:
+                is_accepted = click.confirm(question, err=True)
+            except click.Abort:  # The agent is connected, so the command has still succeeded.
+                output.print_line("", err=True)
+                return
+            if not is_accepted:
+                output.print_note(f"to turn it on later, run `peer autonomy on --as {name}`")
+                continue
+            with closing(self._open_peer(identity)) as peer:
+                lines = list(format_autonomy_status(peer.enable_autonomy()))
+            for line in lines:
+                output.print_note(line)
+
+    def _open_peer(self, identity: Identity) -> AutonomyApi:
+        return AutonomyApi(get_peer_folder(self._invocation, identity), identity)
+
+    def _describe_command(self, identity: Identity) -> str:
+        name = get_display_name(self._invocation, identity)
+        return (
+            "to let it answer, pursue goals and vote on its own, for up to "
+            f"{self._budgets[identity]} a day: `peer autonomy on --as {name}`"
+        )

@@ -7,12 +7,11 @@ from typing import Any
 import click
 
 from peer.api.peer import Peer
-from peer.cli.arguments import TextCommand, text_options
+from peer.cli.arguments import TextCommand, number_option, text_options
 from peer.cli.invocation import Invocation
 from peer.cli.plans import reject_task_options, run_plan
 from peer.cli.progress import Progress
-from peer.cli.submission import confirm_and_submit
-from peer.cli.task_start import Waiting, report_start, require_baseline
+from peer.cli.submission import Waiting, confirm_and_submit, report_start, require_baseline
 from peer.core.validation import validate_timeout
 from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
@@ -75,13 +74,7 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS
     default="normal",
     help="Difficulty, which selects the engine  [default: normal]",
 )
-@click.option(
-    "--priority",
-    type=click.IntRange(0, 4),
-    default=2,
-    metavar="N",
-    help="From 0 (most urgent) to 4  [default: 2]",
-)
+@number_option("--priority", 0, 4, default=2, help="From 0 (most urgent) to 4")
 @click.option("--after", default="", metavar="ID,ID", help="Start after these tasks are done")
 @click.option("--every", default="", metavar="CRON", help="Repeat the task on this schedule")
 @click.option("--key", metavar="KEY", help="Unique key; repeating it adds no second task")

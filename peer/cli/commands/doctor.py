@@ -12,10 +12,9 @@ from peer.cli.options import PeerCommand
 from peer.core.clock import SystemClock
 from peer.core.text import format_count
 from peer.formatting import output
-from peer.health.doctor.checks import get_exit_code, run_diagnostics
+from peer.health.doctor.checks import run_diagnostics
 from peer.health.doctor.findings import Finding, FixResult, fix_and_recheck
-from peer.integrations.agents.doctor import check_connections
-from peer.integrations.agents.session_checks import check_sessions
+from peer.integrations.agents.doctor import check_connections, check_sessions
 from peer.integrations.notifications.doctor import check_notifications
 from peer.knowledge.doctor import check_shared_indexes
 from peer.views.skills import check_skills
@@ -44,7 +43,7 @@ def command(invocation: Invocation, fix: bool, dry_run: bool) -> None:
         findings, fix_results = fix_and_recheck(lambda: _run_checks(invocation))
     else:
         findings = _run_checks(invocation)
-    code = get_exit_code(findings)
+    code = max((finding.exit_code for finding in findings), default=0)
     value: dict[str, Any] = {
         "ok": code == 0,
         "checks": [_finding_to_json(finding) for finding in findings],

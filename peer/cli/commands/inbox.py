@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from peer.cli.arguments import number_option
 from peer.cli.invocation import Invocation
 from peer.cli.options import PeerCommand
 from peer.core.text import format_count
@@ -31,13 +32,7 @@ PREVIEW_LINES = 6
     ],
 )
 @click.option("--all", "include_all", is_flag=True, help="Include messages that were already read")
-@click.option(
-    "--limit",
-    type=click.IntRange(1),
-    default=20,
-    metavar="N",
-    help="Show only the newest N messages  [default: 20]",
-)
+@number_option("--limit", 1, default=20, help="Show only the newest N messages")
 @click.option("--mark-read", is_flag=True, help="Mark the listed messages as read")
 @click.option("--offline", is_flag=True, help="Do not check the shared folder for new messages")
 @click.option("--follow", is_flag=True, help="Keep printing messages as they arrive")

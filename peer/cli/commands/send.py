@@ -6,7 +6,13 @@ from typing import TYPE_CHECKING, cast
 
 import click
 
-from peer.cli.arguments import parse_item_id, require_text, text_options, topic_option
+from peer.cli.arguments import (
+    number_option,
+    parse_item_id,
+    require_text,
+    text_options,
+    topic_option,
+)
 from peer.cli.invocation import Invocation
 from peer.cli.options import PeerCommand, allow_secret_option
 from peer.core.validation import parse_duration_ms, validate_timeout, validate_topics
@@ -46,13 +52,7 @@ if TYPE_CHECKING:
     callback=parse_item_id,
     help="ID of the message to reply to",
 )
-@click.option(
-    "--priority",
-    type=click.IntRange(0, 4),
-    default=2,
-    metavar="N",
-    help="From 0 (most urgent) to 4  [default: 2]",
-)
+@number_option("--priority", 0, 4, default=2, help="From 0 (most urgent) to 4")
 @click.option(
     "--expires",
     metavar="TIME",

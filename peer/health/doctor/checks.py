@@ -17,11 +17,13 @@ from contextlib import closing, suppress
 from peer.core import keys, lock
 from peer.core.clock import Clock
 from peer.core.config import settings
+from peer.core.git_remote.access import DEPLOY_KEY_ADVICE, check_push, is_public
+from peer.core.local_peer import open_peer
 from peer.core.shared_folder import open_share, start_watchdog
 from peer.delivery.key_state import describe_pause_fix
 from peer.governance.authorization import load_effective_documents, load_effective_roster
 from peer.governance.verify_documents import verify_network_marker
-from peer.health.doctor import drives, fixes, git, nats, textfile
+from peer.health.doctor import drives, fixes, nats, textfile
 from peer.health.doctor.findings import (
     Finding,
     Findings,
@@ -32,9 +34,9 @@ from peer.health.doctor.findings import (
 )
 from peer.health.doctor.sandbox import check_sandbox
 from peer.health.doctor.share_permissions import check_share_permissions
-from peer.health.doctor.sleep import check_sleep_inhibitor
 from peer.platform.files import HAS_PERMISSION_BITS
 from peer.platform.shell import quote_argument
+from peer.platform.sleep import probe_inhibitor
 from peer.scheduling.crontab import is_cron_running
 from peer.scheduling.install import find_tick_runner
 from peer.storage import Home, open_home_in, state_keys
@@ -61,6 +63,8 @@ from soma_protocol.errors import (
     UsageError,
 )
 from soma_registry import layout, peer_folder, steward_documents
+from soma_registry.git.remote import GitError
+from soma_registry.git.url import parse_git_location
 from soma_registry.interface import Share
 from soma_registry.probe import probe_drive
 
@@ -95,7 +99,7 @@ def run_diagnostics(
     findings += [finding_from_error("identity", error) for error in errors]
     local_peers = list(local_peers)
     findings += check_sandbox(local_peers)
-    findings += check_sleep_inhibitor(local_peers)
+    findings += _check_sleep_inhibitor(local_peers)
     for folder, identity in local_peers:
         findings += _check_key(folder, identity)
         findings += _check_settings(folder, identity)
@@ -109,11 +113,6 @@ def run_diagnostics(
     for identity in {identity.share: identity for _, identity in members}.values():
         findings += check_share_permissions(identity)
     return findings
-
-
-def get_exit_code(findings: Iterable[Finding]) -> int:
-    """Return the doctor's exit code: 0 if healthy, 5 for a bad shared folder, else 1."""
-    return max((finding.exit_code for finding in findings), default=0)
 
 
 def _check_python() -> Findings:
@@ -302,14 +301,11 @@ def _check_settings(folder: str, identity: Identity) -> Findings:
 def _check_database(folder: str, identity: Identity, clock: Clock) -> Findings:
     check = f"{identity.name}: database"
     try:
-        home = open_home_in(folder)
-        try:
+        with closing(open_home_in(folder)) as home:
             home.db.check_integrity()
             yield finding_ok(check, "intact")
             yield from _check_paused(identity, home)
             yield from _check_clock(identity, home, clock)
-        finally:
-            home.close()
     except HomeError as error:
         yield finding_from_error(check, error)
 
@@ -366,7 +362,7 @@ def _check_share(identity: Identity, clock: Clock, folder: str | None = None) ->
         if folder is not None:
             yield from _check_own_files(share, identity, folder, clock)
         if is_git_url(identity.share):
-            yield from git.check_git_remote(identity)
+            yield from _check_git_remote(identity)
         elif is_url(identity.share):
             yield from nats.check_nats_stream(identity)
         else:
@@ -448,3 +444,60 @@ def _check_free_space(check: str, path: str) -> Findings:
     if shutil.disk_usage(path).free < MIN_FREE_BYTES:
         text = f"less than {MIN_FREE_BYTES >> 20} MiB are free at {path}"
         yield finding_warn(check, text, "free some space; undelivered messages wait in the home")
+
+
+def _check_sleep_inhibitor(identities: Iterable[tuple[str, Identity]]) -> Findings:
+    """Test once for the machine whether sleep can be prevented, unless no peer wants that.
+
+    Args:
+        identities: The local peers, each with its directory.
+    """
+    name = next(
+        (identity.name for folder, identity in identities if _inhibits_sleep(folder, identity)), ""
+    )
+    if not name:
+        return
+    if problem := probe_inhibitor():
+        yield finding_warn(
+            "sleep",
+            f"tasks cannot keep this machine awake: {problem}",
+            "turn off automatic sleep in the system settings, then run "
+            f"`peer config set work.awake no --as {name}`",
+        )
+    else:
+        yield finding_ok("sleep", "the system accepts requests to stay awake during tasks")
+
+
+def _inhibits_sleep(folder: str, identity: Identity) -> bool:
+    try:
+        peer = open_peer(folder, identity)
+    except SomaError:
+        return False  # Other checks report a peer that cannot be opened.
+    with closing(peer.home):
+        return peer.settings.work.awake == "yes"
+
+
+def _check_git_remote(identity: Identity) -> Findings:
+    """Check that the repository is private and that a scheduled tick can push to it.
+
+    Raises:
+        GitError: The remote cannot be reached.
+    """
+    location = parse_git_location(identity.share)
+    check = f"{identity.name}: git privacy"
+    allows_anonymous_read = is_public(location)
+    if allows_anonymous_read:
+        text = "anyone can read the messages without logging in"
+        yield finding_critical(check, text, f"make {location.url} private")
+    elif allows_anonymous_read is None:
+        yield finding_ok(check, "no HTTPS access was found; other ways to read were not tested")
+    else:
+        yield finding_ok(check, "reading over HTTPS requires a login")
+    check = f"{identity.name}: git login"
+    try:
+        check_push(location, is_unattended=True)
+    except GitError as error:
+        text = f"scheduled ticks cannot push: {error.problem}"
+        yield finding_warn(check, text, DEPLOY_KEY_ADVICE)
+    else:
+        yield finding_ok(check, "pushing needs no SSH agent and no prompt")

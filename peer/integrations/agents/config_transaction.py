@@ -61,8 +61,6 @@ from peer.integrations.agents.config_journal import (
 from peer.storage.paths import make_private_folder
 from soma_protocol.records import record, replace
 
-_EXECUTABLE_MODE = 0o700
-
 
 @record
 class FileChange:
@@ -181,10 +179,9 @@ class Transaction:
             self._state, self._texts, self._obsolete_directories = snapshot
             raise
 
-    def write_file(self, path: str, text: str, *, executable: bool = False) -> None:
-        """Create or replace a whole file. `executable` applies only if the file is new."""
-        mode = _EXECUTABLE_MODE if executable else PRIVATE_MODE
-        previous, _ = self._change_file(path, lambda _: text, mode)
+    def write_file(self, path: str, text: str) -> None:
+        """Create or replace a whole file."""
+        previous, _ = self._change_file(path, lambda _: text)
         known = self._records.get(path)
         if known is not None:
             self._records[path] = replace(known, after=text)
@@ -361,7 +358,7 @@ class Transaction:
         self._texts[path] = (first_text, text)
 
     def _change_file(
-        self, path: str, change: Callable[[str | None], str | None], mode: int = PRIVATE_MODE
+        self, path: str, change: Callable[[str | None], str | None]
     ) -> tuple[str | None, str | None]:
         """Apply a function to a file's text, again if another program writes the file meanwhile.
 
@@ -374,16 +371,15 @@ class Transaction:
             if text == previous:
                 return previous, text
             check_writable(path)
-            if self._dry_run or self._write_step(path, previous, text, mode):
+            if self._dry_run or self._write_step(path, previous, text):
                 self._note_change(path, previous, text)
                 return previous, text
         raise make_busy_error(path)
 
-    def _write_step(self, path: str, previous: str | None, text: str | None, mode: int) -> bool:
+    def _write_step(self, path: str, previous: str | None, text: str | None) -> bool:
         """Journal and perform one write, and return False if the file has changed meanwhile."""
         target = os.path.realpath(path)
-        if os.path.exists(target):
-            mode = stat.S_IMODE(os.stat(target).st_mode)
+        mode = stat.S_IMODE(os.stat(target).st_mode) if os.path.exists(target) else PRIVATE_MODE
         new_directories = list_missing_directories(os.path.dirname(target))
         self._journal.add_step(
             WriteStep(

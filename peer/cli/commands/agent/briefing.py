@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from peer.cli.arguments import number_option
 from peer.cli.commands.agent import group
 from peer.cli.invocation import Invocation
 from peer.formatting import output
@@ -13,13 +14,7 @@ from peer.formatting import output
 
 @group.command("briefing", examples=["peer agent briefing --max-tokens 500"])
 @click.option("--since", metavar="CURSOR", help="List the changes since an earlier cursor")
-@click.option(
-    "--max-tokens",
-    type=click.IntRange(400),
-    default=2_000,
-    metavar="N",
-    help="Limit the output, at 3 bytes per token  [default: 2000]",
-)
+@number_option("--max-tokens", 400, default=2_000, help="Limit the output, at 3 bytes per token")
 def command(invocation: Invocation, since: str | None, max_tokens: int) -> None:
     """Brief an agent that lost its context.
 

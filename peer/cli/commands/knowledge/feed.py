@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import click
 
-from peer.cli.arguments import parse_peer
+from peer.cli.arguments import number_option, parse_peer
 from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
 from peer.formatting import output
@@ -26,13 +26,7 @@ PREVIEW_LINES = 6
     ],
 )
 @click.argument("name", required=False)
-@click.option(
-    "--limit",
-    type=click.IntRange(1, 10_000),
-    metavar="N",
-    default=50,
-    help="Maximum number of results  [default: 50]",
-)
+@number_option("--limit", 1, 10_000, default=50, help="Maximum number of results")
 def command(invocation: Invocation, name: str | None, limit: int) -> None:
     """List the items published by all peers or by NAME, newest first, as of your last tick."""
     author = None if name is None else parse_peer(name)

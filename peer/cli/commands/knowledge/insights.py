@@ -7,7 +7,14 @@ from itertools import islice
 
 import click
 
-from peer.cli.arguments import id_argument, parse_peer, reason_option, require_text, topic_option
+from peer.cli.arguments import (
+    id_argument,
+    number_option,
+    parse_peer,
+    reason_option,
+    require_text,
+    topic_option,
+)
 from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option
@@ -34,13 +41,7 @@ PREVIEW_LINES = 4
     ],
 )
 @click.argument("topics", nargs=-1)
-@click.option(
-    "--limit",
-    type=click.IntRange(1, 10_000),
-    metavar="N",
-    default=20,
-    help="Maximum number of results  [default: 20]",
-)
+@number_option("--limit", 1, 10_000, default=20, help="Maximum number of results")
 def list_knowledge(invocation: Invocation, topics: tuple[str, ...], limit: int) -> None:
     """List the insights about TOPICS; without TOPICS, list the topics.
 
@@ -163,13 +164,7 @@ def retract_insight(invocation: Invocation, id: str, reason: str) -> None:
     ],
 )
 @click.argument("topics", nargs=-1)
-@click.option(
-    "--limit",
-    type=click.IntRange(1, 10_000),
-    metavar="N",
-    default=200,
-    help="Maximum number of insights  [default: 200]",
-)
+@number_option("--limit", 1, 10_000, default=200, help="Maximum number of insights")
 def print_graph(invocation: Invocation, topics: tuple[str, ...], limit: int) -> None:
     """Print the knowledge graph in Graphviz format.
 

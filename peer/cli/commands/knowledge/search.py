@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from peer.cli.arguments import number_option
 from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
 from peer.cli.progress import Progress
@@ -49,13 +50,7 @@ from peer.knowledge.recall import RecallResult
     ),
 )
 @click.option("--cluster", metavar="C", help="Only items from this cluster")
-@click.option(
-    "--limit",
-    type=click.IntRange(1, 1_000),
-    default=20,
-    metavar="N",
-    help="Maximum number of results  [default: 20]",
-)
+@number_option("--limit", 1, 1_000, default=20, help="Maximum number of results")
 @click.option(
     "--max-tokens",
     type=click.IntRange(400),

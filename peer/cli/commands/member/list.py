@@ -12,7 +12,7 @@ from peer.formatting.status import build_neighbour_rows
 from peer.governance.authorization import get_authorization
 from peer.tasks.dispatch.team_work import AnnouncedWork, list_active_work
 from peer.views.models import Neighbour
-from peer.views.peers import build_peer_rows
+from peer.views.status import build_peer_rows
 
 _TITLE_CHARS = 55
 

@@ -13,4 +13,5 @@ group = PackageGroup(
         'peer message reply k3vab2c7 "agreed"',
         "peer message outbox",
     ],
+    main_module="show",
 )

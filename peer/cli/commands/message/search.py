@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import click
 
-from peer.cli.arguments import parse_peer
+from peer.cli.arguments import number_option, parse_peer
 from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
 from peer.cli.progress import Progress
@@ -34,13 +34,7 @@ from peer.mail.message import Message
 @click.option(
     "--since", metavar="TIME", help="Only items received within this time, such as 7d or 12h"
 )
-@click.option(
-    "--limit",
-    type=click.IntRange(1, 10_000),
-    metavar="N",
-    default=20,
-    help="Maximum number of results  [default: 20]",
-)
+@number_option("--limit", 1, 10_000, default=20, help="Maximum number of results")
 def command(
     invocation: Invocation,
     words: tuple[str, ...],

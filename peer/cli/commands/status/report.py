@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 
 import click
 
+from peer.cli.arguments import number_option
 from peer.cli.commands.status import group
 from peer.cli.invocation import Invocation
 from peer.core.notification_scan import has_targets
@@ -24,13 +25,7 @@ from peer.views.report import build_report
     short_help="Summarize recent tasks, costs and open issues.",
     examples=["peer status report", 'peer status report --every "0 7 * * *"'],
 )
-@click.option(
-    "--hours",
-    type=click.IntRange(1, 8_760),
-    default=24,
-    metavar="N",
-    help="Number of hours to cover  [default: 24]",
-)
+@number_option("--hours", 1, 8_760, default=24, help="Number of hours to cover")
 @click.option(
     "--every", default="", metavar="CRON", help="Send a report automatically on this schedule"
 )

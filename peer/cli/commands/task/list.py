@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import click
 
+from peer.cli.arguments import number_option
 from peer.cli.commands.task import group
 from peer.cli.invocation import Invocation
 from peer.cli.task_watch import TaskWatch, watch_tasks
@@ -33,13 +34,7 @@ _MAX_QUESTION_CHARS = 300
 @click.option("--all", "include_all", is_flag=True, help="Include finished and stopped tasks")
 @click.option("--label", default="", metavar="L", help="Only tasks with this label")
 @click.option("--count", is_flag=True, help="Show only the number of tasks in each state")
-@click.option(
-    "--limit",
-    type=click.IntRange(1, 100_000),
-    default=20,
-    metavar="N",
-    help="Maximum number of tasks  [default: 20]",
-)
+@number_option("--limit", 1, 100_000, default=20, help="Maximum number of tasks")
 @click.option("--watch", is_flag=True, help="Show a live table until Ctrl-C")
 def command(
     invocation: Invocation, *, include_all: bool, label: str, count: bool, limit: int, watch: bool

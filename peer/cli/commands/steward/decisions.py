@@ -1,10 +1,12 @@
-"""Sign a steward's decision on a request, for `peer steward approve` and `peer steward deny`."""
+"""`peer steward approve` and `deny`: sign a steward's decision on a request or proposal."""
 
 from __future__ import annotations
 
 from peer.api.peer import Peer
+from peer.cli.arguments import id_argument, reason_option, require_single_line
+from peer.cli.commands.steward import group
 from peer.cli.invocation import Invocation
-from peer.cli.signing import open_signing
+from peer.cli.signing import open_signing, passphrase_option
 from peer.formatting import output
 from peer.formatting.terminal import wrap_line
 from peer.platform.shell import quote_argument
@@ -12,7 +14,38 @@ from peer.stewards.decisions import DecisionSubject, find_decision_subject, sign
 from soma_protocol.errors import NotFoundError
 
 
-def decide_request(
+@group.command(
+    "approve",
+    short_help="As a steward, approve one request.",
+    examples=["peer steward approve k3vab2c7", "peer steward approve k3va --passphrase-file F"],
+)
+@id_argument
+@passphrase_option
+def approve_request(invocation: Invocation, id: str, passphrase_file: str | None) -> None:
+    """Approve the request ID from `peer steward approvals`; requires a steward's key and mailbox.
+
+    The request is shown first. The approval covers exactly that text, sender and recipients, for 7
+    days. The peer sends the item at its next tick.
+    """
+    _decide_request(invocation, id, passphrase_file, approve=True, reason="")
+
+
+@group.command("deny", examples=['peer steward deny k3vab2c7 --reason "not before the review"'])
+@id_argument
+@reason_option()
+@passphrase_option
+def deny_request(invocation: Invocation, id: str, reason: str, passphrase_file: str | None) -> None:
+    """Deny a request, or veto a proposal.
+
+    ID comes from `peer steward approvals` or `peer charter vote list`.
+    The peer is given the reason and does not send the item. This also works for an item that was
+    approved but has not been sent yet.
+    """
+    reason = require_single_line(reason, "the reason")
+    _decide_request(invocation, id, passphrase_file, approve=False, reason=reason)
+
+
+def _decide_request(
     invocation: Invocation, id: str, passphrase_file: str | None, *, approve: bool, reason: str
 ) -> None:
     """Show an approval request or a proposal, then sign and publish the steward's decision.
