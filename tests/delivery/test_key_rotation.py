@@ -772,7 +772,7 @@ def test_rekey_and_admit_commands_rotate_the_key_end_to_end(tmp_path: Path) -> N
         "old_fingerprint",
         "fingerprint",
         "already_requested",
-        "admit",
+        "admit_command",
     }
     assert (
         request["admit_command"]

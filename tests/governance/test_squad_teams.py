@@ -98,10 +98,10 @@ def test_squad_insight_reaches_a_peer_only_while_it_is_a_member(kay: PeerCli) ->
     assert count_views("librarian") == 0
     kay("knowledge", "export", "exported", "--as", "librarian")
     assert not [file for file in kay.base.glob("exported/*.md") if "Zebra" in file.read_text()]
-    kay(*share[:3], "Oak ash runs", "--squad", "dev", "--as", "librarian", code=2)
+    kay(*share[:4], "Oak ash runs", "--squad", "dev", "--as", "librarian", code=2)
     kay("knowledge", "show", first_id, "--as", "librarian", code=3)
     kay("squad", "add", "dev", "librarian")
-    kay(*share[:3], "Oak ash runs", "--squad", "dev", "--as", "librarian")  # Before any tick.
+    kay(*share[:4], "Oak ash runs", "--squad", "dev", "--as", "librarian")  # Before any tick.
     assert count_views("librarian") == len(views)
 
 

@@ -83,7 +83,7 @@ def get_relations(network: Network, name: str) -> dict[str, tuple[str, str]]:
     peer = network.peers[name]
     return {
         relation.peer.partition("@")[0]: (relation.role, relation.state)
-        for relation in peer.home.mentoring.list_current(peer.age_ms)
+        for relation in homes.list_mentorships(peer, peer.age_ms)
     }
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -84,14 +83,14 @@ def test_agent_cannot_override_settings_with_environment_variables(
     for name, value in {marker: "core", "PEER_WORK_WRAP": "env", "PEER_WORK_SHELL": "yes"}.items():
         monkeypatch.setenv(name, value)
 
-    def start(*_: object, env: dict[str, str], **__: object) -> None:
+    def start(command: object, directory: str, env: dict[str, str]) -> None:
         started.update(env)
         raise OSError
 
     with open_peer_context(kay, "core") as core, monkeypatch.context() as patch:
         with pytest.raises(UsageError, match=r"work\.shell"):
             submit.add_task(core, "id", method="shell")
-        patch.setattr(subprocess, "Popen", start)
+        patch.setattr(launcher, "start_background_process", start)
         launcher.start_worker(core)
     assert started
     assert settings.load_settings(str(kay.get_peer_dir("core")), started).work.wrap == "bwrap"

@@ -22,6 +22,7 @@ from peer.tasks.submission import prepare, submit
 from peer.tasks.submission.request import NewTask
 from peer.web.tasks import submit_task
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
+from tests.support import homes
 from tests.support.network import Network
 from tests.support.tasks.network import dispatch_task, make_run_rule, make_squad_network, start_task
 
@@ -147,7 +148,7 @@ def test_agent_of_another_peers_task_is_told_nothing_about_this_machine(
     network: Network, core: Peer
 ) -> None:
     scout = network.peers["scout"]
-    parent = scout.home.tasks.get(dispatch_task(network, "Sort it.", on="scout").id)
+    parent = homes.get_task(scout, dispatch_task(network, "Sort it.", on="scout").id)
     assert not prepare.prepare_tasks(scout, NewTask(TEXT), "agent", parent=parent).may_warn
 
 

@@ -250,7 +250,7 @@ def test_process_start_failure_does_not_fail_the_tick(
     def fail_to_start(*args: object, **kwargs: object) -> None:
         raise BlockingIOError(11, "Resource temporarily unavailable")
 
-    monkeypatch.setattr("subprocess.Popen", fail_to_start)
+    monkeypatch.setattr(launcher, "start_background_process", fail_to_start)
     submit.add_task(harness.peer, "echo x")
     assert not launcher.start_worker(harness.peer)
     assert run_monitored_tick(harness.peer).state != "busy"

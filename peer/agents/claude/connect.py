@@ -189,7 +189,9 @@ CONNECTOR = Connector(
         ("mcpServers", "peer"),
         {"type": "stdio"} | SERVER | {"alwaysLoad": True},
     ),
-    hooks=build_hooks(_SETTINGS, *COMMON_EVENTS, "StopFailure", on_windows=_build_windows_hook),
+    hooks=build_hooks(
+        _SETTINGS, *COMMON_EVENTS, "StopFailure", windows_builder=_build_windows_hook
+    ),
     skill=SkillFile("~/.claude/skills/peer/SKILL.md"),
     plugins=_PLUGINS,
     settings=(VariablesEntry(_SETTINGS, ("env",), IDENTITY_VARIABLES),),

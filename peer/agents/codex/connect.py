@@ -186,7 +186,7 @@ CONNECTOR = Connector(
         *build_hooks(
             "~/.codex/hooks.json",
             *(event for event in COMMON_EVENTS if event != "SessionEnd"),
-            on_windows=_build_windows_hook,
+            windows_builder=_build_windows_hook,
         ),
         # Codex warns at every start if these two may take longer.
         *build_hooks(
@@ -194,7 +194,7 @@ CONNECTOR = Connector(
             "SessionEnd",
             "Interrupt",
             timeout=3,
-            on_windows=_build_windows_hook,
+            windows_builder=_build_windows_hook,
         ),
     ),
     skill=SkillFile("~/.codex/skills/peer/SKILL.md"),

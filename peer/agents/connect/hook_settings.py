@@ -45,19 +45,20 @@ class HookEntry:
         event: The program's name for the event.
         timeout: The time limit, in the unit that the program uses.
         matcher: The pattern of the tools that trigger the hook, if the event concerns a tool.
-        on_windows: Returns the entry's members on Windows, given the POSIX and PowerShell commands.
+        windows_builder: Returns the entry's members on Windows, given the POSIX and PowerShell
+            commands.
     """
 
     file: str
     event: str
     timeout: int
     matcher: str = ""
-    on_windows: WindowsHookBuilder | None = None
+    windows_builder: WindowsHookBuilder | None = None
     is_self_identifying = True
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Return the settings text with the hook added, or with its command updated in place."""
-        fields = _build_fields(self.event, placeholders, self.on_windows)
+        fields = _build_fields(self.event, placeholders, self.windows_builder)
 
         def add_hook(events: Json) -> None:
             groups = events.setdefault(self.event, [])
@@ -94,11 +95,11 @@ def build_hooks(
     file: str,
     *events: str,
     timeout: int = HOOK_TIMEOUT_SECONDS,
-    on_windows: WindowsHookBuilder | None = None,
+    windows_builder: WindowsHookBuilder | None = None,
 ) -> tuple[HookEntry, ...]:
     """Return a `HookEntry` for each event. The one that enforces halts matches every tool."""
     return tuple(
-        HookEntry(file, event, timeout, "*" if event in BEFORE_TOOL_EVENTS else "", on_windows)
+        HookEntry(file, event, timeout, "*" if event in BEFORE_TOOL_EVENTS else "", windows_builder)
         for event in events
     )
 
@@ -124,7 +125,7 @@ def _find_our_hooks(group: Any) -> list[Json]:
 
 
 def _build_fields(
-    event: str, placeholders: Placeholders, on_windows: WindowsHookBuilder | None
+    event: str, placeholders: Placeholders, windows_builder: WindowsHookBuilder | None
 ) -> Json:
     """Return the members of a hook's entry that give its command and its shell."""
     if event in BEFORE_TOOL_EVENTS:
@@ -155,4 +156,4 @@ def _build_fields(
         f"{join_powershell(arguments)}; if ($LASTEXITCODE -ne 0)"
         f" {{ [Console]::Error.WriteLine({quote_powershell(message)}); exit {exit_code} }}"
     )
-    return on_windows(posix, powershell) if on_windows else {"command": powershell}
+    return windows_builder(posix, powershell) if windows_builder else {"command": powershell}

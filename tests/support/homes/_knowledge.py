@@ -105,6 +105,11 @@ def add_knowledge(
         _get_home(owner).knowledge.add(item, audience, topics, day)
 
 
+def list_mentorships(owner: HomeOwner, age_ms: int) -> list[Mentorship]:
+    """Return the mentoring relations that are current at a home age."""
+    return list(_get_home(owner).mentoring.list_current(age_ms))
+
+
 def add_mentor(owner: HomeOwner, mentor: str, since_ms: int) -> None:
     """Add an active mentor."""
     with _get_home(owner).db.atomic():
