@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class PeerBase:
-    """Base class of `Peer`: one identity whose database and context are opened on first use."""
+    """Base class of `Peer`: one identity whose database and `LocalPeer` are opened on first use."""
 
     _defers_key = False  # See `open_peer`.
 
@@ -37,7 +37,7 @@ class PeerBase:
             folder: The identity's directory in the home.
             identity: The identity stored in that directory.
             exit_on_hang: Exit the process if the shared folder stops responding.
-            context: The identity's open context, if a simulation has given it a clock of its own.
+            context: The identity's open `LocalPeer`, if a simulation has given it its own clock.
         """
         self.folder = folder
         self.identity = identity
@@ -99,7 +99,7 @@ class PeerBase:
 
     @property
     def context(self) -> LocalPeer:
-        """The internal runtime context that ticks use. It is not public API and may change."""
+        """The internal `LocalPeer` that ticks use. It is not public API and may change."""
         home = self.home
         if self._context is None:
             from peer.core.local_peer import open_peer

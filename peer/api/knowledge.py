@@ -102,7 +102,7 @@ class KnowledgeApi(PeerBase):
             self.address,
             SystemClock().wall_ms(),
             squads=None if all_squads else squads,
-            # Few searches find a correction, and the others need not open the context.
+            # Few searches find a correction, and the others need not open the `LocalPeer`.
             trustworthy=lambda nodes: filter_trustworthy(self.context, nodes),
             shared=open_shared_index(url, self.identity),
         )

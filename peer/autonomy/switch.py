@@ -1,8 +1,8 @@
 """Turn autonomy on and off, and decide whether an autonomous task may start.
 
-With autonomy on, ticks add tasks that answer questions (`auto_answer`), plan and work on goals
-(`brain`) and vote (`auto_vote`). They are marked with the option `autonomous`, which subtasks
-inherit, and the daily budget pays for them (`autonomy_budget`).
+With autonomy on, ticks add tasks that answer questions (`answers`), plan and work on goals
+(`brain`) and vote (`votes`). They are marked with `origin.autonomous`, which subtasks
+inherit, and the daily budget pays for them (`peer.tasks.budgets.daily`).
 """
 
 from __future__ import annotations

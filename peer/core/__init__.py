@@ -1,5 +1,5 @@
-"""Foundations that every other package uses: the peer context, clock, keys, locks and settings.
+"""Foundations that every other package uses: the local peer, clock, keys, locks and settings.
 
-`context` opens a peer, and `shared_folder` selects the shared-folder backend. This package makes no
-decisions about messages, membership or permissions.
+`local_peer` opens a peer, and `shared_folder` selects the shared-folder backend. This package makes
+no decisions about messages, membership or permissions.
 """

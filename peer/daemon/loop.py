@@ -102,7 +102,7 @@ class DaemonLoop:
         if outage is not None:  # A previous process reported the outage and the slots until then.
             self._outage_backoff_ms = MIN_OUTAGE_BACKOFF_MS
             self._has_unreported_slot = self._schedule.was_due_since(
-                outage.logged_ms or outage.since_ms
+                outage.logged_at or outage.since_ms
             )
             reason = self._get_tick_reason()
         while not self._should_stop():

@@ -27,8 +27,8 @@ def _should_report_outage(peer: LocalPeer) -> bool:
     """Return whether the outage is unreported, or a tick has been due since its last report."""
     outage = peer.home.problems.get_outage()
     now_ms = peer.clock.wall_ms()
-    if outage is None or not outage.logged_ms:
+    if outage is None or not outage.logged_at:
         return True
     return was_tick_due(
-        peer.settings.schedule.build_timetable(peer.address), outage.logged_ms, now_ms
+        peer.settings.schedule.build_timetable(peer.address), outage.logged_at, now_ms
     )

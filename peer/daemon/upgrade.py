@@ -1,7 +1,7 @@
 """Detect an upgrade of the installation, and restart `peer run` with the new code.
 
 Old code must not keep running: it would mix new modules with its own and misread a home that a
-newer command has migrated. After an upgrade is detected, none of the project's modules are
+newer command has changed. After an upgrade is detected, none of the project's modules are
 imported.
 """
 

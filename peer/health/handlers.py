@@ -15,7 +15,7 @@ def handle_alert(received: Received, view: HandlerView) -> list[Effect]:
     item = received.item
     assert isinstance(item.body, Alert)
     if item.body.severity == "info" and item.head.re is not None:
-        return [ResolveAlert(about=item.head.re)]
+        return [ResolveAlert(target=item.head.re)]
     line = " ".join(item.body.text.split())[:300]
     remedy = f"contact {item.head.author} with `peer message reply {item.id[:8]} TEXT`"
     return [
@@ -23,6 +23,6 @@ def handle_alert(received: Received, view: HandlerView) -> list[Effect]:
             text=f"{item.head.author}: {line}",
             remedy=remedy,
             severity=item.body.severity,
-            about=item.head.re,
+            target=item.head.re,
         )
     ]

@@ -35,7 +35,7 @@ def record_opinion(received: Received, view: HandlerView) -> list[Effect]:
     assert isinstance(body, Endorsement | Dispute)
     if target_id is None:
         return []
-    return [RecordEvidence(about=target_id, kind=body.kind)]
+    return [RecordEvidence(target=target_id, kind=body.kind)]
 
 
 def answer_question(received: Received, view: HandlerView) -> list[Effect]:

@@ -107,7 +107,7 @@ def _format_outgoing_request(peer: LocalPeer, approval: ApprovalRecord) -> Row:
         "reason": approval.reason,
         "rule": approval.rule,
         "effect": approval.effect,
-        "at": format_timestamp(approval.requested_ms),
+        "at": format_timestamp(approval.requested_at),
         "until": until,
         "hash": approval.hash,
         "signed": describe_decision_signers(peer, approval.hash, peer.address),

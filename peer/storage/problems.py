@@ -90,8 +90,8 @@ class Problem(NamedTuple):
         severity: `info`, `warn`, or `critical` if a person has to act.
         since_ms: The wall-clock time at which it was opened.
         item: The id of the item that the text quotes, or of a health check's first alert.
-        resolved_ms: The wall-clock time at which it was resolved.
-        logged_ms: For an outage, the wall-clock time at which a failed tick last logged it, or 0.
+        resolved_at: The wall-clock time at which it was resolved.
+        logged_at: For an outage, the wall-clock time at which a failed tick last logged it, or 0.
         last_seen_ms: For a health check, the home's age when it last failed. It becomes None once
             the resolution has been published.
         reported_severity: For a health check, the severity in the latest alert.
@@ -107,8 +107,8 @@ class Problem(NamedTuple):
     remedy: str
     since_ms: int
     item: str | None
-    resolved_ms: int | None
-    logged_ms: int
+    resolved_at: int | None
+    logged_at: int
     last_seen_ms: int | None
     reported_severity: Severity
     last_alert_ms: int | None
@@ -166,9 +166,9 @@ class ProblemStore(Store):
         self._db.write(
             "INSERT INTO problem (kind, author, subject, severity, text, remedy, since_ms, item)"
             " VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8) ON CONFLICT (kind, author, subject) DO UPDATE"
-            " SET severity = ?4, text = ?5, remedy = ?6, item = ?8, resolved_ms = NULL,"
-            " since_ms = CASE WHEN resolved_ms IS NULL AND text = ?5 THEN since_ms ELSE ?7 END"
-            " WHERE (severity, text, remedy, item, resolved_ms) IS NOT (?4, ?5, ?6, ?8, NULL)",
+            " SET severity = ?4, text = ?5, remedy = ?6, item = ?8, resolved_at = NULL,"
+            " since_ms = CASE WHEN resolved_at IS NULL AND text = ?5 THEN since_ms ELSE ?7 END"
+            " WHERE (severity, text, remedy, item, resolved_at) IS NOT (?4, ?5, ?6, ?8, NULL)",
             kind,
             author,
             subject,
@@ -182,8 +182,8 @@ class ProblemStore(Store):
     def resolve(self, kind: ProblemKind, now_ms: int, subject: str = "", author: str = "") -> None:
         """Resolve a problem at the wall-clock time `now_ms`, if it is open."""
         self._db.write(
-            "UPDATE problem SET resolved_ms = ?"
-            " WHERE kind = ? AND author = ? AND subject = ? AND resolved_ms IS NULL",
+            "UPDATE problem SET resolved_at = ?"
+            " WHERE kind = ? AND author = ? AND subject = ? AND resolved_at IS NULL",
             now_ms,
             kind,
             author,
@@ -198,7 +198,7 @@ class ProblemStore(Store):
 
     def list_open(self, *kinds: ProblemKind) -> list[Problem]:
         """Return the open problems of the given kinds, or of all kinds, oldest first."""
-        rows = self._db.read_cached(f"{_SELECT} WHERE resolved_ms IS NULL {_ORDER}")
+        rows = self._db.read_cached(f"{_SELECT} WHERE resolved_at IS NULL {_ORDER}")
         return [Problem(*row) for row in rows if not kinds or row[0] in kinds]
 
     def get_subjects(self, kind: ProblemKind) -> set[str]:
@@ -213,7 +213,7 @@ class ProblemStore(Store):
     def prune(self, now_ms: int) -> None:
         """Delete the problems that were resolved long ago, and resolve the expired ones."""
         self._db.write(
-            "DELETE FROM problem WHERE resolved_ms < ? AND last_seen_ms IS NULL",
+            "DELETE FROM problem WHERE resolved_at < ? AND last_seen_ms IS NULL",
             now_ms - HISTORY_DAYS * DAY_MS,
         )
         for problem in self.list_open(*_LIFETIME_DAYS):
@@ -233,11 +233,11 @@ class ProblemStore(Store):
             is_logged: Whether a failed tick is logging the outage now.
         """
         outage = self.get_outage()
-        since_ms, logged_ms = (outage.since_ms, outage.logged_ms) if outage else (now_ms, 0)
+        since_ms, logged_at = (outage.since_ms, outage.logged_at) if outage else (now_ms, 0)
         self.open_or_update("outage", "warn", error, OUTAGE_REMEDY, since_ms)
         self._db.write(
-            "UPDATE problem SET logged_ms = ? WHERE kind = 'outage'",
-            now_ms if is_logged else logged_ms,
+            "UPDATE problem SET logged_at = ? WHERE kind = 'outage'",
+            now_ms if is_logged else logged_at,
         )
 
     def get_failed_checks(self) -> dict[str, Problem]:

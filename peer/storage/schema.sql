@@ -438,12 +438,12 @@ CREATE TABLE approval_request (
     audience     TEXT NOT NULL,
     kind         TEXT NOT NULL,
     rule         TEXT NOT NULL,
-    requested_ms INTEGER NOT NULL,
+    requested_at INTEGER NOT NULL,
     deadline_ms  INTEGER NOT NULL,
     due_ms       INTEGER NOT NULL,
     state        TEXT NOT NULL DEFAULT 'open',
     reason       TEXT NOT NULL DEFAULT '',
-    ended_ms     INTEGER
+    ended_at     INTEGER
 ) WITHOUT ROWID;
 CREATE INDEX approval_request_pending ON approval_request (state)
     WHERE state IN ('open', 'approved');
@@ -477,8 +477,8 @@ CREATE TABLE problem (
     remedy            TEXT NOT NULL,
     since_ms          INTEGER NOT NULL,
     item              TEXT,
-    resolved_ms       INTEGER,
-    logged_ms         INTEGER NOT NULL DEFAULT 0,
+    resolved_at       INTEGER,
+    logged_at         INTEGER NOT NULL DEFAULT 0,
     last_seen_ms      INTEGER,
     reported_severity TEXT NOT NULL DEFAULT 'info',
     last_alert_ms     INTEGER,
@@ -710,7 +710,7 @@ CREATE TABLE task_dependency (
 ) WITHOUT ROWID;
 CREATE INDEX task_dependency_task ON task_dependency (task_row_id);
 
--- Notes for the agent that runs a task; see `rows.TaskNote`.
+-- Notes for the agent that runs a task; see `peer.storage.tasks.rows.TaskNote`.
 CREATE TABLE task_note (
     row_id      INTEGER PRIMARY KEY,
     task_row_id INTEGER NOT NULL,
@@ -769,7 +769,7 @@ CREATE TABLE merge_queue_change (
 
 -- === Agent runs and budgets ======================================================================
 
--- The runs of agents and remote workers on tasks; see `rows.AgentRun`.
+-- The runs of agents and remote workers on tasks; see `peer.storage.tasks.rows.AgentRun`.
 CREATE TABLE agent_run (
     row_id           INTEGER PRIMARY KEY,
     task_row_id      INTEGER NOT NULL,

@@ -55,10 +55,10 @@ def summarize_pending_actions(db: Database) -> str:
     """Return a text that changes with the problems, tasks and approvals that need the user."""
     rows = db.read(
         "SELECT count(*), total(since_ms) FROM problem"
-        " WHERE resolved_ms IS NULL AND severity = 'critical'"
+        " WHERE resolved_at IS NULL AND severity = 'critical'"
         " UNION ALL SELECT count(*), total(since_ms) FROM task"
         " WHERE (state = 'review' OR state = 'needs_input' OR state = 'failed')"
-        " UNION ALL SELECT count(*), total(requested_ms) FROM approval_request WHERE state = 'open'"
+        " UNION ALL SELECT count(*), total(requested_at) FROM approval_request WHERE state = 'open'"
     )
     return " ".join(f"{count}:{total:.0f}" for count, total in rows)
 

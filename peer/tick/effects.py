@@ -311,12 +311,12 @@ def _apply_local_effect(
             ingest.ingest_knowledge(peer, item, audience, topics)
         case RecordEvidence():
             ingest.ingest_knowledge(peer, item, audience)
-        case Escalate(text=text, remedy=remedy, severity=severity, about=about):
+        case Escalate(text=text, remedy=remedy, severity=severity, target=target):
             if encrypted:  # The content must not be stored in plain text.
                 text = f"{author}: encrypted alert"
                 remedy = f"read it with `peer message show {item.id[:8]}`"
             original_id = (
-                item.id if about is None else _find_original_item(peer, author, about) or item.id
+                item.id if target is None else _find_original_item(peer, author, target) or item.id
             )
             home.problems.open_or_update(
                 "message", severity, text, remedy, now_ms, original_id, author=author, item=item.id
@@ -326,8 +326,8 @@ def _apply_local_effect(
             is_local = author.partition("@")[2] == peer.identity.cluster
             if is_local and home.escalations.has_all_clear(author, item.id):
                 home.problems.resolve("message", now_ms, original_id, author)
-        case ResolveAlert(about=about):
-            home.problems.resolve("message", now_ms, about, author)
+        case ResolveAlert(target=target):
+            home.problems.resolve("message", now_ms, target, author)
         case RecordEscalation(topic=topic, resolved=resolved):
             home.escalations.update_topic(author, topic, item.id, resolved=resolved, now_ms=now_ms)
         case CountVote():

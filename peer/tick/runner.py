@@ -416,7 +416,7 @@ class _TickRecorder:
 
     def _on_hang(self, text: str) -> None:
         """Report that the shared folder hung during this tick, just before the process exits."""
-        record_hang(self.peer, text, lambda context: True, self.monitors)
+        record_hang(self.peer, text, lambda peer: True, self.monitors)
 
 
 def _escape_surrogates(text: str) -> str:

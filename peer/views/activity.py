@@ -75,7 +75,7 @@ def summarize_activity(
     problems = [
         problem
         for problem in peer.home.problems.list_since(since_ms)
-        if problem.kind != "outage" and (problem.resolved_ms or not omit_current)
+        if problem.kind != "outage" and (problem.resolved_at or not omit_current)
     ]
     ranked = [
         *_summarize_dead_peers(problems),
@@ -98,7 +98,7 @@ def _summarize_dead_peers(problems: list[Problem]) -> RankedEntries:
         group = [problem for problem in dead if problem.since_ms - start_ms <= _OUTAGE_GROUP_MS]
         dead = dead[len(group) :]
         names = [problem.subject for problem in group]
-        recovered = [problem for problem in group if problem.resolved_ms]
+        recovered = [problem for problem in group if problem.resolved_at]
         text = f"{_join_names(names)} stopped responding"
         if len(recovered) == len(group):
             text = (
@@ -121,14 +121,14 @@ def _summarize_problems(peer: LocalPeer, problems: list[Problem]) -> RankedEntri
         if problem.kind == "dead_peer":
             continue
         if problem.author:
-            suffix = ", now resolved" if problem.resolved_ms else ""
+            suffix = ", now resolved" if problem.resolved_at else ""
             text = f"{peer.short_name(problem.author)} reported a problem{suffix}"
             quote = problem.text.removeprefix(f"{problem.author}: ")
             entry = _make_entry(problem.since_ms, text, quote, "message", problem.item or "")
         else:
-            suffix = " (resolved)" if problem.resolved_ms else ""
+            suffix = " (resolved)" if problem.resolved_at else ""
             entry = _make_entry(problem.since_ms, one_line(problem.text, _MAX_QUOTE_CHARS) + suffix)
-        yield 3 if problem.resolved_ms else 7, problem.since_ms, entry
+        yield 3 if problem.resolved_at else 7, problem.since_ms, entry
 
 
 def _summarize_halts(peer: LocalPeer, since_ms: int) -> RankedEntries:

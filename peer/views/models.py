@@ -120,8 +120,7 @@ class TaskSummary(JsonModel):
 
     Attributes:
         state: One of submitted, scheduled, waiting, open, running, needs_input, merging,
-            reviewing, review,
-            done, failed or cancelled.
+            reviewing, review, done, failed or cancelled.
         name: Its name in its plan.
         plan: The id of the batch in which it was submitted.
         question: Its agent's question, in the state `needs_input`. The text is untrusted. It is

@@ -109,7 +109,7 @@ def build_merge_page(peer: Peer, request: PageRequest) -> Page:
     tasks, selection = select_mergeable_tasks(peer)
     changes = None if is_running else review.build_changes(peer, "")
     if run and run.state == "failed" and set(run.selection.split()).isdisjoint(selection.split()):
-        run = None  # Its tasks have since been rebased, returned or merged.
+        run = None  # Its tasks have since been rebased, rejected or merged.
     if run and is_running:
         task_ids = _decode_selection(run.selection)
         tasks = [summarize_task(peer.context, peer.home.tasks.get(id)) for id in task_ids]

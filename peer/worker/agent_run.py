@@ -4,7 +4,7 @@ The result is the text that the agent submits with the tool `finish`, or else it
 agent sends messages as the peer that owns the task. A user's mailbox is never impersonated: there,
 the agent sends as the peer that its program is connected as.
 
-A session is resumed after a restart, a note, an answer or a returned result. Its lifecycle state is
+A session is resumed after a restart, a note, an answer or a rejected result. Its lifecycle state is
 derived from the events that the engine prints.
 """
 

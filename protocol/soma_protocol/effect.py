@@ -50,12 +50,12 @@ class RecordEvidence:
     """A message handler's request to record the message as endorsing or disputing another.
 
     Attributes:
-        about: The id of the item that is endorsed or disputed.
+        target: The id of the item that is endorsed or disputed.
         kind: The kind of the handled item.
     """
 
     name: ClassVar[str] = "record-evidence"
-    about: str
+    target: str
     kind: str
 
 
@@ -67,14 +67,14 @@ class Escalate:
         text: The description of the problem.
         remedy: How to fix it.
         severity: The urgency. `critical` means that only a person can fix it.
-        about: The id of the same author's earlier item about this problem, which this one replaces.
+        target: The id of the same author's earlier item on this problem, which this one replaces.
     """
 
     name: ClassVar[str] = "escalate"
     text: str
     remedy: str
     severity: Severity = "warn"
-    about: str | None = None
+    target: str | None = None
 
 
 @record(kw_only=True)
@@ -93,10 +93,10 @@ class HandleTask:
 
 @record(kw_only=True)
 class ResolveAlert:
-    """A message handler's request to mark the sender's earlier alert, `about`, as resolved."""
+    """A message handler's request to mark the sender's earlier alert, `target`, as resolved."""
 
     name: ClassVar[str] = "resolve-alert"
-    about: str
+    target: str
 
 
 @record(kw_only=True)

@@ -5,7 +5,7 @@ either style finds the other. Chinese, Japanese and Korean yield overlapping cha
 because they have no spaces or attach particles to words. Stop words are indexed, but they are not
 content words. Stemming is left to the full-text index.
 
-Homes store these words, so a change to `expand_for_index` needs a migration that drops the index.
+Homes store these words, so a change to `expand_for_index` requires rebuilding their indexes.
 """
 
 from __future__ import annotations

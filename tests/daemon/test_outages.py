@@ -323,7 +323,7 @@ def test_failed_scheduled_tick_without_daemon_records_outage(network: FolderNetw
         network.clock.advance(MINUTE_MS)
     outage = homes.get_outage(core)
     assert outage is not None
-    assert outage.logged_ms - outage.since_ms == MINUTE_MS
+    assert outage.logged_at - outage.since_ms == MINUTE_MS
     assert len(read_log(core, "failure")) == 2
     make_share_mover(network, back=True)()
     run_monitored_tick(core)

@@ -572,7 +572,7 @@ def test_approval_request_expires_together_with_its_message() -> None:
     network.send("core", "scout", "lunch?", expires_ms=DAY_MS)
     network.run_rounds(3)
     assert get_request(network).state == "open"
-    assert get_request(network).deadline_ms == get_request(network).requested_ms + DAY_MS
+    assert get_request(network).deadline_ms == get_request(network).requested_at + DAY_MS
     network.run_rounds(2)
     assert get_request(network).state == "lapsed"
 

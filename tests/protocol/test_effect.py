@@ -26,11 +26,11 @@ EFFECTS: list[Effect] = [
     Send(to=RECIPIENT, body=BODIES[0]),
     Publish(body=BODIES[0]),
     StoreKnowledge(topics=("nfs",)),
-    RecordEvidence(about="a" * 26, kind="endorsement"),
+    RecordEvidence(target="a" * 26, kind="endorsement"),
     Escalate(text="The disk is full.", remedy="Make room."),
     DelegateAnswer(),
     HandleTask(),
-    ResolveAlert(about="a" * 26),
+    ResolveAlert(target="a" * 26),
     CountVote(),
     RecordEscalation(topic="escalation:files"),
 ]

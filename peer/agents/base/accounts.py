@@ -183,7 +183,7 @@ def use_user_environment(peer: LocalPeer, task_account: str | None) -> Iterator[
 
     Args:
         peer: The local peer.
-        task_account: The option `account` of the task to run, or None to leave this process's
+        task_account: The `origin.account` of the task to run, or None to leave this process's
             account and secrets unchanged.
     """
     record = _load_record(peer)

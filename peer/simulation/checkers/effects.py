@@ -79,7 +79,7 @@ class EffectsChecker(Checker):
             )
             self._require_row(instance, item_id, "problem", condition, author, first_id)
             return
-        query = f"SELECT 1 FROM problem WHERE {condition} AND resolved_ms IS NULL"
+        query = f"SELECT 1 FROM problem WHERE {condition} AND resolved_at IS NULL"
         if instance.home.db.read_one(query, author, item["re"]) is not None:
             self.fail(
                 instance.name,

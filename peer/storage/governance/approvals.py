@@ -22,12 +22,12 @@ class ApprovalRecord(NamedTuple):
         audience: The item's recipient, or `all`.
         kind: The item's kind.
         rule: The policy rule that requires approval.
-        requested_ms: The wall-clock time of the request.
+        requested_at: The wall-clock time of the request.
         deadline_ms: The wall-clock deadline shown to stewards.
         due_ms: The home's age at which the request lapses.
         state: `open`, `approved`, `denied`, `lapsed`, `forbidden` or `withdrawn`.
         reason: The reason for a denial.
-        ended_ms: The wall-clock time at which the request was closed.
+        ended_at: The wall-clock time at which the request was closed.
     """
 
     item: str
@@ -36,12 +36,12 @@ class ApprovalRecord(NamedTuple):
     audience: str
     kind: str
     rule: str
-    requested_ms: int
+    requested_at: int
     deadline_ms: int
     due_ms: int
     state: str = "open"
     reason: str = ""
-    ended_ms: int | None = None
+    ended_at: int | None = None
 
 
 class UnpagedItem(NamedTuple):
@@ -54,8 +54,8 @@ class UnpagedItem(NamedTuple):
 
 
 _SELECT_APPROVALS = (
-    "SELECT item, hash, effect, audience, kind, rule, requested_ms, deadline_ms, due_ms, state,"
-    " reason, ended_ms FROM approval_request"
+    "SELECT item, hash, effect, audience, kind, rule, requested_at, deadline_ms, due_ms, state,"
+    " reason, ended_at FROM approval_request"
 )
 
 
@@ -69,7 +69,7 @@ class ApprovalStore(Store):
     def add(self, request: ApprovalRecord, cause: str | None) -> None:
         """Store a new approval request. `cause` identifies its trigger, to prevent duplicates."""
         self._db.write(
-            "INSERT INTO approval_request (item, hash, effect, audience, kind, rule, requested_ms,"
+            "INSERT INTO approval_request (item, hash, effect, audience, kind, rule, requested_at,"
             " deadline_ms, due_ms, cause) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
             *request[:9],
             cause,
@@ -98,7 +98,7 @@ class ApprovalStore(Store):
         rows = self._db.read_cached(
             f"{_SELECT_APPROVALS} WHERE state = 'open' OR (state = 'approved' AND EXISTS (SELECT 1"
             " FROM item WHERE id = approval_request.item AND state = 'waiting'))"
-            " ORDER BY requested_ms, item"
+            " ORDER BY requested_at, item"
         )
         return [ApprovalRecord(*row) for row in rows]
 
@@ -107,7 +107,7 @@ class ApprovalStore(Store):
         return [
             ApprovalRecord(*row)
             for row in self._db.read_cached(
-                f"{_SELECT_APPROVALS} WHERE state = 'open' ORDER BY requested_ms, item"
+                f"{_SELECT_APPROVALS} WHERE state = 'open' ORDER BY requested_at, item"
             )
         ]
 
@@ -115,7 +115,7 @@ class ApprovalStore(Store):
         """Return all stored approval requests, oldest first."""
         return [
             ApprovalRecord(*row)
-            for row in self._db.read(f"{_SELECT_APPROVALS} ORDER BY requested_ms, item")
+            for row in self._db.read(f"{_SELECT_APPROVALS} ORDER BY requested_at, item")
         ]
 
     def is_approved(self, item_id: str) -> bool:
@@ -169,7 +169,7 @@ class ApprovalStore(Store):
 
     def _close_request(self, item_id: str, state: str, reason: str, now_ms: int) -> None:
         self._db.write(
-            "UPDATE approval_request SET state = ?, reason = ?, ended_ms = ? WHERE item = ?",
+            "UPDATE approval_request SET state = ?, reason = ?, ended_at = ? WHERE item = ?",
             state,
             reason,
             now_ms,
@@ -179,7 +179,7 @@ class ApprovalStore(Store):
     def withdraw(self, item_id: str, now_ms: int) -> None:
         """Mark an open approval request as withdrawn by its author."""
         self._db.write(
-            "UPDATE approval_request SET state = 'withdrawn', ended_ms = ? WHERE item = ?"
+            "UPDATE approval_request SET state = 'withdrawn', ended_at = ? WHERE item = ?"
             " AND state = 'open'",
             now_ms,
             item_id,

@@ -372,7 +372,7 @@ class RelayStore(Store):
         rows = self._db.read(
             "SELECT DISTINCT problem.kind, problem.author, problem.subject, bridge, source,"
             " item.id FROM problem CROSS JOIN forwarded_item ON forwarded_item.id = problem.item"
-            " CROSS JOIN item USING (id) WHERE resolved_ms IS NULL AND item.kind = 'alert'"
+            " CROSS JOIN item USING (id) WHERE resolved_at IS NULL AND item.kind = 'alert'"
         )
         return [AlertProblem(*row) for row in rows]
 

@@ -144,7 +144,7 @@ class ErasureStore(Store):
         self._db.write("DELETE FROM proposal WHERE id = ?", item_id)  # Its ballots are kept.
         relays.withdraw_relay(self._db, item_id)
         self._db.write(
-            "UPDATE problem SET text = 'this item was erased by its author', resolved_ms = since_ms"
+            "UPDATE problem SET text = 'this item was erased by its author', resolved_at = since_ms"
             " WHERE item = ?",
             item_id,
         )

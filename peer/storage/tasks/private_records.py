@@ -4,8 +4,8 @@ These records are not items. They are never sent, and they are kept apart from t
 so that no answer, digest, prompt or bridge can reach them.
 
 A record is written in the transaction that changes its task, and outlives the task. A result is
-deleted if it is returned or cancelled, and every record with the erased item that caused its task.
-The full-text index `private_words` is updated before a search.
+deleted if it is rejected or cancelled, and every record with the erased item that caused its task.
+The full-text index `private_record_fts` is updated before a search.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Run the attempts that another peer assigns to this one: the worker's side of `dispatch`.
+"""Run the attempts that another peer assigns to this one: the worker's side of `assign`.
 
 While it has an attempt, a replica moves through the states `waiting` (for an approval), `open` and
 `running` like a local task. The attempt ends in the same transaction that queues its report, and

@@ -1,6 +1,6 @@
 """Let a user, or an agent in its own session, claim a task instead of leaving it to a worker.
 
-As in `dispatch`, the coordinator decides who gets a task. If no member of a squad has a free slot,
+As in `assign`, the coordinator decides who gets a task. If no member of a squad has a free slot,
 the members are sent its record. Any of them may claim it, and the first claim to arrive wins. A
 claimed task ends when its claimant reports an outcome, or is reassigned like any other task.
 

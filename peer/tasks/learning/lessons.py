@@ -1,10 +1,11 @@
 """Publish the lessons of accepted results as insights, and retract them if a result is taken back.
 
-1. An agent submits a lesson with its result, and `queue.finish_attempt` stores it on the worker.
+1. An agent submits a lesson with its result, and `transitions.finish_attempt` stores it on the
+   worker.
 2. The coordinator accepts the result: it passes its checks and reviews, and its commits land.
 3. `settle_lessons` on the worker queues the insight and records its id in one transaction.
 
-The user can still return or cancel a result that has landed, until it is merged. Its lesson is then
+The user can still reject or cancel a result that has landed, until it is merged. Its lesson is then
 retracted.
 
 A lesson carries the topic `local`, so that bridges of any version keep it in the cluster. It also

@@ -510,7 +510,7 @@ def send_auto_answer(peer: LocalPeer, task: Task, text: str, metadata: ResultMet
 
     Args:
         peer: The local peer.
-        task: A task that `auto_answer` created for a question.
+        task: A task that `peer.autonomy.answers` created for a question.
         text: The agent's answer.
         metadata: The result metadata.
 

@@ -24,7 +24,7 @@ class _Review(NamedTuple):
     """The commits that the user expects of a task, and the command that recorded them."""
 
     commits: Sequence[str]
-    source: Literal["diff", "combined diff", "accept", "cancel"]
+    source: Literal["diff", "combined-diff", "accept", "cancel"]
 
 
 def list_shown_commits(task: Task) -> list[str]:
@@ -51,7 +51,7 @@ def record_diff(peer: LocalPeer, tasks: Sequence[Task], *, is_combined: bool) ->
             reviews[task_id] = reviews[task_id]._replace(source="diff")
         for task_id, commits in shown.items():
             is_member = task_id in combined_ids
-            reviews[task_id] = _Review(commits, "combined diff" if is_member else "diff")
+            reviews[task_id] = _Review(commits, "combined-diff" if is_member else "diff")
         _store_reviews(peer, reviews)
 
 
@@ -108,7 +108,7 @@ def _list_removed_authors(peer: LocalPeer, task: Task) -> list[str]:
 
 
 def _list_combined_ids(reviews: Mapping[str, _Review]) -> set[str]:
-    return {task_id for task_id, review in reviews.items() if review.source == "combined diff"}
+    return {task_id for task_id, review in reviews.items() if review.source == "combined-diff"}
 
 
 def _load_reviews(peer: LocalPeer) -> dict[str, _Review]:

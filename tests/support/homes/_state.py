@@ -87,7 +87,7 @@ def list_problems(owner: HomeOwner) -> list[Problem]:
 def get_problem_history(owner: ReadableHome) -> dict[str, bool]:
     """Return whether each problem ever opened, other than an outage, is resolved, by key."""
     rows = _read_records(owner, Problem, "problem", "WHERE kind <> 'outage'")
-    return {problem.key: problem.resolved_ms is not None for problem in rows}
+    return {problem.key: problem.resolved_at is not None for problem in rows}
 
 
 def open_problem(
