@@ -6,7 +6,6 @@ Built-in methods run inside the worker and need neither a directory nor a proces
 from __future__ import annotations
 
 import os
-import re
 from collections import deque
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
@@ -139,13 +138,10 @@ def _run_aggregate(peer: LocalPeer, task: Task) -> AttemptOutcome:
 
 
 def _run_report(peer: LocalPeer, task: Task) -> AttemptOutcome:
-    """Build the report for the hours in the task's text. It is sent as a notification."""
+    """Build the report for the task's `report_hours`. It is sent as a notification."""
     reload_settings(peer)
-    hours = re.search(r"(\d{1,4}) hours", task.text)
-    text = format_outgoing_report(
-        peer, int(hours[1]) if hours else _REPORT_HOURS, with_changes=True
-    )
-    return AttemptOutcome(result=text)
+    hours = task.options.report_hours or _REPORT_HOURS
+    return AttemptOutcome(result=format_outgoing_report(peer, hours, with_changes=True))
 
 
 _BUILTIN_RUNNERS = {

@@ -85,7 +85,7 @@ def test_report_is_posted_again_after_url_was_unavailable() -> None:
     with serve_json(lambda body: (status_codes.pop(0), {})) as (url, requests):
         core.settings = settings.build_settings({"report.url": url})
         submit.add_task(core, "echo copper")
-        submit.add_task(core, "the last 100 hours", method="report")
+        submit.add_task(core, "", method="report", options=TaskOptions(report_hours=100))
         for _ in range(3):
             run_worker(core, make_task_runner)
             network.clock.advance(48 * 3_600_000)

@@ -20,12 +20,14 @@ class TaskOptions(SharedOptions):
     Attributes:
         repo: The path of the git repository to work in.
         every: The cron expression of a recurring task.
+        report_hours: The period that a task with the method `report` covers.
         no_sandbox: Whether the user wants this local task to run unconfined.
         terminal: Whether the agent runs with its own interface, in a detached tmux session.
     """
 
     repo: str = ""
     every: str = ""
+    report_hours: int = 0
     no_sandbox: bool = False
     terminal: bool = False
 

@@ -46,7 +46,7 @@ def command(invocation: Invocation, hours: float, every: str) -> None:
         output.print_result(invocation, report, lambda: _wrap_quoted_lines(report.lines()))
         return
     text = f"the last {hours} hours"
-    options = TaskOptions(every=every, labels=("report",))
+    options = TaskOptions(every=every, report_hours=hours, labels=("report",))
     task = peer.do(text, method="report", options=options, key=f"report {hours} {every}")
     if task.state == "cancelled":
         task = peer.retry_task(task.id)
