@@ -156,7 +156,7 @@ class TasksApi(RuntimeApi):
                 wait_ms = min(remaining_ms, 2 * _WORKER_CHECK_INTERVAL_MS)
                 self.wait_for(self._as_task(row), wait_ms / 1000)
 
-    def stop_plan(self, id: str, reason: str = "") -> list[TaskSummary]:
+    def cancel_plan(self, id: str, reason: str = "") -> list[TaskSummary]:
         """Cancel the unfinished and failed tasks of a plan, and return them.
 
         Args:
@@ -340,7 +340,7 @@ class TasksApi(RuntimeApi):
     ) -> list[TaskSummary]:
         """Return the unfinished, failed and unmerged tasks, newest first.
 
-        A failed task is listed until `stop_task` dismisses it.
+        A failed task is listed until `cancel_task` dismisses it.
 
         Args:
             everything: Also return the other done and cancelled tasks.
@@ -383,7 +383,7 @@ class TasksApi(RuntimeApi):
         """
         return self._start_worker_for(self._submit_command(id, "tell", text))
 
-    def stop_task(self, id: str, reason: str = "") -> TaskSummary:
+    def cancel_task(self, id: str, reason: str = "") -> TaskSummary:
         """Cancel an unfinished task or dismiss a failed one, and return the updated task.
 
         Args:

@@ -292,7 +292,7 @@ def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
         case "reject":
             task = peer.reject_task(id, review.compose_feedback(peer, id, form))
         case "stop":
-            task = peer.stop_task(id)
+            task = peer.cancel_task(id)
             command = f"peer task cancel {id[:8]}"
         case "retry":
             task = peer.retry_task(id)

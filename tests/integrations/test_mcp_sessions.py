@@ -380,7 +380,7 @@ def test_outcome_that_the_session_awaited_or_caused_does_not_wake_it(
             finish_next_task(peer, "Two tons.")
             session.peer.wait_for(task, LONG_WAIT_S)
             session.peer.do("Count again.", key="again")
-            session.peer.stop_task(session.peer.do("Never mind.").id)
+            session.peer.cancel_task(session.peer.do("Never mind.").id)
             assert session.claim_wake_notice() is None
 
     run_async(scenario)

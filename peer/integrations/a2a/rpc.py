@@ -179,7 +179,7 @@ def cancel_request(peer: Peer, entry: Entry) -> None:
     if entry.kind == "task":
         pending = peer.home.tasks.get(entry.id).pending_commands
         if not any(command.action == "cancel" for command in pending):
-            peer.stop_task(entry.id, "the A2A client cancelled it")
+            peer.cancel_task(entry.id, "the A2A client cancelled it")
         return
     try:
         peer.cancel(entry.id)

@@ -79,7 +79,7 @@ def _run_planning_cycle(peer: Peer) -> TaskSummary:
             "a steward has to approve the planning task first; `peer steward approvals` lists it"
         )
     if task.state == "waiting":  # The delay could last hours, and the user wanted an answer now.
-        peer.stop_task(task.id, task.reason or "")
+        peer.cancel_task(task.id, task.reason or "")
     if task.state != "done":
         reason = task.reason or task.state
         raise SomaError(

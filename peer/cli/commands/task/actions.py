@@ -200,9 +200,9 @@ def cancel_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) 
     """
     peer = invocation.open_peer()
     if whole_plan:
-        _print_plan_change(invocation, peer.stop_plan(id, reason), "is stopped")
+        _print_plan_change(invocation, peer.cancel_plan(id, reason), "is stopped")
     else:
-        _print_task_change(invocation, peer.stop_task(id, reason), "is stopped")
+        _print_task_change(invocation, peer.cancel_task(id, reason), "is stopped")
 
 
 @group.command("retry", examples=["peer task retry k3vab2c7"])
