@@ -29,7 +29,7 @@ from peer.views.report import build_report
 @click.option(
     "--every", default="", metavar="CRON", help="Send a report automatically on this schedule"
 )
-def command(invocation: Invocation, hours: float, every: str) -> None:
+def command(invocation: Invocation, hours: int, every: str) -> None:
     """Report questions, failures, the tasks that can be merged, and their cost.
 
     A steward's report covers every peer in this home. With --every, it is sent automatically to
