@@ -29,7 +29,7 @@ from soma_protocol.messages import ItemHead, Note, build_item
 from soma_protocol.task_messages import TaskEvent
 
 MAX_ADVERTISED_TASKS = 10  # Each one costs a message to every member of the squad.
-_SESSION_ENDED = "the agent session that had taken the task ended"
+_SESSION_ENDED = "the agent session that had claimed the task ended"
 _MAX_TITLE_CHARS = 200
 
 
@@ -50,7 +50,7 @@ def claim_task(peer: LocalPeer, prefix: str = "") -> Task:
     if not _can_claim(peer, task):
         raise UsageError(
             f"task {task.id[:8]} comes from a peer that shares no squad with you; "
-            "a steward must approve it before you can take it"
+            "a steward must approve it before you can claim it"
         )
     with peer.home.transaction():
         task = tasks.get_by_row_id(task.row_id)
@@ -79,7 +79,7 @@ def _find_most_urgent(peer: LocalPeer) -> Task:
         task for task in peer.home.tasks.list_by_state(("open",)) if _can_claim(peer, task)
     ]
     if not candidates:
-        raise NotFoundError("there is no open task to take; list all tasks with `peer task list`")
+        raise NotFoundError("there is no open task to claim; list all tasks with `peer task list`")
     return min(candidates, key=lambda task: (task.priority, task.row_id))
 
 
@@ -148,7 +148,7 @@ def _end_claimed_task(
     if (task.state, task.assignee) != ("running", peer.address):
         short_id = task.id[:8]
         raise UsageError(
-            f"you have not taken task {short_id}; run `peer task claim {short_id}` first"
+            f"you have not claimed task {short_id}; run `peer task claim {short_id}` first"
         )
     if end(task):
         with peer.home.transaction():
@@ -213,7 +213,7 @@ def _is_text_only(task: Task) -> bool:
 
 
 def handle_claim(peer: LocalPeer, task: Task, author: str) -> None:
-    """Assign an open task to the peer that asks to take it, or reply that it is unavailable.
+    """Assign an open task to the peer that asks to claim it, or reply that it is unavailable.
 
     Must be called inside a transaction.
 
@@ -235,7 +235,7 @@ def handle_claim(peer: LocalPeer, task: Task, author: str) -> None:
     ):
         return
     reason = (
-        f"{peer.short_name(task.assignee)} has taken the task"
+        f"{peer.short_name(task.assignee)} has claimed the task"
         if is_eligible and task.assignee
         else "the task is not available now"
     )
@@ -246,7 +246,7 @@ def handle_claim(peer: LocalPeer, task: Task, author: str) -> None:
 def _record_claim(peer: LocalPeer, task: Task) -> None:
     """Record the calling session as a task's holder. Must be called inside a transaction.
 
-    A user who takes a task replaces any session as its holder.
+    A user who claims a task replaces any session as its holder.
 
     Raises:
         UsageError: The caller is an agent, and another live session holds the task.
@@ -258,7 +258,7 @@ def _record_claim(peer: LocalPeer, task: Task) -> None:
         for session in list_live_sessions(peer.home):
             if session.id == holder_id:
                 raise UsageError(
-                    f"the session {session.name} has taken task {task.id[:8]}; take another task"
+                    f"the session {session.name} has claimed task {task.id[:8]}; claim another task"
                 )
     if session_id:
         store.put_claim(task.id, session_id)

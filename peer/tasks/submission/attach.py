@@ -120,7 +120,7 @@ def _check_task(peer: LocalPeer, task: Task) -> None:
             f"task {short_id} has no agent that you can steer; see `peer task show {short_id}`"
         )
     if task.assignee == peer.address:
-        raise UsageError(f"you have taken task {short_id}; end it with `peer task done`")
+        raise UsageError(f"you have claimed task {short_id}; end it with `peer task done`")
     if task.state != "running" or not task.runs_here:
         _check_ownership(peer, task)
         _check_state(task)
