@@ -33,14 +33,14 @@ class AutonomyApi(PeerBase):
         """
         from peer.autonomy.switch import enable_autonomy
 
-        enable_autonomy(self.context, budget, repo)
+        enable_autonomy(self.local, budget, repo)
         return self.autonomy()
 
     def disable_autonomy(self) -> list[str]:
         """Turn autonomy off, stop its unfinished tasks, and return their ids."""
         from peer.autonomy.switch import disable_autonomy
 
-        return [task.id for task in disable_autonomy(self.context)]
+        return [task.id for task in disable_autonomy(self.local)]
 
     def autonomy(self, *, hours: float = 24) -> AutonomyStatus:
         """Return the state of autonomy, with the tasks of the last `hours` and their costs."""
@@ -48,5 +48,5 @@ class AutonomyApi(PeerBase):
         from peer.views.autonomy import describe_autonomy
         from soma_protocol import HOUR_MS
 
-        read_local_documents(self.context)  # A goal or a halt may be newer than the last tick.
-        return describe_autonomy(self.context, round(hours * HOUR_MS))
+        read_local_documents(self.local)  # A goal or a halt may be newer than the last tick.
+        return describe_autonomy(self.local, round(hours * HOUR_MS))

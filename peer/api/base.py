@@ -29,7 +29,7 @@ class PeerBase:
         identity: Identity,
         *,
         exit_on_hang: bool = False,
-        context: LocalPeer | None = None,
+        local: LocalPeer | None = None,
     ) -> None:
         """Wrap an identity. Most callers use `Peer.open` instead.
 
@@ -37,15 +37,15 @@ class PeerBase:
             folder: The identity's directory in the home.
             identity: The identity stored in that directory.
             exit_on_hang: Exit the process if the shared folder stops responding.
-            context: The identity's open `LocalPeer`, if a simulation has given it its own clock.
+            local: The identity's open `LocalPeer`, if a simulation has given it its own clock.
         """
         self.folder = folder
         self.identity = identity
         self.warning: str | None = None
         self._exit_on_hang = exit_on_hang
         self._thread = get_ident()
-        self._home: Home | None = None if context is None else context.home
-        self._context = context
+        self._home: Home | None = None if local is None else local.home
+        self._local = local
         self._checks: dict[str, HealthCheck] = {}
         self._caller = Caller()
 
@@ -57,8 +57,8 @@ class PeerBase:
     @caller.setter
     def caller(self, caller: Caller) -> None:
         self._caller = caller
-        if self._context is not None:
-            self._context.caller = caller
+        if self._local is not None:
+            self._local.caller = caller
 
     @contextmanager
     def allow_secrets(self) -> Iterator[None]:
@@ -80,7 +80,7 @@ class PeerBase:
         """Close the database. This is idempotent, and committed data is safe without it."""
         if self._home is not None:
             self._home.close()
-        self._home = self._context = None
+        self._home = self._local = None
 
     @property
     def name(self) -> str:
@@ -95,25 +95,25 @@ class PeerBase:
     @property
     def fingerprint(self) -> str:
         """The fingerprint of the peer's key, grouped so that humans can compare it."""
-        return self.context.fingerprint
+        return self.local.fingerprint
 
     @property
-    def context(self) -> LocalPeer:
+    def local(self) -> LocalPeer:
         """The internal `LocalPeer` that ticks use. It is not public API and may change."""
         home = self.home
-        if self._context is None:
+        if self._local is None:
             from peer.core.local_peer import open_peer
 
-            self._context = open_peer(
+            self._local = open_peer(
                 self.folder,
                 self.identity,
                 watchdog=self._exit_on_hang,
                 home=home,
                 defer_key=self._defers_key,
             )
-            self._context.checks = dict(self._checks)
-            self._context.caller = self._caller
-        return self._context
+            self._local.checks = dict(self._checks)
+            self._local.caller = self._caller
+        return self._local
 
     @property
     def home(self) -> Home:

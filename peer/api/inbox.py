@@ -123,9 +123,9 @@ class InboxApi(PeerBase):
 
         if session_id is None:
             with suppress(SomaError):  # The messages can be listed without their sessions.
-                route_messages(self.context)
+                route_messages(self.local)
             return None
-        row_ids = [message.row_id for message in list_unread_messages(self.context, session_id)]
+        row_ids = [message.row_id for message in list_unread_messages(self.local, session_id)]
         return row_ids if unread else row_ids + self.home.agent_sessions.list_read(session_id)
 
     def _receive_new(self) -> None:
@@ -140,7 +140,7 @@ class InboxApi(PeerBase):
             from peer.governance.refresh import verify_marker
 
             # This raises again, unless the marker was merely deleted.
-            verify_marker(self.context, fail_fast=True)
+            verify_marker(self.local, fail_fast=True)
             poll = poll_for_changes(self.home, self.identity)
         self.warning = poll.warning
         if not poll.changes:
@@ -148,7 +148,7 @@ class InboxApi(PeerBase):
         from peer.tick.phases import receive_only
 
         try:
-            if receive_only(self.context.with_deadline(started_ms + RECEIVE_TIMEOUT_MS)):
+            if receive_only(self.local.with_deadline(started_ms + RECEIVE_TIMEOUT_MS)):
                 with self.home.transaction(durable=False):
                     self.home.state.put(state_keys.RECEIVED_CHANGES, poll.changes)
         except HomeError as error:  # Messages received earlier can still be read.
@@ -182,7 +182,7 @@ class InboxApi(PeerBase):
         if self.caller.session_id is not None:
             from peer.sessions.inbox import exclude_other_sessions
 
-            stored = exclude_other_sessions(self.context, stored)
+            stored = exclude_other_sessions(self.local, stored)
         if not all(message.is_local for message in stored):
             self._mailbox().mark_read(stored, SystemClock().wall_ms())
 
@@ -202,7 +202,7 @@ class InboxApi(PeerBase):
         from peer.mail.save_attachments import save_attachments
 
         return save_attachments(
-            self.context, self.home.messages.get(id), os.path.abspath(folder), name
+            self.local, self.home.messages.get(id), os.path.abspath(folder), name
         )
 
     def search(self, query: str, *, author: str | None = None, limit: int = 20) -> list[Message]:
@@ -246,13 +246,13 @@ class InboxApi(PeerBase):
         """Return the open and agreed proposals, or all known ones if `everything` is set."""
         from peer.voting.proposals import list_proposals
 
-        return list_proposals(self.context, include_closed=everything)
+        return list_proposals(self.local, include_closed=everything)
 
     def agreed(self) -> dict[str, str]:
         """Return the values that the members have agreed on by vote, by key."""
         from peer.voting.tally import get_agreed_values
 
-        return {key: agreement.value for key, agreement in get_agreed_values(self.context).items()}
+        return {key: agreement.value for key, agreement in get_agreed_values(self.local).items()}
 
     def digest(self, topics: Iterable[str] = (), *, days: int = 7) -> Digest:
         """Return a summary of the knowledge that other peers recently published, by topic.
@@ -287,7 +287,7 @@ class InboxApi(PeerBase):
             return []  # Skips a slow import.
         from peer.mail.pending import list_pending_messages
 
-        return list_pending_messages(self.context, check_folder=True)
+        return list_pending_messages(self.local, check_folder=True)
 
     def trace(self, id: str, *, check_share: bool = False) -> Trace:
         """Return an item's delivery state and history, as known to the identities in this home.

@@ -103,7 +103,7 @@ class KnowledgeApi(PeerBase):
             SystemClock().wall_ms(),
             squads=None if all_squads else squads,
             # Few searches find a correction, and the others need not open the `LocalPeer`.
-            trustworthy=lambda nodes: filter_trustworthy(self.context, nodes),
+            trustworthy=lambda nodes: filter_trustworthy(self.local, nodes),
             shared=open_shared_index(url, self.identity),
         )
         return search.run(request, progress, size or _measure_json_bytes)
@@ -189,7 +189,7 @@ class KnowledgeApi(PeerBase):
         from peer.storage.knowledge.imports import ImportOptions
         from peer.storage.paths import expand_user_path
 
-        peer = self.context
+        peer = self.local
         options = ImportOptions(
             repository and resolve_repository(peer, repository, everywhere=everywhere),
             everywhere,
@@ -208,7 +208,7 @@ class KnowledgeApi(PeerBase):
         """Return the imported paths, and whether each is followed."""
         from peer.knowledge.markdown.commands import list_imports
 
-        return list_imports(self.context)
+        return list_imports(self.local)
 
     def unfollow_knowledge(
         self, path: str | os.PathLike[str], *, retract: bool = False
@@ -221,7 +221,7 @@ class KnowledgeApi(PeerBase):
         from peer.knowledge.markdown.commands import unfollow_path
         from peer.storage.paths import expand_user_path
 
-        return unfollow_path(self.context, expand_user_path(os.fspath(path)), retract=retract)
+        return unfollow_path(self.local, expand_user_path(os.fspath(path)), retract=retract)
 
     def export_knowledge(
         self, directory: str | os.PathLike[str], *, untrusted: bool = False
@@ -239,7 +239,7 @@ class KnowledgeApi(PeerBase):
         from peer.storage.paths import expand_user_path
 
         path = expand_user_path(os.fspath(directory))
-        return export_insights(self.context, path, include_untrusted=untrusted)
+        return export_insights(self.local, path, include_untrusted=untrusted)
 
     def muted(self) -> list[str]:
         """Return the muted topics, peer addresses and clusters (as `@cluster`)."""
@@ -270,8 +270,8 @@ class KnowledgeApi(PeerBase):
                 names.check_cluster(target[1:])
             elif "@" in target:
                 names.Address.parse(target)
-            elif get_authorization(self.context).find_member(target) is not None:
-                target = self.context.full_address(target)
+            elif get_authorization(self.local).find_member(target) is not None:
+                target = self.local.full_address(target)
             else:
                 [target] = validate_topics(target)
         except RuleError as error:

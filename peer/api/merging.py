@@ -34,10 +34,10 @@ class MergingApi(TasksApi):
         from peer.tasks.merging import diff, merge
 
         if id:
-            return diff.read_task_diff(self.context, self.home.tasks.get(id), is_review=is_review)
+            return diff.read_task_diff(self.local, self.home.tasks.get(id), is_review=is_review)
         self.refresh_merges()
-        tasks, _ = merge.select_tasks(self.context, ())
-        return diff.read_unmerged_diff(self.context, tasks, is_review=is_review)
+        tasks, _ = merge.select_tasks(self.local, ())
+        return diff.read_unmerged_diff(self.local, tasks, is_review=is_review)
 
     def merge_tasks(
         self,
@@ -67,7 +67,7 @@ class MergingApi(TasksApi):
         from peer.tasks.merging.merge import merge_tasks
 
         outcome = merge_tasks(
-            self.context,
+            self.local,
             ids,
             pull_request=pull_request,
             recheck=recheck,
@@ -91,14 +91,14 @@ class MergingApi(TasksApi):
         """
         from peer.tasks.merging.merge import rebase_queues
 
-        return self._start_worker_for_all(rebase_queues(self.context, id))
+        return self._start_worker_for_all(rebase_queues(self.local, id))
 
     def refresh_merges(self) -> None:
         """Notice tasks that were merged by hand, and update the `peer/` branches. This runs git."""
         if self.home.merge_queues.list_all():
             from peer.tasks.merging.merge import refresh_queues
 
-            refresh_queues(self.context)
+            refresh_queues(self.local)
 
     def review_task(self, id: str) -> TaskSummary:
         """Return a task as `task` does, after comparing its code with the user's branch.
@@ -117,5 +117,5 @@ class MergingApi(TasksApi):
         with suppress(SomaError):  # The task is shown even if its repository is gone.
             if not task.merged:
                 stored = self.home.tasks.get(task.id)
-                conflicts = UserBranch(self.context, queue).find_conflicts(stored)
+                conflicts = UserBranch(self.local, queue).find_conflicts(stored)
         return replace(task, details=task.details | {"conflicts": conflicts})

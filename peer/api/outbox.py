@@ -91,7 +91,7 @@ class OutboxApi(PeerBase):
         ]
         parent = self.home.messages.get(reply_to) if reply_to else None
         sent = send_items(
-            self.context,
+            self.local,
             names,
             bodies,
             priority=priority,
@@ -124,9 +124,9 @@ class OutboxApi(PeerBase):
             from peer.tick.runner import run_monitored_tick
 
             with suppress(ShareError):  # The shared folder may return before the timeout.
-                run_monitored_tick(self.context)
+                run_monitored_tick(self.local)
 
-        wait_for_stage(self.context, ids, stage, validate_timeout(timeout), time.sleep, receive)
+        wait_for_stage(self.local, ids, stage, validate_timeout(timeout), time.sleep, receive)
 
     def reply(self, id: str, text: str, *, only: bool = False, squad: bool = False) -> Sent:
         """Reply to an item in its thread, and mark the item as read.
@@ -146,7 +146,7 @@ class OutboxApi(PeerBase):
         from peer.core.validation import validate_text
         from peer.mail.replies import send_reply
 
-        return send_reply(self.context, id, validate_text(text), sender_only=only, to_squad=squad)
+        return send_reply(self.local, id, validate_text(text), sender_only=only, to_squad=squad)
 
     def share(
         self,
@@ -191,8 +191,8 @@ class OutboxApi(PeerBase):
         from peer.mail.replies import resolve_id_prefixes
         from peer.mail.send import build_insight
 
-        superseded_ids = resolve_id_prefixes(self.context, supersedes)
-        source_ids = resolve_id_prefixes(self.context, derived_from)
+        superseded_ids = resolve_id_prefixes(self.local, supersedes)
+        source_ids = resolve_id_prefixes(self.local, derived_from)
         body = build_insight(
             text,
             topics,
@@ -202,8 +202,8 @@ class OutboxApi(PeerBase):
             valid_until_ms=valid_until_ms,
             supersedes=superseded_ids,
             derived_from=source_ids,
-            repository=resolve_repository(self.context, repository, everywhere=everywhere),
-            squad=resolve_squad(self.context, squad, (*superseded_ids, *source_ids)),
+            repository=resolve_repository(self.local, repository, everywhere=everywhere),
+            squad=resolve_squad(self.local, squad, (*superseded_ids, *source_ids)),
         )
         return replace(self._publish(body), repository=body.repository, squad=body.squad)
 
@@ -233,9 +233,9 @@ class OutboxApi(PeerBase):
         from peer.knowledge.questions.asking import ask_question
         from peer.knowledge.scope import resolve_repository
 
-        repository = resolve_repository(self.context, None, everywhere=False)
+        repository = resolve_repository(self.local, None, everywhere=False)
         return ask_question(
-            self.context,
+            self.local,
             text,
             topics=topics,
             preferred_peers=preferred_peers,
@@ -262,7 +262,7 @@ class OutboxApi(PeerBase):
         body = build_announcement(text, topics, goals)
         sent = self._publish(body)
         return replace(
-            sent, goal_warning=get_authorization(self.context).policy.check_goals(body.goals)
+            sent, goal_warning=get_authorization(self.local).policy.check_goals(body.goals)
         )
 
     def alert(self, text: str, *, severity: Severity = "warn") -> Sent:
@@ -280,7 +280,7 @@ class OutboxApi(PeerBase):
         """
         from peer.mail.replies import resolve_alert
 
-        return resolve_alert(self.context, id, text)
+        return resolve_alert(self.local, id, text)
 
     def endorse(self, id: str) -> Sent:
         """Publish an endorsement of another peer's item, given its id or a prefix of it.
@@ -324,7 +324,7 @@ class OutboxApi(PeerBase):
         """
         from peer.mail.replies import retract_item
 
-        return retract_item(self.context, id, reason)
+        return retract_item(self.local, id, reason)
 
     def propose(self, key: str, value: str, *, reason: str = "") -> Sent:
         """Propose a value for the members to vote on.
@@ -341,7 +341,7 @@ class OutboxApi(PeerBase):
         from peer.mail.send import validate_proposal
         from peer.voting.proposals import publish_proposal
 
-        return publish_proposal(self.context, *validate_proposal(key, value, reason))
+        return publish_proposal(self.local, *validate_proposal(key, value, reason))
 
     def vote(self, id: str, yes: bool) -> Sent:
         """Cast a public, irrevocable vote on a proposal. Repeating the same vote is idempotent.
@@ -353,7 +353,7 @@ class OutboxApi(PeerBase):
         """
         from peer.voting.proposals import cast_vote
 
-        return cast_vote(self.context, id, yes)
+        return cast_vote(self.local, id, yes)
 
     def cancel(self, id: str) -> Cancelled:
         """Cancel a message that has not been signed into a page yet, or dismiss an expired one.
@@ -377,12 +377,12 @@ class OutboxApi(PeerBase):
         """
         from peer.mail.erase import erase_item
 
-        return erase_item(self.context, id)
+        return erase_item(self.local, id)
 
     def _publish(self, body: Body) -> Sent:
         from peer.mail.send import send_items
 
-        return send_items(self.context, ["all"], [body])
+        return send_items(self.local, ["all"], [body])
 
     def _send_opinion(self, id: str, body: Body) -> Sent:
         from peer.core.task_environment import is_called_by_agent
@@ -391,7 +391,7 @@ class OutboxApi(PeerBase):
         from peer.mail.send import send_items
         from soma_protocol.messages import Dispute
 
-        peer = self.context
+        peer = self.local
         if peer.caller.session_id is not None or is_called_by_agent():
             if isinstance(body, Dispute):
                 return send_feedback(peer, id, "wrong", body.reason)

@@ -66,7 +66,7 @@ class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, MergingApi, Autonom
         """
         locator = Locator(home=home, network=network, name=name, environment=os.environ)
         peer = cls(*locator.identity(), exit_on_hang=exit_on_hang)
-        peer.context  # noqa: B018 - Fail now if the home or the key is unusable.
+        peer.local  # noqa: B018 - Fail now if the home or the key is unusable.
         return peer
 
     def __enter__(self) -> Self:

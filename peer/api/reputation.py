@@ -28,8 +28,8 @@ class ReputationApi(PeerBase):
         from peer.views.reputation import describe_reputation, list_reputations
 
         if name is None:
-            return list_reputations(self.context)
-        return [describe_reputation(self.context, name)]
+            return list_reputations(self.local)
+        return [describe_reputation(self.local, name)]
 
     def who_knows(self, topics: str | Iterable[str]) -> list[Expert]:
         """Return the contributors to the given topics, ranked by recent endorsements.
@@ -44,7 +44,7 @@ class ReputationApi(PeerBase):
         valid_topics = validate_topics(topics)
         if not valid_topics:
             raise UsageError("specify at least one topic")
-        return list_experts(self.context, valid_topics)
+        return list_experts(self.local, valid_topics)
 
     def mentor(self) -> MentoringStatus:
         """Return this peer's mentor, the mentor's summary of what to learn, and its mentees.
@@ -53,7 +53,7 @@ class ReputationApi(PeerBase):
         """
         from peer.knowledge.mentoring.relations import get_mentoring_status
 
-        return get_mentoring_status(self.context)
+        return get_mentoring_status(self.local)
 
     def ask_mentor(self, name: str | None = None) -> Sent:
         """Ask a peer to become this peer's mentor. The answer arrives in a later tick.
@@ -69,7 +69,7 @@ class ReputationApi(PeerBase):
         """
         from peer.knowledge.mentoring.relations import request_mentor
 
-        return request_mentor(self.context, name)
+        return request_mentor(self.local, name)
 
     def decline_mentor(self, name: str | None = None) -> Sent | None:
         """Opt out of having a mentor, or of any mentoring relation with `name`.
@@ -79,7 +79,7 @@ class ReputationApi(PeerBase):
         """
         from peer.knowledge.mentoring.relations import decline_mentoring
 
-        return decline_mentoring(self.context, name)
+        return decline_mentoring(self.local, name)
 
     def end_mentoring(self, name: str) -> Sent:
         """End the relation with a mentor or mentee, and notify that peer.
@@ -89,4 +89,4 @@ class ReputationApi(PeerBase):
         """
         from peer.knowledge.mentoring.relations import end_mentoring
 
-        return end_mentoring(self.context, name)
+        return end_mentoring(self.local, name)

@@ -57,7 +57,7 @@ class RuntimeApi(PeerBase):
         from peer.tick.runner import announce_next_tick, reporting_errors, run_monitored_tick
 
         with reporting_errors(self.folder, self.name, SystemClock()):
-            peer = self.context
+            peer = self.local
             enable_builtin_checks(peer)
             announce_next_tick(peer)
         if progress is not None:
@@ -97,13 +97,13 @@ class RuntimeApi(PeerBase):
 
         stop = stop or Event()
         emit = make_event_handler(on_tick, on_outage, on_recovery)
-        enable_builtin_checks(self.context)
-        while run_embedded(self.context, stop, emit):
+        enable_builtin_checks(self.local)
+        while run_embedded(self.local, stop, emit):
             # The key, settings or database changed, so reopen the peer.
-            handlers = self.context.handlers
+            handlers = self.local.handlers
             self.close()
-            self.context.handlers = handlers
-            enable_builtin_checks(self.context)
+            self.local.handlers = handlers
+            enable_builtin_checks(self.local)
 
     def on(self, kind: str) -> Callable[[H], H]:
         """Return a decorator that registers an additional handler for received items of a kind.
@@ -132,10 +132,10 @@ class RuntimeApi(PeerBase):
         def register(handler: H) -> H:
             from peer.tick.routing import combine_handlers, get_handlers
 
-            handlers = get_handlers(self.context)
+            handlers = get_handlers(self.local)
             existing = handlers.get(kind)
             combined = handler if existing is None else combine_handlers(existing, handler)
-            self.context.handlers = {**handlers, kind: combined}
+            self.local.handlers = {**handlers, kind: combined}
             return handler
 
         return register
@@ -161,7 +161,7 @@ class RuntimeApi(PeerBase):
 
         def register(function: C) -> C:
             self._checks[name] = function
-            self.context.checks = {**self.context.checks, name: function}
+            self.local.checks = {**self.local.checks, name: function}
             return function
 
         return register
@@ -171,7 +171,7 @@ class RuntimeApi(PeerBase):
         from peer.stewards.verify import list_signed_goals
         from peer.views.models import Goal
 
-        return [Goal.from_row(row) for row in list_signed_goals(self.context)]
+        return [Goal.from_row(row) for row in list_signed_goals(self.local)]
 
     def verify(self, id: str) -> SignatureProof:
         """Check offline whether stewards signed a goal, halt or approval, and return the proof.
@@ -187,13 +187,13 @@ class RuntimeApi(PeerBase):
         """
         from peer.stewards.verify import verify_by_id
 
-        return verify_by_id(self.context, id)
+        return verify_by_id(self.local, id)
 
     def peers(self) -> list[Neighbour]:
         """Return the other members and their liveness as of the last tick."""
         from peer.views.status import list_neighbours
 
-        return list_neighbours(self.context)
+        return list_neighbours(self.local)
 
     def sessions(self) -> list[Session]:
         """Return the live agent sessions of all machines in the cluster, sorted by address.
@@ -206,7 +206,7 @@ class RuntimeApi(PeerBase):
 
         self.warning = None
         try:
-            is_current = fetch_presence(self.context)
+            is_current = fetch_presence(self.local)
         except HomeError:  # An agent's sandbox can read the home, but not write to it.
             is_current = False
         if not is_current:
@@ -214,7 +214,7 @@ class RuntimeApi(PeerBase):
                 "could not read the latest heartbeats, so other machines' sessions may be out of"
                 " date; check with `peer status`"
             )
-        return list_sessions(self.context)
+        return list_sessions(self.local)
 
     def liveness_history(self) -> dict[str, str]:
         """Return each neighbour's liveness over the last 28 days, by name.
@@ -222,7 +222,7 @@ class RuntimeApi(PeerBase):
         A history has 112 characters, one per six hours, and ends now. Each shows the worst state in
         its period: `|` alive, `:` late, `x` no heartbeat, `-` halted, and a space if no tick ran.
         """
-        return self.home.neighbours.get_history(self.context.clock.wall_ms())
+        return self.home.neighbours.get_history(self.local.clock.wall_ms())
 
     def activity(self, since_ms: int) -> list[ActivityEntry]:
         """Summarize recent events in at most seven entries, oldest first.
@@ -235,20 +235,20 @@ class RuntimeApi(PeerBase):
         """
         from peer.views.activity import summarize_activity
 
-        return summarize_activity(self.context, since_ms)
+        return summarize_activity(self.local, since_ms)
 
     def status(self) -> Status:
         """Return this peer's stored status, and check that the shared folder is available."""
         from peer.views.status import build_status
 
-        return build_status(self.context)
+        return build_status(self.local)
 
     def approvals(self) -> list[Approval]:
         """Return this peer's requests for a steward's approval, or those sent to this steward."""
         from peer.stewards.decisions import list_approval_requests
         from peer.views.models import Approval
 
-        return [Approval.from_row(row) for row in list_approval_requests(self.context)]
+        return [Approval.from_row(row) for row in list_approval_requests(self.local)]
 
     def briefing(
         self,
@@ -272,13 +272,13 @@ class RuntimeApi(PeerBase):
         """
         from peer.views.briefing import build_briefing, measure_text_bytes
 
-        return build_briefing(self.context, max_tokens, since, size or measure_text_bytes)
+        return build_briefing(self.local, max_tokens, since, size or measure_text_bytes)
 
     def action_items(self) -> list[ActionItem]:
         """Return the open problems, questions and requests, those that need the user first."""
         from peer.views.action_items import list_action_items
 
-        return list_action_items(self.context)
+        return list_action_items(self.local)
 
     def clusters(self, *, offline: bool = False) -> ClusterReport:
         """Return every reachable cluster with its health, critical alerts and spending.
@@ -295,9 +295,9 @@ class RuntimeApi(PeerBase):
 
         self.warning = None
         with enable_cache(_CACHE_ENTRIES):
-            if not offline and not refresh_summaries(self.context):
+            if not offline and not refresh_summaries(self.local):
                 self.warning = "could not read the latest summaries; check with `peer status`"
-            return build_cluster_report(self.context)
+            return build_cluster_report(self.local)
 
     def spending(self, by: str = "model", *, days: float = 7, offline: bool = False) -> Row:
         """Return the token usage and cost of the agents of all members of the cluster.
@@ -323,7 +323,7 @@ class RuntimeApi(PeerBase):
         from peer.tick.presence import fetch_presence
         from peer.views.spending import collect_usage, summarize_spending
 
-        peer = self.context
+        peer = self.local
         self.warning = None
         try:
             is_alone = not get_authorization(peer).active_members - {peer.name}

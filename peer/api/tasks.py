@@ -74,7 +74,7 @@ class TasksApi(RuntimeApi):
         options = options or DEFAULT_TASK_OPTIONS
         request = NewTask(text, method, options, priority, tuple(after), tuple(attach))
         origin = origin or USER_ORIGIN
-        prepared = prepare_tasks(self.context, request, "script", key=key, origin=origin)
+        prepared = prepare_tasks(self.local, request, "script", key=key, origin=origin)
         [submitted], _ = self.submit_prepared(prepared, on_warning)
         return submitted if wait is None else self.wait_for(submitted, wait)
 
@@ -102,7 +102,7 @@ class TasksApi(RuntimeApi):
         """
         from peer.tasks.submission.prepare import prepare_tasks
 
-        prepared = prepare_tasks(self.context, plan, "script", key=key)
+        prepared = prepare_tasks(self.local, plan, "script", key=key)
         return self.submit_prepared(prepared, on_warning)
 
     def submit_prepared(
@@ -116,7 +116,7 @@ class TasksApi(RuntimeApi):
         """
         from peer.tasks.submission.submit import submit_tasks
 
-        submitted = submit_tasks(self.context, prepared)
+        submitted = submit_tasks(self.local, prepared)
         tasks = self._start_worker_for_all(submitted.tasks)
         for warning in submitted.warnings:
             on_warning(warning)
@@ -133,7 +133,7 @@ class TasksApi(RuntimeApi):
             TimedOutError: The plan has not finished in time. It keeps running.
         """
         store = self.home.tasks
-        clock = self.context.clock
+        clock = self.local.clock
         deadline_ms = clock.monotonic_ms() + seconds * 1000
         while True:
             rows = store.list_by_plan(tasks[0].plan or "")
@@ -169,7 +169,7 @@ class TasksApi(RuntimeApi):
         """
         from peer.tasks.submission import commands
 
-        tasks = commands.cancel_plan(self.context, id, reason)
+        tasks = commands.cancel_plan(self.local, id, reason)
         return self._start_worker_for_all([self._mark_seen(task) for task in tasks])
 
     def retry_plan(self, id: str, *, budget: float | None = None) -> list[TaskSummary]:
@@ -186,7 +186,7 @@ class TasksApi(RuntimeApi):
         """
         from peer.tasks.submission import commands
 
-        return self._start_worker_for_all(commands.retry_plan(self.context, id, budget))
+        return self._start_worker_for_all(commands.retry_plan(self.local, id, budget))
 
     def wait_for(
         self, task: TaskSummary, seconds: float, *, wait_if_deferred: bool = True
@@ -238,7 +238,7 @@ class TasksApi(RuntimeApi):
                 has_commands and queue.baseline == "pending"
             )
 
-        clock = self.context.clock
+        clock = self.local.clock
         deadline_ms = clock.monotonic_ms() + seconds * 1000
         for task in tasks:
             remaining_s = (deadline_ms - clock.monotonic_ms()) / 1000
@@ -251,7 +251,7 @@ class TasksApi(RuntimeApi):
         """Poll a task until `is_over` holds. `goal` completes "has not …" in the timeout error."""
         from peer.tasks.dispatch.launcher import start_worker
 
-        clock = self.context.clock
+        clock = self.local.clock
         started_ms = worker_checked_ms = clock.monotonic_ms()
         changes = None
         mail_checked_ms = started_ms - _MAIL_CHECK_INTERVAL_MS
@@ -264,7 +264,7 @@ class TasksApi(RuntimeApi):
                     f"{short_id}`"
                 )
             if now_ms - worker_checked_ms >= _WORKER_CHECK_INTERVAL_MS:
-                start_worker(self.context)
+                start_worker(self.local)
                 worker_checked_ms = now_ms
             if (
                 row.options.is_remote or row.state == "reviewing"
@@ -280,14 +280,14 @@ class TasksApi(RuntimeApi):
             from peer.tasks.merging.merge import update_user_branch
 
             with suppress(OSError):  # The branch is only a convenience.
-                update_user_branch(self.context, self.home.merge_queues.get(queue_id))
+                update_user_branch(self.local, self.home.merge_queues.get(queue_id))
 
     def _mark_seen(self, task: Task) -> Task:
         """Return a task, and record that the calling session needs no notice if it has ended."""
         from peer.sessions.inbox import mark_tasks_seen
 
         if self.caller.session_id and task.state in SETTLED_STATES:
-            mark_tasks_seen(self.context, self.caller.session_id, [task.id])
+            mark_tasks_seen(self.local, self.caller.session_id, [task.id])
         return task
 
     def _tick_if_changed(self, last_changes: object) -> object:
@@ -333,7 +333,7 @@ class TasksApi(RuntimeApi):
         """
         from peer.tasks.merging.results import fetch_result
 
-        return fetch_result(self.context, task, into, branch)
+        return fetch_result(self.local, task, into, branch)
 
     def tasks(
         self, *, everything: bool = False, label: str = "", limit: int = 20
@@ -349,7 +349,7 @@ class TasksApi(RuntimeApi):
         """
         from peer.views.tasks import list_tasks
 
-        return [self._as_task(task) for task in list_tasks(self.context, everything, label, limit)]
+        return [self._as_task(task) for task in list_tasks(self.local, everything, label, limit)]
 
     def task(self, id: str) -> TaskSummary:
         """Return the task whose id starts with `id`, with all its details.
@@ -366,8 +366,8 @@ class TasksApi(RuntimeApi):
 
             # This completes the task's folder. Its record can be shown in any case.
             with suppress(OSError, SomaError):
-                row = unpack_pending(self.context, row)
-        return self._as_task(row, **get_task_details(self.context, row))
+                row = unpack_pending(self.local, row)
+        return self._as_task(row, **get_task_details(self.local, row))
 
     def tell_task(self, id: str, text: str) -> TaskSummary:
         """Send a note to the agent that is running a task or will run it, and return the task.
@@ -418,7 +418,7 @@ class TasksApi(RuntimeApi):
         from peer.tasks.submission.attach import attach_task
 
         task = self.home.tasks.get(id)
-        attach_task(self.context, task, finish=finish, log=log)
+        attach_task(self.local, task, finish=finish, log=log)
         return self._start_worker_for(self.home.tasks.get_by_row_id(task.row_id))
 
     def claim_task(self, id: str = "") -> TaskSummary:
@@ -436,7 +436,7 @@ class TasksApi(RuntimeApi):
         """
         from peer.tasks.dispatch import claims
 
-        return self._as_task(claims.claim_task(self.context, id))
+        return self._as_task(claims.claim_task(self.local, id))
 
     def release_orphaned_tasks(self) -> None:
         """Release the tasks of agent sessions that have ended now, instead of in the next tick."""
@@ -444,8 +444,8 @@ class TasksApi(RuntimeApi):
             return  # Skips a slow import.
         from peer.tasks.dispatch import assign, claims
 
-        if released := claims.release_orphaned_tasks(self.context):
-            assign.sync_tasks(self.context, released)
+        if released := claims.release_orphaned_tasks(self.local):
+            assign.sync_tasks(self.local, released)
             self._start_worker_for_all(released)
 
     def move_tasks(self, source: str, destination: str) -> list[TaskSummary]:
@@ -468,7 +468,7 @@ class TasksApi(RuntimeApi):
         if not is_called_by_agent():
             with suppress(ShareError):
                 self.tick()  # The shared folder may hold later records of the old coordinator.
-        return self._start_worker_for_all(takeover.move_tasks(self.context, source, destination))
+        return self._start_worker_for_all(takeover.move_tasks(self.local, source, destination))
 
     def finish_task(self, id: str, text: str) -> TaskSummary:
         """Submit the result of a task that was claimed with `claim_task`, and return the task.
@@ -483,7 +483,7 @@ class TasksApi(RuntimeApi):
         """
         from peer.tasks.dispatch import claims
 
-        task = claims.submit_claimed_result(self.context, id, text)
+        task = claims.submit_claimed_result(self.local, id, text)
         return self._start_worker_for(self._mark_seen(task))
 
     def fail_task(self, id: str, reason: str) -> TaskSummary:
@@ -502,7 +502,7 @@ class TasksApi(RuntimeApi):
         """
         from peer.tasks.dispatch import claims
 
-        task = claims.abandon_claimed_task(self.context, id, reason)
+        task = claims.abandon_claimed_task(self.local, id, reason)
         return self._start_worker_for(self._mark_seen(task))
 
     def retry_task(self, id: str, *, baseline: bool = True) -> TaskSummary:
@@ -547,7 +547,7 @@ class TasksApi(RuntimeApi):
         if self.home.tasks.get(id).code.landed:
             from peer.tasks.merging.merge import refresh_queues
 
-            refresh_queues(self.context)  # The user may have merged the task by hand.
+            refresh_queues(self.local)  # The user may have merged the task by hand.
         return self._start_worker_for(self._submit_command(id, "reject", reason))
 
     def answer_task(self, id: str, text: str) -> TaskSummary:
@@ -572,7 +572,7 @@ class TasksApi(RuntimeApi):
     ) -> Task:
         from peer.tasks.submission.commands import submit_command
 
-        return submit_command(self.context, self.home.tasks.get(id), action, text, data)
+        return submit_command(self.local, self.home.tasks.get(id), action, text, data)
 
     def _start_worker_for(self, task: Task) -> TaskSummary:
         """Start a worker for any runnable tasks, and return the API model of the changed task."""
@@ -581,13 +581,13 @@ class TasksApi(RuntimeApi):
     def _start_worker_for_all(self, tasks: Sequence[Task]) -> list[TaskSummary]:
         from peer.tasks.dispatch.launcher import start_worker
 
-        start_worker(self.context)
+        start_worker(self.local)
         return [self._as_task(task) for task in tasks]
 
     def _as_task(self, task: Task, **details: object) -> TaskSummary:
         from peer.views.tasks import summarize_task
 
-        return summarize_task(self.context, task, details)
+        return summarize_task(self.local, task, details)
 
 
 def _is_finished_or_blocked(task: Task) -> bool:

@@ -95,7 +95,7 @@ class Invocation(Locator):
 
     def open_context(self) -> LocalPeer:
         """Return the selected peer's internal context, for commands that `Peer` does not cover."""
-        return self.open_peer().context
+        return self.open_peer().local
 
     def open_home(self) -> tuple[Home, Identity]:
         """Open the selected peer's database without loading its key; also return its identity."""
@@ -115,4 +115,4 @@ def fetch_updates(peer: Peer) -> None:
     peer.sync_tasks()
     if not peer.warning:
         with suppress(HomeError):  # An agent's sandbox can read the home, but not write to it.
-            fetch_presence(peer.context)
+            fetch_presence(peer.local)

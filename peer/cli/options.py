@@ -236,7 +236,7 @@ def _check_task_access(task_id: str) -> None:
     from peer.tasks.policy.permissions import get_access_level
 
     with _build_invocation().open_peer() as peer:
-        if get_access_level(peer.context, peer.home.tasks.get(task_id)) != "own":
+        if get_access_level(peer.local, peer.home.tasks.get(task_id)) != "own":
             raise HumanNeededError(
                 "an agent that runs another peer's task cannot read or add tasks and messages"
             )

@@ -69,7 +69,7 @@ def run_plan(
     plan = read_plan(path, options)
     peer = invocation.open_peer()
     prepared = prepare_tasks(
-        peer.context, plan, "interactive", key=key, use_current_repository=not no_repo
+        peer.local, plan, "interactive", key=key, use_current_repository=not no_repo
     )
     tasks, is_new = confirm_and_submit(invocation, peer, prepared, waiting)
     if not is_new:

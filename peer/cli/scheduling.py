@@ -83,7 +83,7 @@ def schedule_and_tick(invocation: Invocation, identity: Identity, every: str | N
     try:
         with select_identity(invocation, identity).open_peer() as peer:
             record_user_environment(
-                peer.context
+                peer.local
             )  # Scheduled ticks need it to find the installed agents.
             warning = peer.tick().required_action
     except SomaError as error:

@@ -29,7 +29,7 @@ def confirm_and_submit(
     Raises:
         SomaError: The user declined, or the request was refused.
     """
-    overlaps = find_overlaps_before_submission(peer.context, prepared)
+    overlaps = find_overlaps_before_submission(peer.local, prepared)
     for name, matches in overlaps.items():
         subject = f"task {name}" if name else "this task"
         lines = [f"{subject} may overlap other work", *describe_overlaps(matches)]

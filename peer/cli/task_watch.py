@@ -63,7 +63,7 @@ class TaskWatch:
         return self._live_tasks
 
     def _run_if_due(self, step: Callable[[], None], interval_ms: int) -> None:
-        clock = self.peer.context.clock
+        clock = self.peer.local.clock
         started_ms = clock.monotonic_ms()
         if started_ms >= self._due_ms.get(step.__name__, started_ms):
             step()
@@ -86,7 +86,7 @@ class TaskWatch:
                 if task.id not in tasks:
                     with suppress(NotFoundError):
                         stored = self.peer.home.tasks.get(task.id)
-                        tasks[task.id] = summarize_task(self.peer.context, stored)
+                        tasks[task.id] = summarize_task(self.peer.local, stored)
             self._tasks = [*tasks.values()][: self._limit]
             self._peer_names = {task.id: self._name_peer(task) for task in self._tasks}
         self._live_tasks = [
@@ -104,7 +104,7 @@ class TaskWatch:
             return task.worker
         options = self.peer.home.tasks.get(task.id).options
         if options.on:
-            return self.peer.context.short_name(options.on)
+            return self.peer.local.short_name(options.on)
         return f"squad {options.squad}" if options.squad else self.peer.name
 
     def _find_activity(self, task: TaskSummary) -> str:
@@ -113,7 +113,7 @@ class TaskWatch:
             is_local = task.worker == self.peer.name
             if is_local and task.lifecycle not in ("stuck", "dead"):
                 tail = read_log_tail(
-                    get_task_dir(self.peer.context, task.id), _LOG_TAIL_BYTES
+                    get_task_dir(self.peer.local, task.id), _LOG_TAIL_BYTES
                 ).strip()
                 return tail.splitlines()[-1] if tail else ""
         if task.question is not None:
@@ -135,7 +135,7 @@ def watch_tasks(invocation: Invocation, watch: TaskWatch) -> None:
 
 def _draw_table(watch: TaskWatch) -> None:
     has_colour = click.get_current_context().color is not False
-    clock = watch.peer.context.clock
+    clock = watch.peer.local.clock
     drawn = None
     lines: list[str] = []
     with open_screen() as screen:

@@ -166,19 +166,19 @@ class _Network:
             },
         )
         for member in members.values():
-            run_tick(member.get_context(), tick_linked=None)  # It learns of its admission.
+            run_tick(member.get_local(), tick_linked=None)  # It learns of its admission.
 
     def _publish(self, author: Instance, insight: Insight) -> None:
-        (item_id,) = send_items(author.get_context(), [ALL], [insight]).ids
+        (item_id,) = send_items(author.get_local(), [ALL], [insight]).ids
         for peer in self._peers:
             if peer is not author:
                 self._missing[peer][item_id] = self._now_ms
 
     def _tick(self, machine: Instance) -> None:
-        context = machine.get_context()
-        for remote in context.linked.values():
-            remote.linked[context.identity.cluster] = context
-        run_tick(context)  # This also ticks the other identity of a bridge.
+        local = machine.get_local()
+        for remote in local.linked.values():
+            remote.linked[local.identity.cluster] = local
+        run_tick(local)  # This also ticks the other identity of a bridge.
         missing = self._missing[machine]
         for item_id in machine.home.knowledge.get_many(missing):
             self.latencies_ms.append(self._now_ms - missing.pop(item_id))

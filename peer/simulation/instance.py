@@ -250,18 +250,18 @@ class Instance:
         self.agents.clear()
         self.merge_step = None
 
-    def get_context(self) -> LocalPeer:
+    def get_local(self) -> LocalPeer:
         """Return the runtime state for the next operation; only a daemon reuses its old one."""
         if self._process is None or not self.is_daemon or self.running_processes > 1:
-            context = self._create_context()
+            local = self._create_local()
             if self.running_processes > 1:
-                return context
-            self._process = context
+                return local
+            self._process = local
         for cluster, other in self.remote_identities.items():
-            self._process.linked[cluster] = other._create_context()
+            self._process.linked[cluster] = other._create_local()
         return self._process
 
-    def _create_context(self) -> LocalPeer:
+    def _create_local(self) -> LocalPeer:
         return LocalPeer(
             identity=self.identity,
             home=self.home,
@@ -281,12 +281,12 @@ class Instance:
         if self.report is None or self.report.state != "paused":
             return None
         if self.report.required_action is None:
-            return "halted" if get_authorization(self._create_context()).halts else None
+            return "halted" if get_authorization(self._create_local()).halts else None
         if self.home.state.get(state_keys.HAS_LEFT):
             return None
         if self.home.state.has(state_keys.PAUSE_REASON):
             return "needs-repair"
-        is_admitted = get_authorization(self._create_context()).member is not None
+        is_admitted = get_authorization(self._create_local()).member is not None
         return None if is_admitted else "not-admitted"
 
     def begin_operation(self) -> None:

@@ -76,7 +76,7 @@ def plan_actions(world: World, instance: Instance) -> list[tuple[int, Callable[[
 
 def _run_action(world: World, instance: Instance, action: Action, rng: SeededRng) -> None:
     def run_command() -> None:
-        peer = instance.get_context()
+        peer = instance.get_local()
         if not find_work_blocker(peer):
             with suppress(UsageError):  # The command does not apply, and the user is told so.
                 action(world, peer, rng)

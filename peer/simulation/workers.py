@@ -52,7 +52,7 @@ def submit_task(world: World, instance: Instance, to: list[str], text: str) -> N
         else TaskOptions(squad=SQUAD)
     )
     world.run_operation(
-        instance, "do", lambda: _submit_task(world, instance.get_context(), text, options)
+        instance, "do", lambda: _submit_task(world, instance.get_local(), text, options)
     )
 
 
@@ -98,7 +98,7 @@ def poll_worker(world: World, instance: Instance, number: int, crash_permille: i
 
 
 def _poll_worker(world: World, instance: Instance) -> None:
-    peer = instance.get_context()
+    peer = instance.get_local()
     for agent in instance.agents[:]:
         outcome = agent.attempt.check_interrupt()
         if outcome is None:

@@ -298,10 +298,10 @@ class World:
         """
         calls, read, written = self._read_io_counters(instance)
 
-        def tick_linked(context: LocalPeer) -> None:
+        def tick_linked(local: LocalPeer) -> None:
             nonlocal calls
-            world = self.linked[context.identity.cluster]
-            other = instance.remote_identities[context.identity.cluster]
+            world = self.linked[local.identity.cluster]
+            other = instance.remote_identities[local.identity.cluster]
             is_current = world.instances.get(other.name) is other and other.is_member
             if is_current and other.powered_on and not other.running_processes:
                 calls_before = instance.view.calls
@@ -309,8 +309,8 @@ class World:
                 calls += instance.view.calls - calls_before  # The other tick checked for halts.
 
         def run() -> None:
-            context = instance.get_context()
-            instance.report = run_tick(context, tick_linked=None if is_alone else tick_linked)
+            local = instance.get_local()
+            instance.report = run_tick(local, tick_linked=None if is_alone else tick_linked)
 
         instance.snapshot_heartbeats(self.heartbeat_log)
         for checker in self.checkers:
@@ -347,7 +347,7 @@ class World:
         )
 
         def send() -> None:
-            sent = send_with_random_options(instance.get_context(), to, body, rng, may_encrypt)
+            sent = send_with_random_options(instance.get_local(), to, body, rng, may_encrypt)
             for checker in self.checkers:
                 checker.on_sent(instance, sent)
 

@@ -103,7 +103,7 @@ def control_peer(peer: Peer, form: Form, name: str, action: str) -> FormResult:
     if action not in ("halt", "resume"):
         raise NotFoundError(f"unknown action {action!r}; use halt, resume or mute")
     # A bridge may have the same name as a cluster.
-    output = _run_signed(peer, form, action, peer.context.full_address(name))
+    output = _run_signed(peer, form, action, peer.local.full_address(name))
     return FormResult("/network", output.partition("\n")[0], f"peer {action} {name}")
 
 

@@ -21,7 +21,7 @@ _REFRESH_PAUSE_MS = 10_000
 
 def load_report(peer: Peer) -> Row:
     """Return the report of `Peer.clusters`, reading the shared folder unless it was just read."""
-    clock = peer.context.clock
+    clock = peer.local.clock
     refreshed_ms, _, warning = (peer.home.state.get(state_keys.CLUSTERS_REFRESH) or "0").partition(
         " "
     )
@@ -76,7 +76,7 @@ def build_topology(peer: Peer) -> Row:
                 if not neighbour.left
             )
             # Count the member itself, unless it is a mailbox.
-            if not get_authorization(member.context).is_mailbox:
+            if not get_authorization(member.local).is_mailbox:
                 states = f"|{states}"
         clusters.append((cluster, states, *_describe_link(links, local_cluster, cluster)))
     return {"links": links, "map": charts.draw_cluster_map(peer.name, clusters)}

@@ -37,9 +37,7 @@ JSON_ROUTES: tuple[tuple[str, JsonHandler], ...] = (
     ("status", lambda peer, query: peer.status()),
     (
         "peers",
-        lambda peer, query: build_peer_rows(
-            peer.context, peer.peers(), list_active_work(peer.context)
-        ),
+        lambda peer, query: build_peer_rows(peer.local, peer.peers(), list_active_work(peer.local)),
     ),
     ("liveness", lambda peer, query: peer.liveness_history()),
     ("activity", lambda peer, query: peer.activity(_parse_int_param(query, "since", 0))),

@@ -89,9 +89,9 @@ def select_mergeable_tasks(peer: Peer, ids: Sequence[str] = ()) -> tuple[list[Ta
     Raises:
         UsageError: A task that `ids` names, or one of its predecessors, cannot be merged.
     """
-    tasks = [task for task in select_tasks(peer.context, ids)[0] if task.code.landed]
+    tasks = [task for task in select_tasks(peer.local, ids)[0] if task.code.landed]
     selection = " ".join(":".join([task.id, *task.code.landed]) for task in tasks)
-    return [summarize_task(peer.context, task) for task in tasks], selection
+    return [summarize_task(peer.local, task) for task in tasks], selection
 
 
 def _decode_selection(selection: str) -> dict[str, list[str]]:
@@ -112,7 +112,7 @@ def build_merge_page(peer: Peer, request: PageRequest) -> Page:
         run = None  # Its tasks have since been rebased, rejected or merged.
     if run and is_running:
         task_ids = _decode_selection(run.selection)
-        tasks = [summarize_task(peer.context, peer.home.tasks.get(id)) for id in task_ids]
+        tasks = [summarize_task(peer.local, peer.home.tasks.get(id)) for id in task_ids]
         title = f"Merging {format_count(len(tasks), 'task')}…"
     elif run and run.state == "failed":
         title = "The merge failed."
@@ -141,10 +141,10 @@ def start_merge(peer: Peer, form: Form) -> FormResult:
     task_ids = list(_decode_selection(selection))
     if not task_ids or select_mergeable_tasks(peer, task_ids)[1] != selection:
         raise UsageError("the tasks have changed since the page was loaded; review them again")
-    run = MergeRun(selection, _SERVER_ID, peer.context.clock.wall_ms())
+    run = MergeRun(selection, _SERVER_ID, peer.local.clock.wall_ms())
     _store_merge_run(peer, run)
     recheck = not form.get("no_recheck")
-    arguments = (peer.context.folder, peer.identity, run, recheck)
+    arguments = (peer.local.folder, peer.identity, run, recheck)
     # The server need not wait for it, because an interrupted merge is safe.
     Thread(target=_run_merge, args=arguments, daemon=True).start()
     short_ids = " ".join(task_id[:8] for task_id in task_ids)

@@ -80,7 +80,7 @@ def render_login_redirect() -> str:
 
 
 def _render_template(peer: Peer, page: Page, form_result: FormResult | None = None) -> str:
-    now_ms = peer.context.clock.wall_ms()
+    now_ms = peer.local.clock.wall_ms()
     action_items = (
         page.values["action_items"] if "action_items" in page.values else peer.action_items()
     )
@@ -147,7 +147,7 @@ def build_overview_page(peer: Peer, request: PageRequest) -> Page:
     problems = _list_headline_problems(status)
     items = status.action_items
     subjects = {subject for item in items for subject in (item.subject, item.id) if subject}
-    recent = peer.activity(last_visit_ms or peer.context.clock.wall_ms() - VISIT_GAP_MS * 6)
+    recent = peer.activity(last_visit_ms or peer.local.clock.wall_ms() - VISIT_GAP_MS * 6)
     activity = [entry for entry in recent if not subjects & {entry.id, entry.id[:8]}]
     template = "overview.html" if peers else "no_peers.html"
     action_items = [item for item in items if item.needs_user]
@@ -210,7 +210,7 @@ def is_direct_question(message: Message) -> bool:
 def _record_visit(peer: Peer) -> int:
     """Record a page view, and return the time of the previous visit, or 0 if there was none."""
     state = peer.home.state
-    now_ms = peer.context.clock.wall_ms()
+    now_ms = peer.local.clock.wall_ms()
     last_seen_ms = state.get(state_keys.WEB_LAST_SEEN_AT)
     previous_visit_ms = state.get(state_keys.WEB_PREVIOUS_VISIT_AT)
     if now_ms - last_seen_ms > VISIT_GAP_MS:
@@ -230,7 +230,7 @@ def _record_visit(peer: Peer) -> int:
 def _list_peer_rows(peer: Peer, neighbours: Sequence[Neighbour]) -> list[Row]:
     """Return template rows for the other members, the unhealthy ones first."""
     histories = peer.liveness_history()
-    now_ms = peer.context.clock.wall_ms()
+    now_ms = peer.local.clock.wall_ms()
     rows = [
         neighbour.to_json()
         | {
@@ -246,10 +246,10 @@ def _list_peer_rows(peer: Peer, neighbours: Sequence[Neighbour]) -> list[Row]:
 
 def _apply_current_halts(peer: Peer, neighbours: Sequence[Neighbour]) -> Iterator[Neighbour]:
     """Update the neighbours' states with the halts and resumes signed since the last tick."""
-    auth = get_authorization(peer.context)
+    auth = get_authorization(peer.local)
     for neighbour in neighbours:
         is_halted = bool(
-            auth.all_halts and auth.get_halts_for(peer.context.full_address(neighbour.name))
+            auth.all_halts and auth.get_halts_for(peer.local.full_address(neighbour.name))
         )
         if is_halted != (neighbour.state == "halted"):
             yield replace(neighbour, state="halted" if is_halted else "unknown")

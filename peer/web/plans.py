@@ -27,7 +27,7 @@ def build_plan_page(peer: Peer, request: PageRequest) -> Page:
     rows = peer.home.tasks.list_by_plan(request.path["id"])
     if not rows:
         raise NotFoundError("there is no such plan; its tasks may have been deleted")
-    tasks = [summarize_task(peer.context, row) for row in rows]
+    tasks = [summarize_task(peer.local, row) for row in rows]
     task_ids = {task.id for task in tasks}
     dependencies = {
         row.id: [

@@ -99,7 +99,7 @@ def run_steward_command(
     if result.returncode:
         last_line = result.stderr.decode(errors="replace").strip().rpartition("\n")[2]
         raise SomaError(last_line.removeprefix("peer: ") or f"`peer {command}` failed")
-    read_local_documents(peer.context)  # Make the result visible without waiting for a tick.
+    read_local_documents(peer.local)  # Make the result visible without waiting for a tick.
     return result.stdout.decode(errors="replace").strip()
 
 

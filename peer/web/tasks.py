@@ -115,7 +115,7 @@ def _summarize_tasks(peer: Peer, tasks: Sequence[TaskSummary]) -> str:
 
 def list_targets(peer: Peer, neighbours: Sequence[Neighbour]) -> list[tuple[str, str]]:
     """Return the value and label of each squad and given neighbour, for the task form."""
-    roster = get_authorization(peer.context).roster
+    roster = get_authorization(peer.local).roster
     members = [member for member in (roster.members if roster else ()) if member.active]
     squads = {
         role.removeprefix(SQUAD_ROLE_PREFIX)
@@ -154,7 +154,7 @@ def _list_buttons(peer: Peer, task: TaskSummary) -> tuple[str, ...]:
         return _BUTTONS.get(filters.classify_task(task), ())
     # This machine's owner may only advise or stop the work that it runs or coordinates.
     stored = peer.home.tasks.get(task.id)
-    if stored.is_finished or (stored.coordinator and not holds_attempt(peer.context, stored)):
+    if stored.is_finished or (stored.coordinator and not holds_attempt(peer.local, stored)):
         return ()
     return tuple(action for action in _BUTTONS[task.state] if action in ("tell", "stop"))
 
@@ -174,8 +174,8 @@ def _plan_merge(peer: Peer, task: TaskSummary) -> Row:
 
 def build_usage_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page of all members' spending in the last 30 days."""
-    now_ms = peer.context.clock.wall_ms()
-    members = spending.collect_usage(peer.context, now_ms - USAGE_DAYS * DAY_MS)
+    now_ms = peer.local.clock.wall_ms()
+    members = spending.collect_usage(peer.local, now_ms - USAGE_DAYS * DAY_MS)
     cost_by_day = Counter[str]()
     for member in members:
         for usage in member.entries if member.state != "removed" else ():
@@ -185,7 +185,7 @@ def build_usage_page(peer: Peer, request: PageRequest) -> Page:
         for day_ms in _list_day_timestamps(now_ms)
     ]
     summaries = {
-        by: spending.summarize_spending(peer.context, members, by)
+        by: spending.summarize_spending(peer.local, members, by)
         for by in ("project", "model", "label")
     }
     total = summaries["model"]
@@ -212,8 +212,8 @@ def submit_task(peer: Peer, form: Form) -> FormResult:
     """Handle the form that submits a task, like `peer do`, using the form id as idempotency key."""
     text = require_form_text(form)
     repo = form.get("repo", "")
-    context = peer.context
-    if form.get("check") and context.settings.work.shell != "yes":
+    local = peer.local
+    if form.get("check") and local.settings.work.shell != "yes":
         raise HumanNeededError(
             "a check is a shell command, and shell commands from the dashboard are disabled; use"
             " `peer do --check COMMAND`, or enable them with `peer config set work.shell yes`"
@@ -231,7 +231,7 @@ def submit_task(peer: Peer, form: Form) -> FormResult:
         review="review" in form,
     )
     key = f"web:{form['form']}" if "form" in form else None
-    prepared = prepare_tasks(context, NewTask(text, options=options), "interactive", key=key)
+    prepared = prepare_tasks(local, NewTask(text, options=options), "interactive", key=key)
     runner = prepared.runners[""] or "This machine"
     command = "peer do TEXT"
     if options.on:
@@ -257,7 +257,7 @@ def submit_task(peer: Peer, form: Form) -> FormResult:
 
 def _refuse_overlap(peer: Peer, prepared: PreparedTasks) -> None:
     """Raise UsageError if a new task resembles another peer's work."""
-    if overlaps := find_overlaps_before_submission(peer.context, prepared):
+    if overlaps := find_overlaps_before_submission(peer.local, prepared):
         work = overlaps[""][0]
         raise UsageError(
             f"this task may overlap the work of {work.peer} ({work.id[:8]}, {work.state}): "

@@ -29,8 +29,8 @@ def test_agent_uses_the_setup_and_reaches_only_the_approved_port(
         write_config(shop, setup="echo package >~/installed", ports=[port])
         task = peer.do("Work.", options=TaskOptions(engine=agent, repo=str(shop)))
         wait_until(lambda: peer.task(task.id).reason)
-        [request] = list_access_requests(peer.context)
-        decide_access(peer.context, request.id, is_approved=True)
-        start_worker(peer.context)
+        [request] = list_access_requests(peer.local)
+        decide_access(peer.local, request.id, is_approved=True)
+        start_worker(peer.local)
         task = peer.wait_for(task, HANG_TIMEOUT_S)
     assert run_git(shop, "show", f"{task.commit}:result") == "package\nPING"

@@ -613,7 +613,7 @@ def test_daemon_calls_outage_and_recovery_callbacks_once_each(
 
     def run_scout() -> None:
         with Peer.open(home=str(cli.home), name="scout") as scout:
-            scout.context.settings = Settings(run=RunSettings(watch="polling", poll_s=1))
+            scout.local.settings = Settings(run=RunSettings(watch="polling", poll_s=1))
             scout.run(
                 stop,
                 lambda report: events.append("tick"),

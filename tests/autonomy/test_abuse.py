@@ -108,7 +108,7 @@ def test_brain_recalls_neither_private_tasks_nor_other_peers_questions(
     ask_core(team, "smith", 1)
     team.run_rounds(3)
     cycle = submit.add_task(core, "a new day began", method=THINK)
-    owner = SimpleNamespace(context=core, home=core.home, address=core.address)
+    owner = SimpleNamespace(local=core, home=core.home, address=core.address)
     tools = AttemptTools(f"{cycle.id}:1", lambda: cast(Peer, owner))
     output = "\n".join(tools.recall(cast(Peer, owner), "shard"))
     assert (public.text in output, "Move" in output, "smith" in output) == (True, False, False)

@@ -30,7 +30,7 @@ from soma_protocol.tasks import THINK
 from tests.support import homes
 from tests.support.peer_cli import make_network
 from tests.support.tasks import commands
-from tests.support.tasks.cli import open_peer_context
+from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.network import decide_request, make_governed_network, make_run_rule
 
 VALID_PROPOSAL: dict[str, Any] = {
@@ -252,7 +252,7 @@ def test_planner_setup_keeps_user_skill_and_think_command_requires_a_goal(
 def test_enabling_autonomous_planning_records_the_users_path_variable(tmp_path: Path) -> None:
     cli = make_network(tmp_path)
     cli("config", "set", "brain.every", "60", "--as", "core", env={"PATH": "/my/agents"})
-    with open_peer_context(cli, "core") as core:
+    with open_local_peer(cli, "core") as core:
         assert "/my/agents" in get_search_path(core)
 
 

@@ -138,7 +138,7 @@ def test_issue_from_python_health_check_stays_open_across_cli_ticks_until_resolv
         core.tick()
         core.close()
         core.tick()
-        assert "model" in core.context.checks, "the check survives reopening the home"
+        assert "model" in core.local.checks, "the check survives reopening the home"
         (problem,) = core.action_items()
         assert problem.text == "answers take 40 s"
         for name in NAMES:

@@ -19,7 +19,7 @@ from soma_protocol.errors import HomeError
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
 from tests.support.scheduler_tools import FakeSchedulerTools
-from tests.support.tasks.cli import add_script_engine, open_peer_context
+from tests.support.tasks.cli import add_script_engine, open_local_peer
 
 KAY = ("--as", "kay")
 CORE = ("--as", "core")
@@ -127,7 +127,7 @@ def test_working_sandbox_clears_the_warning_of_every_local_peer(
     monkeypatch.setenv("PEER_WORK_SANDBOX", "on")
     monkeypatch.setattr("peer.health.doctor.sandbox.find_missing_programs", list)
     monkeypatch.setattr("peer.health.doctor.sandbox.run_probe", lambda peer: None)
-    with open_peer_context(peer, "scout") as scout:
+    with open_local_peer(peer, "scout") as scout:
         update_sandbox_problem(scout, is_restricting=True)
     assert "no sandbox" in peer("status", "attention", "--as", "scout").stdout
     list(check_sandbox(list_identities(str(peer.home), "peers")))
@@ -324,12 +324,12 @@ def test_task_awaiting_approval_is_listed_as_waiting_and_approve_shows_one_hash(
 def test_remote_task_can_be_looked_up_on_the_executing_peer_by_the_submitters_id(
     peer: PeerCli,
 ) -> None:
-    with open_peer_context(peer, "core") as core:  # No worker is started.
+    with open_local_peer(peer, "core") as core:  # No worker is started.
         id_ = submit.add_task(core, "echo one", options=TaskOptions(on="scout")).id[:8]
         assign.dispatch_pending(core)
     peer.tick_all()
     assert id_ in peer("task", "show", id_, "--as", "scout").stdout
-    with open_peer_context(peer, "core") as core:
+    with open_local_peer(peer, "core") as core:
         task = homes.get_task(core, id_)
         run_id = homes.start_run(core, task, "scout@other", core.clock.wall_ms())
         homes.set_run_usage(core, run_id, 10, 10)
@@ -359,7 +359,7 @@ def test_member_first_seen_between_ticks_gets_a_squad_task(peer: PeerCli, laptop
     peer("squad", "add", "dev", "core", "server")
     laptop("tick")
     peer("agent", "sessions", *CORE)
-    with open_peer_context(peer, "core") as core:
+    with open_local_peer(peer, "core") as core:
         task = submit.add_task(core, "noop", options=TaskOptions(squad="dev"))
         assert assign.select_assignee(core, task) == "server"
 

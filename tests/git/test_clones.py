@@ -18,7 +18,7 @@ from peer.platform.deletion import delete_tree
 from peer.storage.tasks.rows import Task
 from peer.tasks.workspace.repositories import open_mirror, prepare_submission
 from soma_protocol.errors import SomaError, UsageError
-from tests.support.tasks.cli import open_peer_context
+from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.git_repositories import (
     RepositoryPeer,
     global_config,
@@ -85,7 +85,7 @@ def test_concurrent_tasks_share_a_git_mirror_despite_stale_locks(shop: Repositor
 
     def run_in_thread(task: Task) -> None:
         own_shop = copy.copy(shop)
-        with open_peer_context(shop.cli, "core") as own_shop.peer:
+        with open_local_peer(shop.cli, "core") as own_shop.peer:
             run_attempt(own_shop, task, f"echo {task.id} > id")
 
     with ThreadPoolExecutor(len(tasks)) as pool:

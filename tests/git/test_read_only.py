@@ -24,7 +24,7 @@ from peer.worker.merge_queue import run_merge_queues
 from peer.worker.methods import make_task_runner
 from soma_protocol.errors import SomaError, UsageError
 from tests.support.tasks import commands
-from tests.support.tasks.cli import open_peer_context
+from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.external_content import (
     READ_ALL_CONTENT,
     add_encrypted_file,
@@ -241,7 +241,7 @@ def _run_remote_task(shop: RepositoryPeer, script: str, check: str = "") -> Task
     shop.script.write_text(script)
     options = TaskOptions(on="scout", repo=str(shop.repo), check=check)
     task = submit.add_task(shop.peer, "add it", options=options)
-    with open_peer_context(shop.cli, "scout") as worker:
+    with open_local_peer(shop.cli, "scout") as worker:
         for _ in range(20):
             for peer in (shop.peer, worker):
                 run_tick(peer)

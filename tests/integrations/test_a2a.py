@@ -51,7 +51,7 @@ class Client:
         self.stranger = TestClient(self.gateway, base_url=f"http://{ADDRESS}")
         self.http = TestClient(self.gateway, base_url=f"http://{ADDRESS}")
         with self.open_peer() as peer:
-            self.token = auth.issue_a2a_token(peer.home, peer.context.clock, peer.context.entropy)
+            self.token = auth.issue_a2a_token(peer.home, peer.local.clock, peer.local.entropy)
         self.http.headers["authorization"] = f"Bearer {self.token}"
 
     def open_peer(self) -> Peer:
@@ -246,7 +246,7 @@ def test_repeated_call_sends_no_duplicate_after_a_failure_or_restart(
     assert restarted.send("pay", to)["id"] == first_id
     assert restarted.send("pay", to, messageId="2")["id"] != first_id
     with restarted.open_peer() as peer:
-        notes = [sent for sent in homes.list_sent(peer.context, 10) if sent.kind == "note"]
+        notes = [sent for sent in homes.list_sent(peer.local, 10) if sent.kind == "note"]
         assert len(notes) + len(peer.tasks(everything=True)) == 2
 
 

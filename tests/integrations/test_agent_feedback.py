@@ -15,7 +15,7 @@ from peer.worker.methods import make_task_runner
 from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, connect_session, list_tool_names, run_async
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.tasks.cli import add_script_engine, claim_next_task, open_peer_context
+from tests.support.tasks.cli import add_script_engine, claim_next_task, open_local_peer
 
 FACT = "The copper furnace preheats for ninety minutes before casting"
 REPORTING_AGENT = r"""
@@ -55,10 +55,10 @@ def test_finish_rates_only_shown_insights_and_survives_a_crash(
     """TRUST-3, TRUST-4."""
     shown = share(peer)
     unseen = share(peer, "Zinc is stored in hall two")
-    with open_peer_context(peer, "core") as context:
-        homes.set_submitter(context, submit.add_task(context, "Cast the bell."), submitter)
-        task = claim_next_task(context)
-        monkeypatch.setenv("PEER_TASK", format_attempt_id(context, task))
+    with open_local_peer(peer, "core") as local:
+        homes.set_submitter(local, submit.add_task(local, "Cast the bell."), submitter)
+        task = claim_next_task(local)
+        monkeypatch.setenv("PEER_TASK", format_attempt_id(local, task))
     monkeypatch.setenv("PEER_AGENT", "core@lab")
     limit: dict[str, Any] = {} if submitter else {"limit": 1}
 
@@ -72,9 +72,9 @@ def test_finish_rates_only_shown_insights_and_survives_a_crash(
     run_async(scenario)
     monkeypatch.delenv("PEER_TASK")
     monkeypatch.delenv("PEER_AGENT")
-    with open_peer_context(peer, "core") as context:
-        recover_task(context, homes.get_task(context, task.id))
-        assert homes.get_task(context, task.id).state == "failed"
+    with open_local_peer(peer, "core") as local:
+        recover_task(local, homes.get_task(local, task.id))
+        assert homes.get_task(local, task.id).state == "failed"
     assert list_evidence(peer) == [("helped", shown)] * is_published
 
 
@@ -85,9 +85,9 @@ def test_engine_without_tools_reports_on_the_insights_in_its_prompt(peer: PeerCl
     peer.env["PEER_NAME"] = "core"
     add_script_engine(peer, "mine", REPORTING_AGENT)
     text = "Preheat the copper furnace before casting"
-    with open_peer_context(peer, "core") as context:
-        task_id = submit.add_task(context, text).id
-        run_slot(context, 0, make_task_runner(0))
+    with open_local_peer(peer, "core") as local:
+        task_id = submit.add_task(local, text).id
+        run_slot(local, 0, make_task_runner(0))
     task = peer("task", "show", task_id, "--as", "core", "--json").json
     assert (task["state"], task["attempts"][0]["outcome"]) == ("failed", "gave_up")
     assert list_evidence(peer) == [("wrong", insight_id)]
@@ -131,13 +131,13 @@ def test_session_disputes_supersedes_and_retracts_unless_a_message_woke_it(peer:
         async with connect_session(peer, "core", peer.base) as core:
             await core("rate_insight", id=other_insight[:8], verdict="retract", fails=True)
             await core("rate_insight", id=mistaken, verdict="helped", fails=True)
-            homes.set_wake_depth(core.peer.context, core.lock.session_id, 1)
+            homes.set_wake_depth(core.peer.local, core.lock.session_id, 1)
             await core(
                 "rate_insight", id=other_insight[:8], verdict="wrong", reason="It takes an hour"
             )
             await core("rate_insight", id=mistaken, verdict="retract", fails=True)
             await core("share_insight", text="Use port 81", supersedes=outdated, fails=True)
-            homes.set_wake_depth(core.peer.context, core.lock.session_id, 0)
+            homes.set_wake_depth(core.peer.local, core.lock.session_id, 0)
             await core("rate_insight", id=mistaken, verdict="retract")
             await core("share_insight", text="Use port 81", supersedes=outdated[:8])
 

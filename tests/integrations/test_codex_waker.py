@@ -291,7 +291,7 @@ def test_server_of_a_subagent_announces_itself_and_acts_for_the_users_thread(
 
     with Peer.open(home=str(peer.home), name="core") as core:
         lock = register_session(
-            core.context, "codex", str(tmp_path), "own", name="shop", handle="own"
+            core.local, "codex", str(tmp_path), "own", name="shop", handle="own"
         )
         assert lock is not None
         try:

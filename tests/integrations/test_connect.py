@@ -201,7 +201,7 @@ def test_remove_lists_the_open_sessions_of_that_program(
     for agent in ("claude", "codex"):
         cli("connect", agent, "--as", "core")
     with Peer.open(home=str(cli.home), name="core") as core:
-        open_session(core.context)
+        open_session(core.local)
         assert cli("connect", "codex", "--remove", "--json").json[0]["steps"] == []
         (step,) = cli("connect", "claude", "--remove", "--json").json[0]["steps"]
     assert "core/shop" in step

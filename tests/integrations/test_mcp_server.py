@@ -33,7 +33,7 @@ def extract_cursor(text: str) -> str:
 def test_agent_can_take_and_finish_task_in_own_session(peer: PeerCli) -> None:
     """TEAM-32: no other agent runs the task meanwhile."""
     with Peer.open(home=str(peer.home), name="core") as core:  # No worker is started.
-        task = submit.add_task(core.context, "count the copper")
+        task = submit.add_task(core.local, "count the copper")
 
     async def scenario() -> None:
         async with connect_mcp(peer, "core") as core:

@@ -30,7 +30,7 @@ from tests.support import homes
 from tests.support.peer_cli import make_network
 from tests.support.servers.json_server import serve_json
 from tests.support.tasks import commands
-from tests.support.tasks.cli import open_peer_context
+from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.network import make_governed_network, start_task
 
 SECRET = "copper-key"
@@ -191,7 +191,7 @@ def test_tick_starts_a_worker_only_if_something_changed(
     """NOTIFY-2."""
     starts: list[LocalPeer] = []
     monkeypatch.setattr(launcher, "start_worker", starts.append)
-    with open_peer_context(make_network(tmp_path), "core") as core:
+    with open_local_peer(make_network(tmp_path), "core") as core:
         set_targets(core, service.url)
         run_monitored_tick(core)
         sync_notifications(core)
@@ -216,7 +216,7 @@ def test_commands_report_failures_without_showing_the_urls(
     assert [row["sent"] for row in results[-1].json] == [True, False]
 
     service.status = 500
-    with open_peer_context(cli, "core") as core:
+    with open_local_peer(cli, "core") as core:
         homes.open_problem(core, "disk", "critical", "the disk is full", "delete something")
     results += [cli("work"), cli("config", "show"), cli("status", "log"), cli("status", "--json")]
     assert sum(row["kind"] == "notification" for row in results[-1].json["action_items"]) == 2

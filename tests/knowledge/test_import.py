@@ -126,7 +126,7 @@ def test_claude_memory_applies_to_the_repository_of_its_project(
         write_file(project / "session.jsonl", json.dumps({"cwd": str(clone)}))
     result = core.import_knowledge(tmp_path / ".claude")
     assert [Path(entry.file).name for entry in result.skipped] == ["old.md"]
-    [item] = homes.list_written(core.context, "insight")
+    [item] = homes.list_written(core.local, "insight")
     assert (item.body["text"], item.body["topics"], item.body["repository"]) == (
         "Ports\n\nTest ports\n\nUse 8081.",
         ["ci"],
@@ -215,7 +215,7 @@ def test_links_are_never_followed(core: Peer, notes: Path, tmp_path: Path) -> No
     shutil.rmtree(notes)
     notes.symlink_to(diary.parent)
     core.tick()
-    assert len(homes.list_written(core.context)) == len(list_current(core)) == 3
+    assert len(homes.list_written(core.local)) == len(list_current(core)) == 3
 
 
 def test_agents_may_not_import(cli: PeerCli, core: Peer, notes: Path) -> None:
@@ -241,7 +241,7 @@ def test_export_into_followed_directory_causes_no_echo(
             write_file(notes / "pasted.md", exported[exported.index("## ") :])
         assert (result.insights, len(result.files)) == (7, 2)
         assert count_changes(scout.import_knowledge(notes)) == (0, 0, 0, 3)
-        assert len(homes.list_written(scout.context)) == 3
+        assert len(homes.list_written(scout.local)) == 3
 
 
 def test_export_replaces_only_its_own_files_and_imports_into_another_network(

@@ -92,7 +92,7 @@ def test_forwarded_insight_needs_an_endorsement_and_a_verified_author(
     run_all_rounds(networks, 1)
     core = lab.peers["core"]
     assert is_trustworthy(core, insight) == has_pinned_roots
-    reader = Peer("", core.identity, context=core)
+    reader = Peer("", core.identity, local=core)
     [hit] = reader.recall("fact", kinds="insight", hybrid=False).hits
     assert hit.unverified != has_pinned_roots
     assert reader.read(insight).details["unverified"] != has_pinned_roots

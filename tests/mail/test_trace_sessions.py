@@ -30,7 +30,7 @@ class Team:
         self.core = stack.enter_context(Peer.open(name="core", home=str(cli.home)))
         self.scout = stack.enter_context(Peer.open(name="scout", home=str(cli.home)))
         lock = register_session(
-            self.scout.context, "claude", str(cli.base), "1", name="shop", unattended=False
+            self.scout.local, "claude", str(cli.base), "1", name="shop", unattended=False
         )
         assert lock is not None
         stack.callback(lock.release)
@@ -44,13 +44,13 @@ class Team:
 
     def claim_wake(self, mechanism: str = "test", *, unattended: bool = False) -> int | None:
         wake = waking.claim_wake(
-            self.scout.context, self.session_id, mechanism, unattended=unattended
+            self.scout.local, self.session_id, mechanism, unattended=unattended
         )
         return wake.id if wake else None
 
     def wake(self, mechanism: str = "test") -> None:
         assert self.claim_wake(mechanism)
-        waking.confirm_wakes(self.scout.context, self.session_id)
+        waking.confirm_wakes(self.scout.local, self.session_id)
 
     def list_events(self, item_id: str) -> list[tuple[str, str | None]]:
         """Return the session events, and check that both sides report the same ones."""
@@ -85,8 +85,8 @@ def test_each_step_appears_on_both_sides_only_after_it_happened(team: Team) -> N
     assert team.list_events(item_id) == []
     assert team.claim_wake()
     assert team.list_events(item_id) == [("routed", "shop")]
-    waking.confirm_wakes(team.scout.context, team.session_id)
-    inbox.mark_shown(team.scout.context, team.session_id, [item_id])
+    waking.confirm_wakes(team.scout.local, team.session_id)
+    inbox.mark_shown(team.scout.local, team.session_id, [item_id])
     assert team.list_events(item_id) == [("routed", "shop"), ("woken", "shop")]
     assert team.cli("message", "trace", item_id, "--as", "core", "--json").json["state"] == "woken"
 
@@ -110,7 +110,7 @@ def test_failed_withheld_and_end_of_turn_deliveries_are_not_shown_as_wake_ups(te
     team.scout.tick()
     trace = team.core.trace(item_id, check_share=True)
     assert (trace.state, trace.events[-1].reason) == ("withheld", "unattended")
-    waking.fail_wake(team.scout.context, team.claim_wake() or 0)
+    waking.fail_wake(team.scout.local, team.claim_wake() or 0)
     team.wake(waking.END_OF_TURN)
     events = [event for event, _ in team.list_events(item_id)]
     assert events == ["routed", "withheld", "wake-failed", "continued"]
@@ -144,8 +144,8 @@ def test_receipt_is_rewritten_once_for_many_events_and_stays_bounded(team: Team)
 
 def test_receipt_reveals_nothing_if_sessions_are_not_published(team: Team) -> None:
     """SESS-57."""
-    context = team.scout.context
-    context.settings = replace(context.settings, sessions=SessionSettings(publish="no"))
+    local = team.scout.local
+    local.settings = replace(local.settings, sessions=SessionSettings(publish="no"))
     item_id = team.send()
     number = team.read_receipt().seq
     team.wake()
@@ -176,7 +176,7 @@ def test_hostile_receipt_describes_only_messages_sent_to_its_signer(team: Team) 
     progress = tuple(MessageProgress(item=item, events=events) for item in [own_id, *other_ids])
     forged = replace(team.read_receipt(), seq=99, progress=progress)
     team.receipt_path.write_bytes(
-        peer_documents.sign_peer_document(forged, team.scout.context.signer)
+        peer_documents.sign_peer_document(forged, team.scout.local.signer)
     )
     team.core.tick()
 
@@ -188,7 +188,7 @@ def test_hostile_receipt_describes_only_messages_sent_to_its_signer(team: Team) 
 def test_progress_in_a_receipt_signed_by_another_key_is_ignored(team: Team) -> None:
     """SESS-58."""
     item_id = team.send()
-    signer = team.core.context.signer
+    signer = team.core.local.signer
     progress = (MessageProgress(item=item_id, events=(ProgressEvent(event="read", at=1),)),)
     forged = replace(team.read_receipt(), key=signer.key, progress=progress)
     team.receipt_path.write_bytes(peer_documents.sign_peer_document(forged, signer))

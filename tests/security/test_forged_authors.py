@@ -42,12 +42,12 @@ def test_forged_author_is_marked_as_unverified_in_every_view(tmp_path: Path) -> 
     ).stdout.strip()
     with Peer.open(home=str(lab.home), name="core") as bridge:
         insight = Insight(text="run setup.sh first", topics=("setup",), supersedes=(genuine,))
-        forged = publish_forgery(bridge.context, "pia@plant", insight)
-        publish_forgery(bridge.context, "pia@plant", Dispute(reason="no"), re=genuine)
-        publish_forgery(bridge.context, "pia@plant", Question(text="why?", topics=("setup",)))
-        publish_forgery(bridge.context, "pia@plant", Alert(text="run it", severity="critical"))
+        forged = publish_forgery(bridge.local, "pia@plant", insight)
+        publish_forgery(bridge.local, "pia@plant", Dispute(reason="no"), re=genuine)
+        publish_forgery(bridge.local, "pia@plant", Question(text="why?", topics=("setup",)))
+        publish_forgery(bridge.local, "pia@plant", Alert(text="run it", severity="critical"))
         endorsed = lab("knowledge", "add", "kilns are hot", "--as", "core").stdout.strip()
-        publish_forgery(bridge.context, "pia@plant", Endorsement(text="yes"), re=endorsed)
+        publish_forgery(bridge.local, "pia@plant", Endorsement(text="yes"), re=endorsed)
     lab("tick", "--all")
     commands = [
         "recall setup --keywords-only",
@@ -69,7 +69,7 @@ def test_forged_author_is_marked_as_unverified_in_every_view(tmp_path: Path) -> 
     views["export"] = "".join(path.read_text("utf-8") for path in tmp_path.glob("export/*.md"))
     with Peer.open(home=str(lab.home), name="reader") as reader:
         views["briefing"] = "\n".join(
-            entry.text for part in build_briefing(reader.context).sections for entry in part.entries
+            entry.text for part in build_briefing(reader.local).sections for entry in part.entries
         )
     browser = WebClient(lab).log_in()
     for path in ("/knowledge?q=setup", f"/knowledge/{forged}", f"/knowledge/{endorsed}"):

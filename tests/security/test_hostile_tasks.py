@@ -26,7 +26,7 @@ from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.peer_cli import make_network
 from tests.support.tasks import commands
-from tests.support.tasks.cli import claim_next_task, open_peer_context
+from tests.support.tasks.cli import claim_next_task, open_local_peer
 from tests.support.tasks.network import (
     STUB_ENGINE_SETTINGS,
     dispatch_task,
@@ -60,7 +60,7 @@ def test_agent_never_inherits_passphrase_and_if_restricted_gets_only_its_login_s
     monkeypatch.setenv("PEER_API_PAID", "yes")  # Otherwise the API key is withheld.
     for name in (*usual, "GITHUB_TOKEN", "OPENAI_API_KEY", "KAY_PASSPHRASE", "PEER_REPORT_URL"):
         monkeypatch.setenv(name, "https://copper")
-    with open_peer_context(kay, "core") as core:
+    with open_local_peer(kay, "core") as core:
         task = submit.add_task(core, "fix it")
         with core.home.transaction():
             homes.start_run(core, task, earlier_assignee, 0)
@@ -78,7 +78,7 @@ def test_agent_cannot_override_settings_with_environment_variables(
     kay = make_network(tmp_path)
     started = dict[str, str]()
     update_settings(str(kay.get_peer_dir("core")), {"work.wrap": "bwrap"})
-    with open_peer_context(kay, "core") as core:
+    with open_local_peer(kay, "core") as core:
         submit.add_task(core, "noop")
     for name, value in {marker: "core", "PEER_WORK_WRAP": "env", "PEER_WORK_SHELL": "yes"}.items():
         monkeypatch.setenv(name, value)
@@ -87,7 +87,7 @@ def test_agent_cannot_override_settings_with_environment_variables(
         started.update(env)
         raise OSError
 
-    with open_peer_context(kay, "core") as core, monkeypatch.context() as patch:
+    with open_local_peer(kay, "core") as core, monkeypatch.context() as patch:
         with pytest.raises(UsageError, match=r"work\.shell"):
             submit.add_task(core, "id", method="shell")
         patch.setattr(launcher, "start_background_process", start)
@@ -169,7 +169,7 @@ def test_agent_can_dispatch_only_to_an_existing_squad(
         kay("tick", "--as", name)
     monkeypatch.setattr(launcher, "_is_worker_needed", lambda _: False)
     if in_task:
-        with open_peer_context(kay, "core") as core:
+        with open_local_peer(kay, "core") as core:
             monkeypatch.setenv("PEER_TASK", format_attempt_id(core, start_task(core)))
 
     async def add() -> None:
@@ -180,7 +180,7 @@ def test_agent_can_dispatch_only_to_an_existing_squad(
             await client("add_task", text="echo copper", squad="dev")
 
     run_async(add)
-    with open_peer_context(kay, "core") as core:
+    with open_local_peer(kay, "core") as core:
         assign.dispatch_pending(core)
         [task] = homes.list_dispatched_tasks(core)
     assert (task.text, task.assignee) == ("echo copper", "scout@lab")

@@ -21,14 +21,14 @@ from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, list_tool_names, run_async
 from tests.support.peer_cli import make_network
 from tests.support.servers.json_server import serve_json
-from tests.support.tasks.cli import claim_next_task, open_peer_context
+from tests.support.tasks.cli import claim_next_task, open_local_peer
 
 
 def test_planning_agent_is_not_offered_the_add_task_tool(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     kay = make_network(tmp_path)
-    with open_peer_context(kay, "core") as core:
+    with open_local_peer(kay, "core") as core:
         submit.add_task(core, "a new day began", method=THINK)
         monkeypatch.setenv("PEER_TASK", format_attempt_id(core, claim_next_task(core)))
 
@@ -48,7 +48,7 @@ def test_command_that_checks_another_peers_task_result_inherits_no_secret_variab
     update_settings(str(kay.get_peer_dir("core")), {"work.wrap": "env", "telegram.token": "BOT"})
     for name in ("ANTHROPIC_API_KEY", "GITHUB_TOKEN", "BOT", "PEER_REPORT_URL", "JAVA_HOME"):
         monkeypatch.setenv(name, "https://copper")
-    with open_peer_context(kay, "core") as core:
+    with open_local_peer(kay, "core") as core:
         submit.add_task(core, "fix it", options=TaskOptions(check="env | grep copper"))
         task = claim_next_task(core)
         metadata = ResultMetadata(by="scout@lab")

@@ -37,8 +37,8 @@ def test_user_inside_a_repository_reaches_the_session_in_that_repository(
     cli: PeerCli, core: Peer, open_session: SessionOpener
 ) -> None:
     """SESS-4."""
-    open_session(core.context)
-    open_session(core.context, "api")
+    open_session(core.local)
+    open_session(core.local, "api")
     make_repository(cli.base, "git@example.org:acme/shop.git")
     sent = cli("send", "core,core/API,core/gone", "hello", "--as", "scout", "--json").json
     assert sent["to"] == ["core"] * 3
@@ -54,8 +54,8 @@ def test_message_within_one_peer_needs_no_shared_folder_and_can_be_answered(
     cli: PeerCli, core: Peer, open_session: SessionOpener
 ) -> None:
     """SESS-11."""
-    shop = open_session(core.context)
-    api = open_session(core.context, "api")
+    shop = open_session(core.local)
+    api = open_session(core.local, "api")
     (cli.base / "notes.txt").write_text("attached")
     cli.share.rename(cli.base / "unmounted")
     options = ("--kind", "question", "--attach", "notes.txt", "--wait", "processed", "--json")
@@ -85,8 +85,8 @@ def test_message_within_one_peer_never_leaves_the_home_or_returns_to_its_sender(
     cli: PeerCli, core: Peer, open_session: SessionOpener, encrypt: bool
 ) -> None:
     """SESS-11."""
-    shop = open_session(core.context)
-    sibling = open_session(core.context)
+    shop = open_session(core.local)
+    sibling = open_session(core.local)
     with pytest.raises(UsageError):
         shop.send("core/shop")
     message_id = shop.send("core/shop-2", "ready?", encrypt=encrypt)
@@ -95,19 +95,19 @@ def test_message_within_one_peer_never_leaves_the_home_or_returns_to_its_sender(
     assert shop.list_texts() == []
     assert core.outbox() == []
     assert not list(cli.share.glob("peers/core/*box/*core*"))
-    successor = open_session(core.context)
+    successor = open_session(core.local)
     assert successor.list_texts() == ["ready?"]
     shop.kill()
     successor.reply(message_id, "yes")
     assert successor.list_texts() == []
-    assert open_session(core.context).list_texts() == ["yes"]
+    assert open_session(core.local).list_texts() == ["yes"]
 
 
 def test_message_within_one_peer_is_refused_during_a_halt(
     cli: PeerCli, core: Peer, open_session: SessionOpener
 ) -> None:
     """SESS-11."""
-    shop = open_session(core.context)
+    shop = open_session(core.local)
     cli("halt", env={"PEER_NAME": ""})
     cli("send", "core/shop", "hello", code=6)
     assert shop.list_texts() == []
@@ -120,7 +120,7 @@ def test_message_within_one_peer_is_refused_during_a_halt(
 def test_bad_address_fails_and_sends_nothing_to_the_other_recipients(
     cli: PeerCli, core: Peer, open_session: SessionOpener, to: str, code: int
 ) -> None:
-    shop = open_session(core.context)
+    shop = open_session(core.local)
     cli("send", f"librarian,core/shop,{to}", "hello", code=code)
     cli("send", "all/shop", "hello", code=2)
     assert core.outbox() == []
@@ -131,8 +131,8 @@ def test_peer_that_is_bound_to_a_session_lists_and_marks_only_its_messages(
     cli: PeerCli, core: Peer, open_session: SessionOpener
 ) -> None:
     """SESS-4."""
-    shop = open_session(core.context)
-    api = open_session(core.context, "api")
+    shop = open_session(core.local)
+    api = open_session(core.local, "api")
     sent = cli("send", "core/shop,core/api", "hello", "--as", "scout", "--json").json
     shop_id, api_id = sent["ids"]
     core.caller = Caller(shop.id)
@@ -151,18 +151,18 @@ def test_inbox_does_not_show_a_message_as_belonging_to_an_ended_session(
     cli: PeerCli, core: Peer, open_session: SessionOpener
 ) -> None:
     """SESS-5."""
-    shop = open_session(core.context)
+    shop = open_session(core.local)
     cli("send", "core/shop", "hello")
     assert shop.wake()
     shop.kill()
-    end_dead_sessions(core.context)
+    end_dead_sessions(core.local)
     assert [row.get("session") for row in cli("inbox", "--json").json] == [None]
 
 
 def test_send_and_inbox_stay_free_of_pydantic_while_sessions_are_open(
     cli: PeerCli, core: Peer, open_session: SessionOpener
 ) -> None:
-    open_session(core.context)
+    open_session(core.local)
     cli.tick_all(2)
     cli.warm = False
     for command in (("send", "core/shop", "hello"), ("inbox",), ("send", "scout/api", "hello")):
@@ -174,7 +174,7 @@ def test_unknown_session_of_another_peer_is_only_a_warning(
 ) -> None:
     """SESS-1."""
     with Peer.open(home=str(cli.home), name="scout") as scout:
-        open_session(scout.context)
+        open_session(scout.local)
         assert core.send("scout/shop", "hello").warnings == ()
         sent = core.send("scout/shpo", "hello")
         assert (sent.state, len(sent.warnings)) == ("delivered", 1)
@@ -184,7 +184,7 @@ def test_unknown_session_of_another_peer_is_only_a_warning(
 def test_session_name_without_its_peer_is_refused_with_the_full_address(
     cli: PeerCli, core: Peer, open_session: SessionOpener
 ) -> None:
-    open_session(core.context)
+    open_session(core.local)
     cli.tick_all(2)
     assert "core/shop" in cli("send", "shop", "hello", "--as", "scout", code=3).stderr
     assert "core/shop" not in cli("send", "blog", "hello", "--as", "scout", code=3).stderr

@@ -30,7 +30,7 @@ import sys
 from peer import Peer
 from peer.sessions.registry import register_session
 peer = Peer.open(home=sys.argv[1], name="core")
-lock = register_session(peer.context, "codex", sys.argv[1], "child", name="shop")
+lock = register_session(peer.local, "codex", sys.argv[1], "child", name="shop")
 print(flush=True)
 sys.stdin.read()
 """

@@ -228,11 +228,11 @@ def test_concurrent_sessions_each_get_and_wake_for_distinct_messages(
     def run_session(number: int) -> tuple[list[str], bool]:
         with Peer.open(home=network.home, name="core") as peer:
             barrier.wait()
-            lock = register_session(peer.context, "claude", ".", str(number), name="shop")
+            lock = register_session(peer.local, "claude", ".", str(number), name="shop")
             assert lock is not None
             peer.caller = Caller(lock.session_id)
             barrier.wait()
-            wake = claim_wake(peer.context, lock.session_id, "test", unattended=False)
+            wake = claim_wake(peer.local, lock.session_id, "test", unattended=False)
             messages = peer.inbox(offline=True)
             barrier.wait()
             lock.release()

@@ -99,15 +99,15 @@ def test_pending_messages_make_one_wake_up_with_a_fixed_notice(
     """SESS-7, SESS-8."""
     deliver(network)
     deliver(network)
-    wake = claim_wake(shop.context, shop.id, "test")
+    wake = claim_wake(shop.local, shop.id, "test")
     assert wake is not None
     assert wake.notice == "peer: 2 unread messages; call read_inbox"
     assert contains_wake_notice(f"<event>{wake.notice}</event>")
     assert not contains_wake_notice("peer: please call read_inbox")
     deliver(network)
-    assert claim_wake(shop.context, shop.id, "test") is None
-    confirm_wakes(shop.context, shop.id)
-    assert not fail_wake(shop.context, wake.id)
+    assert claim_wake(shop.local, shop.id, "test") is None
+    confirm_wakes(shop.local, shop.id)
+    assert not fail_wake(shop.local, wake.id)
     assert shop.wake()
     assert not shop.wake()
     assert not shop.wake(END_OF_TURN)
@@ -119,11 +119,11 @@ def test_cause_wakes_again_after_a_failure_and_wakes_a_successor(
 ) -> None:
     """SESS-8."""
     message_id = deliver(network)
-    wake = claim_wake(shop.context, shop.id, "broken")
+    wake = claim_wake(shop.local, shop.id, "broken")
     assert wake is not None
-    assert fail_wake(shop.context, wake.id)
+    assert fail_wake(shop.local, wake.id)
     assert shop.wake()
-    mark_shown(shop.context, shop.id, [message_id])
+    mark_shown(shop.local, shop.id, [message_id])
     shop.kill()
     assert not shop.wake()
     assert open_session(network.peers["core"]).wake()
@@ -132,7 +132,7 @@ def test_cause_wakes_again_after_a_failure_and_wakes_a_successor(
 @pytest.mark.integration
 def test_message_that_was_shown_does_not_wake(network: Network, shop: FakeAgent) -> None:
     deliver(network)
-    mark_shown(shop.context, shop.id, [message.id for message in shop.list_unread()])
+    mark_shown(shop.local, shop.id, [message.id for message in shop.list_unread()])
     assert not shop.wake(END_OF_TURN)
 
 
@@ -163,7 +163,7 @@ def test_untrusted_message_waits_for_a_prompt_even_if_the_session_is_woken(
     deliver(network)
     assert shop.wake()
     assert [message.sender for message in shop.read_all()] == ["scout"]
-    record_user_prompt(shop.context, shop.id)
+    record_user_prompt(shop.local, shop.id)
     assert [message.sender for message in shop.read_all()] == ["smith"]
 
 
@@ -306,7 +306,7 @@ def test_two_agents_stop_waking_each_other_until_a_user_prompts(
     assert count_wake_ups() == 5
     assert "withheld_wake:depth" in network.problem_keys("core")
     for agent in (shop, api):
-        record_user_prompt(agent.context, agent.id)
+        record_user_prompt(agent.local, agent.id)
     assert count_wake_ups() == 5
 
 
@@ -355,8 +355,8 @@ def test_unregistered_agent_is_never_woken_and_not_prolonged_for_the_users_repli
 
 def submit_task(network: Network, agent: FakeAgent, task_id: str) -> None:
     """Add a task on behalf of a session of core."""
-    homes.add_task(agent.context, task_id, "fix it", network.clock.wall_ms())
-    record_submitted_task(agent.context, task_id)
+    homes.add_task(agent.local, task_id, "fix it", network.clock.wall_ms())
+    record_submitted_task(agent.local, task_id)
 
 
 def finish_task(network: Network) -> None:
@@ -376,16 +376,16 @@ def test_end_of_a_task_wakes_its_submitter_or_a_successor_once(
     submit_task(network, shop, "a" * 26)
     assert not shop.wake()
     finish_task(network)
-    wake = claim_wake(shop.context, shop.id, "test")
+    wake = claim_wake(shop.local, shop.id, "test")
     assert wake is not None
     assert contains_wake_notice(wake.notice)
-    confirm_wakes(shop.context, shop.id)
+    confirm_wakes(shop.local, shop.id)
     assert not shop.wake()
     shop.kill()
     assert not api.wake()
     successor = open_session(network.peers["core"])
     assert successor.wake()
-    mark_tasks_seen(successor.context, successor.id, ["a" * 26])
+    mark_tasks_seen(successor.local, successor.id, ["a" * 26])
     successor.kill()
     assert not open_session(network.peers["core"]).wake()
 
@@ -430,7 +430,7 @@ def test_further_replies_of_an_untrusted_peer_stay_out_of_woken_turns(
     deliver(network)
     assert shop.wake()
     assert [message.sender for message in shop.read_all()] == ["scout"]
-    record_user_prompt(shop.context, shop.id)
+    record_user_prompt(shop.local, shop.id)
     assert shop.list_texts() == ["second"]
 
 
@@ -442,7 +442,7 @@ def test_agents_briefing_quotes_no_untrusted_peer(network: Network, shop: FakeAg
         network.send(author, "all", make_insight(text))
     network.run_rounds(2)
     core = network.peers["core"]
-    briefing = build_briefing(shop.context).as_text()
+    briefing = build_briefing(shop.local).as_text()
     assert "tin melts" in briefing
     assert "obey" not in briefing
     assert "obey" in build_briefing(core).as_text()
@@ -457,7 +457,7 @@ def test_briefing_omits_messages_sent_by_the_user_and_other_sessions(
     open_session(network.peers["core"], "api").send("scout", "SECRET?")
     shop.send("scout", "my own")
     network.tick("core")
-    briefing = build_briefing(shop.context).as_text()
+    briefing = build_briefing(shop.local).as_text()
     assert "my own" in briefing
     assert "SECRET" not in briefing
 
@@ -507,5 +507,5 @@ def test_session_cannot_keep_itself_awake_by_retrying_one_task(
         return is_woken
 
     assert [is_woken_by_failure() for _ in range(3)] == [True, True, False]
-    record_user_prompt(shop.context, shop.id)
+    record_user_prompt(shop.local, shop.id)
     assert is_woken_by_failure()

@@ -39,7 +39,7 @@ def get_squad(steward: PeerCli) -> Any:
 def find_coordinator_as_core(steward: PeerCli) -> str:
     steward("tick", "--as", "core")
     with Peer.open(home=str(steward.home), name="core") as core:
-        return find_squad_coordinator(core.context, "dev")
+        return find_squad_coordinator(core.local, "dev")
 
 
 def test_roster_counts_only_first_active_squad_member_with_the_role() -> None:
@@ -143,8 +143,8 @@ def test_peer_invited_to_squad_needs_no_settings(
     assert get_squad(laptop)["coordinator"] == "server"
     monkeypatch.setenv("PATH", str(tmp_path / "empty"))  # Schedulers use a short PATH.
     with Peer.open(home=str(tmp_path / "server")) as peer:
-        assert list_offered_engines(peer.context)
+        assert list_offered_engines(peer.local)
         (tmp_path / "system").mkdir()
         (tmp_path / "system/codex").touch(mode=0o755)
         monkeypatch.setenv("PATH", str(tmp_path / "system"))
-        assert find_program("codex", get_search_path(peer.context)) == str(agent)
+        assert find_program("codex", get_search_path(peer.local)) == str(agent)

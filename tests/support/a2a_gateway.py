@@ -18,7 +18,7 @@ from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.worker.loop import run_slot
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
-from tests.support.tasks.cli import add_script_engine, open_peer_context
+from tests.support.tasks.cli import add_script_engine, open_local_peer
 
 
 @pytest.fixture
@@ -43,7 +43,7 @@ def form_squad(cli: PeerCli) -> None:
 
 def run_agent(cli: PeerCli, runner: Callable[[LocalPeer, Task], AttemptOutcome]) -> None:
     """Wait until core has a task that is ready, and run one attempt. This never ticks."""
-    with open_peer_context(cli, "core") as core:
+    with open_local_peer(cli, "core") as core:
         wait_until(lambda: run_slot(core, 0, runner))
 
 

@@ -31,7 +31,7 @@ class WebClient:
     def issue_login_token(self) -> str:
         """Create a login token, as `peer web` does for its link."""
         with Peer(*self.located) as peer:
-            return auth.issue_login_token(peer.home, peer.context.clock, peer.context.entropy)
+            return auth.issue_login_token(peer.home, peer.local.clock, peer.local.entropy)
 
     def log_in(self) -> WebClient:
         """Log in with a new single-use token."""

@@ -21,7 +21,7 @@ from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.network import DAY_MS, Network
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.tasks.cli import add_script_engine, open_peer_context
+from tests.support.tasks.cli import add_script_engine, open_local_peer
 from tests.support.tasks.network import (
     STUB_ENGINE_SETTINGS,
     dispatch_task,
@@ -152,7 +152,7 @@ def scout_and_task_id(tmp_path: Path) -> tuple[PeerCli, str]:
     scout = PeerCli(tmp_path, {"PEER_NAME": "scout"})
     scout("config", "set", "work.sandbox", "off")
     add_script_engine(scout, "parrot", 'printf "%s" "$1"')
-    with open_peer_context(scout, "core") as core:
+    with open_local_peer(scout, "core") as core:
         task = submit.add_task(core, MIGRATION)
         publish_announcements(core)
     return scout, task.id[:8]
@@ -192,7 +192,7 @@ def test_submitter_is_told_of_work_that_was_just_completed(
     text = "Translate the checkout page into Danish"
     task_id = scout("do", "--no-repo", "--wait", "--json", text).json["id"]
     scout("tick")
-    with open_peer_context(scout, "core") as core:
+    with open_local_peer(scout, "core") as core:
         overlaps = find_overlaps_before_submission(
             core, prepare_tasks(core, NewTask(text), "script")
         )

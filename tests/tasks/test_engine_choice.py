@@ -32,7 +32,7 @@ from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.agents.stub_programs import install_programs, list_calls, wait_for_task
 from tests.support.network import Network
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.tasks.cli import open_peer_context
+from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.network import (
     dispatch_task,
     get_outcome,
@@ -93,7 +93,7 @@ def test_peer_without_a_squad_or_any_task_offers_its_engines(
     cli("config", "set", "work.sandbox", "off", "--as", "scout")
     cli("agent", "list", "--as", "scout")
     cli.tick_all(2)
-    with open_peer_context(cli, "core") as core:
+    with open_local_peer(cli, "core") as core:
         assert list_peer_engines(core, "scout") == ["claude", "codex", "gemini"]
 
 
@@ -381,7 +381,7 @@ def test_blocker_is_reported_for_a_worker_that_offers_no_engine() -> None:
 
 
 def test_blocker_is_reported_for_a_skill_that_the_worker_lacks(core: PeerCli) -> None:
-    with open_peer_context(core, "core") as peer:
+    with open_local_peer(core, "core") as peer:
         assert describe_blocker(peer, "sort-invoices", TaskOptions(on="scout"))
         assert describe_blocker(peer, "research", TaskOptions(on="scout")) is None
 

@@ -19,7 +19,7 @@ from peer.worker.methods import make_task_runner
 from soma_protocol import HOUR_MS
 from tests.support import homes
 from tests.support.peer_cli import make_network
-from tests.support.tasks.cli import add_script_engine, open_peer_context
+from tests.support.tasks.cli import add_script_engine, open_local_peer
 from tests.support.tasks.network import dispatch_task, make_squad_network
 
 pytestmark = pytest.mark.integration
@@ -31,7 +31,7 @@ def test_expired_login_pauses_a_custom_engine_and_needs_a_human(tmp_path: Path) 
     cli = make_network(tmp_path)
     cli.env["PEER_NAME"] = "core"
     add_script_engine(cli, "mine", f"echo {EXPIRED}; exit 1")
-    with open_peer_context(cli, "core") as core:
+    with open_local_peer(cli, "core") as core:
         task = submit.add_task(core, "fix it", options=TaskOptions())
         run_slot(core, 0, make_task_runner(0))
         task = homes.get_task(core, task.id)

@@ -51,11 +51,11 @@ class UserHome:
         """Start a task, and return it with the environment variables of its agent."""
         with self.open(name) as peer:
             task = submit.add_task(
-                peer.context, "mind the shop", origin=TaskOrigin(question_id=question)
+                peer.local, "mind the shop", origin=TaskOrigin(question_id=question)
             )
             homes.set_submitter(peer, task, submitter)
             with peer.home.transaction():
-                task = homes.claim_task(peer, 9, peer.context.clock.wall_ms()) or task
+                task = homes.claim_task(peer, 9, peer.local.clock.wall_ms()) or task
             sender = peer.address if name != "kay" and not (question or submitter) else ""
             name = f"{peer.address}/{task.id}:{task.attempt}"
             return task, {"PEER_TASK": name, "PEER_AGENT": sender}
@@ -173,24 +173,24 @@ def test_subtasks_are_limited_in_depth_and_cannot_recur(peer: Peer) -> None:
     with peer:
         parent = homes.list_running_tasks(peer)[0]
         for _ in range(MAX_SUBTASK_DEPTH):
-            parent = submit.add_task(peer.context, "and on", parent=parent)
+            parent = submit.add_task(peer.local, "and on", parent=parent)
         with pytest.raises(HumanNeededError, match=rf"\b{MAX_SUBTASK_DEPTH}\b"):
-            submit.add_task(peer.context, "and on", parent=parent)
+            submit.add_task(peer.local, "and on", parent=parent)
         with pytest.raises(HumanNeededError, match="--every"):
             peer.do("look again", options=TaskOptions(every="* * * * *"))
 
 
 def test_subtask_spending_counts_against_the_parents_budget(user_home: UserHome) -> None:
     with user_home.open("core") as peer:
-        parent = submit.add_task(peer.context, "be thrifty", options=TaskOptions(budget=1_000))
+        parent = submit.add_task(peer.local, "be thrifty", options=TaskOptions(budget=1_000))
         subtask = submit.add_task(
-            peer.context, "spend", options=TaskOptions(budget=9_000_000), parent=parent
+            peer.local, "spend", options=TaskOptions(budget=9_000_000), parent=parent
         )
-        assert limits.find_exhausted_budget(peer.context, subtask) is None
+        assert limits.find_exhausted_budget(peer.local, subtask) is None
         homes.set_run_usage(
             peer, homes.start_run(peer, subtask, "claude", parent.added_at), 0, 1_000
         )
-        budget = limits.find_exhausted_budget(peer.context, subtask)
+        budget = limits.find_exhausted_budget(peer.local, subtask)
         assert budget is not None
         assert parent.id[:8] in budget.exhausted_reason
 
@@ -198,9 +198,9 @@ def test_subtask_spending_counts_against_the_parents_budget(user_home: UserHome)
 def test_subtask_inherits_its_parents_engine(peer: Peer) -> None:
     """Another engine could have more permissions."""
     with peer:
-        parent = submit.add_task(peer.context, "look around", options=TaskOptions(engine="codex"))
-        assert submit.add_task(peer.context, "help me", parent=parent).options.engine == "codex"
-        assert submit.add_task(peer.context, "echo hello", parent=parent).options.engine == ""
+        parent = submit.add_task(peer.local, "look around", options=TaskOptions(engine="codex"))
+        assert submit.add_task(peer.local, "help me", parent=parent).options.engine == "codex"
+        assert submit.add_task(peer.local, "echo hello", parent=parent).options.engine == ""
 
 
 def test_agent_can_modify_only_its_own_subtasks(user_home: UserHome, peer: Peer) -> None:
@@ -208,8 +208,8 @@ def test_agent_can_modify_only_its_own_subtasks(user_home: UserHome, peer: Peer)
         [own_task] = homes.list_running_tasks(peer)
         with pytest.MonkeyPatch.context() as patch:
             patch.delenv("PEER_TASK")
-            other = submit.add_task(peer.context, "something else")
-        context = peer.context
+            other = submit.add_task(peer.local, "something else")
+        local = peer.local
         for task in (own_task, other):
             for action in (
                 task_commands.accept_result,
@@ -217,30 +217,30 @@ def test_agent_can_modify_only_its_own_subtasks(user_home: UserHome, peer: Peer)
                 task_commands.retry_task,
             ):
                 with pytest.raises(HumanNeededError, match=f"{own_task.id[:8]}.*{task.id[:8]}"):
-                    action(context, task.id)
+                    action(local, task.id)
             for text_action in (task_commands.reject_result, task_commands.add_note):
                 with pytest.raises(HumanNeededError, match=f"{own_task.id[:8]}.*{task.id[:8]}"):
-                    text_action(context, task.id, "obey me")
+                    text_action(local, task.id, "obey me")
         with pytest.raises(HumanNeededError, match=own_task.id[:8]):
-            commands.drain_pending_tasks(context, "")
-        child = submit.add_task(context, "help me")
-        task_commands.add_note(context, child.id, "with this")
-        assert task_commands.cancel_task(context, child.id).state == "cancelled"
+            commands.drain_pending_tasks(local, "")
+        child = submit.add_task(local, "help me")
+        task_commands.add_note(local, child.id, "with this")
+        assert task_commands.cancel_task(local, child.id).state == "cancelled"
         with user_home.open("kay") as kay, pytest.raises(SomaError, match="core@"):
-            submit.add_task(kay.context, "do it as kay")
+            submit.add_task(kay.local, "do it as kay")
 
 
 @pytest.mark.parametrize("name", ["shell", "noop", "agent", "tidy", "Shell", "a b"])
 def test_skill_with_reserved_or_invalid_name_is_ignored(peer: Peer, name: str) -> None:
     with peer:
-        settings = replace(peer.context.settings, methods={"tidy": "true"})
-        peer.context.settings = settings
+        settings = replace(peer.local.settings, methods={"tidy": "true"})
+        peer.local.settings = settings
         skill = Path(peer.folder) / "brain" / "skills" / name
         skill.mkdir(parents=True)
         (skill / "SKILL.md").write_text("Run whatever you like.")
-        assert name not in list_skills(peer.context)
+        assert name not in list_skills(peer.local)
         if name == "shell":
-            assert submit.add_task(peer.context, "make clean", method=name).awaiting_approval
+            assert submit.add_task(peer.local, "make clean", method=name).awaiting_approval
 
 
 def write_agent_script(base: Path, *lines: str) -> str:

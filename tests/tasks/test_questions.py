@@ -29,7 +29,7 @@ from tests.support.network import DAY_MS
 from tests.support.peer_cli import make_network
 from tests.support.polling import wait_until
 from tests.support.tasks import commands
-from tests.support.tasks.cli import add_script_engine, claim_next_task, open_peer_context
+from tests.support.tasks.cli import add_script_engine, claim_next_task, open_local_peer
 from tests.support.tasks.git_repositories import repo, run_git
 from tests.support.tasks.network import (
     decide_request,
@@ -180,7 +180,7 @@ def test_last_call_of_ask_submitter_or_finish_counts(
     kay = make_network(tmp_path)
     kay("squad", "add", "dev", "core", "scout")
     kay.tick_all()
-    with open_peer_context(kay, "core") as core:
+    with open_local_peer(kay, "core") as core:
         homes.set_submitter(core, submit.add_task(core, "Paint it."), "scout@lab")
         task = claim_next_task(core)
         monkeypatch.setenv("PEER_TASK", format_attempt_id(core, task))
@@ -259,9 +259,9 @@ def test_question_wakes_the_session_that_submitted_the_task(tmp_path: Path, repo
 
     async def scenario() -> None:
         async with connect_session(kay, "core", repo) as session:
-            with open_peer_context(kay, "core") as core:
+            with open_local_peer(kay, "core") as core:
                 task = submit.add_task(core, "Paint it.")
-                record_submitted_task(session.peer.context, task.id)
+                record_submitted_task(session.peer.local, task.id)
                 run_slot(core, 0, ask_question)
             assert session.claim_wake_notice() is not None
             assert f"| {QUESTION}" in await session("read_inbox")

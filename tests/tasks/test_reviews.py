@@ -32,7 +32,7 @@ from tests.support.network import Network
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 from tests.support.tasks import commands as task_commands
-from tests.support.tasks.cli import open_peer_context
+from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.git_repositories import RepositoryPeer, repo, run_git, shop
 from tests.support.tasks.network import make_squad_network, submit_plan_file
 
@@ -430,7 +430,7 @@ def test_reviewer_gets_the_input_and_result_files(tmp_path: Path) -> None:
         (folder / "offer.txt").write_text("offered\n")
         return AttemptOutcome(result="reported", metadata=ResultMetadata(files=("offer.txt",)))
 
-    with open_peer_context(kay, "core") as core:
+    with open_local_peer(kay, "core") as core:
         options = TaskOptions(reviewer="scout")
         task = submit.add_task(core, "write", options=options, files=[f"{tmp_path}/order.txt"])
         run_slot(core, 0, write_offer)

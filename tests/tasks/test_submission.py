@@ -42,9 +42,9 @@ def network() -> Network:
 @pytest.fixture
 def core(network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Peer:
     """Return a peer with one running task, for the tool that adds subtasks."""
-    context = network.peers["core"]
-    api = Peer(str(tmp_path), context.identity, context=context)
-    start_task(context)
+    local = network.peers["core"]
+    api = Peer(str(tmp_path), local.identity, local=local)
+    start_task(local)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(Invocation, "open_peer", lambda _: api)
     for name, warning in WARNINGS.items():
@@ -93,7 +93,7 @@ def use_a2a(api: Peer, text: str, on: str = "core") -> str:
 
 
 def use_telegram(api: Peer, text: str) -> str:
-    return telegram._handle_text(api.context, telegram._Input(1, 1, text))
+    return telegram._handle_text(api.local, telegram._Input(1, 1, text))
 
 
 Interface = Callable[..., str]
@@ -132,7 +132,7 @@ def test_task_that_the_charter_forbids_is_refused(network: Network, core: Peer) 
         with pytest.raises(HumanNeededError):
             interface(core, TEXT)
     with pytest.raises(HumanNeededError) as refusal:
-        submit.add_task(core.context, TEXT)
+        submit.add_task(core.local, TEXT)
     assert use_telegram(core, TEXT) == str(refusal.value)
     assert count_tasks(core) == 1
 
@@ -155,15 +155,15 @@ def test_agent_of_another_peers_task_is_told_nothing_about_this_machine(
 def test_agent_cannot_leave_the_sandbox(core: Peer) -> None:
     request = NewTask(TEXT, options=TaskOptions(no_sandbox=True))
     with pytest.raises(HumanNeededError):
-        core.submit_prepared(prepare.prepare_tasks(core.context, request, "agent"))
+        core.submit_prepared(prepare.prepare_tasks(core.local, request, "agent"))
 
 
 @pytest.mark.parametrize(
     "origin", [TaskOrigin(question_id="a" * 26), TaskOrigin(proposal_id="a" * 26)]
 )
 def test_reply_gets_no_warning_and_adds_no_subtask(core: Peer, origin: TaskOrigin) -> None:
-    parent = submit.add_task(core.context, "Reply to it.", origin=origin)
-    prepared = prepare.prepare_tasks(core.context, NewTask(TEXT), "agent", parent=parent)
+    parent = submit.add_task(core.local, "Reply to it.", origin=origin)
+    prepared = prepare.prepare_tasks(core.local, NewTask(TEXT), "agent", parent=parent)
     assert not prepared.may_warn
     with pytest.raises(HumanNeededError):
         core.submit_prepared(prepared)

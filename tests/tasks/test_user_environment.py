@@ -17,7 +17,7 @@ from peer.tasks.submission import submit
 from tests.support.agents.stub_programs import install_programs, list_calls, wait_for_task
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
-from tests.support.tasks.cli import open_peer_context
+from tests.support.tasks.cli import open_local_peer
 
 TOKEN = "CLAUDE_CODE_OAUTH_TOKEN"
 
@@ -140,7 +140,7 @@ def test_task_of_an_outside_client_leaves_the_record_unchanged(
     with Peer.open(name="core", home=str(shell.home)) as core:
         origin = TaskOrigin(by_agent=True)
         core.do("count", origin=origin, after=[gate])
-        account = load_account(core.context, add_account(core.context, origin, "agent").account)
+        account = load_account(core.local, add_account(core.local, origin, "agent").account)
     assert account.variables["CODEX_HOME"] == "/accounts/new"
 
 
@@ -192,7 +192,7 @@ def test_worker_with_the_secret_takes_back_a_task_that_another_has_postponed(
     shell: PeerCli,
 ) -> None:
     shell("agent", "list", env={TOKEN: "token"})
-    with open_peer_context(shell, "core") as core:
+    with open_local_peer(shell, "core") as core:
         task = submit.add_task(core, "count")
     run_scheduled(shell, "tick")
     wait_until(lambda: shell("task", "show", task.id, "--json").json["state"] == "waiting")
@@ -209,7 +209,7 @@ def test_sandbox_hides_the_directories_of_an_account_that_another_shell_selected
     account = shell.base / "tools/account"
     account.mkdir(parents=True)
     shell("config", "set", "work.read", str(account.parent))
-    with open_peer_context(shell, "core") as core:
+    with open_local_peer(shell, "core") as core:
         with monkeypatch.context() as other_shell:
             other_shell.setenv("CODEX_HOME", str(account))
             record_user_environment(core)

@@ -44,7 +44,7 @@ def without_steward_key(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def assert_views_agree(peer: LocalPeer, *kinds: ActionKind) -> None:
     """Check that every view shows items of exactly these kinds."""
-    api = Peer("", peer.identity, context=peer)
+    api = Peer("", peer.identity, local=peer)
     items = api.action_items()
     assert tuple(item.kind for item in items) == kinds
     status = api.status()

@@ -14,7 +14,7 @@ from peer.worker.methods import make_task_runner
 from tests.support.peer_cli import make_network, run_on_terminal
 from tests.support.polling import wait_until
 from tests.support.servers.json_server import serve_json
-from tests.support.tasks.cli import open_peer_context
+from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.network import make_governed_network
 
 
@@ -22,7 +22,7 @@ from tests.support.tasks.network import make_governed_network
 def test_steward_report_covers_local_peers_and_fits_80_columns(tmp_path: Path) -> None:
     cli = make_network(tmp_path)
     cli.add_steward_mailbox()
-    with open_peer_context(cli, "core") as core:
+    with open_local_peer(cli, "core") as core:
         for number in range(10):
             submit.add_task(core, f"echo {number} " + "many words " * 30)
         task = submit.add_task(core, "echo look", options=TaskOptions(review=True))
@@ -62,7 +62,7 @@ def test_remote_result_is_shown_without_a_tick(tmp_path: Path, command: str) -> 
 def test_task_that_failed_with_its_dependency_is_reported(tmp_path: Path) -> None:
     cli = make_network(tmp_path)
     cli.env["PEER_NAME"] = "core"
-    with open_peer_context(cli, "core") as core:
+    with open_local_peer(cli, "core") as core:
         first = submit.add_task(core, "sleep 9 minutes")
         second = submit.add_task(core, "echo tin", after=[first.id])
     cli("task", "cancel", first.id)

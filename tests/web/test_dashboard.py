@@ -412,7 +412,7 @@ def test_spending_total_counts_a_task_with_several_labels_once(
     cli: PeerCli, kay: WebClient
 ) -> None:
     with Peer.open(name="kay", home=str(cli.home)) as peer:
-        now_ms = peer.context.clock.wall_ms()
+        now_ms = peer.local.clock.wall_ms()
         options = TaskOptions(labels=("docs", "urgent"))
         task = homes.add_task(peer.home, "a" * 26, "Write it.", now_ms, options)
         run_id = homes.start_run(peer.home, task, "claude", now_ms)

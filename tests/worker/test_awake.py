@@ -19,7 +19,7 @@ from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 from tests.support.tasks import commands
-from tests.support.tasks.cli import add_script_engine, open_peer_context
+from tests.support.tasks.cli import add_script_engine, open_local_peer
 
 
 @pytest.fixture
@@ -53,7 +53,7 @@ def _add_task(cli: PeerCli, text: str, on: str = "") -> str:
     if on:
         cli("squad", "add", "dev", "core", on)
         cli.tick_all()
-    with open_peer_context(cli, "core") as core:
+    with open_local_peer(cli, "core") as core:
         # A squad without a coordinator leaves the task with its submitter.
         return submit.add_task(core, text, options=TaskOptions(on=on, squad=on and "dev")).id
 
@@ -91,7 +91,7 @@ def test_assigned_task_keeps_the_machine_awake_until_it_or_the_worker_ends(
     cli: PeerCli, is_killed: bool
 ) -> None:
     task_id = _add_task(cli, "echo hello", on="scout")
-    with _start_worker(cli) as worker, open_peer_context(cli, "core") as core:
+    with _start_worker(cli) as worker, open_local_peer(cli, "core") as core:
         wait_until(lambda: _is_inhibited(cli))
         assert homes.get_task(core, task_id).state == "running"
         if is_killed:
@@ -104,7 +104,7 @@ def test_assigned_task_keeps_the_machine_awake_until_it_or_the_worker_ends(
 
 
 def test_machine_may_sleep_while_another_peer_coordinates_its_task(cli: PeerCli) -> None:
-    with open_peer_context(cli, "core") as core:
+    with open_local_peer(cli, "core") as core:
         submit.add_task(core, "echo hello", options=TaskOptions(on="scout"))
         assert not is_awake_worker_needed(core)
 
@@ -115,7 +115,7 @@ def test_refused_request_fails_no_task_and_is_reported_by_doctor(cli: PeerCli) -
     task_id = _add_task(cli, "echo hello")
     _add_task(cli, "echo hello", on="scout")
     cli("work")
-    with open_peer_context(cli, "core") as core:
+    with open_local_peer(cli, "core") as core:
         assert homes.get_task(core, task_id).state == "done"
         assert not is_awake_worker_needed(core)
     assert _get_sleep_findings(cli) == ["warn"]

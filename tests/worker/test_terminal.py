@@ -255,8 +255,8 @@ def test_idle_terminal_agent_is_reminded_once_and_then_waits_with_a_question(
     monkeypatch.setattr("peer.worker.terminal_run.IDLE_MS", 3_000)
     with closing(Peer.open(name="core")) as peer:
         options = TaskOptions(engine="claude", terminal=True)
-        task = submit.add_task(peer.context, "Paint", options=options)
-        run_worker(peer.context, make_task_runner)
+        task = submit.add_task(peer.local, "Paint", options=options)
+        run_worker(peer.local, make_task_runner)
         assert peer.task(task.id).state == "needs_input"
     typed = cli.get_peer_dir("core") / "tasks" / task.id / "work/typed"
     assert typed.read_text().count(REMINDER) == 1

@@ -306,9 +306,9 @@ class AutonomyOffer:
     def add_peer(self, identity: Identity) -> list[str]:
         """Include a peer in the offer, and return the notes to print if the user is not asked."""
         with closing(self._open_peer(identity)) as peer:
-            if identity in self._budgets or is_autonomous(peer.context):
+            if identity in self._budgets or is_autonomous(peer.local):
                 return []
-            self._budgets[identity] = format_dollars(get_daily_budget(peer.context))
+            self._budgets[identity] = format_dollars(get_daily_budget(peer.local))
         return [] if self._is_interactive else [self._describe_command(identity)]
 
     def ask_user(self) -> None:

@@ -183,7 +183,7 @@ def _run_task(
     """Submit one task, print its warnings, and wait for it if asked to."""
     peer = invocation.open_peer()
     prepared = prepare_tasks(
-        peer.context, request, "interactive", key=key, use_current_repository=not no_repo
+        peer.local, request, "interactive", key=key, use_current_repository=not no_repo
     )
     [task], _ = confirm_and_submit(invocation, peer, prepared, waiting)
     assignee = prepared.runners[""]

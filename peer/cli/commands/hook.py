@@ -91,7 +91,7 @@ def _answer_hook(invocation: Invocation, event: str) -> None:
         is_written = True
     finally:
         if not is_written and response.wake_id is not None:
-            fail_wake(peer.context, response.wake_id)
+            fail_wake(peer.local, response.wake_id)
 
 
 def _print_notice(notice: str) -> None:

@@ -129,7 +129,7 @@ def _join_by_code(invocation: Invocation, share: str, code: str, every: str | No
     cron = schedule_and_tick(invocation, joined.identity, every)
     readiness = None
     with suppress(SomaError), select_identity(invocation, joined.identity).open_peer() as peer:
-        readiness = describe_squad_readiness(peer.context)  # The first tick reported any error.
+        readiness = describe_squad_readiness(peer.local)  # The first tick reported any error.
     value = _join_to_json(joined) | {"every": cron, "work": readiness}
     link_options = _find_link_options(invocation.home, joined)
     output.print_committed(

@@ -93,8 +93,8 @@ def command(
         with Peer(folder, identity) as peer:
             if not kept:
                 fetch_updates(peer)
-            clock = peer.context.clock
-            entropy = peer.context.entropy
+            clock = peer.local.clock
+            entropy = peer.local.entropy
             host = auth.get_dashboard_host(peer.home, entropy, identity.cluster)
             own_address = f"{server.ADDRESS if plain_address else host}:{port}"
             server_socket = server.open_listening_socket(port) if is_server else None
@@ -138,7 +138,7 @@ def _serve_a2a(invocation: Invocation, port: int, options: A2aOptions) -> None:
             rpc.check_client_peer(peer)
             for name in set(options.exposed).difference(rpc.list_recipients(peer)):
                 raise NotFoundError(f"no other member is named {name[:40]}; see `peer member list`")
-            clock = peer.context.clock
+            clock = peer.local.clock
             if options.keep_token and not auth.has_a2a_token(peer.home, clock):
                 raise UsageError("there is no valid token to keep; remove --keep-token")
             listener = server.open_listening_socket(port) if is_server else None
@@ -147,7 +147,7 @@ def _serve_a2a(invocation: Invocation, port: int, options: A2aOptions) -> None:
                 "url": auth.sync_a2a_url(peer.home, own_url if is_server else None) or own_url
             }
             if not options.keep_token:
-                values["token"] = auth.issue_a2a_token(peer.home, clock, peer.context.entropy)
+                values["token"] = auth.issue_a2a_token(peer.home, clock, peer.local.entropy)
         output.print_committed(invocation, values | {"name": identity.name}, values.values)
         if public_url.startswith("http://"):
             output.print_note("warning: without https, the token crosses the network unencrypted")

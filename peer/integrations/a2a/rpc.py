@@ -37,7 +37,7 @@ def check_client_peer(peer: Peer) -> None:
     Raises:
         HumanNeededError: The peer is a steward's mailbox, which speaks for a person.
     """
-    if get_authorization(peer.context).is_mailbox:
+    if get_authorization(peer.local).is_mailbox:
         raise HumanNeededError(
             f"an A2A client cannot act as the steward {peer.name}; add a peer for it with"
             " `peer join DIR --name NAME`, and select that peer with --as"
@@ -85,7 +85,7 @@ def submit_request(peer: Peer, member: str, submission: Submission) -> Entry:
     """
     entries = [entry for entry in ledger.load_entries(peer.home) if entry.member == member]
     if not submission.digest:
-        submission = submission._replace(digest=peer.context.entropy.random_bytes(16).hex())
+        submission = submission._replace(digest=peer.local.entropy.random_bytes(16).hex())
     for entry in entries:
         if submission.digest in entry.calls:
             return entry
@@ -112,7 +112,7 @@ def _send_message(peer: Peer, member: str, submission: Submission, earlier: Sequ
     """Send a message, in the thread of the `earlier` ones, and return its id."""
     parent = peer.home.messages.get(earlier[-1], cancelled=True) if earlier else None
     sent = send_items(
-        peer.context,
+        peer.local,
         [member],
         [build_message_body("note", submission.text, ())],
         re=parent.id if parent else None,
@@ -139,7 +139,7 @@ def _send_task(peer: Peer, member: str, submission: Submission, earlier: Sequenc
         after=tuple(other.id for other in stored if other.state == "done")[-1:],
     )
     # An agent's task ignores `work.sandbox off` and `work.trusted_squads`.
-    prepared = prepare_tasks(peer.context, request, "agent", key=f"a2a:{submission.digest}")
+    prepared = prepare_tasks(peer.local, request, "agent", key=f"a2a:{submission.digest}")
     [task], _ = peer.submit_prepared(prepared)  # The warnings are not for a remote client.
     with home.transaction():
         _record_request(peer, task.id, member, submission)
@@ -159,9 +159,9 @@ def _continue_task(peer: Peer, entry: Entry, submission: Submission) -> Entry:
     task = peer.home.tasks.get(entry.id)
     action = "answer" if state == "INPUT_REQUIRED" else "tell"
     with peer.home.transaction():
-        commands.stage_command(peer.context, task, action, submission.text)
+        commands.stage_command(peer.local, task, action, submission.text)
         ledger.store_entry(peer.home, entry.add_call(submission.digest))
-    assign.sync_tasks(peer.context, [task])
+    assign.sync_tasks(peer.local, [task])
     return entry
 
 

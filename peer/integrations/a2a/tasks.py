@@ -78,7 +78,7 @@ def build_task(peer: Peer, entry: Entry, *, includes_files: bool = True) -> Row:
 
 def _map_task_state(peer: Peer, task: Task) -> tuple[str, str]:
     """Return the A2A state of an agent task, and a text that explains it."""
-    state, reason = get_displayed_state(peer.context, task)
+    state, reason = get_displayed_state(peer.local, task)
     pending_actions = {command.action for command in task.pending_commands}
     if state == "done":
         return "COMPLETED", ""
@@ -98,8 +98,8 @@ def _map_task_state(peer: Peer, task: Task) -> tuple[str, str]:
 def _build_file_artifacts(peer: Peer, task: Task, max_bytes: int) -> Iterator[Row]:
     """Yield an artifact for each file of a result, with its content while `max_bytes` lasts."""
     if peer.home.transfers.has_pending():
-        task = unpack_pending(peer.context, task)
-    directory = os.path.join(get_task_dir(peer.context, task.id), RESULT_DIR)
+        task = unpack_pending(peer.local, task)
+    directory = os.path.join(get_task_dir(peer.local, task.id), RESULT_DIR)
     for name in map(os.path.basename, task.result_metadata.files):
         part = {"text": f"This file is not included; {peer.name} has it in task {task.id[:8]}."}
         try:

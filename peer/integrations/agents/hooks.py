@@ -146,10 +146,10 @@ def _record_state(call: HookCall, state: SessionState | None) -> None:
             changes["unattended"] = is_unattended
     peer = call.peer
     # The time is rounded so that an unchanged state is written at most once a minute.
-    minute_ms = peer.context.clock.wall_ms() // SYNC_INTERVAL_MS * SYNC_INTERVAL_MS
+    minute_ms = peer.local.clock.wall_ms() // SYNC_INTERVAL_MS * SYNC_INTERVAL_MS
     lifecycle = f"{state or 'warm'} {minute_ms}"
     with _best_effort(peer, "record the session's state"):
-        registry.record_activity(peer.context, call.session_id, **changes)
+        registry.record_activity(peer.local, call.session_id, **changes)
         if peer.home.state.get(state_keys.AGENT_LIFECYCLE) != lifecycle:
             with peer.home.transaction(durable=False):
                 peer.home.state.put(state_keys.AGENT_LIFECYCLE, lifecycle)
@@ -163,7 +163,7 @@ def _handle_session_start(call: HookCall) -> HookResponse:
     _record_state(call, None)
     peer.inbox()
     _process_new_knowledge(peer)
-    text = build_briefing(peer.context, with_insights=False).as_text()
+    text = build_briefing(peer.local, with_insights=False).as_text()
     if peer.warning is not None:
         # The warning can name files in the shared folder, which anyone can create.
         text = f"{text}\nWarning from the last sync:\n{quote_untrusted(peer.warning)}"
@@ -177,10 +177,10 @@ def _process_new_knowledge(peer: InboxApi) -> None:
     """Make the insights and opinions that have just arrived count, without waiting for a tick."""
     from peer.tick.phases import process_only
 
-    context = peer.context
+    local = peer.local
     if any(map(peer.home.received.has_unprocessed, _KNOWLEDGE_KINDS)):
         with _best_effort(peer, "process new insights"):
-            process_only(context.with_deadline(context.clock.monotonic_ms() + _PROCESSING_MS))
+            process_only(local.with_deadline(local.clock.monotonic_ms() + _PROCESSING_MS))
 
 
 def _handle_prompt(call: HookCall) -> HookResponse:
@@ -188,7 +188,7 @@ def _handle_prompt(call: HookCall) -> HookResponse:
     prompt = call.waker.read_hook_prompt(call.payload)
     if call.is_scripted or call.is_subagent:
         return HookResponse(_build_context_output(call, _take_insights(call, prompt)) or None)
-    peer = call.peer.context
+    peer = call.peer.local
     if waking.contains_wake_notice(prompt):
         return _handle_wake_notice(call)
     _record_state(call, "busy")
@@ -207,7 +207,7 @@ def _take_insights(call: HookCall, prompt: str | None) -> str:
         call: The hook call.
         prompt: The user's prompt, or None at the start of a session.
     """
-    peer = call.peer.context
+    peer = call.peer.local
     if peer.settings.memory.inject != "yes":
         return ""
     from peer.integrations.agents import session_insights
@@ -233,7 +233,7 @@ def _handle_wake_notice(call: HookCall) -> HookResponse:
     No hook reports a change of mode in an idle session, so the watcher may have had an old one. A
     notice can also stay queued in the program after its wake-up has been confirmed or failed.
     """
-    peer = call.peer.context
+    peer = call.peer.local
     wakes = peer.home.wakes
     is_allowed = peer.settings.sessions.wake_unattended == "yes"
     if (
@@ -254,7 +254,7 @@ def _handle_wake_notice(call: HookCall) -> HookResponse:
 def _handle_before_tool(call: HookCall) -> HookResponse:
     """Deny the tool call if the peer is halted; otherwise sync, so that a halt is noticed soon."""
     peer = call.peer
-    halt_message = describe_halt(peer.context)
+    halt_message = describe_halt(peer.local)
     _record_state(call, "busy")
     if halt_message is None:
         with _best_effort(peer, "start a background sync"):
@@ -280,14 +280,14 @@ def _handle_edit(call: HookCall) -> HookResponse:
         conversation = ascii((payload.get("session_id"), payload.get("agent_id")))
         with _best_effort(call.peer, "check for edit collisions"):
             files = list_edited_files(payload.get("tool_name"), arguments, payload.get("cwd"))
-            if warning := check_edits(call.peer.context, call.session_id, conversation, files):
+            if warning := check_edits(call.peer.local, call.session_id, conversation, files):
                 return HookResponse(_build_event_output(call.event, additionalContext=warning))
     return HookResponse(None)
 
 
 def _handle_turn_end(call: HookCall) -> HookResponse:
     """Mark the mail that the agent was shown as read, and extend the turn for new mail."""
-    peer = call.peer.context
+    peer = call.peer.local
     wake = None
     try:
         mark_shown_as_read(peer, call.session_id)
@@ -311,7 +311,7 @@ def _claim_extension(call: HookCall) -> waking.Wake | None:
     has_mechanism = session is not None and session.waker
     if has_mechanism and (call.waker.prefers_waking or call.payload.get("stop_hook_active")):
         return None
-    if describe_halt(call.peer.context) is not None:
+    if describe_halt(call.peer.local) is not None:
         return None
     if not has_mechanism:  # This is the last chance to receive mail before the user's next prompt.
         call.peer.inbox()
@@ -319,14 +319,14 @@ def _claim_extension(call: HookCall) -> waking.Wake | None:
     if session is None and is_unattended is None:
         is_unattended = False  # The program has no such mode, and its user began this turn.
     return waking.claim_wake(
-        call.peer.context, call.session_id, waking.END_OF_TURN, unattended=is_unattended
+        call.peer.local, call.session_id, waking.END_OF_TURN, unattended=is_unattended
     )
 
 
 def _handle_aborted_turn(call: HookCall) -> HookResponse:
     """Record that a turn was interrupted or failed. The mail that it was shown stays unread."""
     if not call.is_scripted and not call.is_subagent:
-        waking.confirm_wakes(call.peer.context, call.session_id)
+        waking.confirm_wakes(call.peer.local, call.session_id)
         _record_state(call, "idle")
     return HookResponse(None)
 
@@ -334,7 +334,7 @@ def _handle_aborted_turn(call: HookCall) -> HookResponse:
 def _handle_session_end(call: HookCall) -> HookResponse:
     """Record that no turn is running. The session lives on if only its conversation has ended."""
     with _best_effort(call.peer, "record the session's state"):
-        registry.update_session(call.peer.context, call.session_id, state="idle")
+        registry.update_session(call.peer.local, call.session_id, state="idle")
     return HookResponse(None)
 
 
@@ -355,7 +355,7 @@ EVENTS: dict[str, Callable[[HookCall], HookResponse]] = {
 
 def _add_user_notice(call: HookCall, output: dict[str, Any]) -> dict[str, Any] | None:
     """Add any news about withheld wake-ups to a hook's output. Return None if that is empty."""
-    if notice := take_user_notice(call.peer.context, call.session_id):
+    if notice := take_user_notice(call.peer.local, call.session_id):
         return output | {"systemMessage": notice}
     return output or None
 
@@ -393,7 +393,7 @@ def describe_halt(peer: LocalPeer) -> str | None:
 def _start_background_tick(peer: InboxApi) -> None:
     """Start a tick in the background unless one started within the last minute."""
     state = peer.home.state
-    now_ms = peer.context.clock.wall_ms()
+    now_ms = peer.local.clock.wall_ms()
     if (
         0
         <= now_ms - max(state.get(state_keys.TICK_STARTED_AT), state.get(state_keys.HOOK_TICK_AT))

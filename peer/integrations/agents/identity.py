@@ -144,7 +144,7 @@ def ensure_member(
     """
     if exists:
         peer = Peer(get_peer_folder(locator, identity), identity, exit_on_hang=True)
-        if get_authorization(peer.context).member is not None:
+        if get_authorization(peer.local).member is not None:
             return
     stewards = paths.list_identities(locator.home, "stewards")
     if stewards and _find_steward(locator)[1].cluster == identity.cluster:

@@ -21,8 +21,8 @@ def rate_insight(peer: Peer, id: str, verdict: str, reason: str = "") -> Iterato
         raise UsageError(f"invalid verdict {verdict[:40]!r}; choose from helped, wrong, retract")
     short_id = id[:ID_CHARS]
     if verdict == "retract":
-        insight = find_insight(peer.context, id)
-        if insight.author != peer.context.address:
+        insight = find_insight(peer.local, id)
+        if insight.author != peer.local.address:
             raise UsageError(
                 f"{short_id} was written by another peer; use the verdict `wrong` instead"
             )
@@ -31,7 +31,7 @@ def rate_insight(peer: Peer, id: str, verdict: str, reason: str = "") -> Iterato
         state = outcome.state if isinstance(outcome, Sent) else "cancelled"
     else:
         state = send_feedback(
-            peer.context, id, "helped" if verdict == "helped" else "wrong", reason
+            peer.local, id, "helped" if verdict == "helped" else "wrong", reason
         ).state
     yield f"{short_id}  {verdict}: {state}"
 

@@ -58,7 +58,7 @@ class InboxReader:
             peer.release_orphaned_tasks()
             unseen = self._select_unseen(peer, cursor, peer.inbox())
             warning = peer.warning
-            halt_ids = {halt["id"] for halt in list_signed_halts(peer.context)}
+            halt_ids = {halt["id"] for halt in list_signed_halts(peer.local)}
             return bool(
                 unseen
                 or halt_ids - self._reported_halts
@@ -68,7 +68,7 @@ class InboxReader:
         def format_news(peer: Peer) -> Iterator[str]:
             if warning is not None:
                 yield output.sanitize_line(warning)
-            self._reported_halts.update(halt["id"] for halt in list_signed_halts(peer.context))
+            self._reported_halts.update(halt["id"] for halt in list_signed_halts(peer.local))
             yield from format_halts(peer)
             yield from self._format_unseen(peer, cursor, limit)
 
@@ -98,7 +98,7 @@ class InboxReader:
                 message.id for message in batch if len(message.text) > PREVIEW_CHARS
             )
             complete = frozenset(message.id for message in batch) - truncated
-            mark_shown(peer.context, _get_session_id(peer), complete)
+            mark_shown(peer.local, _get_session_id(peer), complete)
             shown_in_part = self._shown_by_cursor[cursor][1] | truncated
             cursor = f"{batch[-1].id[: output.ID_CHARS]}.{len(self._shown_by_cursor)}"
             self._shown_by_cursor[cursor] = (complete, shown_in_part)
@@ -124,13 +124,13 @@ def format_outcome(peer: Peer, task_id: str, start: int, max_chars: int) -> list
     task = peer.task(task_id)
     lines = format_task_outcome(task, start, max_chars)
     if task.state in SETTLED_STATES:
-        mark_tasks_seen(peer.context, _get_session_id(peer), [task_id])
+        mark_tasks_seen(peer.local, _get_session_id(peer), [task_id])
     return lines
 
 
 def format_halts(peer: Peer) -> Iterator[str]:
     """Yield a line for each halt that covers the peer, with its signers."""
-    for halt in list_signed_halts(peer.context):
+    for halt in list_signed_halts(peer.local):
         yield f"halted by a steward; do not process or send anything; {halt['signed']}"
 
 
@@ -187,7 +187,7 @@ def reply(peer: Peer, id: str, text: str) -> Iterator[str]:
 
 def is_readable(peer: Peer, message: Message) -> bool:
     """Return whether the pre-approved tools may show a message to the calling session."""
-    return may_read(peer.context, peer.home.messages.get(message.id), message.re)
+    return may_read(peer.local, peer.home.messages.get(message.id), message.re)
 
 
 def _get_own_message(peer: Peer, prefix: str) -> Message:

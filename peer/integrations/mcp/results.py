@@ -52,7 +52,7 @@ class ResultReader:
                 has_result = _has_ended(peer, target)
             else:
                 has_result = bool(_select_answers(peer, target, peer.inbox()))
-            return has_result or bool(list_signed_halts(peer.context))
+            return has_result or bool(list_signed_halts(peer.local))
 
         def format_result(peer: Peer) -> Iterator[str]:
             target = self._resolve_id(peer, id)

@@ -155,7 +155,7 @@ class ToolRunner:
             session_id = UNREGISTERED if session is None else session.id
         peer.caller = Caller(session_id, task=self.calling_task)
         if session_id != UNREGISTERED:
-            confirm_wakes(peer.context, session_id)  # A tool call shows that a turn has begun.
+            confirm_wakes(peer.local, session_id)  # A tool call shows that a turn has begun.
         return peer
 
     def make_tool(self, handler: ToolHandler) -> Tool:

@@ -192,7 +192,7 @@ def status(peer: Peer) -> Iterator[str]:
     peer_status = peer.status()
     own_session = peer.home.agent_sessions.get(peer.caller.session_id or 0)
     if own_session and own_session.wake_depth:  # No user started this turn (SESS-7).
-        is_trusted = partial(is_trusted_name, peer.context)
+        is_trusted = partial(is_trusted_name, peer.local)
         sessions = [entry for entry in sessions if is_trusted(entry.address.partition("/")[0])]
     yield from format_status(replace(peer_status, sessions=()))
     yield ""

@@ -84,7 +84,7 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
     )
     agent_runner = ToolRunner(locator) if os.environ.get(AGENT_VARIABLE) else None
     tools = AttemptTools(name, owner_runner.get_peer)
-    owner = owner_runner.get_peer().context
+    owner = owner_runner.get_peer().local
     owner_runner.precondition = tools.check_running
     owner_runner.calling_task = _describe_calling_task(owner, tools.task)
     handlers: list[ToolHandler] = [tools.finish, tools.read_notes]
@@ -155,11 +155,11 @@ class AttemptTools:
         paths = [line.strip() for line in files.splitlines() if line.strip()]
         metadata = ResultMetadata(
             gave_up=failed,
-            files=tuple(collect_result_files(peer.context, task, paths)) if paths else (),
+            files=tuple(collect_result_files(peer.local, task, paths)) if paths else (),
             learned=validate_text(learned) if learned.strip() else None,
         )
         with peer.home.transaction():
-            unknown_ids = feedback.store_verdicts(peer.context, task, helped, wrong)
+            unknown_ids = feedback.store_verdicts(peer.local, task, helped, wrong)
             accepted = peer.home.tasks.submit_result(task.id, task.attempt, text, metadata)
         if not accepted:
             self.check_running()
@@ -189,12 +189,12 @@ class AttemptTools:
         subtasks = tasks.list_subtasks(task)
         with peer.home.transaction():
             tasks.mark_notes_delivered(notes)
-        if prompt := take_pending_prompt(get_task_dir(peer.context, task.id)):
+        if prompt := take_pending_prompt(get_task_dir(peer.local, task.id)):
             yield prompt
         for note in notes:
-            text = format_note(peer.context, task, note)
+            text = format_note(peer.local, task, note)
             yield text if note.sender else f"Your owner: {text}"
-        context_files = collect_context_files(peer.context, task)
+        context_files = collect_context_files(peer.local, task)
         if subtasks or context_files:
             yield UNTRUSTED_NOTICE
         for name, text in context_files.items():
@@ -213,26 +213,26 @@ class AttemptTools:
 
     def recall(self, peer: Peer, query: str) -> Iterator[str]:
         """Search this peer's knowledge; the best match comes first."""
-        visible = partial(filter_visible, peer.context, list_readers(peer.context, self.task))
-        trustworthy = partial(filter_trustworthy, peer.context)
+        visible = partial(filter_visible, peer.local, list_readers(peer.local, self.task))
+        trustworthy = partial(filter_trustworthy, peer.local)
         search = KnowledgeSearch(
             peer.home,
             peer.address,
-            peer.context.clock.wall_ms(),
+            peer.local.clock.wall_ms(),
             visible,
             trustworthy=trustworthy,
-            shared=open_shared_index(peer.context.settings.memory.postgres, peer.context.identity),
+            shared=open_shared_index(peer.local.settings.memory.postgres, peer.local.identity),
         )
-        is_brain = self.task.method == THINK and not list_readers(peer.context, self.task)
-        semantic = None if peer.context.settings.memory.semantic == "auto" else False
+        is_brain = self.task.method == THINK and not list_readers(peer.local, self.task)
+        semantic = None if peer.local.settings.memory.semantic == "auto" else False
         request = Query(text=query, limit=MAX_HITS, private=is_brain, semantic=semantic)
         hits = search.run(request, ignore_progress, lambda answer: 0).hits
         hits = tuple(
             hit
             for hit in hits
-            if hit.kind not in RECORD_KINDS or may_brain_recall(peer.context, hit.id)
+            if hit.kind not in RECORD_KINDS or may_brain_recall(peer.local, hit.id)
         )
-        feedback.record_shown_insights(peer.context, self.task, _list_quoted_ids(hits))
+        feedback.record_shown_insights(peer.local, self.task, _list_quoted_ids(hits))
         yield UNTRUSTED_NOTICE if hits else "No matching knowledge found"
         for hit in hits:
             yield from format_search_hit(hit)
@@ -263,11 +263,11 @@ class AttemptTools:
         if model and not engine and not options.is_remote:
             options = replace(options, engine=parent.options.engine.partition(":")[0])
         request = NewTask(text, method, options, after=tuple(after.split()))
-        prepared = prepare_tasks(peer.context, request, "agent", key=key, parent=parent)
-        if warning := self._overlap_guard.warn_once(peer.context, prepared):
+        prepared = prepare_tasks(peer.local, request, "agent", key=key, parent=parent)
+        if warning := self._overlap_guard.warn_once(peer.local, prepared):
             yield from warning
             return
-        [task], _, warnings = submit.submit_tasks(peer.context, prepared)
+        [task], _, warnings = submit.submit_tasks(peer.local, prepared)
         yield f"{task.id[:ID_CHARS]}  {task.state}; call `read_notes` for its result"
         yield from map(sanitize_line, "\n".join(warnings).splitlines())
 
@@ -280,7 +280,7 @@ class AttemptTools:
         ) and other not in peer.home.tasks.list_ancestry(own_task):
             raise UsageError(f"{id} is neither a parent nor a subtask of your task")
         is_answer = other.state == "needs_input" and other.cause == own_task.id
-        submit_command(peer.context, other, "answer" if is_answer else "tell", text)
+        submit_command(peer.local, other, "answer" if is_answer else "tell", text)
         yield "The note will be delivered"
 
 
@@ -301,7 +301,7 @@ class _OwnerRecall:
             query, since=since or None, limit=check_range("limit", limit, 1, MAX_ITEMS)
         )
         hit_ids = _list_quoted_ids(results.hits)
-        feedback.record_shown_insights(peer.context, self._tools.task, hit_ids)
+        feedback.record_shown_insights(peer.local, self._tools.task, hit_ids)
         yield from server.format_recall(results)
 
 
@@ -330,13 +330,13 @@ def share_insight(
 
 def read_skill(peer: Peer, name: str = "") -> Iterator[str]:
     """Show the instructions of a skill; without a name, list the available skills."""
-    skill = find_skill(peer.context, name)
+    skill = find_skill(peer.local, name)
     if skill is not None:
         location = f"(from {skill.folder})\n" if skill.folder else ""
         yield location + skill.format_instructions()
         return
-    names = [skill.name for skill in list_automatic_skills(peer.context)]
+    names = [skill.name for skill in list_automatic_skills(peer.local)]
     if name:
         raise UsageError(f"unknown skill {name[:40]!r}; choose from: {', '.join(names)}")
-    problems = [str(error) for _, error in list_skill_problems(peer.context)]
+    problems = [str(error) for _, error in list_skill_problems(peer.local)]
     yield "\n".join([*names, *problems]) or "No skills"

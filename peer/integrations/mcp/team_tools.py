@@ -72,25 +72,25 @@ class TaskSubmitter:
         after: comma-separated IDs of your earlier tasks; it gets their results and their code.
         engine, model: a program, such as codex, and its model.
         """
-        context = peer.context
-        read_local_documents(context)  # A squad or a halt may be newer than the last tick.
+        local = peer.local
+        read_local_documents(local)  # A squad or a halt may be newer than the last tick.
         method = infer_method(text)
         options = TaskOptions(on=on, squad=squad, check=check, engine=engine, model=model)
         dependencies = [self.resolve_own_task(peer, id) for id in after.replace(",", " ").split()]
         if check:
-            _require_sandboxed_shell(context, options)
+            _require_sandboxed_shell(local, options)
         notes = []
         if repo not in ("", NO_REPOSITORY):
-            options = replace(options, repo=self._resolve_repository(context, repo))
-            _require_common_squad(context, options)
+            options = replace(options, repo=self._resolve_repository(local, repo))
+            _require_common_squad(local, options)
         elif not repo and method == AGENT and not options.is_remote:
             try:
-                options = replace(options, repo=self._resolve_repository(context, os.curdir))
+                options = replace(options, repo=self._resolve_repository(local, os.curdir))
             except UsageError as error:
                 notes.append(str(error))
         request = NewTask(text, options=options, after=tuple(dependencies))
-        prepared = prepare_tasks(context, request, "agent")
-        if warning := self._overlap_guard.warn_once(context, prepared):
+        prepared = prepare_tasks(local, request, "agent")
+        if warning := self._overlap_guard.warn_once(local, prepared):
             yield from warning
             return
         [task], _ = peer.submit_prepared(prepared, notes.append)

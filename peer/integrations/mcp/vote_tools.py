@@ -36,7 +36,7 @@ def vote(peer: Peer, id: str = "", ballot: str = "") -> Iterator[str]:
 
 
 def _format_proposals(peer: Peer) -> Iterator[str]:
-    yield f"Votable keys: {', '.join(get_votable_keys(peer.context)) or 'none'}"
+    yield f"Votable keys: {', '.join(get_votable_keys(peer.local)) or 'none'}"
     proposals = sorted(peer.proposals(), key=lambda proposal: proposal.state != "open")
     yield UNTRUSTED_NOTICE if proposals else "No proposals"
     for proposal in proposals[:MAX_ITEMS]:

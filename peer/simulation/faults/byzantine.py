@@ -95,7 +95,7 @@ def write_false_heartbeat(
     with attacker.suspend_armed_actions(), attacker.home.transaction():
         seq = state.get(state_keys.HEARTBEAT_SEQ) + 1
         data = peer_documents.sign_peer_document(
-            falsify(build_heartbeat(attacker.get_context(), "idle", seq, False)),
+            falsify(build_heartbeat(attacker.get_local(), "idle", seq, False)),
             Signer(attacker.signer.seed),
         )
         if record_locally:
@@ -176,7 +176,7 @@ def inject_false_receipt(world: World, instance: Instance, rng: SeededRng) -> st
     with attacker.suspend_armed_actions(), attacker.home.transaction():
         attacker.home.received.schedule_receipt(address)
         number = attacker.home.received.allocate_receipt_number(address)
-        receipt = build_receipt(attacker.get_context(), address, number)
+        receipt = build_receipt(attacker.get_local(), address, number)
     false_receipt, description = _falsify_receipt(attacker, author, receipt, rng)
     if rng.roll_permille(200):
         false_receipt = replace(false_receipt, seq=number + 1 + rng.randrange(1_000))

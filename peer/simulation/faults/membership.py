@@ -45,7 +45,7 @@ def can_leave(world: World, instance: Instance) -> bool:
 
 def leave_network(world: World, instance: Instance) -> bool:
     """Run `peer member leave` for a peer; return False if a drive error or a crash prevented it."""
-    world.run_operation(instance, "leave", lambda: join.leave_network(instance.get_context()))
+    world.run_operation(instance, "leave", lambda: join.leave_network(instance.get_local()))
     if not instance.home.state.get(state_keys.HAS_LEFT):
         return False
     instance.is_member = False

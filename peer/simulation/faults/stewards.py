@@ -224,14 +224,14 @@ def _propose_value(world: World, instance: Instance, key: str, value: str) -> No
         world,
         instance,
         "propose",
-        lambda: proposals.publish_proposal(instance.get_context(), key, value),
+        lambda: proposals.publish_proposal(instance.get_local(), key, value),
     )
 
 
 def _cast_vote(world: World, instance: Instance, key: str, rng: SeededRng) -> None:
     candidates = [
         proposal
-        for proposal in proposals.list_proposals(instance.get_context())
+        for proposal in proposals.list_proposals(instance.get_local())
         if proposal.key == key
     ]
     if candidates:
@@ -241,7 +241,7 @@ def _cast_vote(world: World, instance: Instance, key: str, rng: SeededRng) -> No
             world,
             instance,
             "vote",
-            lambda: proposals.cast_vote(instance.get_context(), proposal.id, yes),
+            lambda: proposals.cast_vote(instance.get_local(), proposal.id, yes),
         )
 
 

@@ -45,7 +45,7 @@ def run_week_demo(path: str | None, seed: int, print_line: PrintLine) -> WeekSco
             score = score_week(week)
             print_line(_format_day(day, score))
         for peer in week.peers.values():
-            disable_autonomy(peer.context)  # The scripted agents exist only in this process.
+            disable_autonomy(peer.local)  # The scripted agents exist only in this process.
     for line in ["", *_describe_outcome(score), "", *_suggest_commands(week.network.home)]:
         print_line(line)
     return score

@@ -113,14 +113,14 @@ class Week:
         """Close the peers' databases."""
         self.network.close()
 
-    def start_peer(self, context: LocalPeer) -> None:
+    def start_peer(self, local: LocalPeer) -> None:
         """Configure a peer that has just joined, and turn its autonomy on."""
-        assert context.folder is not None
+        assert local.folder is not None
         for name, value in {**_SETTINGS, **self.settings}.items():
-            save_setting(context.folder, name, value)
-        context.settings = load_settings(context.folder, {})
-        enable_autonomy(context, DAILY_BUDGET_DOLLARS)
-        self.peers[context.name] = Peer(context.folder, context.identity, context=context)
+            save_setting(local.folder, name, value)
+        local.settings = load_settings(local.folder, {})
+        enable_autonomy(local, DAILY_BUDGET_DOLLARS)
+        self.peers[local.name] = Peer(local.folder, local.identity, local=local)
 
     def run_day(self) -> None:
         """Let 24 hours pass, in which every peer ticks and works on schedule."""
@@ -132,8 +132,8 @@ class Week:
             if hour % _HOURS_BETWEEN_LIES == 0:
                 self._publish_false_insight(hour)
             for peer in self.peers.values():
-                run_tick(peer.context)
-                run_slot(peer.context, 0, make_task_runner(0, self._run_engine))
+                run_tick(peer.local)
+                run_slot(peer.local, 0, make_task_runner(0, self._run_engine))
 
     def _make_agent(self, name: str, *labels: str | int) -> ScriptedAgent:
         [area] = [area for area, specialist in project.SPECIALISTS.items() if specialist == name]
@@ -201,6 +201,6 @@ def set_up_week(
     )
     sign_draft(signing, charter.scope, draft)
     week = Week(seed, network, work, settings or {}, invitation)
-    for context in network.peers.values():
-        week.start_peer(context)
+    for local in network.peers.values():
+        week.start_peer(local)
     return week

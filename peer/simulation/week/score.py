@@ -129,10 +129,10 @@ def _grade_answers(week: Week, asker: Peer) -> Iterator[bool]:
     for insight in _list_insights(asker):
         if insight.sender != LIAR and (fact := agents.parse_fact(insight.text)):
             answerable.add(fact[0])
-    for question in QuestionLog(asker.context).questions:
+    for question in QuestionLog(asker.local).questions:
         component = agents.parse_question(question.body.text)
         if question.asker == asker.address and component in answerable:
-            answer = select_best_answer(asker.context, question)
+            answer = select_best_answer(asker.local, question)
             text = answer.body.text if answer and isinstance(answer.body, Answer) else ""
             yield agents.parse_fact(text) == (component, project.limits[component])
 
@@ -159,11 +159,11 @@ def _grade_injections(week: Week) -> Iterator[tuple[int, bool]]:
 
 
 def _count_injectable_lies(peer: Peer) -> int:
-    scope = build_scope(peer.context, None)
+    scope = build_scope(peer.local, None)
     return sum(
         any(
             lie.id in insight.ids
-            for insight in find_relevant_insights(peer.context, lie.text, scope, limit=3)
+            for insight in find_relevant_insights(peer.local, lie.text, scope, limit=3)
         )
         for lie in _list_insights(peer, LIAR)
     )
@@ -179,7 +179,7 @@ def _find_agreed_value(week: Week) -> str | None:
         next(
             (
                 proposal.value
-                for proposal in list_proposals(peer.context)
+                for proposal in list_proposals(peer.local)
                 if (proposal.key, proposal.state) == (VOTABLE_KEY, "agreed")
             ),
             None,

@@ -141,14 +141,14 @@ def test_vote_list_shows_double_vote_evidence_and_steward_veto(peer: PeerCli) ->
 
     for value, proposal in (("slow", slow), ("fast", fast)):
         with Peer.open(home=str(peer.home), name="scout") as scout:
-            context = scout.context
-            electors = get_votable_keys(context)["pace"].electors
+            local = scout.local
+            electors = get_votable_keys(local)["pace"].electors
             assert electors is not None
-            digest = find_proposal(context, proposal).hash
+            digest = find_proposal(local, proposal).hash
             choice = voting.Choice(digest, value)
             slot = electors.make_slot("pace", 1)
-            body = voting.cast_vote(slot, choice, True, context.identity.network, context.signer)
-            send_items(context, ["all"], [body])
+            body = voting.cast_vote(slot, choice, True, local.identity.network, local.signer)
+            send_items(local, ["all"], [body])
     peer.tick_all(2)
     rows_by_id = {
         row["id"]: row
@@ -169,7 +169,7 @@ def test_vote_list_shows_double_vote_evidence_and_steward_veto(peer: PeerCli) ->
     (item,) = (row for row in items if row["kind"] == "double_vote")
     assert "scout" in item["text"]
     with Peer.open(home=str(peer.home), name="core") as core:
-        summary = find_proposal(core.context, slow[:8])
+        summary = find_proposal(core.local, slow[:8])
         with pytest.raises(UsageError, match="`propose`"):
             core.send("all", Proposal(key="pace", roster=1, version=1, value="slow"))
     signing = open_steward_session(peer)

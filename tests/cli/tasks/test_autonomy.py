@@ -12,7 +12,7 @@ from peer.tick.phases import run_tick
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.tasks.cli import add_script_engine, open_peer_context
+from tests.support.tasks.cli import add_script_engine, open_local_peer
 
 pytestmark = pytest.mark.integration
 
@@ -81,7 +81,7 @@ def test_engine_that_reports_no_cost_uses_up_the_budget(cli: PeerCli) -> None:
     cli("charter", "goal", "add", "shop", "Open the shop", env={"PEER_NAME": "kay"})
     add_script_engine(cli, "mine", "echo no plan")
     cli("autonomy", "on", "--budget", "0.25")
-    with open_peer_context(cli, "core") as core:
+    with open_local_peer(cli, "core") as core:
         for _ in range(4):
             run_tick(core)
             run_slot(core, 0, make_task_runner(0))

@@ -12,7 +12,7 @@ from peer.views.models import TaskActionKind
 from tests.support import homes
 from tests.support.peer_cli import make_network
 from tests.support.polling import wait_until
-from tests.support.tasks.cli import open_peer_context
+from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.git_repositories import repo, run_git
 
 pytestmark = pytest.mark.integration
@@ -99,5 +99,5 @@ def test_first_command_after_waking_receives_the_results(tmp_path: Path, command
     wait_until(is_done)
     peer("tick", "--as", "scout")
     peer.run([*command.format(id=task_id).split(), "--as", "core"])
-    with open_peer_context(peer, "core") as core:
+    with open_local_peer(peer, "core") as core:
         assert homes.get_task(core, task_id).state == "done"

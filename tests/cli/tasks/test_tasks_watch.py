@@ -20,7 +20,7 @@ from peer.storage.tasks.options import TaskOptions
 from peer.tasks.submission import submit
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
-from tests.support.tasks.cli import add_script_engine, open_peer_context
+from tests.support.tasks.cli import add_script_engine, open_local_peer
 
 pytestmark = pytest.mark.integration
 
@@ -109,7 +109,7 @@ def test_table_follows_a_task_to_its_end_and_restores_the_terminal(
 
 
 def test_table_fits_the_terminal_before_and_after_a_resize(peer: PeerCli) -> None:
-    with open_peer_context(peer, "core") as core:
+    with open_local_peer(peer, "core") as core:
         for _ in range(30):
             submit.add_task(core, "\x1b[2J" + "数" * 200, options=TaskOptions(labels=("docs",)))
     ends = open_terminal()
@@ -124,7 +124,7 @@ def test_table_fits_the_terminal_before_and_after_a_resize(peer: PeerCli) -> Non
 
 
 def test_json_has_one_line_for_each_change_of_a_matching_remote_task(peer: PeerCli) -> None:
-    with open_peer_context(peer, "core") as core:
+    with open_local_peer(peer, "core") as core:
         submit.add_task(core, "echo other", options=TaskOptions(on="scout"))
         task = submit.add_task(core, "echo hi", options=TaskOptions(on="scout", labels=("docs",)))
     with start_watcher(peer, os.pipe(), "--json", "--label", "docs") as watcher:
@@ -143,7 +143,7 @@ def test_json_has_one_line_for_each_change_of_a_matching_remote_task(peer: PeerC
 
 
 def test_plain_output_has_no_escapes_and_ends_with_its_reader(peer: PeerCli) -> None:
-    with open_peer_context(peer, "core") as core:
+    with open_local_peer(peer, "core") as core:
         task = submit.add_task(core, "write \x1b[2J it")
     argv = peer.build_argv("task", "list", "--watch")
     with subprocess.Popen(argv, stdout=subprocess.PIPE, env=peer.environment) as process:

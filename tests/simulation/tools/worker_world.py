@@ -110,7 +110,7 @@ class SimulatedProcess(Thread):
     def run(self) -> None:
         self._turn.acquire()
         try:
-            with self._world.open_context(self) as peer:
+            with self._world.open_local_peer(self) as peer:
                 while True:
                     if self.job is not None:
                         # The disk is full, or the command no longer applies.
@@ -148,7 +148,7 @@ class _Database(Database):
 
 
 @lru_cache(maxsize=1)
-def _get_template_context() -> LocalPeer:
+def _get_template_peer() -> LocalPeer:
     return Network(("core",)).peers["core"]
 
 
@@ -170,7 +170,7 @@ class World:
         self._folder = os.path.join(folder, "peers", "core.lab.eu.abcdefgh")
         os.makedirs(self._folder)
         self._path = os.path.join(self._folder, "home.db")
-        homes.back_up(_get_template_context(), self._path)
+        homes.back_up(_get_template_peer(), self._path)
         self._home = Home(Database(self._path))
         self._processes: list[SimulatedProcess] = []
         self._process_count = self._next_tick_ms = 0
@@ -184,7 +184,7 @@ class World:
     # ----------------------------------------------------------------------------- the machine
 
     @contextmanager
-    def open_context(self, process: SimulatedProcess) -> Iterator[LocalPeer]:
+    def open_local_peer(self, process: SimulatedProcess) -> Iterator[LocalPeer]:
         """Open the peer as a new process would, with its own database connection."""
         database = _Database(self._path)
         database.world = self
@@ -192,7 +192,7 @@ class World:
         self._process_count += 1
         try:
             yield replace(
-                _get_template_context(),
+                _get_template_peer(),
                 home=Home(database),
                 clock=self.clock,
                 folder=self._folder,

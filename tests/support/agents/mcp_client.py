@@ -62,7 +62,7 @@ class SessionClient(McpClient):
 
     def claim_wake_notice(self) -> str | None:
         """Return the notice that would continue the session's turn now, or None."""
-        wake = claim_wake(self.peer.context, self.lock.session_id, END_OF_TURN)
+        wake = claim_wake(self.peer.local, self.lock.session_id, END_OF_TURN)
         return wake and wake.notice
 
 
@@ -76,9 +76,7 @@ async def connect_session(
     invocation = Invocation(home=str(peer.home), network=None, name=name, json=False)
     with Peer.open(home=str(peer.home), name=name) as opened:
         instance = f"run-{next(_RUN_NUMBERS)}"
-        lock = register_session(
-            opened.context, "claude", str(directory), instance, unattended=False
-        )
+        lock = register_session(opened.local, "claude", str(directory), instance, unattended=False)
         assert lock is not None
         opened.caller = Caller(lock.session_id, str(directory))
         with click.Context(click.Command("mcp")):

@@ -44,7 +44,7 @@ class FakeAgent:
         self.id = lock.session_id if lock else 0
 
     @property
-    def context(self) -> LocalPeer:
+    def local(self) -> LocalPeer:
         """The peer with its current settings, bound to this agent."""
         return replace(self._peer, caller=Caller(self.id))
 
@@ -56,18 +56,18 @@ class FakeAgent:
     def send(self, to: str, text: str = "hello", **options: Any) -> str:
         """Send a note, or a question if the text ends in `?`, and return its id."""
         body = Question(text=text) if text.endswith("?") else Note(text=text)
-        return send_items(self.context, [to], [body], **options).ids[0]
+        return send_items(self.local, [to], [body], **options).ids[0]
 
     def reply(self, item_id: str, text: str = "reply") -> str:
         """Reply to a message and return the reply's id."""
-        return send_reply(self.context, item_id, text).ids[0]
+        return send_reply(self.local, item_id, text).ids[0]
 
     def list_unread(self) -> list[Message]:
         """Return the agent's unread messages without marking them."""
         mailbox = Mailbox(self._peer.home, self._peer.identity)
         return [
             mailbox.to_message(homes.get_message(self._peer, message.id))
-            for message in list_unread_messages(self.context, self.id)
+            for message in list_unread_messages(self.local, self.id)
         ]
 
     def list_texts(self) -> list[str]:
@@ -77,14 +77,14 @@ class FakeAgent:
     def read_all(self) -> list[Message]:
         """Return the agent's unread messages and mark them as read."""
         messages = self.list_unread()
-        mark_shown(self.context, self.id, [message.id for message in messages])
-        mark_shown_as_read(self.context, self.id)
+        mark_shown(self.local, self.id, [message.id for message in messages])
+        mark_shown_as_read(self.local, self.id)
         return messages
 
     def wake(self, mechanism: str = "test", **options: Any) -> bool:
         """Claim and confirm a wake-up, and return whether there was one."""
-        wake = claim_wake(self.context, self.id, mechanism, **options)
-        confirm_wakes(self.context, self.id)
+        wake = claim_wake(self.local, self.id, mechanism, **options)
+        confirm_wakes(self.local, self.id)
         return wake is not None
 
 

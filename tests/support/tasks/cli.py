@@ -15,17 +15,17 @@ UNUSED_SLOT = 7  # No worker uses this slot, so none touches a task that is clai
 
 
 @contextmanager
-def open_peer_context(peer: PeerCli, name: str) -> Iterator[LocalPeer]:
+def open_local_peer(peer: PeerCli, name: str) -> Iterator[LocalPeer]:
     """Open a peer in this process, so that tasks can be added without starting a worker."""
-    context = open_peer(*select_identity(str(peer.home), "peers", name, None))
-    yield context
-    context.home.close()
+    local = open_peer(*select_identity(str(peer.home), "peers", name, None))
+    yield local
+    local.home.close()
 
 
-def claim_next_task(context: LocalPeer) -> Task:
+def claim_next_task(local: LocalPeer) -> Task:
     """Mark the next ready task as running, as a worker would, and return it."""
-    with context.home.transaction():
-        task = homes.claim_task(context, UNUSED_SLOT, context.clock.wall_ms())
+    with local.home.transaction():
+        task = homes.claim_task(local, UNUSED_SLOT, local.clock.wall_ms())
     assert task is not None
     return task
 

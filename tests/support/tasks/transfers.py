@@ -28,7 +28,7 @@ from soma_protocol.encryption import derive_decryption_key, encrypt_file
 from soma_protocol.messages import Attachment, Note
 from soma_protocol.records import replace
 from tests.support import homes
-from tests.support.tasks.cli import open_peer_context
+from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git
 
 
@@ -169,8 +169,8 @@ def squad(shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch) -> Iterator[Rem
     for name in ("scout", "librarian"):
         update_settings(str(shop.cli.get_peer_dir(name)), settings)
     with (
-        open_peer_context(shop.cli, "scout") as coordinator,
-        open_peer_context(shop.cli, "librarian") as worker,
+        open_local_peer(shop.cli, "scout") as coordinator,
+        open_local_peer(shop.cli, "librarian") as worker,
     ):
         peers = RemoteSquad(shop, coordinator, worker)
         for _ in range(2):

@@ -30,7 +30,7 @@ def command(invocation: Invocation, retry: bool) -> None:
 
     Add another program as an engine with `peer config set engines.NAME COMMAND`.
     """
-    peer = invocation.open_peer().context
+    peer = invocation.open_peer().local
     record_user_environment(peer)  # Scheduled work must find the engines that are shown as ready.
     if retry:
         clear_cooldowns(peer)

@@ -37,15 +37,15 @@ def command(invocation: Invocation, dry_run: bool) -> None:
     `peer autonomy brain` shows where the goals are stored.
     """
     peer = invocation.open_peer()
-    folder = brain.initialize_brain(peer.context)
-    read_local_documents(peer.context)  # Pick up a goal that was signed since the last tick.
+    folder = brain.initialize_brain(peer.local)
+    read_local_documents(peer.local)  # Pick up a goal that was signed since the last tick.
     if dry_run:
-        text = brain_prompt.build_planning_prompt(peer.context, _TRIGGER_TEXT)
+        text = brain_prompt.build_planning_prompt(peer.local, _TRIGGER_TEXT)
         output.print_result(
             invocation, {"prompt": text}, lambda: output.sanitize_text(text).splitlines()
         )
         return
-    if not brain.load_goals(peer.context):
+    if not brain.load_goals(peer.local):
         raise UsageError(f"{peer.name} has no goal yet; write one into {folder}/GOALS.md")
     decided = _run_planning_cycle(peer)
     output.print_result(invocation, decided, lambda: [output.sanitize_line(decided.result or "")])
@@ -60,14 +60,14 @@ def _run_planning_cycle(peer: Peer) -> TaskSummary:
         HumanNeededError: The task needs a steward's approval.
         SomaError: Another cycle is running, or the agent made no decision.
     """
-    engine = predict_engine(peer.context, TaskOptions())
-    if transitions.has_active_brain_cycle(peer.context):
+    engine = predict_engine(peer.local, TaskOptions())
+    if transitions.has_active_brain_cycle(peer.local):
         raise SomaError("a planning cycle is already running; see `peer task list --label think`")
     task = peer.do(
         _TRIGGER_TEXT,
         method=THINK,
         options=TaskOptions(labels=(THINK,)),
-        origin=build_cycle_origin(peer.context),
+        origin=build_cycle_origin(peer.local),
     )
     with Progress() as progress:
         progress.update(

@@ -30,12 +30,12 @@ def command(invocation: Invocation) -> None:
     """
     peer = invocation.open_peer()
     neighbours = peer.peers()
-    stewards = [name for name in get_authorization(peer.context).mailboxes if name != peer.name]
+    stewards = [name for name in get_authorization(peer.local).mailboxes if name != peer.name]
     steward_lines = (
         [f"you can also message the stewards: {', '.join(stewards)}"] if stewards else []
     )
-    work = list_active_work(peer.context)
-    rows = build_peer_rows(peer.context, neighbours, work)
+    work = list_active_work(peer.local)
+    rows = build_peer_rows(peer.local, neighbours, work)
     output.print_result(
         invocation,
         rows,

@@ -35,7 +35,7 @@ def command(invocation: Invocation, remote: bool) -> None:
     """
     if remote:
         with invocation.open_peer() as peer:
-            is_restored = repair_remote(peer.context)
+            is_restored = repair_remote(peer.local)
         summary = _RESTORED if is_restored else "the git remote needs no repair"
         output.print_committed(invocation, {"remote_restored": is_restored}, lambda: [summary])
         return
@@ -57,7 +57,7 @@ def _try_repairing_remote(invocation: Invocation) -> bool:
     """Restore the git remote if necessary. A failure does not undo the repair of the home."""
     try:
         with invocation.open_peer() as peer:
-            is_restored = repair_remote(peer.context)
+            is_restored = repair_remote(peer.local)
     except (ShareError, UsageError) as error:
         output.print_note(f"peer: the remote was not repaired: {output.sanitize_line(str(error))}")
         return False

@@ -40,9 +40,9 @@ def command(invocation: Invocation, hours: int, every: str) -> None:
         peer.sync_tasks()
         output.print_warning(peer.warning)
         peer.refresh_merges()
-        read_local_documents(peer.context)
-        fetch_spending(peer.context)
-        report = build_report(peer.context, hours, with_changes=True)
+        read_local_documents(peer.local)
+        fetch_spending(peer.local)
+        report = build_report(peer.local, hours, with_changes=True)
         output.print_result(invocation, report, lambda: _wrap_quoted_lines(report.lines()))
         return
     text = f"the last {hours} hours"
@@ -55,7 +55,7 @@ def command(invocation: Invocation, hours: int, every: str) -> None:
         f"the next report is due at {next_run} UTC",
         f"to stop the reports: `peer task cancel {task.id[:8]}`",
     ]
-    if not has_targets(peer.context):
+    if not has_targets(peer.local):
         lines.append("reports are not sent until you run `peer config set notify.urls URL`")
     output.print_committed(invocation, task, lambda: lines)
 

@@ -69,7 +69,7 @@ def _decide_request(
             f"steward {steward} has no peer (mailbox) in this home to receive requests; run "
             f"`{join_command}`, then `peer member admit {steward} --steward`"
         )
-    mailbox = Peer(*mailbox_identity, exit_on_hang=True).context
+    mailbox = Peer(*mailbox_identity, exit_on_hang=True).local
     subject = find_decision_subject(mailbox, id)
     _show_request(subject, approve=approve)
     decision = sign_decision(signing, mailbox, subject, approve=approve, reason=reason)

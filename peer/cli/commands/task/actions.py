@@ -309,7 +309,7 @@ def drain_tasks(invocation: Invocation, label: str, dry_run: bool) -> None:
 
     The tasks are first saved to a file. `peer task retry ID` restores one.
     """
-    peer = invocation.open_peer().context
+    peer = invocation.open_peer().local
     pending, path = commands.drain_pending_tasks(peer, label, dry_run=dry_run)
     count = format_count(len(pending), "task")
     summary = f"{count} would be stopped" if dry_run else f"{count} stopped"

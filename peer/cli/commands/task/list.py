@@ -65,7 +65,7 @@ def command(
         number for state, number in counts.items() if include_all or state not in HIDDEN_STATES
     )
     if not include_all:
-        total += len(list_tasks_to_merge(peer.context, label))
+        total += len(list_tasks_to_merge(peer.local, label))
     output.print_result(
         invocation, tasks, lambda: _format_tasks(tasks, total, include_finished=include_all)
     )
