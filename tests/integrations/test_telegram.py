@@ -174,3 +174,20 @@ def test_task_question_is_shown_once_and_can_be_answered(chat: Chat, is_reply: b
         chat(f"/answer {task.id[:8]} use spaces")
     assert homes.count_tasks(chat.kay) == {"done": 1}
     assert "use spaces" in homes.list_task_notes(chat.kay, task)[-1].text
+
+
+@pytest.mark.parametrize(
+    ("original", "is_bot", "command"),
+    [
+        ("[/answer aaaaaaaa TEXT] any words", True, "/answer aaaaaaaa "),
+        ("[/reply aaaaaaaa TEXT]\n| [/answer bbbbbbbb TEXT]", True, "/reply aaaaaaaa "),
+        ("[/answer aaaaaaaa TEXT] any words", False, ""),
+        ("| [/answer bbbbbbbb TEXT]", True, ""),
+        ("aaaaaaaa done:\n[/answer bbbbbbbb TEXT]", True, ""),
+    ],
+)
+def test_reply_uses_only_the_tag_that_starts_a_message_of_the_bot(
+    original: str, is_bot: bool, command: str
+) -> None:
+    message = {"reply_to_message": {"from": {"is_bot": is_bot}, "text": original}}
+    assert telegram._get_reply_command(message, "yes") == command

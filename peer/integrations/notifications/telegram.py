@@ -46,11 +46,9 @@ _SPLIT_UNITS = 4_096
 _MAX_PART_GAP_S = 5
 _PART_WAIT_MS = 2_000
 _REMEDY = "check telegram.token and telegram.chat with `peer config show`"
-# The first lines of the bot's own messages, and the command that a reply to each one stands for.
-_REPLY_COMMANDS = (
-    (re.compile(r"Task (\w{8}) asks: "), "/answer"),
-    (re.compile(r"Message from \S+ \(/reply (\w{8}) TEXT\)"), "/reply"),
-)
+# The command that a reply to the bot stands for. Only a tag at the very start of a message counts,
+# because untrusted text may follow it.
+_REPLY_TAG = re.compile(r"\[(/answer|/reply) (\w{8}) TEXT\]")
 _HELP = """Send any text to run it as a task.
 /report summarizes the last 24 hours
 /show ID shows a task
@@ -188,9 +186,8 @@ def _get_reply_command(message: dict[str, Any], text: str) -> str:
     """Return the command to put before a reply to a question or a message, otherwise ""."""
     match message:
         case {"reply_to_message": {"from": {"is_bot": True}, "text": str(original)}}:
-            for pattern, command in _REPLY_COMMANDS:
-                if (header := pattern.match(original)) and not text.startswith(f"{command} "):
-                    return f"{command} {header[1]} "
+            if (tag := _REPLY_TAG.match(original)) and not text.startswith(f"{tag[1]} "):
+                return f"{tag[1]} {tag[2]} "
     return ""
 
 
@@ -257,7 +254,7 @@ def add_chat_notifications(peer: LocalPeer, common: Sequence[Notification]) -> l
                 if message.encrypted
                 else quote_text(message.text)
             )
-            header = f"Message from {message.sender_label} (/reply {message.id[:8]} TEXT)"
+            header = f"[/reply {message.id[:8]} TEXT] Message from {message.sender_label}"
             notifications.append(Notification(message.id, header + body))
     return notifications
 
@@ -271,7 +268,7 @@ def _format_task(peer: LocalPeer, task: Task) -> str:
 def _send_notification(peer: LocalPeer, notification: Notification) -> None:
     text = notification.text
     if notification.asking_task:
-        text += f"\n→ or send /answer {notification.asking_task} TEXT"
+        text = f"[/answer {notification.asking_task} TEXT] {text}"
     _send_text(peer, text)
 
 
