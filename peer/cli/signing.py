@@ -30,7 +30,7 @@ from peer.platform.encoding import decode_text
 from peer.platform.terminal import is_terminal
 from peer.stewards.charters import list_charters, read_charters
 from peer.stewards.cosigning import can_cosign, list_pending_documents
-from peer.stewards.describe import is_warning
+from peer.stewards.describe import WarningLine
 from peer.stewards.first_seen import FirstSeenLog
 from peer.stewards.halts import resolve_scope
 from peer.stewards.invitations import finalize_invitations
@@ -292,8 +292,8 @@ def print_signing_preview(lines: list[str], heading: str = "signing:") -> None:
     """Print the summary of a document that is about to be signed on stderr."""
     output.print_note(heading)
     for text in lines:
-        line = output.sanitize_line(text)
-        output.print_note(f"  {output.style_error(line) if is_warning(text) else line}")
+        line = f"  {output.sanitize_line(text)}"
+        output.print_note(output.style_error(line) if isinstance(text, WarningLine) else line)
 
 
 def obtain_new_passphrase(steward: str, *, no_passphrase: bool, file: str | None) -> bytes | None:

@@ -1,7 +1,7 @@
 """Describe a document in plain language, and how it differs from its previous version.
 
 Stewards see this text before they sign. Each document is split into statements, which are compared
-with those of the previous version. A line starts with `WARNING` if it grants more than before or a
+with those of the previous version. A line is a `WarningLine` if it grants more than before or a
 name is misleading. Only signing times, salts, generations and predecessor hashes are left out.
 
 The functions are pure. Text from other people is reduced to one line but not escaped, so callers
@@ -47,7 +47,6 @@ from soma_protocol.names import are_confusable, describe_scope
 from soma_protocol.records import replace
 from soma_protocol.signing import compute_fingerprint, format_fingerprint
 
-WARNING: Final = "WARNING: "
 Labels = Mapping[str, str]  # A readable name for each key or digest.
 # Placeholders for the effects and kinds that no rule names.
 _OTHER_EFFECT = "any other effect on"
@@ -110,9 +109,15 @@ class Statement(NamedTuple):
 Statements = dict[tuple[object, int], Statement]
 
 
-def is_warning(line: str) -> bool:
-    """Return whether a line of a document's description is marked as a warning."""
-    return line.startswith(WARNING)
+class WarningLine(str):
+    """A line of a description that must stand out when it is shown."""
+
+    __slots__ = ()
+
+
+def format_warning(text: str) -> WarningLine:
+    """Mark a line of a description as a warning."""
+    return WarningLine(f"WARNING: {text}")
 
 
 def format_title(body: StewardBody) -> str:
@@ -138,9 +143,9 @@ def describe_document(
     title = format_title(body)
     if previous is None:
         # The first root has nothing to be compared with, so it needs no warnings.
-        is_first_root = isinstance(body, Root) and body.version == 1
+        mark = str if isinstance(body, Root) and body.version == 1 else format_warning
         lines = [
-            f"{_get_warning_prefix(statement, None) * (not is_first_root)}{statement}"
+            mark(str(statement)) if _allows_more(statement, None) else str(statement)
             for statement in _index_statements(body).values()
         ]
         return [title, *(lines or ["the document is empty"]), *_warn_about_unknown_terms(body)]
@@ -284,32 +289,31 @@ def _diff_statements(current: Statements, previous: Statements) -> Iterator[str]
     """Yield a line for each statement that was added, changed, removed or reordered."""
     for key, statement in current.items():
         old = previous.get(key)
-        prefix = _get_warning_prefix(statement, old)
+        mark = format_warning if _allows_more(statement, old) else str
         if old is None:
-            yield f"{prefix}new: {statement}"
+            yield mark(f"new: {statement}")
         elif statement.text != old.text and not statement.text:
-            yield f"{prefix}{statement}"
+            yield mark(str(statement))
         elif statement.detail != old.detail:
-            yield (f"{prefix}changed: {statement}; before: {old.text}{old.detail}")
+            yield mark(f"changed: {statement}; before: {old.text}{old.detail}")
         elif statement.text != old.text:
-            yield (f"{prefix}changed: {statement.label}: {statement.text}; before: {old.text}")
+            yield mark(f"changed: {statement.label}: {statement.text}; before: {old.text}")
     yield from (f"removed: {old}" for key, old in previous.items() if key not in current)
     if [key for key in current if key in previous] != [key for key in previous if key in current]:
         yield "the order of the entries has changed; the first matching rule applies"
 
 
-def _get_warning_prefix(statement: Statement, previous: Statement | None) -> str:
-    """Return `WARNING` if a statement permits more than before, or an empty string."""
+def _allows_more(statement: Statement, previous: Statement | None) -> bool:
+    """Return whether a statement permits more than before."""
     old: Any = None if previous is None else previous.allows
     match statement.allows:
         case (threshold, keys):
             # Check whether a group that was below the threshold before can now reach it.
-            allows_more = old is None or threshold - len(keys - old[1]) < old[0]
+            return old is None or threshold - len(keys - old[1]) < old[0]
         case frozenset() as new:
-            allows_more = not new <= (old or frozenset())
+            return not new <= (old or frozenset())
         case number:
-            allows_more = old is not None and number > old
-    return WARNING if allows_more else ""
+            return old is not None and number > old
 
 
 def _iter_statements(body: StewardBody) -> Iterator[Statement]:
@@ -486,7 +490,9 @@ def _warn_about_unknown_terms(body: StewardBody) -> Iterator[str]:
         for budget in body.budgets
     ]
     for term in dict.fromkeys(term for term, known_terms in terms if term not in known_terms):
-        yield f"{WARNING}{term} is unknown to this release, so entries that use it have no effect"
+        yield format_warning(
+            f"{term} is unknown to this release, so entries that use it have no effect"
+        )
 
 
 def _warn_about_similar_names(new: StewardBody, old: StewardBody) -> Iterator[str]:
@@ -495,7 +501,7 @@ def _warn_about_similar_names(new: StewardBody, old: StewardBody) -> Iterator[st
         existing_names = [member.name for member in old.members]
         for name in [member.name for member in new.members if old.get_member(member.name) is None]:
             for other in [other for other in existing_names if are_confusable(name, other)]:
-                yield f"{WARNING}{name} looks like {other}, which is a different member"
+                yield format_warning(f"{name} looks like {other}, which is a different member")
 
 
 def _warn_about_relaxed_rules(new: StewardBody, old: StewardBody) -> Iterator[str]:
@@ -521,13 +527,12 @@ def _warn_about_relaxed_rules(new: StewardBody, old: StewardBody) -> Iterator[st
             action = _describe_action(
                 effect, "*" if relaxed_kinds == kinds else ", ".join(relaxed_kinds)
             )
-            yield (
-                f"{WARNING}{action}: {_VERDICTS[new_verdict]} from now on; before: "
-                f"{_VERDICTS[old_verdict]}"
+            yield format_warning(
+                f"{action}: {_VERDICTS[new_verdict]} from now on; before: {_VERDICTS[old_verdict]}"
             )
     for limit in dict.fromkeys(old.budgets):
         if not any(_implies_limit(budget, limit) for budget in new.budgets):
-            yield f"{WARNING}this limit no longer applies: {_describe_budget(limit)}"
+            yield format_warning(f"this limit no longer applies: {_describe_budget(limit)}")
 
 
 def _find_verdict(rules: Iterable[Rule], kind: str) -> Verdict:

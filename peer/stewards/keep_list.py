@@ -13,7 +13,7 @@ from math import inf
 
 from peer.governance.quotas import StewardQuota
 from peer.stewards.catalog import DocumentCatalog
-from peer.stewards.describe import WARNING, describe_document, describe_new_version
+from peer.stewards.describe import describe_document, describe_new_version, format_warning
 from soma_protocol import limits
 from soma_protocol.errors import HumanNeededError, RuleError, UsageError
 from soma_protocol.governance.documents import (
@@ -336,7 +336,9 @@ def _describe_keep_list(root: Root, catalog: DocumentCatalog) -> Iterator[str]:
                 yield f"{'replaces' if is_replaced else 'does not keep'}: {title}"
     for digest, added in additions.items():
         if added is None:
-            yield f"{WARNING}keeps the document {digest[:8]}, which is not in the shared folder"
+            yield format_warning(
+                f"keeps the document {digest[:8]}, which is not in the shared folder"
+            )
             continue
         current = catalog.get_effective(added.type, added.scope)
         title, *details = describe_document(added.body, current.body if current else None)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
-from peer.stewards.describe import WARNING, describe_document, format_key_fingerprint
+from peer.stewards.describe import describe_document, format_key_fingerprint, format_warning
 from soma_protocol.governance.documents import Member, Roster
 from soma_protocol.records import record, replace
 from soma_protocol.signing import format_fingerprint
@@ -68,8 +68,10 @@ class RosterChanges:
                 )
                 if _uses_invitation_key(old) and not _uses_invitation_key(member):
                     details.append(
-                        f"{WARNING}if {member.name} confirms this key, keep this change and "
-                        f"removal:{member.name}, or the member is locked out"
+                        format_warning(
+                            f"if {member.name} confirms this key, keep this change and "
+                            f"removal:{member.name}, or the member is locked out"
+                        )
                     )
                 summary = f"{'changes' if old else 'admits'} the member {member.name}"
                 yield Change(self._get_id("", member.name), (summary, *details))

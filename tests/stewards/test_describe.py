@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from peer.stewards.describe import (
-    WARNING,
+    WarningLine,
     describe_document,
     describe_new_version,
     format_key_fingerprint,
@@ -76,7 +76,7 @@ def describe_changes(new: StewardBody, old: StewardBody) -> list[str]:
 
 def list_warnings(lines: list[str]) -> list[str]:
     """Return the warning lines without their prefix."""
-    return [line.removeprefix(WARNING) for line in lines if line.startswith(WARNING)]
+    return [line.removeprefix("WARNING: ") for line in lines if isinstance(line, WarningLine)]
 
 
 # Completeness

@@ -31,7 +31,7 @@ from peer.stewards.cosigning import (
     list_pending_rows,
     publish_signed_file,
 )
-from peer.stewards.describe import describe_document, format_title, is_warning
+from peer.stewards.describe import WarningLine, describe_document, format_title
 from peer.stewards.halts import resolve_scope
 from peer.storage.paths import expand_user_path
 from soma_protocol import limits, wire
@@ -326,7 +326,7 @@ def _format_diff(comparison: Json) -> Iterator[str]:
     """Yield the changes of a draft, with warnings in red."""
     for text in comparison["lines"]:
         line = output.sanitize_line(text)
-        yield output.style_error(line) if is_warning(text) else line
+        yield output.style_error(line) if isinstance(text, WarningLine) else line
     if comparison["stale"]:
         yield output.style_error(
             "the draft is not based on the latest charter; redo it from `peer charter show --toml`"
