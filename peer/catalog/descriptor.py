@@ -51,6 +51,7 @@ class AgentProgram:
     requires_all_schema_fields = False  # Whether an answer's schema may have no optional field.
     edit_tools: Mapping[str, str] = {}  # Each tool's file argument, whose name must end in "path".
     instruction_files: Sequence[str] = ()  # A task's prompt quotes these files of its repository.
+    acp_retry_patterns: Mapping[str, str] = {}  # Capture a retried error in a "thought" or "log".
 
     def __init__(self, name: str) -> None:
         self.name = name

@@ -198,7 +198,7 @@ class AgentClient:
 
     def inspect_log_line(self, line: str) -> None:
         """Watch the agent's stderr for failed model requests."""
-        if error := failures.find_retried_error_in_log(line):
+        if error := failures.find_retried_error("log", line):
             self._count_provider_error(error)
             self._stale_until_s = asyncio.get_running_loop().time() + _LOG_LEAD_S
 
@@ -232,7 +232,7 @@ class AgentClient:
                 self._reporter.add_chunk(update)
             case "agent_thought_chunk":
                 thought = get_text(update, "content", "text")
-                if error := failures.find_retried_error_in_thought(thought):
+                if error := failures.find_retried_error("thought", thought):
                     self._count_provider_error(error)
                 elif not get_field(update, "_meta", "retry"):
                     self._note_progress()

@@ -1,18 +1,20 @@
 """Explain why an ACP agent's turn has failed.
 
 The protocol has no message for a failed model request that the agent retries, possibly for hours.
-Gemini CLI mentions one in a thought, and opencode in its log.
+Some programs mention one in a thought or in their log, and their descriptors say how.
 """
 
 from __future__ import annotations
 
 import json
 import re
+from typing import Literal
 
 from peer.agents.base.engine import EngineEvent, ErrorKind
 from peer.agents.base.error_kinds import classify_message, classify_status
 from peer.agents.base.event_fields import get_field, get_number
 from peer.agents.base.reset_times import find_reset_time
+from peer.catalog import list_programs
 from peer.core.clock import SystemClock
 
 MAX_ERROR_CHARS = 4_000
@@ -23,22 +25,16 @@ STOP_REASONS = {
     "max_turn_requests": "the agent reached its limit of model requests, or detected a loop",
     "cancelled": "the agent cancelled its turn",
 }
-_RETRY_THOUGHT = re.compile(r"\[Retry \d+/\d+\] (.*?)(?:\. Retrying in \d+s\.\.\.)?", re.DOTALL)
-# `small=true` marks a side request, such as the one for the session's title.
-_RETRY_LOG = re.compile(r'level=ERROR .*message="stream error" .*small=false .*?error="(.*)"')
 _STATUS = re.compile(r'"code": ?([45]\d\d)\b')
 
 
-def find_retried_error_in_thought(thought: str) -> str:
-    """Return the provider's error if a thought is Gemini CLI's notice of a retry."""
-    match = _RETRY_THOUGHT.fullmatch(thought[:MAX_ERROR_CHARS])
-    return match[1] if match else ""
-
-
-def find_retried_error_in_log(line: str) -> str:
-    """Return the provider's error if a line is opencode's report of a failed model request."""
-    match = _RETRY_LOG.search(line[:MAX_ERROR_CHARS])
-    return match[1].removeprefix("AI_APICallError: ") if match else ""
+def find_retried_error(source: Literal["thought", "log"], text: str) -> str:
+    """Return the provider's error if a thought or a log line is any program's notice of a retry."""
+    for program in list_programs():
+        pattern = program.acp_retry_patterns.get(source)
+        if pattern and (match := re.search(pattern, text[:MAX_ERROR_CHARS])):
+            return match[1]
+    return ""
 
 
 def describe_retried_error(error: str) -> EngineEvent:

@@ -20,3 +20,4 @@ class Program(AgentProgram):
 
     model_pattern = "gemini"
     edit_tools = {"replace": "file_path", "write_file": "file_path"}
+    acp_retry_patterns = {"thought": r"(?s)^\[Retry \d+/\d+\] (.*?)(?:\. Retrying in \d+s\.{3})?\Z"}

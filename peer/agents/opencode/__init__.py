@@ -28,3 +28,7 @@ class Program(AgentProgram):
     }
 
     edit_tools = {"edit": "filePath", "multiedit": "filePath", "write": "filePath"}
+    acp_retry_patterns = {  # `small=true` marks a side request, such as for the session's title.
+        "log": r'level=ERROR .*message="stream error" .*small=false '
+        r'.*?error="(?:AI_APICallError: )?(.*)"'
+    }
