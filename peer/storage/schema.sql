@@ -735,7 +735,7 @@ CREATE TABLE task_attempt (
 CREATE TABLE task_choice (
     task_row_id INTEGER NOT NULL,
     attempt     INTEGER NOT NULL,
-    reason      TEXT NOT NULL,
+    choice      TEXT NOT NULL,
     PRIMARY KEY (task_row_id, attempt)
 ) WITHOUT ROWID;
 

@@ -52,14 +52,14 @@ class TaskHistory(Store):
         )
         return [TaskAttempt(*row) for row in self._db.read(sql, task.row_id)]
 
-    def set_choice(self, task: Task, attempt: int, reason: str) -> None:
+    def set_choice(self, task: Task, attempt: int, choice: str) -> None:
         """Record why the worker of an attempt was chosen."""
         sql = "INSERT OR REPLACE INTO task_choice VALUES (?, ?, ?)"
-        self._db.write(sql, task.row_id, attempt, reason)
+        self._db.write(sql, task.row_id, attempt, choice)
 
     def get_choices(self, task: Task) -> dict[int, str]:
         """Return the reasons for the choice of a task's workers, by attempt."""
-        sql = "SELECT attempt, reason FROM task_choice WHERE task_row_id = ? AND reason <> ''"
+        sql = "SELECT attempt, choice FROM task_choice WHERE task_row_id = ? AND choice <> ''"
         return {row[0]: row[1] for row in self._db.read(sql, task.row_id)}
 
     def add_shown_insights(self, task: Task, prefixes: Iterable[str]) -> None:

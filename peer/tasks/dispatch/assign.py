@@ -168,11 +168,11 @@ def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
         # Choose again under the write lock, because other processes fill the same slots.
         with peer.home.transaction():
             task = peer.home.tasks.get_by_row_id(pending.row_id)
-            choice = _choose_worker(peer, task) if task == pending else None
-            if choice is None:
+            chosen = _choose_worker(peer, task) if task == pending else None
+            if chosen is None:
                 continue
-            name, reason = choice
-            peer.home.tasks.set_choice(task, task.attempt + 1, reason)
+            name, choice = chosen
+            peer.home.tasks.set_choice(task, task.attempt + 1, choice)
             if name == peer.name:
                 _assign_locally(peer, task)
             else:
@@ -247,8 +247,8 @@ def select_assignee(peer: LocalPeer, task: Task) -> str | None:
         The peer's short name, or None if the task has to wait. The name is the local peer's if a
         budget is permanently exhausted, so that the task fails locally and the user is told why.
     """
-    choice = _choose_worker(peer, task)
-    return None if choice is None else choice[0]
+    chosen = _choose_worker(peer, task)
+    return None if chosen is None else chosen[0]
 
 
 def _choose_worker(peer: LocalPeer, task: Task) -> tuple[str, str] | None:
