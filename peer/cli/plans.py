@@ -117,7 +117,7 @@ def _require_all_done(tasks: list[TaskSummary]) -> None:
     """Raise the error that explains why a plan has stopped before its end, if it has."""
     if failed := [task for task in tasks if task.state in ("failed", "cancelled")]:
         raise SomaError(
-            f"{format_count(len(failed), 'task')} failed or stopped; to continue the plan: "
+            f"{format_count(len(failed), 'task')} failed or cancelled; to continue the plan: "
             f"`peer task retry {failed[0].id[: output.ID_CHARS]} --plan`"
         )
     if any(task.state != "done" for task in tasks):

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from peer.core.text import Row, format_usd
 from peer.formatting.output import ID_CHARS, dim, sanitize_line
-from peer.formatting.tasks import format_state_name
 from peer.formatting.terminal import display_width, pad_to_width
 
 if TYPE_CHECKING:
@@ -40,7 +39,7 @@ class LiveTask(NamedTuple):
     def state(self) -> str:
         """The task's state as users see it."""
         is_to_merge = self.task.is_unmerged and self.task.is_own
-        return "to merge" if is_to_merge else format_state_name(self.task.state)
+        return "to merge" if is_to_merge else self.task.state
 
     @property
     def cost(self) -> str:

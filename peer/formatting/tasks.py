@@ -83,7 +83,7 @@ def _describe_confirmed_state(task: TaskSummary) -> str:
     if not task.is_own and task.state == "review":
         return f"has a result for {sanitize_line(task.submitter)} to review"
     if not task.is_own and task.state == "cancelled":
-        return f"was stopped or is no longer assigned to this peer{reason}"
+        return f"was cancelled or is no longer assigned to this peer{reason}"
     if task.state == "cancelled" and task.reason_code == "stopped":  # The user gave no reason.
         reason = ""
     return _STATE_TEXTS[task.state].format(
@@ -124,7 +124,7 @@ _STATE_TEXTS = {
     "review": "has a result for you to review{reason}",
     "done": "is done{reason}",
     "failed": "failed{reason}",
-    "cancelled": "was stopped{reason}",
+    "cancelled": "was cancelled{reason}",
 }
 
 
@@ -144,17 +144,12 @@ def _describe_waiting(task: TaskSummary, start_time: str) -> str:
     return f"starts at {start_time}"
 
 
-def format_state_name(state: str) -> str:
-    """Return a task state as users see it: "cancelled" is shown as "stopped"."""
-    return "stopped" if state == "cancelled" else state
-
-
 def format_task_table(tasks: Sequence[TaskSummary]) -> list[str]:
     """Format tasks as a table with one 80-column row per task."""
     cells = [
         (
             task.id[:ID_CHARS],
-            "to merge" if task.is_unmerged and task.is_own else format_state_name(task.state),
+            "to merge" if task.is_unmerged and task.is_own else task.state,
             _format_assignee(task),
             format_age(_seconds_since(task.since)),
             task.text or task.method,

@@ -333,7 +333,7 @@ def _get_policy_kinds(peer: LocalPeer, data: bytes) -> list[str]:
 
 
 def expire_requests(peer: LocalPeer) -> None:
-    """Drop approval requests that have timed out or whose task was stopped.
+    """Drop approval requests that have timed out or whose task was cancelled.
 
     Must be called inside a transaction.
     """

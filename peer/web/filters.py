@@ -23,7 +23,6 @@ _PHASE_LABELS = {
     "foreign": "with its submitter",
     "unmerged": "ready to merge",
     "open": "queued",
-    "cancelled": "stopped",
 }
 # Control characters and bidirectional overrides, which could disguise surrounding text.
 _UNSAFE_CHARACTERS = dict.fromkeys(

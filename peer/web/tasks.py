@@ -61,7 +61,7 @@ _ACTION_MESSAGES = {
     "answer": "The agent will continue with your answer.",
     "tell": "The note will be delivered to the agent.",
     "reject": "The result was returned to the agent.",
-    "stop": "The task was stopped.",
+    "stop": "The task was cancelled.",
     "retry": "The task was restarted.",
     "start": "The task will start without a working baseline.",
     "accept": "The result was accepted.",

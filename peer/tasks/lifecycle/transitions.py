@@ -69,15 +69,15 @@ _STATE_DESCRIPTIONS: dict[State, str] = {
     "reviewing": "is awaiting its reviewer",
     "review": "is awaiting your review",
     "failed": "has failed",
-    "cancelled": "was stopped",
+    "cancelled": "was cancelled",
     "scheduled": "is recurring",
 }
 _EVENT_REQUIREMENTS: dict[Event, str] = {
-    "cancelled": "only an unfinished or unmerged task can be stopped",
+    "cancelled": "only an unfinished or unmerged task can be cancelled",
     "accepted": "only a result that is awaiting review can be accepted",
     "rejected": "only a result that is awaiting review or unmerged can be rejected",
     "answered": "only a task whose agent has asked a question can be answered",
-    "retried": "only a failed or stopped task can be retried",
+    "retried": "only a failed or cancelled task can be retried",
     "claimed": "only an unassigned task can be claimed",
 }
 
@@ -88,7 +88,7 @@ def check_dependencies(method: str, dependencies: Sequence[Task]) -> None:
     An `aggregate` task may depend on failed tasks, because it reports the missing results.
 
     Raises:
-        UsageError: A dependency is recurring, has failed or was stopped.
+        UsageError: A dependency is recurring, has failed or was cancelled.
     """
     for dependency in dependencies:
         if dependency.state == "scheduled":

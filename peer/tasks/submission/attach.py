@@ -162,7 +162,7 @@ def _check_state(task: Task) -> None:
             f"{short_id} TEXT`"
         )
     if task.state == "cancelled":
-        raise UsageError(f"task {short_id} was stopped; run `peer task retry {short_id}` first")
+        raise UsageError(f"task {short_id} was cancelled; run `peer task retry {short_id}` first")
     if task.options.every:
         raise UsageError(
             f"task {short_id} is recurring; attach to one of its runs in `peer task list`"

@@ -125,10 +125,10 @@ def _apply_to_foreign_task(
             f"{'change' if action in ('cancel', 'tell') else action} it"
         )
     if task.is_coordinated_here:
-        reason = f"{peer.name} stopped the task" + (f": {text}" if text else "")
+        reason = f"{peer.name} cancelled the task" + (f": {text}" if text else "")
         apply_command(peer, task, action, text if action == "tell" else reason, {}, sender)
     elif action == "cancel":
-        transitions.end_assignment(peer, task, "decline", f"{peer.name} stopped the task")
+        transitions.end_assignment(peer, task, "decline", f"{peer.name} cancelled the task")
     else:
         peer.home.tasks.add_note(task, sender, text, peer.clock.wall_ms())
         if task.assignee == peer.address:  # The user has claimed it, so no agent reads the note.
@@ -210,7 +210,7 @@ def apply_command(
     elif action == "retry":
         _retry_task(peer, task, data)
     elif action == "cancel":
-        transitions.apply_cancellation(peer, task, text or "stopped", "" if text else "stopped")
+        transitions.apply_cancellation(peer, task, text or "cancelled", "" if text else "stopped")
     elif action == "merged":
         merge_state.mark_merged(peer, task)
     else:
@@ -358,7 +358,7 @@ def cancel_plan(peer: LocalPeer, prefix: str, reason: str = "") -> list[Task]:
         for task in reversed(cancelled):
             stage_command(peer, task, "cancel", reason)
     if not cancelled:
-        raise UsageError("every task of this plan is already done or stopped")
+        raise UsageError("every task of this plan is already done or cancelled")
     assign.sync_tasks(peer, cancelled)
     return [store.get_by_row_id(task.row_id) for task in cancelled]
 
@@ -386,7 +386,7 @@ def retry_plan(peer: LocalPeer, prefix: str, budget: float | None = None) -> lis
         tasks = _list_modifiable_tasks(peer, prefix)
         retried = [task for task in tasks if _can_retry(task)]
         if not retried:
-            raise UsageError("no task of this plan has failed or was stopped")
+            raise UsageError("no task of this plan has failed or was cancelled")
         if budget is not None:
             store.set_plan_budget(tasks[0].plan or "", to_micro_usd(budget))
         retried_ids = {task.id for task in retried}

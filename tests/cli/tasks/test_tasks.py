@@ -365,7 +365,7 @@ def test_task_command_in_wrong_state_is_usage_error(
     peer("do", "sleep 1 minute")
     stopped, done = (row["id"] for row in peer("task", "list", "--all", "--json").json)
     peer("task", "cancel", stopped)
-    assert "stopped" in peer("task", "list", "--all").stdout
+    assert "cancelled" in peer("task", "list", "--all").stdout
     assert stopped[:8] in peer("task", "cancel", stopped, code=2).stderr
     assert done[:8] in peer("task", "retry", done, code=2).stderr
     assert (get_state(peer, stopped), get_state(peer, done)) == ("cancelled", "done")

@@ -191,18 +191,18 @@ def answer_task(invocation: Invocation, id: str, text: str | None) -> None:
 
 @group.command("cancel", examples=["peer task cancel k3vab2c7"])
 @id_argument
-@click.option("--reason", default="", metavar="TEXT", help="The reason for stopping the task")
+@click.option("--reason", default="", metavar="TEXT", help="The reason for cancelling the task")
 @_plan_option
 def cancel_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) -> None:
-    """Stop a task, or dismiss one that failed.
+    """Cancel a task, or dismiss one that failed.
 
     An agent that is running the task is terminated.
     """
     peer = invocation.open_peer()
     if whole_plan:
-        _print_plan_change(invocation, peer.cancel_plan(id, reason), "is stopped")
+        _print_plan_change(invocation, peer.cancel_plan(id, reason), "is cancelled")
     else:
-        _print_task_change(invocation, peer.cancel_task(id, reason), "is stopped")
+        _print_task_change(invocation, peer.cancel_task(id, reason), "is cancelled")
 
 
 @group.command("retry", examples=["peer task retry k3vab2c7"])
@@ -220,7 +220,7 @@ def cancel_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) 
 def retry_task(
     invocation: Invocation, id: str, whole_plan: bool, budget: float | None, no_baseline: bool
 ) -> None:
-    """Restart a task that failed, was stopped or failed its baseline.
+    """Restart a task that failed, was cancelled or failed its baseline.
 
     Tasks that failed only because they depended on this one are restarted too.
     """
@@ -305,14 +305,14 @@ def reject_result(invocation: Invocation, id: str, text: str | None) -> None:
 @click.option("--label", default="", metavar="L", help="Only tasks with this label")
 @click.option("--dry-run", is_flag=True, help="Only count the tasks")
 def drain_tasks(invocation: Invocation, label: str, dry_run: bool) -> None:
-    """Stop all tasks that have not started.
+    """Cancel all tasks that have not started.
 
     The tasks are first saved to a file. `peer task retry ID` restores one.
     """
     peer = invocation.open_peer().local
     pending, path = commands.drain_pending_tasks(peer, label, dry_run=dry_run)
     count = format_count(len(pending), "task")
-    summary = f"{count} would be stopped" if dry_run else f"{count} stopped"
+    summary = f"{count} would be cancelled" if dry_run else f"{count} cancelled"
     if path is not None:
         summary += f", and saved in {path}"
     value = {"ids": [task.id for task in pending], "saved": path, "dry_run": dry_run}

@@ -14,7 +14,7 @@ from peer.core.labels import parse_label
 from peer.core.text import one_line
 from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
-from peer.formatting.tasks import describe_task_state, format_state_name, format_task_table
+from peer.formatting.tasks import describe_task_state, format_task_table
 from peer.views.models import TaskSummary
 from peer.views.tasks import HIDDEN_STATES, list_tasks_to_merge
 from soma_protocol.errors import UsageError
@@ -31,7 +31,7 @@ _MAX_QUESTION_CHARS = 300
         "peer task list --count --as core --json",
     ],
 )
-@click.option("--all", "include_all", is_flag=True, help="Include finished and stopped tasks")
+@click.option("--all", "include_all", is_flag=True, help="Include finished and cancelled tasks")
 @click.option("--label", default="", metavar="L", help="Only tasks with this label")
 @click.option("--count", is_flag=True, help="Show only the number of tasks in each state")
 @number_option("--limit", 1, 100_000, default=20, help="Maximum number of tasks")
@@ -54,9 +54,7 @@ def command(
     output.print_warning(peer.warning)
     counts = peer.home.tasks.count_by_state(parse_label(label))
     if count:
-        count_lines = [
-            f"{number:>7}  {format_state_name(state)}" for state, number in sorted(counts.items())
-        ]
+        count_lines = [f"{number:>7}  {state}" for state, number in sorted(counts.items())]
         output.print_result(invocation, counts, lambda: count_lines or ["no tasks"])
         return
     peer.refresh_merges()
