@@ -51,7 +51,7 @@ def test_status_with_many_problems_fits_80_by_24_terminal(peer: PeerCli) -> None
                 f"trouble:{number}",
                 "critical" if number % 2 else "warn",
                 f"trouble {number} with a long story " + "x" * 100,
-                "run `peer member repair --as it` on its own machine, " * 3,
+                "run `peer doctor --as it` on its own machine, " * 3,
                 number,
             )
         homes.pause_peer(core, "heartbeat 99 is signed by my key in my epoch, " * 3)
@@ -64,7 +64,7 @@ def test_status_with_many_problems_fits_80_by_24_terminal(peer: PeerCli) -> None
     for name in FIVE[1:]:
         assert re.search(rf"^  {name} +alive", screen, re.MULTILINE)
     assert "! trouble 1" in screen
-    assert "→ run `peer member repair --as it`" in screen
+    assert "→ run `peer doctor --as it`" in screen
     assert "more: `peer status attention`" in screen
     assert screen.index("trouble 1") < screen.index("trouble 3")
     assert len(peer("status", "--as", "core", "--json").json["action_items"]) == 6

@@ -420,7 +420,6 @@ def test_wait_start_reports_a_red_baseline_and_the_task_can_start_without_it(
     assert shop.cli(*command, "--json", "Again").json["state"] not in ("submitted", "waiting")
     shop.cli(
         "task",
-        "status",
         "log",
         "--follow",
         call(shop, "task", "list", "--all")[0]["id"],

@@ -190,7 +190,7 @@ def test_cross_cluster_task_needs_approval_and_an_allowing_charter() -> None:
     assert get_outcome(lab, task, "ada") == ("done", "done")
     lab.sign_charter(Rule(effect="forward", kind="task", verdict="forbidden"))
     lab.run_rounds()
-    with pytest.raises(HumanNeededError, match="carry task"):
+    with pytest.raises(HumanNeededError, match="forward task"):
         submit.add_task(ada, "echo hello", options=TaskOptions(on="core@eu"))
 
 

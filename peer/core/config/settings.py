@@ -32,6 +32,7 @@ from peer.core.config.setting_checks import (
     check_time_zone,
     check_url,
     check_variable_names,
+    describe_line,
     in_range,
     is_custom_name,
     one_of,
@@ -784,12 +785,12 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
     for section, values in sections.items():
         if not isinstance(values, dict):
             raise UsageError(
-                f"{path}{_describe_line(text, '', section)}: {section} is outside any section",
+                f"{path}{describe_line(text, '', section)}: {section} is outside any section",
                 "move the setting below a header such as [schedule], or remove it",
             )
         for table, key, value in _list_table_values(section, values):
             name = resolve_alias(f"{table}.{key}")
-            location = f"{path}{_describe_line(text, table, key)}"
+            location = f"{path}{describe_line(text, table, key)}"
             if name not in definitions and not _is_custom_setting(name):
                 raise UsageError(f"{location}: unknown setting {name}", _suggest_setting(name))
             parsed[name] = validate_setting(name, value, f"{location}: {name}")
@@ -831,20 +832,6 @@ def validate_setting(name: str, value: Any, source: str) -> SettingValue:
         raise UsageError(f"{source} {problem}: {error}") from error
     validated: SettingValue = value
     return validated
-
-
-def _describe_line(text: str, section: str, key: str) -> str:
-    """Return ` line 3` for an error message, or "" if the key has no line of its own.
-
-    The section "" stands for the lines before the first header.
-    """
-    current_section = ""
-    for number, line in enumerate(text.split("\n"), 1):
-        if line.lstrip().startswith("["):
-            current_section = line.partition("]")[0].strip("[ \t")
-        elif current_section == section and line.partition("=")[0].strip() == key:
-            return f" line {number}"
-    return ""
 
 
 def _suggest_setting(name: str) -> str:

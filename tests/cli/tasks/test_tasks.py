@@ -225,7 +225,7 @@ def test_stopping_a_failed_task_removes_it_from_the_task_list_and_items(peer: Pe
 
 @pytest.mark.integration
 def test_task_result_under_review_can_be_sent_back_and_then_accepted(peer: PeerCli) -> None:
-    add_script_engine(peer, "clerk", 'echo "$1" | grep -c returned || true')
+    add_script_engine(peer, "clerk", 'echo "$1" | grep -c rejected || true')
     result = peer("do", "--wait", "--review", "write it up", code=6)
     assert "peer task show" in result.stderr
     (task,) = peer("task", "list", "--json").json

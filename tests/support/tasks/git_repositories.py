@@ -15,7 +15,7 @@ from peer.core.task_paths import MIRRORS, get_task_dir
 from peer.git.snapshot import Confine, run_unconfined
 from peer.storage.paths import select_identity
 from peer.storage.tasks.merge_queues import MergeQueue
-from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.merge_state import rebase_queue
 from peer.tasks.merging import retention
@@ -65,11 +65,16 @@ class RepositoryPeer:
             *select_identity(str(self.cli.home), "peers", "core", None)
         )
 
-    def add_task(self, text: str = "fix the price", *after: Task, **overrides: Any) -> Task:
+    def add_task(
+        self, text: str = "fix the price", *after: Task, by_agent: bool = False, **overrides: Any
+    ) -> Task:
         """Add a task for the scripted agent in the repository."""
         options = TaskOptions(engine="hand", **{"repo": str(self.repo), **overrides})
         after_ids = [task.id for task in after]
-        return submit.add_task(self.peer, text, method="agent", options=options, after=after_ids)
+        origin = TaskOrigin(by_agent=by_agent)
+        return submit.add_task(
+            self.peer, text, method="agent", options=options, origin=origin, after=after_ids
+        )
 
     def run_worker(self, script: str) -> None:
         """Run the queued tasks in a worker process, with `script` as the agent."""
