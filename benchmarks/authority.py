@@ -101,7 +101,7 @@ def _compare_idle_scans(signed: SignedDocuments, rounds: int) -> None:
 
 def _install_documents(peer: LocalPeer, signed: SignedDocuments) -> None:
     """Replace the steward documents in a peer's home and shared folder with the given ones."""
-    network_id = verify_first_root(signed.roots[0]).digest
+    network_id = verify_first_root(signed.roots[0]).hash
     peer.identity = replace(peer.identity, network=network_id, cluster="lab.eu")
     for data in (*signed.roots, signed.roster):
         head = canonical.decode(data)["head"]["signed"]
@@ -135,11 +135,11 @@ def _list_signature_checks(data: bytes) -> list[SignatureCheck]:
 def _verify_root_chain(roots: tuple[bytes, ...]) -> Trust:
     """Verify each root against its predecessor and return the resulting trust."""
     document = verify_first_root(roots[0])
-    network_id = document.digest
-    trust = _build_trust(network_id, document.body, document.digest)
+    network_id = document.hash
+    trust = _build_trust(network_id, document.body, document.hash)
     for data in roots[1:]:
         document = verify_next_root(data, trust)
-        trust = _build_trust(network_id, document.body, document.digest)
+        trust = _build_trust(network_id, document.body, document.hash)
     return trust
 
 

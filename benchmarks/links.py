@@ -106,7 +106,7 @@ def _grant_link_role(network: Network, cluster: str) -> None:
         for member in current.body.members
     )
     network.signing.sign(
-        replace(current.body, version=current.number + 1, prev=current.digest, members=members)
+        replace(current.body, version=current.number + 1, prev=current.hash, members=members)
     )
 
 

@@ -106,7 +106,7 @@ class _FakeNeighbours:
             replace(
                 current.body,
                 version=current.number + 1,
-                prev=current.digest,
+                prev=current.hash,
                 members=tuple(all_members),
             )
         )

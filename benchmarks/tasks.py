@@ -111,7 +111,7 @@ def _measure_squad() -> None:
                 replace(
                     roster.body,
                     version=roster.number + 1,
-                    prev=roster.digest,
+                    prev=roster.hash,
                     members=tuple(members),
                 )
             )

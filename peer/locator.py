@@ -315,4 +315,4 @@ def _fetch_marker_ids(path: str) -> tuple[str, str]:
     from peer.governance.verify_documents import verify_network_marker
 
     cluster, root = verify_network_marker(fetch_marker(path), None)
-    return root.digest, cluster
+    return root.hash, cluster

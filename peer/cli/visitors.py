@@ -40,7 +40,7 @@ def open_as_visitor(invocation: Invocation) -> VisitedFolder | None:
     catalog = build_catalog((), share, first_root, SystemClock().wall_ms())
     output.print_note(
         "peer: reading as a non-member; ask a steward to confirm the root "
-        f"{format_root_fingerprint(catalog.trust.digest)}"
+        f"{format_root_fingerprint(catalog.trust.hash)}"
     )
     document = catalog.get_effective(ROSTER, identity.cluster)
     roster = None

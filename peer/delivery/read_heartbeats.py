@@ -262,7 +262,7 @@ def _apply_feed_head(peer: LocalPeer, heartbeat: Heartbeat, data: bytes) -> None
     received.raise_floor(stream, min(heartbeat.feed.floor, heartbeat.feed.seq))
     received.set_announced_head(stream, heartbeat.feed.seq, heartbeat.feed.hash)
     stored = received.get_page(stream.row_id, heartbeat.feed.seq)
-    if stored is not None and stored.digest != heartbeat.feed.hash and not stream.frozen:
+    if stored is not None and stored.hash != heartbeat.feed.hash and not stream.frozen:
         proof = stored.signed_header + b"\n" + data
         peer.home.misbehaviour.add(
             heartbeat.author, "false-head", heartbeat.key, proof, peer.clock.wall_ms()

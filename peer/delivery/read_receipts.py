@@ -192,7 +192,7 @@ def _validate_stream_receipt(
         reason: str | None = (
             f"{recipient} claims to have page {furthest}, which this home never wrote"
         )
-    elif head is not None and stream_receipt.head != head.digest:
+    elif head is not None and stream_receipt.head != head.hash:
         reason = (
             f"{recipient} has a page {stream_receipt.received} under this peer's key that differs "
             "from the one this home wrote"

@@ -145,7 +145,7 @@ def _build_page(
         epoch=stream.epoch,
         audience=stream.audience,
         seq=stream.seq + 1,
-        prev=stream.digest,
+        prev=stream.hash,
         floor=min(stream.floor, stream.seq + 1),
         at=now_ms,
     )
@@ -153,7 +153,7 @@ def _build_page(
     page = peer.home.sent.add_page(stream, header, digest, data)
     return page, stream._replace(
         seq=header.seq,
-        digest=digest,
+        hash=digest,
         announced_floor=header.floor,
         open_pages=stream.open_pages + 1,
     )

@@ -105,7 +105,7 @@ def store_page(
     adjacent = received.get_adjacent_pages(stream.row_id, header.seq)
     stored = adjacent.get(header.seq)
     if stored is not None:
-        if stored.digest == page.digest:
+        if stored.hash == page.hash:
             return PageResult()
         return _handle_fork(peer, page, stream, stored.signed_header)
     if header.seq < max(stream.floor, stream.first_kept_seq) and header.seq <= stream.received:
@@ -113,7 +113,7 @@ def store_page(
     rule = stream.frozen or _check_hash_chain(peer, page, stream, adjacent)
     if rule and not stream.frozen:
         freeze_stream(peer, stream, rule, header.seq)
-    received.add_page(stream, header, page.digest, strip_items(page.envelope), rule)
+    received.add_page(stream, header, page.hash, strip_items(page.envelope), rule)
     new_count = 0
     processed = False
     if rule is None:
@@ -163,14 +163,14 @@ def _check_hash_chain(
     seq = page.header.seq
     previous = adjacent.get(seq - 1)
     following = adjacent.get(seq + 1)
-    if seq == stream.announced_seq and page.digest != stream.announced_hash:
+    if seq == stream.announced_seq and page.hash != stream.announced_hash:
         return "STREAM-8"
-    if previous is not None and previous.digest != page.header.prev:
+    if previous is not None and previous.hash != page.header.prev:
         # The stored predecessor is the fork. Its author must learn that the other version never
         # arrived.
         peer.home.received.refuse_page(stream.row_id, seq - 1, "STREAM-2")
         return "STREAM-2"
-    if following is not None and following.prev != page.digest:
+    if following is not None and following.prev != page.hash:
         return "STREAM-2"
     return None
 

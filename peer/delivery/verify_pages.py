@@ -186,7 +186,7 @@ def _is_stored(peer: LocalPeer, page: Page) -> bool:
     """Return whether exactly this page is already stored."""
     stream = peer.home.received.get_stream(page.stream)
     stored = None if stream is None else peer.home.received.get_page(stream.row_id, page.header.seq)
-    return stored is not None and stored.digest == page.digest
+    return stored is not None and stored.hash == page.hash
 
 
 def _record_damage(peer: LocalPeer, page_file: PageFile, *, damaged: bool) -> None:

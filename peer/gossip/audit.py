@@ -82,7 +82,7 @@ def _detect_forgery(link: Link, signed: dict[str, Any]) -> str | None:
     stored_page = stream and remote_home.received.get_page(stream.row_id, signed["seq"])
     if stored_page:
         digest = canonical.sha256_hex(pre_auth_encode(TYPE, canonical.encode(signed)))
-        is_same = stored_page.digest == digest
+        is_same = stored_page.hash == digest
         return None if is_same else f"{author} published a different page with that sequence number"
     if any(feed.key == key for feed in remote_home.received.list_streams(author, ALL)):
         return None  # The author did use this key, whatever the current roster says.

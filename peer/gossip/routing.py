@@ -142,7 +142,7 @@ def _compute_mail_key(mail: RelayedMail) -> str:
     """Return a half-length id that is equal for all retries of a page or an unchanged receipt."""
     document = mail.document
     identity = (
-        document.digest
+        document.hash
         if isinstance(document, Page)
         else [stream.received for stream in document.streams]
     )

@@ -135,7 +135,7 @@ def _join_for_link(home: str, path: str, name: str, root: str | None = None) -> 
 def read_root_fingerprint(home: str, identity: Identity) -> str:
     """Return the fingerprint of the newest root that a peer of this home trusts."""
     with _open_identity(_get_identity_dir(home, identity), identity) as peer:
-        return format_root_fingerprint(get_authorization(peer).trust.digest)
+        return format_root_fingerprint(get_authorization(peer).trust.hash)
 
 
 def _get_identity_dir(home: str, identity: Identity) -> str:
@@ -292,7 +292,7 @@ def _build_status(
     bridges = _list_bridges(peer, source)
     command = f"peer member admit {peer.name} --link {source}"
     if remote_identities:
-        newest_root = get_authorization(remote_identities[0]).trust.digest
+        newest_root = get_authorization(remote_identities[0]).trust.hash
         command += f" --root {format_root_fingerprint(newest_root)}"
     is_authorized = authorization.member is not None and peer.name in bridges
     fingerprint_option = "" if authorization.member else f" --fingerprint {peer.fingerprint}"

@@ -204,7 +204,7 @@ def list_cluster_orders(peer: LocalPeer) -> dict[str, Order]:
     """Return the stored orders for whole clusters by digest: active halts, then newest first."""
     halts = get_authorization(peer).all_halts
     orders = [
-        (stored.digest, parse_stored_body(Order, stored.data))
+        (stored.hash, parse_stored_body(Order, stored.data))
         for stored in peer.home.documents.list_by_type(ORDER)
         if "@" not in stored.scope
     ]

@@ -122,7 +122,7 @@ def _summarize_document(home: Home, stored: StoredDocument) -> DocumentSummary:
     """Wrap a document's metadata in a summary that loads the body on demand."""
 
     def load_body() -> StewardBody:
-        document = home.documents.get(stored.digest)
+        document = home.documents.get(stored.hash)
         assert document is not None
         return parse_stored_body(BODY_TYPES[stored.type], document.data)
 
@@ -130,7 +130,7 @@ def _summarize_document(home: Home, stored: StoredDocument) -> DocumentSummary:
         stored.type,
         stored.scope,
         stored.number,
-        stored.digest,
+        stored.hash,
         frozenset(stored.keys.split()),
         load_body,
     )
@@ -139,7 +139,7 @@ def _summarize_document(home: Home, stored: StoredDocument) -> DocumentSummary:
 def is_still_valid(stored: StoredDocument, trust: Trust) -> bool:
     """Return whether a stored document's signers are still authorized to sign it under `trust`."""
     body = parse_stored_body(BODY_TYPES[stored.type], stored.data)
-    return trust.authorizes(stored.digest, body, frozenset(stored.keys.split()))
+    return trust.authorizes(stored.hash, body, frozenset(stored.keys.split()))
 
 
 @memoized
@@ -153,7 +153,7 @@ def get_known_paths(home: Home) -> set[str]:
     return home.documents.get_derived(
         "paths",
         lambda: {
-            layout.document_path(stored.type, stored.number, stored.digest)
+            layout.document_path(stored.type, stored.number, stored.hash)
             for stored in home.documents.list_metadata()
         }.union(home.state.list_suffixes(state_keys.VOID_DOCUMENT)),
     )
@@ -171,9 +171,9 @@ def delete_void_documents(home: Home, network: str) -> None:
     with home.db.atomic():
         for document in summarize_documents(home):
             if is_void(document, trust):
-                path = layout.document_path(document.type, document.number, document.digest)
-                home.state.put(state_keys.VOID_DOCUMENT[path], document.digest)
-                home.documents.delete(document.digest)
+                path = layout.document_path(document.type, document.number, document.hash)
+                home.state.put(state_keys.VOID_DOCUMENT[path], document.hash)
+                home.documents.delete(document.hash)
         for path in list(home.state.list_suffixes(state_keys.VOID_DOCUMENT)):
             if home.state.get(state_keys.VOID_DOCUMENT[path]) in trust.kept:
                 home.state.delete(state_keys.VOID_DOCUMENT[path])
@@ -297,7 +297,7 @@ def _find_reissue_candidates(
     urgent = [
         stored for stored in candidates if (stored.type, stored.scope) in effective.unauthorized
     ]
-    numbers = {stored.digest: stored.number for stored in candidates}
+    numbers = {stored.hash: stored.number for stored in candidates}
     voting_digests = get_voting_documents(home, effective.trust.network)
     outranked = [
         stored
@@ -305,7 +305,7 @@ def _find_reissue_candidates(
         if (stored.type, stored.scope) not in effective.unauthorized
         and (
             stored.number >= numbers[effective.newest[stored.type, stored.scope]]
-            or stored.digest in voting_digests
+            or stored.hash in voting_digests
         )
         and stored.type != ROOT
         and not is_authorized(_summarize_document(home, stored), effective.trust)
@@ -671,9 +671,9 @@ def _find_orphaned_documents(peer: LocalPeer, effective: EffectiveDocuments) -> 
     """Compute the result of `find_orphaned_documents` without using the cache."""
     by_type = map(peer.home.documents.list_by_type, (ORDER, DECISION, REVOCATION))
     return frozenset(
-        stored.digest
+        stored.hash
         for stored in chain.from_iterable(by_type)
-        if stored.digest not in effective.halts and not is_still_valid(stored, effective.trust)
+        if stored.hash not in effective.halts and not is_still_valid(stored, effective.trust)
     )
 
 
@@ -713,5 +713,5 @@ def _head_sort_key(stored: StoredDocument, halts: dict[str, Order]) -> tuple[int
     """Return a sort key that puts the most important documents first."""
     if stored.type == ORDER:
         signed_ms = parse_stored_body(Order, stored.data).at
-        return (1 if stored.digest in halts else 3, -signed_ms, stored.digest)
-    return (0 if stored.type in (ROOT, CHARTER, ROSTER) else 2, 0, stored.digest)
+        return (1 if stored.hash in halts else 3, -signed_ms, stored.hash)
+    return (0 if stored.type in (ROOT, CHARTER, ROSTER) else 2, 0, stored.hash)

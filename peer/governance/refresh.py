@@ -142,9 +142,9 @@ def _find_documents_in_other_home(peer: LocalPeer, folder: str) -> dict[str, Cal
     known_digests = peer.home.documents.get_digests()
     with suppress(HomeError), closing(open_home(join(folder, DATABASE_FILE))) as home:
         new_digests = {
-            stored.digest
+            stored.hash
             for stored in home.documents.list_metadata()
-            if stored.digest not in known_digests
+            if stored.hash not in known_digests
             and (scope_contains(stored.scope, peer.address) or _is_in_transit(peer, stored, folder))
         }
         sibling = replace(peer, home=home)
@@ -154,8 +154,8 @@ def _find_documents_in_other_home(peer: LocalPeer, folder: str) -> dict[str, Cal
             if new_digests
             else ()
         ):
-            if stored.digest in new_digests:
-                path = layout.document_path(stored.type, stored.number, stored.digest)
+            if stored.hash in new_digests:
+                path = layout.document_path(stored.type, stored.number, stored.hash)
                 loaders[path] = partial(bytes, stored.data)
     return loaders
 
@@ -223,7 +223,7 @@ def _restore_marker(peer: LocalPeer) -> bytes:
     root = peer.home.documents.get(peer.identity.network)
     expected_files = {layout.heartbeat_path(peer.name): peer.home.state.get(state_keys.HEARTBEAT)}
     if root is not None:
-        expected_files[layout.document_path(root.type, root.number, root.digest)] = root.data
+        expected_files[layout.document_path(root.type, root.number, root.hash)] = root.data
     for path, data in expected_files.items():
         with suppress(MissingError, SpecialFileError, OversizedError):
             if marker and data and peer.share.read(path, len(data)) == data:
@@ -292,7 +292,7 @@ def _store_document(peer: LocalPeer, document: StewardDocument) -> None:
     """
     now = peer.clock.wall_ms()
     if isinstance(document.body, Order) and document.body.duration_ms is not None:
-        peer.home.state.put(state_keys.PAUSE_START_AGE_MS[document.digest], peer.age_ms)
+        peer.home.state.put(state_keys.PAUSE_START_AGE_MS[document.hash], peer.age_ms)
     for digest in peer.home.documents.save(document, now):
         peer.home.problems.resolve("withheld_document", now, digest)
     if document.type == ROOT:
@@ -359,7 +359,7 @@ def _ingest_bytes(peer: LocalPeer, trust: Trust, path: str, data: bytes) -> Inge
             )
             if document is not None:
                 quotas.report_quota_exceeded(peer)
-                withheld.clear_withheld(peer, [document.digest])
+                withheld.clear_withheld(peer, [document.hash])
         _report_conflicting_root(peer, data, error)
         return len(data), [f"{path}: {error}"] if quarantined and not is_void else [], None
     with peer.home.transaction():
@@ -377,9 +377,9 @@ def _check_for_reissues(peer: LocalPeer, present: set[str]) -> None:
     offset = peer.home.state.get(state_keys.TICK) * MAX_REISSUE_CHECKS % max(len(outranked), 1)
     chosen = [*outranked[offset:], *outranked[:offset]][:MAX_REISSUE_CHECKS]
     for stored in (*urgent, *chosen):
-        path = layout.document_path(stored.type, stored.number, stored.digest)
+        path = layout.document_path(stored.type, stored.number, stored.hash)
         if path in present:
-            document = peer.home.documents.get(stored.digest)
+            document = peer.home.documents.get(stored.hash)
             assert document is not None
             _reconcile_shared_copy(peer, path, document)
 
@@ -401,12 +401,12 @@ def _report_conflicting_root(peer: LocalPeer, data: bytes, error: RuleError) -> 
             "conflicting_root",
             "critical",
             f"the stewards of root version {conflicting.number - 1} signed a second, conflicting "
-            f"root version {conflicting.number} ({conflicting.digest[:8]}…); this peer keeps the "
+            f"root version {conflicting.number} ({conflicting.hash[:8]}…); this peer keeps the "
             "one that it saw first",
             "ask the stewards which root is genuine; if it is the second, their keys were stolen "
             "or they signed concurrently, and peers that follow different roots must join again",
             peer.clock.wall_ms(),
-            conflicting.digest,
+            conflicting.hash,
         )
 
 
@@ -414,17 +414,17 @@ def _restore_missing_documents(peer: LocalPeer, present: set[str]) -> None:
     """Rewrite effective documents that are missing or corrupt in the shared folder, if possible."""
     orphaned = find_orphaned_documents(peer)
     for stored in list_effective_documents(peer):
-        path = layout.document_path(stored.type, stored.number, stored.digest)
+        path = layout.document_path(stored.type, stored.number, stored.hash)
         try:
             if path in present and _reconcile_shared_copy(peer, path, stored):
                 continue
-            if stored.digest not in orphaned:
+            if stored.hash not in orphaned:
                 steward_documents.overwrite_file(peer.share, path, stored.data)
         except (ShareDeniedError, MissingError, SpecialFileError, OversizedError):
             continue  # Another peer may be able to write it; otherwise a human has to.
     for stored in list_supporting_documents(peer):
-        path = layout.document_path(stored.type, stored.number, stored.digest)
-        if path not in present and stored.digest not in orphaned:
+        path = layout.document_path(stored.type, stored.number, stored.hash)
+        if path not in present and stored.hash not in orphaned:
             with suppress(ShareDeniedError, MissingError, SpecialFileError):
                 peer.share.write(path, stored.data)
 
@@ -456,7 +456,7 @@ def _adopt_shared_copy(peer: LocalPeer, path: str, stored: StoredDocument, data:
     except RuleError:
         # If neither copy verifies, peers must not keep overwriting each other's.
         return not is_local_valid and has_same_signed_content(data, stored.data)
-    if shared.digest != stored.digest:
+    if shared.hash != stored.hash:
         return False
     if is_local_valid and (-len(stored.keys.split()), stored.data) < (-len(shared.keys), data):
         return False
@@ -474,7 +474,7 @@ def _report_conflicting_versions(peer: LocalPeer) -> None:
         newest = authorization.get_effective_document(
             peer.home, peer.identity.network, type_, scope
         )
-        if newest is None or newest.number != number or newest.digest == digest:
+        if newest is None or newest.number != number or newest.hash == digest:
             continue
         with peer.home.transaction(durable=False):
             peer.home.problems.open(
@@ -511,5 +511,5 @@ def _report_root_expiry(peer: LocalPeer, trust: Trust) -> None:
             "and a renewed root",
             "the root's stewards must run `peer steward rotate --until 365d`",
             now,
-            trust.digest,
+            trust.hash,
         )

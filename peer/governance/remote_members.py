@@ -325,7 +325,7 @@ def _collect_chain_documents(peer: LocalPeer) -> list[bytes]:
     former_delegations = [
         stored
         for stored in documents.list_by_type(DELEGATION)
-        if revocations and stored.digest not in newest and scope_overlaps(stored.scope, cluster)
+        if revocations and stored.hash not in newest and scope_overlaps(stored.scope, cluster)
     ]
     chain = [*map(documents.get, (*effective.roots, *newest)), *former_delegations, *revocations]
     return [stored.data for stored in chain if stored is not None]

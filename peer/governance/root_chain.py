@@ -48,7 +48,7 @@ def fetch_root_chain(
         digest = predecessors[digest]
     chain = [first_root]
     while True:
-        last = chain[-1].digest
+        last = chain[-1].hash
         paths = [
             path
             for path, digest, prev in claims
@@ -58,7 +58,7 @@ def fetch_root_chain(
         if successor is None:
             break
         chain.append(successor)
-    if pin is not None and not any(_matches_pin(root.digest, pin) for root in chain):
+    if pin is not None and not any(_matches_pin(root.hash, pin) for root in chain):
         raise WrongShareError(
             f"this network's root fingerprint is {format_root_fingerprint(last)}, not {pin}; check "
             "the path or ask a steward"
@@ -82,8 +82,8 @@ def _iter_root_claims(share: Share) -> Iterator[tuple[str, str, str]]:
             data = steward_documents.fetch_document(share, path)
             envelope = parse_envelope(data, (ROOT,), limits.steward_bytes_max, rest=("head",))
             prev = envelope.signed.get("prev")
-            if isinstance(prev, str) and len(prev) == len(envelope.digest):
-                yield path, envelope.digest, prev
+            if isinstance(prev, str) and len(prev) == len(envelope.hash):
+                yield path, envelope.hash, prev
 
 
 def _verify_successor(
@@ -92,14 +92,14 @@ def _verify_successor(
     """Return the only valid next root among some files, or None if there is none."""
     last = chain[-1]
     assert isinstance(last.body, Root)
-    trust = build_root_trust(chain[0].digest, last.body, last.digest)
+    trust = build_root_trust(chain[0].hash, last.body, last.hash)
     successor = None
     for path in paths:
         try:
             root = verify_next_root(steward_documents.fetch_document(share, path), trust)
         except RuleError:
             continue
-        if successor is not None and successor.digest != root.digest:
+        if successor is not None and successor.hash != root.hash:
             raise WrongShareError(
                 f"the shared folder has two different roots of version {root.number}, so a "
                 "steward's key may have been stolen",

@@ -31,9 +31,7 @@ class DocumentScan:
     """One rate-limited pass over the unverified steward-document files in the shared folder."""
 
     def __init__(self, peer: LocalPeer, heads: Iterable[DocumentHead]) -> None:
-        withheld = (
-            (row.type, row.number, row.digest) for row in peer.home.documents.list_withheld()
-        )
+        withheld = ((row.type, row.number, row.hash) for row in peer.home.documents.list_withheld())
         announced = (*((head.document_type, head.number, head.hash) for head in heads), *withheld)
         self._peer = peer
         self._announced = {layout.document_path(*fields) for fields in announced}

@@ -73,7 +73,7 @@ def verify_document_at(data: bytes, path: str, trust: Trust) -> StewardDocument:
         RuleError: The document is invalid, or its path is wrong (AUTH-13).
     """
     document = verify.verify_document(data, trust)
-    expected_path = layout.document_path(document.type, document.number, document.digest)
+    expected_path = layout.document_path(document.type, document.number, document.hash)
     if path != expected_path:
         raise RuleError("AUTH-13", f"the file is a copy of {expected_path} under another name")
     return document
@@ -93,9 +93,9 @@ def find_obsolete_digest(data: bytes, path: str, trust: Trust) -> str | None:
     is_obsolete = (
         envelope.type in UNVERSIONED_TYPES
         and (envelope.signed.get("generation") or 0) < (trust.root.generation or 0)
-        and path == layout.document_path(envelope.type, 0, envelope.digest)
+        and path == layout.document_path(envelope.type, 0, envelope.hash)
     )
-    return envelope.digest if is_obsolete else None
+    return envelope.hash if is_obsolete else None
 
 
 def verify_announced_head(value: dict[str, Any], trust: Trust) -> DocumentHead:
@@ -157,6 +157,6 @@ def find_conflicting_root(
             candidate = verify.verify_next_root(data, trust)
         except RuleError:
             continue
-        if candidate.digest != successor_digest:
+        if candidate.hash != successor_digest:
             return candidate
     return None

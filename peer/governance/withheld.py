@@ -138,7 +138,7 @@ def _find_signers_over_limit(
     """Return a new head's signers if all of them have reached the limit, or an empty set."""
     count_by_key: Counter[str] = Counter()
     for stored in peer.home.documents.list_withheld():
-        if stored.digest == candidate.digest:
+        if stored.hash == candidate.hash:
             return frozenset()
         count_by_key.update(get_head_signers(stored.data) if stored.data else ())
     signers = get_head_signers(candidate.data)
@@ -204,9 +204,7 @@ def prune_withheld(peer: LocalPeer) -> None:
 
     trust = get_authorization(peer).trust
     invalid = [
-        stored.digest
-        for stored in withheld
-        if stored.data and not is_head_valid(stored.data, trust)
+        stored.hash for stored in withheld if stored.data and not is_head_valid(stored.data, trust)
     ]
     if invalid:
         with peer.home.transaction():

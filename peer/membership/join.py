@@ -141,7 +141,7 @@ def create_cluster_with_mailbox(signing: SigningSession, share_path: str, cluste
     """
     create_cluster(signing, share_path, cluster, signing.entropy.random_bytes(limits.seed_bytes))
     steward = signing.identity
-    root = signing.load_catalog().trust.digest
+    root = signing.load_catalog().trust.hash
     join_network(signing.home, share_path, steward.name, root, signing.clock, signing.entropy)
 
 
@@ -201,9 +201,9 @@ def join_network(
     warning = check_home_location(home, path)
     cluster, first_root = verify_network_marker(marker, None)
     roots = fetch_root_chain(share, first_root, root)
-    check_pinned_root(home, path, first_root.digest, root)
+    check_pinned_root(home, path, first_root.hash, root)
     roster = _load_verified_roster(share, roots, cluster, clock)
-    requested = Identity(name=name, cluster=cluster, network=first_root.digest, share=path, key="")
+    requested = Identity(name=name, cluster=cluster, network=first_root.hash, share=path, key="")
     relocated, warning = _resolve_relocation(home, requested, roster, entropy, warning)
     if relocated is not None:  # If the folder has moved more than once, later ticks follow it.
         path = relocated.identity.share
@@ -215,9 +215,9 @@ def join_network(
             home, share, roster, relocated.identity if relocated else requested, seed
         )
     elif not rekey:
-        _check_name_available(home, path, share, roster, name, first_root.digest)
+        _check_name_available(home, path, share, roster, name, first_root.hash)
     identity, folder = _ensure_identity(
-        home, path, name, roster, first_root.digest, entropy, seed, for_link=for_link
+        home, path, name, roster, first_root.hash, entropy, seed, for_link=for_link
     )
     signer = keys.load_key(folder)
     invited = by_code and seed is not None and signer.key == Signer(seed).key
@@ -238,7 +238,7 @@ def join_network(
     return JoinResult(
         identity,
         fingerprint,
-        format_root_fingerprint(roots[-1].digest),
+        format_root_fingerprint(roots[-1].hash),
         pinned=root is not None or has_ticked,
         admit_command=_build_admit_command(roster, name, signer.key, fingerprint),
         warning=warning,
@@ -247,8 +247,8 @@ def join_network(
 
 def _store_roots(home: Home, roots: Sequence[StewardDocument], clock: Clock) -> None:
     """Store the pinned chain of roots, so that no rival can take its place in the first tick."""
-    stored = {root.number: root.digest for root in home.documents.list_by_type(ROOT)}
-    if any(stored.get(root.number, root.digest) != root.digest for root in roots):
+    stored = {root.number: root.hash for root in home.documents.list_by_type(ROOT)}
+    if any(stored.get(root.number, root.hash) != root.hash for root in roots):
         home.close()
         raise WrongShareError(
             "this folder's root conflicts with the one that this peer already trusts",
@@ -388,7 +388,7 @@ def find_name_conflict(
     share = open_share(path, name, entropy, home=home)
     cluster, first_root = verify_network_marker(steward_documents.fetch_marker(share), None)
     roster = _load_verified_roster(share, [first_root], cluster, clock)
-    return _find_name_conflict(home, share, roster, name, first_root.digest)
+    return _find_name_conflict(home, share, roster, name, first_root.hash)
 
 
 def _find_name_conflict(

@@ -138,7 +138,7 @@ def _restore_marker(peer: LocalPeer, *, may_replace_network: bool) -> None:
     except (MissingError, OversizedError, SpecialFileError, WrongShareError):
         obstacles = [layout.MARKER]
     else:
-        if (root.digest, cluster) == (peer.identity.network, peer.identity.cluster):
+        if (root.hash, cluster) == (peer.identity.network, peer.identity.cluster):
             return
         if not may_replace_network:
             raise WrongShareError(

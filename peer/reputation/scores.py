@@ -453,11 +453,7 @@ class _Ledger:
         return self.home.documents.get_derived(
             "network",
             lambda: next(
-                (
-                    root.digest
-                    for root in self.home.documents.list_by_type(ROOT)
-                    if root.number == 1
-                ),
+                (root.hash for root in self.home.documents.list_by_type(ROOT) if root.number == 1),
                 None,
             ),
         )

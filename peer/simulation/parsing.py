@@ -59,7 +59,7 @@ class SignedPayload(NamedTuple):
     """The type, digest and decoded body of a signed document."""
 
     type: str
-    digest: str
+    hash: str
     body: dict[str, Any]
 
 

@@ -50,12 +50,12 @@ class MemoryDocuments:
     def store(self, document: StewardDocument) -> None:
         """Archive a signed document; a simulated crash may occur just before or after."""
         if self.step is not None:
-            self.step("before", "keep", document.digest[:8], document.data)
-        path = layout.document_path(document.type, document.number, document.digest)
+            self.step("before", "keep", document.hash[:8], document.data)
+        path = layout.document_path(document.type, document.number, document.hash)
         self._documents[path] = document.data
-        self._ledger.signed[document.digest] = document.data
+        self._ledger.signed[document.hash] = document.data
         if self.step is not None:
-            self.step("after", "keep", document.digest[:8], document.data)
+            self.step("after", "keep", document.hash[:8], document.data)
 
     def read_all(self) -> list[bytes]:
         """Return the bytes of every archived document."""
@@ -95,7 +95,7 @@ class SimulatedSteward:
             view, self.archive, cluster, first_root, signer, clock.wall_ms()
         )
         self.marker = view.peek_file(layout.MARKER)
-        self.network = verify.verify_first_root(first_root).digest
+        self.network = verify.verify_first_root(first_root).hash
         self.has_required_approval = False
         self._decided: set[tuple[str, str]] = set()  # (request hash, requester)
         self.signing = SigningSession(
@@ -152,7 +152,7 @@ class SimulatedSteward:
                 network=self.network,
                 cluster=self.signing.identity.cluster,
                 version=previous.number + 1,
-                prev=previous.digest,
+                prev=previous.hash,
                 at=self.signing.clock.wall_ms(),
                 members=tuple(
                     Member(

@@ -168,13 +168,13 @@ class _HistoryReader:
             raise RuleError(
                 "AUTH-13", f"the file is a copy of {_get_path(document)} under another name"
             )
-        if is_packed and document.digest in self.documents:
+        if is_packed and document.hash in self.documents:
             return
         file = self.documents.cache.add(data, load)
         assert file is not None
         self.documents.put(document, file, trust)
         if (prev := getattr(document.body, "prev", None)) is not None:
-            self._predecessors[document.digest] = prev
+            self._predecessors[document.hash] = prev
 
     def read_documents(self, paths: Iterable[str]) -> Iterator[str]:
         """Add the files at these paths, and yield a problem for each invalid one."""
@@ -234,9 +234,9 @@ def _describe_documents(
 ) -> Iterator[tuple[StewardDocument, list[str]]]:
     """Yield each document with its description, parsing each roster only once."""
     summaries = sorted(
-        documents.list_summaries(), key=lambda entry: (entry.scope, entry.number, entry.digest)
+        documents.list_summaries(), key=lambda entry: (entry.scope, entry.number, entry.hash)
     )
-    others = [documents[entry.digest] for entry in summaries if entry.type != ROSTER]
+    others = [documents[entry.hash] for entry in summaries if entry.type != ROSTER]
     revoked = {entry.body.key for entry in others if isinstance(entry.body, Revocation)}
     owners: dict[str, str] = {}
     previous: Roster | None = None
@@ -245,7 +245,7 @@ def _describe_documents(
         base = previous if previous is not None and previous.cluster == scope else None
         # The lowest digest comes last, because it is the base of the next version (AUTH-10).
         for summary in reversed(list(group)):
-            document = documents[summary.digest]
+            document = documents[summary.hash]
             assert isinstance(document.body, Roster)
             previous = document.body
             if revoked:
@@ -307,7 +307,7 @@ def _list_steward_names(trust: Trust) -> list[tuple[str, str]]:
 
 def _get_path(document: StewardDocument) -> str:
     """Return a document's path in the shared folder."""
-    return layout.document_path(document.type, document.number, document.digest)
+    return layout.document_path(document.type, document.number, document.hash)
 
 
 def _verify_under_any_root(data: bytes, trusts: Iterable[Trust]) -> tuple[StewardDocument, Trust]:
@@ -345,7 +345,7 @@ def _find_deleted_documents(
         *effective.newest.values(),
         *effective.roots,
         *effective.halts,
-        *(document.digest for document in revocations),
+        *(document.hash for document in revocations),
     }
     return [
         (
@@ -379,7 +379,7 @@ def _format_row(
         "reason": getattr(document.body, "reason", "") or None,
         "subject": subject,
         "file": _get_path(document),
-        "hash": document.digest,
+        "hash": document.hash,
     }
 
 
@@ -391,26 +391,24 @@ def _get_document_state(document: StewardDocument, catalog: DocumentCatalog) -> 
     did.
     """
     body: StewardBody = document.body
-    if catalog.trust.is_void(document.digest, body, document.keys):
+    if catalog.trust.is_void(document.hash, body, document.keys):
         return "void"
     is_confirmed = (
-        document.digest in catalog.documents and document.digest not in catalog.unconfirmed_halts
+        document.hash in catalog.documents and document.hash not in catalog.unconfirmed_halts
     )
     if isinstance(body, Order) and body.order != "resume":
         if not is_confirmed:
             return "unconfirmed"
-        return "in effect" if document.digest in catalog.effective.halts else "lifted"
+        return "in effect" if document.hash in catalog.effective.halts else "lifted"
     if isinstance(body, Order | Decision):
-        if catalog.trust.authorizes(document.digest, body, document.keys):
+        if catalog.trust.authorizes(document.hash, body, document.keys):
             return "in effect"
         return "unconfirmed" if _is_denial(body) else "void"
     if isinstance(body, Revocation):
         return "in effect" if is_confirmed else "unconfirmed"
     newest = catalog.get_effective(document.type, document.scope)
     if newest is None or document.number <= newest.number:
-        return (
-            "in effect" if newest is not None and newest.digest == document.digest else "superseded"
-        )
+        return "in effect" if newest is not None and newest.hash == document.hash else "superseded"
     return "void"
 
 

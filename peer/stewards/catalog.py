@@ -107,7 +107,7 @@ class DocumentCatalog:
     def list_confirmed(self) -> list[DocumentSummary]:
         """Return the summaries of all documents except the unconfirmed halts."""
         summaries = self.documents.list_summaries()
-        return [entry for entry in summaries if entry.digest not in self.unconfirmed_halts]
+        return [entry for entry in summaries if entry.hash not in self.unconfirmed_halts]
 
     def get_effective(self, type_: str, scope: str) -> StewardDocument | None:
         """Return the document of a type that currently applies to a scope, or None."""
@@ -118,7 +118,7 @@ class DocumentCatalog:
         """Iterate over the verified documents whose scope covers a whole cluster."""
         summaries = self.documents.list_summaries()
         return (
-            self.documents[summary.digest]
+            self.documents[summary.hash]
             for summary in summaries
             if scope_contains(summary.scope, cluster)
         )
@@ -134,9 +134,7 @@ def _classify_parts(catalog: DocumentCatalog, trust: Trust) -> _MergedParts:
     """Merge all parts and sort the relevant ones into incomplete and ready documents."""
     merged = _MergedParts([], [])
     quota = StewardQuota(trust)
-    keys_by_digest = {
-        summary.digest: summary.keys for summary in catalog.documents.list_summaries()
-    }
+    keys_by_digest = {summary.hash: summary.keys for summary in catalog.documents.list_summaries()}
     for part in _merge_parts(catalog, trust):
         is_incomplete = not _is_complete(part, trust)
         if is_incomplete:
@@ -144,9 +142,7 @@ def _classify_parts(catalog: DocumentCatalog, trust: Trust) -> _MergedParts:
                 trust.may_sign("root", "*", key) for key in part.keys
             )
         else:
-            is_relevant = part.digest not in trust.kept and part.keys != keys_by_digest.get(
-                part.digest
-            )
+            is_relevant = part.hash not in trust.kept and part.keys != keys_by_digest.get(part.hash)
         if is_relevant and quota.try_charge(part.keys, len(part.data)):
             (merged.incomplete if is_incomplete else merged.ready).append(part)
     merged.incomplete.sort(key=signing_order_key)
@@ -163,10 +159,10 @@ def _merge_parts(catalog: DocumentCatalog, trust: Trust) -> Iterator[StewardDocu
             file.key not in verified_files
             and (part := _try_verify_part(catalog, file.key, trust)) is not None
         ):
-            by_digest.setdefault(part.digest, {})[file.key] = None
+            by_digest.setdefault(part.hash, {})[file.key] = None
     for file in catalog.files:
-        if file.key in verified_files and file.digest in by_digest:
-            by_digest[file.digest][file.key] = None
+        if file.key in verified_files and file.hash in by_digest:
+            by_digest[file.hash][file.key] = None
     for files in by_digest.values():
         parts = [
             part for key in files if (part := _try_verify_part(catalog, key, trust)) is not None
@@ -220,7 +216,7 @@ def build_catalog(
     documents.put(
         first_root,
         root_file,
-        build_root_trust(first_root.digest, _get_root_body(first_root), first_root.digest),
+        build_root_trust(first_root.hash, _get_root_body(first_root), first_root.hash),
     )
     trust_files = sorted(
         (file for file in {**archived_files, **shared_files}.values() if file.changes_trust),
@@ -233,7 +229,7 @@ def build_catalog(
         ),
     )
     while True:  # One round per root and per level of delegation.
-        effective = _compute_effective(documents, first_root.digest, now_ms)
+        effective = _compute_effective(documents, first_root.hash, now_ms)
         added = _add_next_trust_documents(documents, trust_files, effective.trust)
         if not added:
             break
@@ -260,7 +256,7 @@ def build_catalog(
     for file in new_files:
         if file.is_halt:  # Peers that saw a halt obey it even after its signer lost authority.
             add_if_formerly_valid(documents, file, former_trusts)
-    effective = _compute_effective(documents, first_root.digest, now_ms)
+    effective = _compute_effective(documents, first_root.hash, now_ms)
     part_files = (
         ()
         if share is None
@@ -274,7 +270,7 @@ def build_catalog(
 
 def _file_sort_key(file: CachedFile) -> tuple[str, bytes]:
     """Order files deterministically by their claimed digest and content hash."""
-    return file.digest, file.key
+    return file.hash, file.key
 
 
 def _cache_shared_files(
@@ -332,7 +328,7 @@ def _add_next_trust_documents(
     chosen = signed_by_root or valid.keys()
     for key in chosen:
         document = verify_document(documents.cache.read(key), trust)
-        if document.digest not in documents:
+        if document.hash not in documents:
             documents.put(document, valid[key], trust)
     return set(chosen)
 
@@ -343,7 +339,7 @@ def _add_if_valid(documents: VerifiedDocuments, file: CachedFile, trust: Trust) 
         document = documents.cache.verify(file.key, trust)
     except RuleError:
         return False
-    existing = documents.get_entry(document.digest) if document.digest in documents else None
+    existing = documents.get_entry(document.hash) if document.hash in documents else None
     if existing is None or len(document.keys) > len(existing.summary.keys) or file == existing.file:
         documents.put(document, file, trust)
     return True
@@ -359,7 +355,7 @@ def add_if_formerly_valid(
         file: A file in its cache.
         former_trusts: The result of `list_former_trusts`.
     """
-    if file.digest in documents:
+    if file.hash in documents:
         return
     for trust in former_trusts:
         with suppress(RuleError):
@@ -389,7 +385,7 @@ def signing_order_key(document: StewardDocument) -> tuple[int, str, int, str]:
     rank = {type_: position for position, type_ in enumerate(TRUST_DOCUMENT_TYPES)}
     last = len(rank) + (document.type in (ORDER, DECISION))
     position = rank.get(document.type, last)
-    return (position, document.scope, document.number, document.digest)
+    return (position, document.scope, document.number, document.hash)
 
 
 def list_former_trusts(
@@ -411,7 +407,7 @@ def list_former_trusts(
     candidates = [file for file in files if file.rank == TRUST_DOCUMENT_TYPES.index(DELEGATION)]
     for _ in range(limits.delegation_depth_max + 1):
         signed = [
-            SignedDelegation(document.body, document.keys, document.digest)
+            SignedDelegation(document.body, document.keys, document.hash)
             for document in delegations.values()
             if isinstance(document.body, Delegation)
         ]

@@ -124,7 +124,7 @@ def _sign_if_changed(
     if body is None:
         signing.restore_missing()
         assert base is not None
-        effective = signing.load_catalog().documents[base.digest].body
+        effective = signing.load_catalog().documents[base.hash].body
         assert isinstance(base.body, Charter)
         assert isinstance(effective, Charter)
         if effective != base.body and not is_satisfied_by(effective):

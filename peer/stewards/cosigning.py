@@ -88,7 +88,7 @@ def is_disputed(document: StewardDocument, catalog: DocumentCatalog) -> bool:
 def _is_stale(part: StewardDocument, catalog: DocumentCatalog, now_ms: int) -> bool:
     """Return whether completing a pending document would have no effect any more."""
     body = part.body
-    if part.digest in catalog.documents:
+    if part.hash in catalog.documents:
         return True
     if isinstance(body, Order):
         return body.order == "resume" and not catalog.effective.halts.keys() & set(body.lifts)
@@ -135,7 +135,7 @@ def cosign_pending(
         _check_fully_understood(document)
         signing.preview(document.body, catalog)
         if not confirm(document):
-            done[document.digest] = None
+            done[document.hash] = None
             continue
         _prepare_if_reset(signing, document, catalog)
         try:
@@ -143,7 +143,7 @@ def cosign_pending(
             signing.publish(signing.sign_parts(document.body, catalog.trust, signers), catalog)
         except WaitingError as error:
             waits_for = str(error)
-        done[document.digest] = CosignResult(document, waits_for)
+        done[document.hash] = CosignResult(document, waits_for)
     completed = assemble_ready_documents(signing)
     return [
         result._replace(waits_for=None) if digest in completed else result
@@ -179,7 +179,7 @@ def cosign_file(signing: SigningSession, data: bytes) -> tuple[StewardDocument, 
     _check_fully_understood(part)
     signing.preview(part.body, catalog)
     parts = signing.sign_parts(part.body, trust, [signing.get_signer(part.body)])
-    shared_parts = [other for other in catalog.incomplete if other.digest == part.digest]
+    shared_parts = [other for other in catalog.incomplete if other.hash == part.hash]
     merged = verify_partial_document(merge_partial_documents([part, *shared_parts, *parts]), trust)
     return merged, find_missing_signatures(merged, trust)
 
@@ -207,9 +207,9 @@ def can_cosign(
         skip_digests: The documents that were already handled.
     """
     document = pending.document
-    if document.digest in skip_digests:
+    if document.hash in skip_digests:
         return False
-    if prefixes and not any(document.digest.startswith(prefix) for prefix in prefixes):
+    if prefixes and not any(document.hash.startswith(prefix) for prefix in prefixes):
         return False
     key = signing.root_key if document.type == ROOT else signing.identity.key
     return pending.needs_signature_from(key)
@@ -223,13 +223,13 @@ def assemble_ready_documents(signing: SigningSession) -> list[str]:
     digests: list[str] = []
     while True:
         catalog = signing.load_catalog()
-        ready = [part for part in catalog.ready if part.digest not in digests]
+        ready = [part for part in catalog.ready if part.hash not in digests]
         if not ready:
             signing.compact_history(catalog)
             return digests
         for part in ready:
             signing.publish([part], catalog)
-            digests.append(part.digest)
+            digests.append(part.hash)
             if part.type in TRUST_DOCUMENT_TYPES:
                 break  # Trust has changed, so the remaining documents must be evaluated again.
 
@@ -250,9 +250,7 @@ def publish_signed_file(signing: SigningSession, data: bytes) -> tuple[StewardDo
     _prepare_if_reset(signing, part, catalog)
     for single_part in split_by_signer(part, trust):
         steward_documents.publish_partial_document(signing.share, single_part)
-    return part, part.digest in assemble_ready_documents(
-        signing
-    ) or part.digest in catalog.documents
+    return part, part.hash in assemble_ready_documents(signing) or part.hash in catalog.documents
 
 
 def list_pending_rows(signing: SigningSession) -> list[dict[str, Any]]:
@@ -265,7 +263,7 @@ def list_pending_rows(signing: SigningSession) -> list[dict[str, Any]]:
         rows.append(
             {
                 "document": format_title(document.body),
-                "hash": document.digest,
+                "hash": document.hash,
                 "signed": sorted(pending.trust.get_steward_name(key) for key in document.keys),
                 "signatures_needed": pending.missing.needed,
                 "missing": sorted(pending.missing.names),

@@ -104,7 +104,7 @@ def create_network(
     signer = Signer(seed)
     now = clock.wall_ms()
     signed_root = verify.sign_document(build_first_root(steward, signer, now), "", signer)
-    network = verify.verify_first_root(signed_root).digest
+    network = verify.verify_first_root(signed_root).hash
     identity = Identity(name=steward, cluster=cluster, network=network, share=path, key=signer.key)
     folder = get_identity_dir(home, "stewards", identity.address, network)
     make_private_folder(folder)
@@ -313,16 +313,14 @@ def initialize_share(
     assert isinstance(root.body, Root)
     steward_documents.create_network_folders(share)
     bodies = (
-        Charter(network=root.digest, version=1, at=now_ms),
-        Roster(network=root.digest, cluster=cluster, version=1, at=now_ms, members=members),
+        Charter(network=root.hash, version=1, at=now_ms),
+        Roster(network=root.hash, cluster=cluster, version=1, at=now_ms, members=members),
     )
     signed_documents = [signed_root] + [
-        verify.sign_document(body, root.digest, signer) for body in bodies
+        verify.sign_document(body, root.hash, signer) for body in bodies
     ]
     for data in signed_documents:
-        document = verify.verify_document(
-            data, build_root_trust(root.digest, root.body, root.digest)
-        )
+        document = verify.verify_document(data, build_root_trust(root.hash, root.body, root.hash))
         archive.store(document)
         steward_documents.publish_document(share, document)
     share.write(layout.MARKER, build_marker(cluster, signed_root))

@@ -64,13 +64,13 @@ class DecisionResult:
     Attributes:
         subject: The request or proposal.
         decision: `approve` or `deny`.
-        digest: The digest of the signed decision.
+        hash: The hash of the signed decision.
         already_signed: Whether the same decision existed already.
     """
 
     subject: DecisionSubject
     decision: str
-    digest: str
+    hash: str
     already_signed: bool
 
 
@@ -396,7 +396,7 @@ def sign_decision(
         peer.home.documents.save(document, now)
         if subject.message_row_id is not None:
             peer.home.messages.mark_read([subject.message_row_id], now)
-    return DecisionResult(subject, verdict, document.digest, already_signed=False)
+    return DecisionResult(subject, verdict, document.hash, already_signed=False)
 
 
 def _find_pending_decision(
@@ -435,5 +435,5 @@ def _find_existing_decisions(signing: SigningSession, subject: DecisionSubject) 
         is_denial = body.decision == "deny" and scope_contains(body.scope, subject.scope)
         is_current = body.scope == subject.scope and (body.until is None or now < body.until)
         if body.subject == subject.hash and (is_denial or is_current):
-            digests[body.decision] = document.digest
+            digests[body.decision] = document.hash
     return digests

@@ -152,18 +152,18 @@ def draft_next_root(signing: SigningSession, catalog: DocumentCatalog, change: R
     """
     trust = catalog.trust
     now_ms = signing.clock.wall_ms()
-    body = build_next_root(trust.root, trust.digest, trust.network, change, now_ms)
+    body = build_next_root(trust.root, trust.hash, trust.network, change, now_ms)
 
     def is_confirmed(delegation: StewardDocument) -> bool:
-        if catalog.effective.newest.get((DELEGATION, delegation.scope)) != delegation.digest:
+        if catalog.effective.newest.get((DELEGATION, delegation.scope)) != delegation.hash:
             return False
-        return signing.first_seen.is_signed_here(delegation.digest) or (
+        return signing.first_seen.is_signed_here(delegation.hash) or (
             change.keep_delegation is not None and change.keep_delegation(delegation)
         )
 
     # A delegation would let the holder of a removed key continue under another one.
     orphans = keep_list.list_orphaned_delegations(catalog, body)
-    declined = [delegation.digest for delegation in orphans if not is_confirmed(delegation)]
+    declined = [delegation.hash for delegation in orphans if not is_confirmed(delegation)]
     return keep_list.keep_effective_documents(catalog, body, now_ms, declined=declined)
 
 
@@ -195,7 +195,7 @@ def _draft_keeping_root(
     """Build a root that keeps the documents which `change` would invalidate, if there are any."""
     trust = catalog.trust
     now_ms = signing.clock.wall_ms()
-    body = build_next_root(trust.root, trust.digest, trust.network, RootChange(), now_ms)
+    body = build_next_root(trust.root, trust.hash, trust.network, RootChange(), now_ms)
     body = keep_list.keep_effective_documents(catalog, body, now_ms, change=change)
     return None if trust.kept.issuperset(entry.hash for entry in body.keep or ()) else body
 

@@ -191,7 +191,7 @@ def describe_new_version(
         and document.scope == get_document_scope(body)
         and 0 < document.number < version
     )
-    previous = min(earlier, key=lambda document: (-document.number, document.digest), default=None)
+    previous = min(earlier, key=lambda document: (-document.number, document.hash), default=None)
     match body:
         case Revocation(key=key):
             labels = collect_labels({key}, documents)
@@ -213,7 +213,7 @@ def collect_labels(wanted: set[str], documents: Iterable[StewardDocument]) -> di
                 candidates = {steward.key: f"steward {steward.name}" for steward in stewards}
             case Order(order=order_type, scope=scope, reason=reason):
                 candidates = {
-                    document.digest: f"the {order_type} of {_describe_target(scope, reason)}"
+                    document.hash: f"the {order_type} of {_describe_target(scope, reason)}"
                 }
             case _:
                 continue

@@ -34,7 +34,7 @@ class CachedFile(NamedTuple):
         key: The SHA-256 of the file.
         rank: The position of its type in `TRUST_DOCUMENT_TYPES`; other types rank last.
         version: The claimed version, or 0.
-        digest: The claimed document digest.
+        hash: The claimed document hash.
         is_halt: Whether it claims to be a halt or a pause.
         size: The file size in bytes.
         type: The claimed document type.
@@ -43,7 +43,7 @@ class CachedFile(NamedTuple):
     key: bytes
     rank: int
     version: int
-    digest: str
+    hash: str
     is_halt: bool
     size: int
     type: str
@@ -174,7 +174,7 @@ class VerifiedDocuments(Mapping[str, StewardDocument]):
             file: The cached file that it came from.
             trust: The signing permissions under which it verified.
         """
-        digest = document.digest
+        digest = document.hash
         if (replaced := self._parsed.pop(digest, None)) is not None:
             self._size -= len(replaced.data)
         if self._size + len(document.data) <= MAX_PARSED_BYTES:
@@ -227,7 +227,7 @@ class VerifiedDocuments(Mapping[str, StewardDocument]):
 
     def iter_by_type(self, *types: str) -> Iterator[StewardDocument]:
         """Iterate over the documents of the given types, parsing one at a time."""
-        return (self[summary.digest] for summary in self.list_summaries() if summary.type in types)
+        return (self[summary.hash] for summary in self.list_summaries() if summary.type in types)
 
     def list_summaries(self) -> list[DocumentSummary]:
         """Return the summaries of all documents, in the order in which they were added."""

@@ -86,7 +86,7 @@ class FirstSeenLog:
         """
         added = {}
         for document in documents:
-            if document.digest in self._lines:
+            if document.hash in self._lines:
                 continue
             archived_ms = self._get_archive_time_ms(document)
             # Creating a network archives its first documents without recording them.
@@ -103,7 +103,7 @@ class FirstSeenLog:
                 document.scope,
                 document.number,
             )
-            added[document.digest] = " ".join(map(str, (*fields, *sorted(document.keys))))
+            added[document.hash] = " ".join(map(str, (*fields, *sorted(document.keys))))
         self._lines |= added
         if added and self._folder is not None:
             # A line starts with the separator, so that an interrupted write damages no later one.
@@ -121,10 +121,10 @@ class FirstSeenLog:
         """Return when a document that predates its record was archived, or None if it was not."""
         if self._folder is None:
             return None
-        name = layout.document_path(document.type, document.number, document.digest)
+        name = layout.document_path(document.type, document.number, document.hash)
         path = os.path.join(self._folder, DOCUMENTS_FOLDER, name.replace("/", "."))
         with suppress(OSError), open(path, "rb") as file:
             # A file name has so little of the digest that a thief could match it.
-            if f'"hash":"{document.digest}"'.encode() in file.read():
+            if f'"hash":"{document.hash}"'.encode() in file.read():
                 return os.fstat(file.fileno()).st_mtime_ns // 1_000_000
         return None

@@ -80,17 +80,17 @@ def compact_rosters(
     superseded = sorted(_select_superseded(catalog, rosters), key=lambda roster: roster.number)
     if superseded:
         # The roster that supersedes another may have been deleted from the shared folder.
-        pruned = {roster.digest for roster in superseded}
+        pruned = {roster.hash for roster in superseded}
         remaining = (
-            rosters[roster.digest]
+            rosters[roster.hash]
             for roster in rosters.list_summaries()
-            if roster.digest not in pruned
+            if roster.hash not in pruned
             and roster.scope == cluster
             and is_authorized(roster, catalog.trust)
         )
         steward_documents.publish_missing_documents(share, remaining)
     for start, group in groupby(superseded, lambda roster: layout.get_pack_start(roster.number)):
-        paths = {_get_path(roster): roster.digest for roster in group}
+        paths = {_get_path(roster): roster.hash for roster in group}
         files = (rosters.read_file(digest) for digest in paths.values())
         stored = archive.open_packs(cluster)
         current, outdated = _extend_packs(stored, start, files)
@@ -107,19 +107,19 @@ def compact_rosters(
 
 
 def _get_path(roster: DocumentSummary) -> str:
-    return layout.document_path(ROSTER, roster.number, roster.digest)
+    return layout.document_path(ROSTER, roster.number, roster.hash)
 
 
 def _collect_versions(catalog: DocumentCatalog, share: Share, type_: str) -> VerifiedDocuments:
     """Return the catalog's documents of a type, and the published ones that were once valid."""
     documents = catalog.documents.select_type(type_)
-    others = [file for file in catalog.files if file.type == type_ and file.digest not in documents]
+    others = [file for file in catalog.files if file.type == type_ and file.hash not in documents]
     if others:
         trusts = catalog.list_former_trusts()
         paths = set(steward_documents.iter_document_paths(share))
         for file in others:
             # A part that awaits signatures could meet the lower threshold of an earlier root.
-            if layout.document_path(type_, file.version, file.digest) in paths:
+            if layout.document_path(type_, file.version, file.hash) in paths:
                 add_if_formerly_valid(documents, file, trusts)
     return documents
 
@@ -137,7 +137,7 @@ def _select_superseded(
     """Yield the rosters that are neither recent nor needed by any peer."""
     voting = _find_voting_rosters(_list_voting_charters(catalog))
     summaries = sorted(
-        rosters.list_summaries(), key=lambda roster: (roster.scope, -roster.number, roster.digest)
+        rosters.list_summaries(), key=lambda roster: (roster.scope, -roster.number, roster.hash)
     )
     for scope, group in groupby(summaries, lambda roster: roster.scope):
         effective = catalog.get_effective(ROSTER, scope)
@@ -150,12 +150,12 @@ def _select_superseded(
             roster for roster in history if roster.number <= effective.number
         )
         # Peers never fall back beyond a roster that the root keeps.
-        kept = (roster.number for roster in history if roster.digest in catalog.trust.kept)
+        kept = (roster.number for roster in history if roster.hash in catalog.trust.kept)
         kept_version = next(kept, 0)
         newest_by_signers: dict[tuple[frozenset[str], bool], int] = {}
         size = 0
         for count, roster in enumerate(history, 1):
-            size += rosters.get_entry(roster.digest).file.size
+            size += rosters.get_entry(roster.hash).file.size
             is_valid = is_authorized(roster, catalog.trust)
             is_fallback = (
                 not is_void(roster, catalog.trust)
@@ -165,7 +165,7 @@ def _select_superseded(
             )
             if (
                 not is_fallback
-                and roster.digest not in catalog.trust.kept
+                and roster.hash not in catalog.trust.kept
                 and (count > MAX_RECENT_ROSTERS or size > MAX_RECENT_BYTES)
                 and roster.number not in needed
                 and (scope, roster.number) not in voting
@@ -193,7 +193,7 @@ def _list_voting_charters(catalog: DocumentCatalog) -> list[Charter]:
     return [
         document.body
         for document in catalog.documents.iter_by_type(CHARTER)
-        if document.digest in needed and isinstance(document.body, Charter)
+        if document.hash in needed and isinstance(document.body, Charter)
     ]
 
 

@@ -251,7 +251,7 @@ def create_invitation(
     expires_ms = signing.clock.wall_ms() + ttl_ms + _MINUTE_MS  # The code rounds down to minutes.
     code = InvitationCode(
         name,
-        bytes.fromhex(signing.load_catalog().trust.digest)[:_ROOT_PREFIX_BYTES],
+        bytes.fromhex(signing.load_catalog().trust.hash)[:_ROOT_PREFIX_BYTES],
         signing.entropy.random_bytes(_SECRET_BYTES),
         expires_ms,
     )

@@ -99,7 +99,7 @@ def list_live_documents(
         if document.number:
             return (
                 document.type != ROOT
-                and document.digest in current
+                and document.hash in current
                 and is_authorized(document, trust)
             )
         match document.load_body():
@@ -111,7 +111,7 @@ def list_live_documents(
                 return (until is None or until > now_ms) and is_authorized(document, trust)
             case Order(order="resume"):
                 return is_authorized(document, trust)
-        return document.digest in effective.halts
+        return document.hash in effective.halts
 
     return list(filter(is_live, documents))
 
@@ -148,7 +148,7 @@ def list_orphaned_delegations(catalog: DocumentCatalog, root: Root) -> list[Stew
         if isinstance(document.body, Delegation)
         and document.body.roles
         and document.keys <= removed
-        and document.digest not in trust.kept
+        and document.hash not in trust.kept
     ]
 
 
@@ -171,7 +171,7 @@ def keep_effective_documents(
         declined: The digests of delegations that end, with everything that depends on them.
     """
     trust = catalog.trust
-    documents = [entry for entry in catalog.list_confirmed() if entry.digest not in declined]
+    documents = [entry for entry in catalog.list_confirmed() if entry.hash not in declined]
     before = compute_state(trust.network, documents, now_ms)
     live = [
         document
@@ -180,16 +180,14 @@ def keep_effective_documents(
     ]
     if isinstance(change, Revocation):
         live = [
-            entry
-            for entry in live
-            if entry.digest in trust.kept or is_restrictive(entry.load_body())
+            entry for entry in live if entry.hash in trust.kept or is_restrictive(entry.load_body())
         ]
     drafts: list[StewardBody] = (
         [] if change is None else [replace(change, generation=root.generation)]
     )
 
     def build_root(kept: list[DocumentSummary]) -> Root:
-        signers = {entry.digest: entry.keys for entry in kept}
+        signers = {entry.hash: entry.keys for entry in kept}
         return replace(root, keep=build_keep_list(signers | _select_inherited(catalog, kept)))
 
     def list_invalidated(kept: list[DocumentSummary]) -> list[DocumentSummary]:
@@ -211,12 +209,12 @@ def _select_inherited(
     signer of its successor is revoked (AUTH-17), unless that successor is kept.
     """
     inherited = {entry.hash: frozenset(entry.keys) for entry in catalog.trust.root.keep or ()}
-    kept_digests = {entry.digest for entry in kept}
+    kept_digests = {entry.hash for entry in kept}
     voting = find_voting_dependencies(catalog.list_confirmed(), catalog.effective)
     for document in catalog.list_confirmed():
         is_replaced = catalog.effective.newest.get((document.type, document.scope)) in kept_digests
-        if not document.number or (is_replaced and document.digest not in voting):
-            inherited.pop(document.digest, None)
+        if not document.number or (is_replaced and document.hash not in voting):
+            inherited.pop(document.hash, None)
     return inherited
 
 
@@ -236,7 +234,7 @@ def _predict_trust(catalog: DocumentCatalog, drafts: Iterable[StewardBody], now_
 
 def _is_accepted(document: DocumentSummary, trust: Trust) -> bool:
     """Return whether a peer that sees a document for the first time would accept it."""
-    return document.digest in trust.kept or (
+    return document.hash in trust.kept or (
         is_authorized(document, trust)
         and all(may_sign(document.load_body(), trust, key) for key in document.keys)
     )
@@ -250,14 +248,14 @@ def _limit_floods(
     chosen: dict[object, DocumentSummary] = {}
     for document in sorted(documents, key=_rank_for_keeping):
         body = document.load_body()
-        if isinstance(body, Order) and document.digest not in catalog.trust.kept:
+        if isinstance(body, Order) and document.hash not in catalog.trust.kept:
             chosen.setdefault((body.order == "resume", body.scope, body.lifts), document)
         elif (
-            document.digest in catalog.trust.kept
+            document.hash in catalog.trust.kept
             or document.type != DECISION
             or quota.try_charge(document.keys, 0)
         ):
-            chosen[document.digest] = document
+            chosen[document.hash] = document
     return list(chosen.values())
 
 
@@ -267,7 +265,7 @@ def _rank_for_keeping(document: DocumentSummary) -> tuple[bool, float, int, str]
     duration_ms = (
         body.duration_ms if isinstance(body, Order) and body.duration_ms is not None else inf
     )
-    return not is_restrictive(body), -duration_ms, -body.at, document.digest
+    return not is_restrictive(body), -duration_ms, -body.at, document.hash
 
 
 def check_pending_reset(root: Root, catalog: DocumentCatalog) -> list[StewardDocument]:
@@ -293,7 +291,7 @@ def check_pending_reset(root: Root, catalog: DocumentCatalog) -> list[StewardDoc
         if (
             (revokes or is_restrictive(body))
             and body.at > root.at
-            and entry.digest not in trust.kept
+            and entry.hash not in trust.kept
             and entry.keys.isdisjoint(root.revoked or ())
             and all(may_sign(body, after, key) for key in entry.keys)
         ):
@@ -316,7 +314,7 @@ def _describe_keep_list(root: Root, catalog: DocumentCatalog) -> Iterator[str]:
     after = _predict_trust(catalog, [root], 0)
     live = list_live_documents(catalog.list_confirmed(), catalog.effective, 0)
     newly_kept = after.kept - catalog.trust.kept
-    live_digests = {document.digest for document in live}
+    live_digests = {document.hash for document in live}
     additions = {
         digest: find_document(catalog, digest, [after])
         for digest in sorted(newly_kept - live_digests)
@@ -324,8 +322,8 @@ def _describe_keep_list(root: Root, catalog: DocumentCatalog) -> Iterator[str]:
     replaced = {(added.type, added.scope) for added in additions.values() if added and added.number}
     for document in live:
         body = document.load_body()
-        title = f"{describe_document(body, body)[0]} ({document.digest[:8]})"
-        if document.digest in newly_kept:
+        title = f"{describe_document(body, body)[0]} ({document.hash[:8]})"
+        if document.hash in newly_kept:
             yield f"keeps: {title}"
         elif _is_accepted(document, catalog.trust) and not _is_accepted(document, after):
             is_reset = root.generation != catalog.trust.root.generation
@@ -356,7 +354,7 @@ def find_document(
         digest: The digest of the document.
         trusts: The signing authorities under one of which it must verify.
     """
-    files = (catalog.cache.read(file.key) for file in catalog.files if file.digest == digest)
+    files = (catalog.cache.read(file.key) for file in catalog.files if file.hash == digest)
     return find_valid_copy(files, digest, trusts)
 
 
@@ -373,6 +371,6 @@ def find_valid_copy(
     for data in files:
         for trust in trusts:
             with suppress(RuleError):
-                if (document := verify_document(data, trust)).digest == digest:
+                if (document := verify_document(data, trust)).hash == digest:
                     return document
     return None

@@ -94,19 +94,19 @@ def create_steward(
     share = open_share(path, name, entropy, home=home)
     cluster, first_root = verify_network_marker(steward_documents.fetch_marker(share), None)
     roots = fetch_root_chain(share, first_root, root)
-    check_pinned_root(home, path, first_root.digest, root)
+    check_pinned_root(home, path, first_root.hash, root)
     for _, existing in list_identities(home, "stewards", name):
-        if existing.network == first_root.digest:
+        if existing.network == first_root.hash:
             raise UsageError(
                 f"this home already has a key for the steward {name}; replace it with `peer "
                 "steward rotate --new-key`"
             )
     seed = entropy.random_bytes(limits.seed_bytes)
-    folder = get_identity_dir(home, "stewards", f"{name}@{cluster}", first_root.digest)
+    folder = get_identity_dir(home, "stewards", f"{name}@{cluster}", first_root.hash)
     make_private_folder(folder)
     signer = store_steward_key(folder, seed, passphrase, entropy)
     identity = Identity(
-        name=name, cluster=cluster, network=first_root.digest, share=path, key=signer.key
+        name=name, cluster=cluster, network=first_root.hash, share=path, key=signer.key
     )
     save_identity(home, "stewards", identity)
     catalog = build_catalog([entry.data for entry in roots], share, first_root, clock.wall_ms())

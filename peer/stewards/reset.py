@@ -177,7 +177,7 @@ class ResetPlan:
 
     def select_documents(self, kept: Collection[str]) -> list[DocumentSummary]:
         """Return the existing documents that survive, given the ids of the kept changes."""
-        chosen = [entry for entry in self._candidates if entry.digest[:_ID_CHARS] in kept]
+        chosen = [entry for entry in self._candidates if entry.hash[:_ID_CHARS] in kept]
         newest = {
             (entry.type, entry.scope): entry
             for entry in sorted(chosen, key=lambda entry: entry.number)
@@ -200,7 +200,7 @@ class ResetPlan:
         ]
         replaced = {roster.prev for roster in self.build_rosters(kept)}
         replaced -= find_voting_dependencies([*self._earlier, *chosen], state)
-        documents = [entry for entry in documents if entry.digest not in replaced]
+        documents = [entry for entry in documents if entry.hash not in replaced]
         documents += [*newest.values(), *(entry for entry in chosen if not entry.number)]
         return [
             entry
@@ -269,7 +269,7 @@ class ResetPlan:
             generation=max((trust.root.generation or 0) + 1, self._now_ms),
             revoked=tuple(revoked)[-limits.stolen_keys_max :],
         )
-        return build_next_root(current, trust.digest, trust.network, change, self._now_ms)
+        return build_next_root(current, trust.hash, trust.network, change, self._now_ms)
 
     def _compute_state(self, documents: list[DocumentSummary]) -> EffectiveDocuments:
         return compute_state(self._signing.identity.network, documents, self._now_ms)
@@ -285,20 +285,20 @@ class ResetPlan:
         digest = self._before.newest.get(slot)
         before = self._load_roster(digest) if digest else replace(latest, members=(), linked=None)
         later = [entry for entry in self._later if (entry.type, entry.scope) == slot]
-        if all(entry.digest != self._current.newest[slot] for entry in later):
+        if all(entry.hash != self._current.newest[slot] for entry in later):
             latest = before  # Revoking a key may have brought back an even older roster.
         honest = [
-            entry.digest
+            entry.hash
             for entry in later
             if entry.number > before.version
-            and (not entry.keys <= self.stolen or self.evidence.is_signed_here(entry.digest))
+            and (not entry.keys <= self.stolen or self.evidence.is_signed_here(entry.hash))
             and is_authorized(entry, self._before.trust)
         ]
         settled = before
         for roster in map(self._load_roster, honest):
             previous = self.evidence.documents.get(roster.prev or "")
             if previous is not None and previous.type == ROSTER and latest is not before:
-                settled = replay_key_handovers(settled, self._load_roster(previous.digest), roster)
+                settled = replay_key_handovers(settled, self._load_roster(previous.hash), roster)
         return RosterChanges(settled, latest, map(self._load_roster, honest))
 
     def _list_candidates(self) -> list[DocumentSummary]:
@@ -318,9 +318,9 @@ class ResetPlan:
         return sorted(
             candidates,
             key=lambda entry: (
-                self.evidence.first_seen_ms[entry.digest],
+                self.evidence.first_seen_ms[entry.hash],
                 entry.number,
-                entry.digest,
+                entry.hash,
             ),
         )
 
@@ -339,9 +339,9 @@ class ResetPlan:
         body = document.load_body()
         if document.number:
             # A version replaces the whole document, so it is compared with the one at the cut.
-            digest = self._before.newest.get((document.type, document.scope), document.digest)
+            digest = self._before.newest.get((document.type, document.scope), document.hash)
             previous = (
-                None if digest == document.digest else self.evidence.documents[digest].load_body()
+                None if digest == document.hash else self.evidence.documents[digest].load_body()
             )
             lines = describe_document(body, previous)
         else:
@@ -354,8 +354,7 @@ class ResetPlan:
         if isinstance(body, Revocation):
             # Whether it applies now is not enough, because the thief may have revoked its signer.
             is_honest = (
-                document.keys.isdisjoint(self.stolen)
-                or self.evidence.is_signed_here(document.digest)
+                document.keys.isdisjoint(self.stolen) or self.evidence.is_signed_here(document.hash)
             ) and is_authorized(document, self._before.trust)
             restricts = is_honest or (body.key, body.scope) in trust.revoked
         signers = sorted(
@@ -363,7 +362,7 @@ class ResetPlan:
             for key in document.keys
         )
         return Change(
-            document.digest[:_ID_CHARS], (*lines, f"signed by {', '.join(signers)}"), restricts
+            document.hash[:_ID_CHARS], (*lines, f"signed by {', '.join(signers)}"), restricts
         )
 
     def _iter_root_changes(self) -> Iterator[Change]:
@@ -385,7 +384,7 @@ class ResetPlan:
         if not any(
             entry.type == ROOT
             and entry.keys & self.stolen
-            and not self.evidence.is_signed_here(entry.digest)
+            and not self.evidence.is_signed_here(entry.hash)
             for entry in self._later
         ):
             return {}
@@ -509,7 +508,7 @@ def sign_reset(
     ]
     bodies: list[Roster | Revocation] = [*rosters, *revocations]
     signer = new_signer or signing.unlock()
-    files = [plan.evidence.read(document.digest) for document in plan.select_documents(kept)]
+    files = [plan.evidence.read(document.hash) for document in plan.select_documents(kept)]
     files += [
         sign_document(replace(body, generation=root.generation), root.network, signer)
         for body in bodies
@@ -528,4 +527,4 @@ def sign_reset(
 def _read_signers(data: bytes) -> tuple[str, frozenset[str]]:
     """Return the digest and signing keys of a verified file."""
     envelope = parse_envelope(data, tuple(BODY_TYPES), limits.steward_bytes_max, rest=("head",))
-    return envelope.digest, frozenset(key for key, _ in envelope.signatures)
+    return envelope.hash, frozenset(key for key, _ in envelope.signatures)

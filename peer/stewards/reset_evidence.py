@@ -58,9 +58,9 @@ class ResetEvidence:
         """Add the documents of a local peer, whose database must stay open."""
         times = home.documents.get_first_seen_times()
         for document in summarize_documents(home):
-            if document.digest in times:  # A concurrent tick may have stored more.
-                read = partial(_read_stored, home, document.digest)
-                self._add(document, read, times[document.digest])
+            if document.hash in times:  # A concurrent tick may have stored more.
+                read = partial(_read_stored, home, document.hash)
+                self._add(document, read, times[document.hash])
 
     def add_folder(self, location: str, cluster: str) -> None:
         """Add the documents in another cluster's shared folder, if it can be read."""
@@ -200,16 +200,16 @@ class ResetEvidence:
     def _add_catalog(self, catalog: DocumentCatalog) -> None:
         now_ms = self._signing.clock.wall_ms()
         for document in catalog.list_confirmed():
-            file = catalog.documents.get_entry(document.digest).file
+            file = catalog.documents.get_entry(document.hash).file
             self._add(document, partial(catalog.cache.read, file.key), now_ms)
 
     def _add_document(self, document: StewardDocument | None) -> None:
         if document is not None:
             summary = to_document_summary(document)
-            self._add(summary, lambda: document.data, self.first_seen_ms[document.digest])
+            self._add(summary, lambda: document.data, self.first_seen_ms[document.hash])
 
     def _add(self, document: DocumentSummary, read: Callable[[], bytes], seen_ms: int) -> None:
-        digest = document.digest
+        digest = document.hash
         self.first_seen_ms[digest] = min(seen_ms, self.first_seen_ms.get(digest, seen_ms))
         is_rival_root = document.type == ROOT and digest not in self.catalog.effective.roots
         if digest in self.documents or is_rival_root:

@@ -264,7 +264,7 @@ class SigningSession:
         """Return the valid documents of a type, sorted by scope, version and digest."""
         return sorted(
             self.load_catalog().documents.iter_by_type(type_),
-            key=lambda document: (document.scope, document.number, document.digest),
+            key=lambda document: (document.scope, document.number, document.hash),
         )
 
     def restore_missing(self) -> None:
@@ -329,8 +329,8 @@ class SigningSession:
         published = self._last_published
         if published is None or not published.number:
             return False
-        path = layout.document_path(published.type, published.number, published.digest)
-        prefix = path.removesuffix(f"{published.digest[:8]}.json")
+        path = layout.document_path(published.type, published.number, published.hash)
+        prefix = path.removesuffix(f"{published.hash[:8]}.json")
         # A conflicting roster may have been packed once two later versions exist.
         packed_from = published.number + 2 if published.type == ROSTER else inf
         try:
@@ -349,9 +349,9 @@ class SigningSession:
                 other
                 for other in catalog.documents.iter_by_type(published.type)
                 if (other.type, other.scope, other.number) == slot
-                and other.digest != published.digest
+                and other.hash != published.hash
                 # A document signed with a stolen key may still be there, but is invalid.
-                and catalog.trust.authorizes(other.digest, other.body, other.keys)
+                and catalog.trust.authorizes(other.hash, other.body, other.keys)
             ),
             None,
         )
@@ -389,7 +389,7 @@ class SigningSession:
             UsageError: An authorized steward has exhausted the version numbers.
         """
         if base is not None and base.number < MAX_VERSION:
-            return base.number + 1, base.digest
+            return base.number + 1, base.hash
         if base is None or (base.type, base.scope) in self.load_catalog().effective.unauthorized:
             return 1, None  # Versions used up by a revoked key do not count (AUTH-17).
         raise UsageError(
@@ -484,7 +484,7 @@ class SigningSession:
                 f"{self.identity.name} is not authorized to sign this document ({error.reason}); "
                 "list the authorized stewards with `peer network show`"
             ) from error
-        self._signed_digests.update(part.digest for part in parts)
+        self._signed_digests.update(part.hash for part in parts)
         return parts
 
     def publish(
@@ -504,8 +504,8 @@ class SigningSession:
             HumanNeededError: Peers would reject the document.
         """
         trust = catalog.trust
-        digest = own_parts[0].digest
-        shared_parts = [part for part in catalog.incomplete if part.digest == digest]
+        digest = own_parts[0].hash
+        shared_parts = [part for part in catalog.incomplete if part.hash == digest]
         merged = verify_partial_document(
             merge_partial_documents([*shared_parts, *own_parts]), trust
         )
@@ -564,7 +564,7 @@ class SigningSession:
     def _archive_signed(self, document: StewardDocument, catalog: DocumentCatalog) -> None:
         """Archive a newly signed document and remove its parts from the shared folder."""
         # Assembling a document from parts in the shared folder does not vouch for it.
-        signed_here = document.digest in self._signed_digests
+        signed_here = document.hash in self._signed_digests
         self.first_seen.record([document], self.clock.wall_ms(), signed_here=signed_here)
         if self.is_offline:
             self.archive.store(document)  # Peers on this machine read it from the archive.
@@ -593,13 +593,13 @@ class SigningSession:
         quota = StewardQuota(catalog.trust)
         candidates = list[str]()
         for entry in documents.list_summaries():
-            file = documents.get_entry(entry.digest).file
+            file = documents.get_entry(entry.hash).file
             if file.key in archived:
                 quota.charge(entry.keys, file.size)
-            elif entry.digest in essential or not (
-                entry.number or entry.digest in catalog.unconfirmed_halts
+            elif entry.hash in essential or not (
+                entry.number or entry.hash in catalog.unconfirmed_halts
             ):
-                candidates.append(entry.digest)
+                candidates.append(entry.hash)
         for digest in sorted(candidates, key=lambda candidate: candidate not in essential):
             summary, file, _ = documents.get_entry(digest)
             if quota.try_charge(summary.keys, file.size):
@@ -640,7 +640,7 @@ class SigningSession:
             if (
                 is_same_version
                 and part.number
-                and part.digest != newer.digest
+                and part.hash != newer.hash
                 and signers == newer.keys
             ):
                 steward_documents.remove_partial_documents(self.share, part)

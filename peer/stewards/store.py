@@ -99,7 +99,7 @@ class FolderArchive:
 
     def store(self, document: StewardDocument) -> None:
         """Write a signed document to the archive directory. Idempotent."""
-        path = layout.document_path(document.type, document.number, document.digest)
+        path = layout.document_path(document.type, document.number, document.hash)
         self._documents[path] = document.data
 
     def read_all(self) -> Iterator[bytes]:

@@ -101,7 +101,7 @@ def describe_signers(peer: LocalPeer, digest: str, display_id: str = "") -> str:
         peer.home.documents.list_by_type(ROOT), get_effective_documents(peer).trust
     )
     signers = sorted(names.get(key, f"{key[:8]}…") for key in stored.keys.split())
-    root = format_root_fingerprint(get_authorization(peer).trust.digest)
+    root = format_root_fingerprint(get_authorization(peer).trust.hash)
     attribution = f"steward{'s' * (len(signers) > 1)} {', '.join(signers)}"
     return (
         f"signed by {attribution} under root {root}; check with `peer steward verify "
@@ -206,7 +206,7 @@ def verify_by_id(peer: LocalPeer, subject_id: str) -> SignatureProof:
 def _make_negative_proof(peer: LocalPeer, subject_id: str, reason: str) -> SignatureProof:
     """Return a result that says why the subject is not proven."""
     return SignatureProof(
-        subject_id, False, reason, format_root_fingerprint(get_authorization(peer).trust.digest), ()
+        subject_id, False, reason, format_root_fingerprint(get_authorization(peer).trust.hash), ()
     )
 
 
@@ -219,7 +219,7 @@ def _build_proof(
 
     try:
         chain = _verify_chain(peer, digest)
-        if chain[-1].digest != digest:
+        if chain[-1].hash != digest:
             raise RuleError("AUTH-13", "a different document is stored under its digest")
     except RuleError as error:
         return _make_negative_proof(
@@ -241,7 +241,7 @@ def _build_proof(
         summary += "" if active else " (no longer in effect)"
     trust = get_effective_documents(peer).trust
     names = _map_steward_names(peer.home.documents.list_by_type(ROOT), trust)
-    root = format_root_fingerprint(get_authorization(peer).trust.digest)
+    root = format_root_fingerprint(get_authorization(peer).trust.hash)
     return SignatureProof(
         subject_id,
         active,
@@ -261,7 +261,7 @@ def _make_chain_link(document: StewardDocument, names: dict[str, str]) -> ChainL
         {"name": names.get(key, f"{key[:8]}…"), "fingerprint": format_key_fingerprint(key)}
         for key in sorted(document.keys)
     ]
-    return ChainLink(f"{title}{scope_suffix}", tuple(signers), document.digest)
+    return ChainLink(f"{title}{scope_suffix}", tuple(signers), document.hash)
 
 
 def _is_effective(peer: LocalPeer, document: StewardDocument) -> bool:
@@ -270,15 +270,15 @@ def _is_effective(peer: LocalPeer, document: StewardDocument) -> bool:
     effective = get_effective_documents(peer)
     auth = get_authorization(peer)
     if isinstance(body, Order) and body.order != "resume":
-        return document.digest in auth.all_halts
+        return document.hash in auth.all_halts
     if isinstance(body, Decision):
         is_expired = body.until is not None and peer.clock.wall_ms() >= body.until
         return not is_expired and auth.get_decision(body.subject, body.scope) == body
     if isinstance(body, Order):
-        return effective.trust.authorizes(document.digest, body, document.keys)
+        return effective.trust.authorizes(document.hash, body, document.keys)
     return (
         isinstance(body, Revocation)
-        or effective.newest.get((document.type, document.scope)) == document.digest
+        or effective.newest.get((document.type, document.scope)) == document.hash
     )
 
 
@@ -291,20 +291,20 @@ def _verify_chain(peer: LocalPeer, digest: str) -> list[StewardDocument]:
     from soma_protocol.governance.verify import verify_document
 
     roots = list(_verify_roots(peer))
-    root_digests = [root.digest for root in roots]
+    root_digests = [root.hash for root in roots]
     if digest in root_digests:
         return roots[: root_digests.index(digest) + 1]
     stored = peer.home.documents.list_by_type(DELEGATION)
     delegations = [
         SignedDelegation(
-            parse_stored_body(Delegation, entry.data), frozenset(entry.keys.split()), entry.digest
+            parse_stored_body(Delegation, entry.data), frozenset(entry.keys.split()), entry.hash
         )
         for entry in stored
     ]
     network = peer.identity.network
     former_trusts = [
         build_historical_trust(
-            build_root_trust(network, _as_root(root.body), root.digest), delegations
+            build_root_trust(network, _as_root(root.body), root.hash), delegations
         )
         for root in roots
     ]
@@ -328,7 +328,7 @@ def _verify_roots(peer: LocalPeer) -> Iterator[StewardDocument]:
     yield root
     for digest in get_effective_documents(peer).roots[1:]:
         root = verify_next_root(
-            _load_bytes(peer, digest), build_root_trust(network, _as_root(root.body), root.digest)
+            _load_bytes(peer, digest), build_root_trust(network, _as_root(root.body), root.hash)
         )
         yield root
 
@@ -356,12 +356,12 @@ def _find_authorizing_delegation(
     grant = min(grants, key=lambda grant: grant.depth, default=None)
     if grant is None or not grant.depth:
         return None
-    used = {document.digest for document in chain}
+    used = {document.hash for document in chain}
     return next(
         (
-            candidate.digest
+            candidate.hash
             for candidate in delegations
-            if candidate.digest not in used
+            if candidate.hash not in used
             and candidate.delegation.scope == grant.scope
             and grant.keys == {steward.key for steward in candidate.delegation.stewards}
         ),
@@ -372,7 +372,7 @@ def _find_authorizing_delegation(
 def _find_decision_digest(peer: LocalPeer, decision: Decision) -> str:
     """Return the digest of the stored document that contains a decision."""
     return next(
-        stored.digest
+        stored.hash
         for stored in peer.home.documents.list_by_type(DECISION)
         if parse_stored_body(Decision, stored.data) == decision
     )

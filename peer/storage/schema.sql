@@ -129,7 +129,7 @@ CREATE TABLE outgoing_stream (
     epoch               TEXT NOT NULL,
     audience            TEXT NOT NULL,
     seq                 INTEGER NOT NULL,
-    digest              TEXT NOT NULL,
+    hash                TEXT NOT NULL,
     stop_reason         TEXT,
     floor               INTEGER NOT NULL DEFAULT 1,
     announced_floor     INTEGER NOT NULL DEFAULT 1,
@@ -146,7 +146,7 @@ CREATE TABLE outgoing_page (
     epoch           TEXT NOT NULL,
     audience        TEXT NOT NULL,
     seq             INTEGER NOT NULL,
-    digest          TEXT NOT NULL,
+    hash            TEXT NOT NULL,
     built_at        INTEGER NOT NULL,
     delivered_at    INTEGER,
     acknowledged_at INTEGER,
@@ -239,7 +239,7 @@ CREATE INDEX incoming_stream_ahead ON incoming_stream (author)
 CREATE TABLE incoming_page (
     stream_row_id INTEGER NOT NULL,
     seq           INTEGER NOT NULL,
-    digest        TEXT NOT NULL,
+    hash          TEXT NOT NULL,
     prev          TEXT,
     signed_header BLOB NOT NULL,
     refused       TEXT,
@@ -360,7 +360,7 @@ CREATE INDEX remote_edit_path ON remote_edit (path);
 -- the sorted, space-separated signers, with which validity is recomputed when signing rights
 -- change.
 CREATE TABLE document (
-    digest    TEXT PRIMARY KEY,
+    hash      TEXT PRIMARY KEY,
     type      TEXT NOT NULL,
     scope     TEXT NOT NULL,
     number    INTEGER NOT NULL,
@@ -370,11 +370,11 @@ CREATE TABLE document (
 ) WITHOUT ROWID;
 -- A home keeps every roster that it has seen. With this index, listing the documents and finding
 -- conflicting versions reads none of their contents.
-CREATE INDEX document_version ON document (type, scope, number, digest, keys, stored_at);
+CREATE INDEX document_version ON document (type, scope, number, hash, keys, stored_at);
 
 -- Withheld documents: signed heads whose document is in neither the home nor the shared folder.
 CREATE TABLE withheld_document (
-    digest    TEXT PRIMARY KEY,
+    hash      TEXT PRIMARY KEY,
     type      TEXT NOT NULL,
     scope     TEXT NOT NULL,
     number    INTEGER NOT NULL,

@@ -79,7 +79,7 @@ def build_status(peer: LocalPeer) -> Status:
         peer=peer.name,
         address=peer.address,
         network=peer.identity.network,
-        root=format_root_fingerprint(auth.trust.digest),
+        root=format_root_fingerprint(auth.trust.hash),
         share=peer.identity.share,
         fingerprint=peer.fingerprint,
         admitted=auth.member is not None,
@@ -251,13 +251,13 @@ def describe_shared_folder(identity: Identity, share: Share, catalog: DocumentCa
     members = authorization.apply_revocations(catalog.trust, roster)
     halts = catalog.effective.halts
     scopes = {digest: halt.scope for digest, halt in halts.items()}
-    scopes |= {document.digest: "*" for document in catalog.documents.iter_by_type(REVOCATION)}
+    scopes |= {document.hash: "*" for document in catalog.documents.iter_by_type(REVOCATION)}
     confirmations = collect_confirmations(share, identity.cluster, members, scopes)
     halt_rows = [
         format_halt_row(halt) | confirmations[digest].to_json() for digest, halt in halts.items()
     ]
     revoked = [
-        _revoked_row(document.body) | confirmations[document.digest].to_json()
+        _revoked_row(document.body) | confirmations[document.hash].to_json()
         for document in catalog.documents.iter_by_type(REVOCATION)
         if isinstance(document.body, Revocation)
     ]
@@ -267,7 +267,7 @@ def describe_shared_folder(identity: Identity, share: Share, catalog: DocumentCa
     applicants = list_applicants(share, identity, members)
     documents = sorted(catalog.documents.list_summaries(), key=lambda document: -document.number)
     bodies = (
-        catalog.documents[document.digest].body for document in documents if document.type == ROSTER
+        catalog.documents[document.hash].body for document in documents if document.type == ROSTER
     )
     old_rosters = (body for body in bodies if isinstance(body, Roster))
     return summary | {
@@ -296,7 +296,7 @@ def _describe_network(
     listed = members.members if members else ()
     return {
         "network": identity.network,
-        "root": format_root_fingerprint(trust.digest),
+        "root": format_root_fingerprint(trust.hash),
         "cluster": identity.cluster,
         "share": identity.share,
         "stewards": [

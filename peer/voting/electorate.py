@@ -89,10 +89,10 @@ def _load_electors(peer: LocalPeer, version: int) -> Electorate | None:
     authorized = (
         (body, stored)
         for body, stored in candidates
-        if trust.authorizes(stored.digest, body, frozenset(stored.keys.split()))
+        if trust.authorizes(stored.hash, body, frozenset(stored.keys.split()))
     )
     best = next(authorized, None) or next(iter(candidates), None)
-    return None if best is None else build_electorate(best[0], best[1].digest)
+    return None if best is None else build_electorate(best[0], best[1].hash)
 
 
 def get_compromised_keys(peer: LocalPeer, electors: Electorate) -> frozenset[str]:
@@ -102,7 +102,7 @@ def get_compromised_keys(peer: LocalPeer, electors: Electorate) -> frozenset[str
     key, and its certificates remain valid.
     """
     return peer.home.documents.get_derived(
-        f"compromised {electors.digest}", lambda: _find_compromised_keys(peer, electors)
+        f"compromised {electors.hash}", lambda: _find_compromised_keys(peer, electors)
     )
 
 

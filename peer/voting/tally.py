@@ -104,7 +104,7 @@ def get_agreed_values(peer: LocalPeer) -> dict[str, AgreedValue]:
 def _has_current_electors(peer: LocalPeer, votable: VotableKey, slot: Slot) -> bool:
     """Return whether a slot's voters match the roster that now has that version number."""
     electors = votable.electors if votable.is_regional else get_electors(peer, slot.roster)
-    return electors is not None and electors.digest == slot.roster_hash
+    return electors is not None and electors.hash == slot.roster_hash
 
 
 def get_open_version(peer: LocalPeer, votable: VotableKey) -> int:
@@ -204,7 +204,7 @@ def _certify_decided_slots(peer: LocalPeer, votable: VotableKey, electors: Elect
     vetoed_versions = get_vetoed_versions(peer, votable)
     compromised_keys = get_compromised_keys(peer, electors)
     open_version = get_open_version(peer, votable)
-    for version in votes.list_versions(votable.key, electors.roster, electors.digest):
+    for version in votes.list_versions(votable.key, electors.roster, electors.hash):
         if version < open_version or version in vetoed_versions or not _may_publish(peer):
             continue
         slot = electors.make_slot(votable.key, version)
@@ -276,7 +276,7 @@ def get_evidence_key(ballot: SignedBallot) -> str:
 def _report_double_votes(peer: LocalPeer, votable: VotableKey, electors: Electorate) -> list[str]:
     """Report every new double vote on a key, and return the descriptions."""
     problems = []
-    for version in peer.home.votes.list_versions(votable.key, electors.roster, electors.digest):
+    for version in peer.home.votes.list_versions(votable.key, electors.roster, electors.hash):
         slot = electors.make_slot(votable.key, version)
         double_votes = find_double_votes(electors, slot, peer.home.votes.list_ballots(slot))
         for name, pair in double_votes.items():
@@ -347,7 +347,7 @@ def _find_double_signers(
 ) -> list[str]:
     """Return the names of the members whose ballots appear in more than one certificate."""
     electors = get_electors(peer, slot.roster)
-    if electors is None or electors.digest != slot.roster_hash:
+    if electors is None or electors.hash != slot.roster_hash:
         return []
     count_by_name: dict[str, int] = {}
     for stored in conflicting:

@@ -81,7 +81,7 @@ class Page:
     """
 
     header: PageHeader
-    digest: str
+    hash: str
     envelope: Envelope
     items: tuple[Item | RuleError | None, ...]
 
@@ -94,7 +94,7 @@ class Page:
 class SignedPage(NamedTuple):
     """A newly signed page: its bytes, and the digest that the next page lists as `prev`."""
 
-    digest: str
+    hash: str
     data: bytes
 
 
@@ -168,7 +168,7 @@ def verify_page(data: bytes, network: str, erased_hashes: frozenset[str] = froze
         )
         for value, digest in zip(values, header.items, strict=True)
     )
-    return Page(header, envelope.digest, envelope, items)
+    return Page(header, envelope.hash, envelope, items)
 
 
 def verify_page_header(data: bytes, network: str) -> PageHeader:
@@ -290,8 +290,8 @@ def prove_equivocation(first: bytes, second: bytes, network: str) -> Equivocatio
             "PAGE-9",
             "the two pages do not prove a conflict: they differ in page number or sequence",
         )
-    if envelopes[0].digest == envelopes[1].digest:
+    if envelopes[0].hash == envelopes[1].hash:
         raise RuleError("PAGE-9", "the two pages are identical, so they do not prove a conflict")
-    if envelopes[0].digest > envelopes[1].digest:
+    if envelopes[0].hash > envelopes[1].hash:
         first, second = second, first  # Sort them, so that every peer builds the same proof.
     return EquivocationProof(get_stream(first_header), first_header.seq, first, second)

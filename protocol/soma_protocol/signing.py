@@ -212,7 +212,7 @@ class Envelope:
     raw_signatures: tuple[tuple[bytes, bytes], ...]
 
     @property
-    def digest(self) -> str:
+    def hash(self) -> str:
         """The hex SHA-256 hash of the signed bytes, which identifies the document (ENV-9)."""
         return sha256_hex(pre_auth_encode(self.type, self.body))
 

@@ -207,14 +207,14 @@ class Electorate:
 
     Attributes:
         roster: The roster's version.
-        digest: The roster's digest.
+        hash: The roster's hash.
         names: The voters' names, sorted.
         keys: Each voter's active keys, in the same order.
         name_by_key: The voter's name for each key.
     """
 
     roster: int
-    digest: str
+    hash: str
     names: tuple[str, ...]
     keys: tuple[tuple[str, ...], ...]
     name_by_key: Mapping[str, str] = field(compare=False, repr=False)
@@ -226,7 +226,7 @@ class Electorate:
 
     def make_slot(self, key: str, version: int) -> Slot:
         """Return the identifier (slot) of this electorate's `version`-th voting round on `key`."""
-        return Slot(key, self.roster, self.digest, version)
+        return Slot(key, self.roster, self.hash, version)
 
 
 def build_electorate(roster: Roster, digest: str) -> Electorate:
@@ -276,7 +276,7 @@ def tally_ballots(
         for ballot in ballots
         if ballot.slot == slot and ballot.voter in electorate.name_by_key
     ]
-    if slot[1:3] != (electorate.roster, electorate.digest):
+    if slot[1:3] != (electorate.roster, electorate.hash):
         eligible = []
     disqualified = _find_double_voters(electorate, eligible)
     counted: dict[bool, dict[Choice, set[str]]] = {True: {}, False: {}}
@@ -398,7 +398,7 @@ def verify_certificate(
     """
     slot = get_slot(certificate)
     choice = get_choice(certificate)
-    if (slot.roster, slot.roster_hash) != (electorate.roster, electorate.digest):
+    if (slot.roster, slot.roster_hash) != (electorate.roster, electorate.hash):
         raise RuleError(
             "VOTE-5",
             f"the vote certificate refers to a different roster than version {electorate.roster}",
@@ -496,7 +496,7 @@ def next_version(
         closed: The versions to skip because a steward denied a proposal in them.
     """
     versions = [
-        slot.version for slot in slots if slot[:3] == (key, electorate.roster, electorate.digest)
+        slot.version for slot in slots if slot[:3] == (key, electorate.roster, electorate.hash)
     ]
     version = max(versions, default=0) + 1
     while version in closed:

@@ -185,7 +185,7 @@ def publish_pack(share: Share, path: str, data: bytes) -> None:
 
 def is_published(share: Share, document: StewardDocument) -> bool:
     """Return whether the shared folder holds exactly this document at its standard path."""
-    path = layout.document_path(document.type, document.number, document.digest)
+    path = layout.document_path(document.type, document.number, document.hash)
     with suppress(ShareError):
         return fetch_document(share, path) == document.data
     return False
@@ -193,7 +193,7 @@ def is_published(share: Share, document: StewardDocument) -> bool:
 
 def publish_document(share: Share, document: StewardDocument) -> None:
     """Write a steward document to its standard path in the shared folder."""
-    path = layout.document_path(document.type, document.number, document.digest)
+    path = layout.document_path(document.type, document.number, document.hash)
     overwrite_file(share, path, document.data)
 
 
@@ -209,13 +209,13 @@ def publish_partial_document(share: Share, part: StewardDocument) -> None:
     """Write a document with one steward's signature where the other stewards can co-sign it."""
     (key,) = part.keys
     overwrite_file(
-        share, layout.partial_document_path(part.type, part.number, part.digest, key), part.data
+        share, layout.partial_document_path(part.type, part.number, part.hash, key), part.data
     )
 
 
 def remove_partial_documents(share: Share, document: StewardDocument) -> None:
     """Remove the partially signed copies of a completed or abandoned document, if possible."""
-    path = layout.document_path(document.type, document.number, document.digest)
+    path = layout.document_path(document.type, document.number, document.hash)
     folder, _, name = path.rpartition("/")
     prefix = name.removesuffix("json")
 

@@ -151,9 +151,7 @@ def test_encrypting_for_member_without_encryption_key_requires_readmission(peer:
         replace(member, keys=tuple(MemberKey(key=entry.key) for entry in member.keys))
         for member in roster.body.members
     )
-    signing.sign(
-        replace(roster.body, version=roster.number + 1, prev=roster.digest, members=members)
-    )
+    signing.sign(replace(roster.body, version=roster.number + 1, prev=roster.hash, members=members))
     result = peer("send", "--as", "core", "librarian", "x", "--encrypt", code=6)
     assert "peer member admit librarian" in result.stderr
     peer("member", "admit", "librarian")

@@ -467,7 +467,7 @@ def _sign_roster_as_agent(network: Network) -> bytes:
         network=network.network,
         cluster=CLUSTER,
         version=newest.number + 1,
-        prev=newest.digest,
+        prev=newest.hash,
         at=1,
         members=(Member(name="core", keys=(MemberKey(key=core.signer.key),)),),
     )

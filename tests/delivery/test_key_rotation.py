@@ -373,7 +373,7 @@ def test_receipt_signed_with_a_retired_key_does_not_stop_resending() -> None:
         epoch=page.epoch,
         audience=page.audience,
         received=page.seq,
-        head=page.digest,
+        head=page.hash,
         processed=page.seq,
     )
     for signer, open_pages in ((former, 1), (network.peers["scout"].signer, 0)):

@@ -63,8 +63,8 @@ def _check_items(world: World, name: str) -> Iterator[str]:
 
 def _check_documents(world: World, name: str) -> Iterator[str]:
     signing = world.network.signing
-    genuine = {document.digest: document.data for document in signing.archive}
-    genuine[world.network.root.digest] = world.network.root.data
+    genuine = {document.hash: document.data for document in signing.archive}
+    genuine[world.network.root.hash] = world.network.root.data
     peer = world.network.peers[name]
     for digest, document in homes.get_documents(peer).items():
         if genuine.get(digest) != document.data:
@@ -99,14 +99,14 @@ def _check_receipts(world: World, name: str) -> Iterator[str]:
 
 def _check_pages(world: World, name: str) -> Iterator[str]:
     signed = {
-        (f"{author}@{CLUSTER}", page.epoch, page.audience, page.seq): page.digest
+        (f"{author}@{CLUSTER}", page.epoch, page.audience, page.seq): page.hash
         for author, peer in world.network.peers.items()
         for page in homes.list_pages(peer)
     }
     streams = {stream.row_id: stream for stream in homes.list_streams(world.network.peers[name])}
     for page in homes.list_received_pages(world.network.peers[name]):
         _, author, epoch, audience, *_ = streams[page.stream_row_id]
-        if signed.get((author, epoch, audience, page.seq)) != page.digest or page.refused:
+        if signed.get((author, epoch, audience, page.seq)) != page.hash or page.refused:
             yield (
                 f"stores page {page.seq} to {audience}, which {author} never signed "
                 f"({page.refused})"

@@ -49,7 +49,7 @@ def set_up_governance(network: Network, compromised: Signer) -> None:
         Charter(
             network=network.network,
             version=2,
-            prev=first.digest,
+            prev=first.hash,
             at=now_ms,
             policy=rules,
             votable=votable,
@@ -147,16 +147,16 @@ def find_steward_violations(world: World) -> list[str]:
         )
     except ShareError:
         return []  # Refusing to read the folder with an error is acceptable.
-    genuine = {document.digest for document in network.signing.archive} | {root.digest}
+    genuine = {document.hash for document in network.signing.archive} | {root.hash}
     problems = [
         f"a steward's catalog accepts {digest[:8]}"
         for digest in catalog.documents
         if digest not in genuine
     ]
     return problems + [
-        f"a steward would co-sign {part.digest[:8]}"
+        f"a steward would co-sign {part.hash[:8]}"
         for part in catalog.incomplete
-        if part.digest not in world.parts and part.digest not in genuine
+        if part.hash not in world.parts and part.hash not in genuine
     ]
 
 

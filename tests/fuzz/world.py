@@ -266,11 +266,11 @@ def _build_base_world(number: int) -> World:
     network.run_rounds(1, only=NAMES)
     network.resume_all()
     lasting_halt = sign_halt(network.signing, f"{APPLICANT}@{CLUSTER}", "stays")
-    part = stewards.sign_partial_resume(network, lasting_halt.digest)
+    part = stewards.sign_partial_resume(network, lasting_halt.hash)
     world = World(
         network, other_network, _make_attacker_keys(network, compromised, rng), defaultdict(list)
     )
-    world.parts.add(part.digest)
+    world.parts.add(part.hash)
     for phase in range(4):
         for path in network.list_files():
             if network.read_file(path) not in world.genuine[path]:

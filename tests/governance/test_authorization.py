@@ -281,7 +281,7 @@ def test_withheld_halt_announced_in_heartbeat_pauses_peer_within_one_tick() -> N
     assert report.state == "paused"
     assert report.processed == 0
     assert any("order" in problem for problem in report.problems)
-    assert network.problem_keys("warden") == [f"withheld_document:{order.digest}"]
+    assert network.problem_keys("warden") == [f"withheld_document:{order.hash}"]
     assert homes.list_problems(network.peers["warden"])[0].severity == "critical"
     with pytest.raises(HumanNeededError):
         network.send("warden", "core", "x", hide_path(get_document_path(order)))
@@ -397,7 +397,7 @@ def test_withheld_roster_opens_problem_without_pausing_peer() -> None:
     network.tick("core")
     report = network.tick("warden", hide_path(get_document_path(roster)))
     assert report.state == "idle"
-    assert network.problem_keys("warden") == [f"withheld_document:{roster.digest}"]
+    assert network.problem_keys("warden") == [f"withheld_document:{roster.hash}"]
     assert {row["state"] for row in report.peers} == {"unknown"}
     report = network.tick("warden")
     assert network.problem_keys("warden") == []
@@ -413,7 +413,7 @@ def test_withheld_roster_problem_is_resolved_by_newer_roster() -> None:
     network.tick("core")
     network.memory.remove(get_document_path(third))
     network.tick("warden")
-    assert network.problem_keys("warden") == [f"withheld_document:{third.digest}"]
+    assert network.problem_keys("warden") == [f"withheld_document:{third.hash}"]
     network.sign_roster(network.members())
     network.run_rounds(2)
     assert network.problem_keys("warden") == []
@@ -482,7 +482,7 @@ def test_heartbeat_keeps_root_roster_and_active_halt_despite_many_orders() -> No
     network.run_rounds()
     hashes = {head["signed"]["hash"] for head in network.read_heartbeat("scout")["heads"]}
     roster = network.signing.list_documents("soma/roster/1")[-1]
-    assert {network.root.digest, roster.digest, active_halt.digest} <= hashes
+    assert {network.root.hash, roster.hash, active_halt.hash} <= hashes
     assert len(hashes) == 64
 
 
@@ -568,7 +568,7 @@ def test_deleting_newest_roster_does_not_reactivate_older_one() -> None:
 def test_lower_hash_wins_between_charters_with_same_version(first: int) -> None:
     """AUTH-10."""
     network = make_network("core", "scout")
-    prev = network.signing.list_documents("soma/charter/1")[-1].digest
+    prev = network.signing.list_documents("soma/charter/1")[-1].hash
     conflicting = [
         network.signing.sign_unpublished(
             Charter(
@@ -585,13 +585,13 @@ def test_lower_hash_wins_between_charters_with_same_version(first: int) -> None:
     network.run_rounds()
     network.signing.place(conflicting[1 - first])
     network.run_rounds()
-    lower = min(conflicting, key=lambda document: document.digest)
+    lower = min(conflicting, key=lambda document: document.hash)
     for name in network.peers:
         effective = get_effective_document(
             network.peers[name].home, network.network, "soma/charter/1", "*"
         )
         assert effective is not None
-        assert effective.digest == lower.digest
+        assert effective.hash == lower.hash
         assert [
             key for key in network.problem_keys(name) if key.startswith("conflicting_documents:")
         ]
@@ -614,7 +614,7 @@ def test_next_roster_supersedes_two_conflicting_versions() -> None:
         network.peers["scout"].home, network.network, "soma/roster/1", CLUSTER
     )
     assert effective is not None
-    assert effective.digest == successor.digest
+    assert effective.hash == successor.hash
 
 
 # Joining

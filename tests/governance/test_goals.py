@@ -237,7 +237,7 @@ def test_add_goal_rejects_charter_over_goal_count_or_size_limit(network: Network
         network.signing.list_documents("soma/charter/1"), key=lambda document: document.number
     )
     network.signing.sign(
-        Charter(network=network.network, version=2, prev=newest.digest, at=0, goals=goals)
+        Charter(network=network.network, version=2, prev=newest.hash, at=0, goals=goals)
     )
     with pytest.raises(UsageError, match=f"{limits.goals_max} goals"):
         add_goal(network.signing, "*", "more", "x")

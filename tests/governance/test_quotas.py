@@ -136,7 +136,7 @@ def test_flood_of_halts_by_revoked_steward_ends_with_one_resume_and_does_not_ret
     revoke_key(delegated.signing("kay"), delegated.keys["eve"].key, "*", "")
     orders = delegated.signing("kay").list_documents(ORDER)
     listed = delegated.signing("kay").load_catalog().trust.kept
-    kept = [document for document in orders if document.digest in listed]
+    kept = [document for document in orders if document.hash in listed]
     assert len(kept) == 1, "exactly one halt must be kept"
     assert delegated.tick() == {"core": "paused", "scout": "idle"}
     sign_resume(delegated.signing("kay"), "*")
@@ -165,7 +165,7 @@ def test_revoking_a_steward_keeps_only_their_longest_halt_for_each_scope(
     kept = [
         document.body
         for document in stewards.signing("kay").list_documents(ORDER)
-        if document.digest in listed
+        if document.hash in listed
     ]
     orders = [
         (body.order, body.scope, body.duration_ms) for body in kept if isinstance(body, Order)

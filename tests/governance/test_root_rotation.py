@@ -230,7 +230,7 @@ def test_partially_signed_document_takes_effect_only_at_threshold(council: Stewa
     assert document.keys == {council.keys[name].key for name in ("ola", "ned", "lee")}
     assert not [path for path in network.list_files("charter") if path.endswith(".sig")]
     council.tick()
-    assert council.is_effective_everywhere(CHARTER, "*", document.digest)
+    assert council.is_effective_everywhere(CHARTER, "*", document.hash)
 
 
 def test_signing_new_draft_withdraws_only_own_signature_from_the_previous_draft(
@@ -306,7 +306,7 @@ def test_peers_converge_on_the_copy_of_a_charter_with_most_signatures(council: S
         council.sign_to_bytes(body, *signers)
         for signers in (("kay", "lee", "max"), ("max", "ned", "ola"), ("kay", "ned", "ola", "lee"))
     ]
-    trust = build_root_trust(network.network, council.root, council.digest)
+    trust = build_root_trust(network.network, council.root, council.hash)
     best = merge_partial_documents([verify_partial_document(data, trust) for data in copies])
     path, digest = get_path_and_digest(best)
     for name, data in zip(FIVE_PEERS, (*copies, best, copies[0]), strict=True):
@@ -796,6 +796,6 @@ def test_heartbeat_stays_within_size_limit_with_many_multisigned_orders(stewards
     last_halt = stewards.sign(stewards.order("halt", f"smith@{CLUSTER}"), *names)
     assert set(stewards.tick().values()) == {"idle", "paused"}
     hashes = {head["signed"]["hash"] for head in network.read_heartbeat("core")["heads"]}
-    assert {roster, stewards.digest} <= hashes
+    assert {roster, stewards.hash} <= hashes
     assert len(hashes) > 20
     assert last_halt in homes.get_documents(network.peers["core"])

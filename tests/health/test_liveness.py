@@ -365,9 +365,7 @@ def test_liveness_of_other_peers_is_unknown_while_the_latest_roster_is_missing()
     network = make_network("core", "scout", "smith")
     roster = network.sign_roster(network.members())
     network.tick("scout")
-    report = network.tick(
-        "core", hide_path(layout.document_path("soma/roster/1", 3, roster.digest))
-    )
+    report = network.tick("core", hide_path(layout.document_path("soma/roster/1", 3, roster.hash)))
     assert {row["state"] for row in report.peers} == {"unknown"}
 
 

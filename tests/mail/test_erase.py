@@ -175,9 +175,9 @@ def test_page_with_erased_item_keeps_its_signature_and_digest() -> None:
     changed = [path for path in paths if network.read_file(path) != before[path]]
     assert len(changed) == 1
     page = verify_page(network.read_file(changed[0]), network.network, frozenset({str(digest)}))
-    assert (page.items, page.digest) == (
+    assert (page.items, page.hash) == (
         (None,),
-        verify_page(before[changed[0]], network.network).digest,
+        verify_page(before[changed[0]], network.network).hash,
     )
 
 

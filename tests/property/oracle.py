@@ -149,7 +149,7 @@ def build_oracle_state(
     delegated: dict[str, list[OracleGrant]] = {}
     for scope in COVERS:  # Each scope comes after the scopes that cover it.
         for document in sorted(
-            signed, key=lambda document: (-document.delegation.version, document.digest)
+            signed, key=lambda document: (-document.delegation.version, document.hash)
         ):
             body = document.delegation
             if body.scope != scope or scope in delegated:

@@ -89,5 +89,5 @@ def test_signed_documents_have_equal_digests_exactly_when_their_contents_are_equ
     for body in (first, second):
         envelope, _ = try_parse(sign_envelope(TYPES[0], body, [SIGNER]))
         assert envelope is not None
-        digests.append(envelope.digest)
+        digests.append(envelope.hash)
     assert (digests[0] == digests[1]) == (encode(first) == encode(second))

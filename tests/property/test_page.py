@@ -92,7 +92,7 @@ def test_any_correctly_built_page_of_messages_passes_verification(
     page = verify_page(built.data, NETWORK)
     assert page.header == replace(header, items=tuple(item_hash(item.data) for item in items))
     assert page.items == tuple(items)
-    assert page.digest == built.digest
+    assert page.hash == built.hash
     assert page.stream == get_stream(header)
     assert encode(decode(built.data)) == built.data
 
@@ -233,7 +233,7 @@ def test_only_different_pages_with_same_sequence_number_prove_that_author_equivo
             other.epoch,
             other.audience,
             other.seq,
-        ) and pages[0].digest != pages[1].digest
+        ) and pages[0].hash != pages[1].hash
         assert forward[1] == (None if is_equivocation else "PAGE-9")
 
 

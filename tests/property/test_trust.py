@@ -148,7 +148,7 @@ def check_against_oracle(
             if document is None:
                 continue
             assert document.keys == frozenset(keys)
-            assert verify_head(encode(document.head), trust).hash == document.digest
+            assert verify_head(encode(document.head), trust).hash == document.hash
     return counts[0], counts[1]
 
 
@@ -198,9 +198,7 @@ def delegations(draw: st.DrawFn) -> SignedDelegation:
 
 
 def signed_lists(max_size: int) -> st.SearchStrategy[list[SignedDelegation]]:
-    return st.lists(
-        delegations(), max_size=max_size, unique_by=lambda delegation: delegation.digest
-    )
+    return st.lists(delegations(), max_size=max_size, unique_by=lambda delegation: delegation.hash)
 
 
 @st.composite
@@ -329,7 +327,7 @@ def test_which_steward_documents_take_effect_does_not_depend_on_their_arrival_or
     """AUTH-17, HALT-2: authorized documents come first, then higher versions, then lower hashes."""
     everyone = [frozenset(entry.key for entry in group) for group in list_subsets((A, B, E, F))]
     stored = [_make_stored(root, NETWORK, frozenset((A.key,)))]
-    stored += [_make_stored(entry.delegation, entry.digest, entry.keys) for entry in signed]
+    stored += [_make_stored(entry.delegation, entry.hash, entry.keys) for entry in signed]
     stored += [
         _make_stored(entry, f"{n:063x}r", frozenset((A.key,))) for n, entry in enumerate(revoked)
     ]
@@ -353,12 +351,12 @@ def test_which_steward_documents_take_effect_does_not_depend_on_their_arrival_or
     for type_scope in type_scopes:
         ranked = sorted(
             (entry for entry in stored if (entry.type, entry.scope) == type_scope),
-            key=lambda entry: (-entry.number, entry.digest),
+            key=lambda entry: (-entry.number, entry.hash),
         )
         authorized = [
             entry for entry in ranked if is_authorized(oracle, entry.load_body(), entry.keys)
         ]
-        assert effective.newest[type_scope] == (authorized or ranked)[0].digest
+        assert effective.newest[type_scope] == (authorized or ranked)[0].hash
     effective_delegations = {
         digest
         for (type_, _), digest in effective.newest.items()
@@ -366,7 +364,7 @@ def test_which_steward_documents_take_effect_does_not_depend_on_their_arrival_or
     }
     delegated_scopes = {grant.scope for grant in oracle.grants if grant.depth}
     assert delegated_scopes <= {
-        entry.scope for entry in stored if entry.digest in effective_delegations
+        entry.scope for entry in stored if entry.hash in effective_delegations
     }
 
 

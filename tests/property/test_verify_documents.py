@@ -82,7 +82,7 @@ def test_modified_network_id_file_is_rejected_or_yields_the_same_root_document(b
     if verified is None:
         assert rule is not None
     else:
-        assert verified[1].digest == NETWORK
+        assert verified[1].hash == NETWORK
         assert verified[1].body == ROOT
 
 

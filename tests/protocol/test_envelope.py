@@ -159,7 +159,7 @@ def test_unsigned_extra_fields_do_not_change_a_documents_digest_or_signatures() 
     """ENV-9."""
     first = parse(sign_envelope(PAGE, BODY, [CORE], {"items": [1]}), ("items",))
     second = parse(sign_envelope(PAGE, BODY, [CORE], {"items": [2]}), ("items",))
-    assert first.digest == second.digest
+    assert first.hash == second.hash
     assert first.signatures == second.signatures
 
 
@@ -197,10 +197,10 @@ def test_document_digest_is_sha256_of_the_exact_bytes_that_are_signed() -> None:
     """ENV-9."""
     body = b'{"author":"core@lab.eu","seq":1,"type":"soma/page/1"}'
     expected = hashlib.sha256(b"DSSEv1 11 soma/page/1 %d " % len(body) + body).hexdigest()
-    assert parse(GOOD).digest == expected
+    assert parse(GOOD).hash == expected
     other = sign_envelope(PAGE, BODY, [KAY])
     assert other != GOOD
-    assert parse(other).digest == expected
+    assert parse(other).hash == expected
 
 
 @pytest.mark.parametrize(

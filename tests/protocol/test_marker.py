@@ -34,14 +34,14 @@ def test_network_id_file_round_trips_without_changing_the_embedded_root_document
     """ROOT-4: the root's hash is the network id, so its bytes must not change."""
     for network in (None, NETWORK):
         cluster, document = verify_marker(build_marker(CLUSTER, ROOT_DATA), network)
-        assert (cluster, document.digest, document.body) == (CLUSTER, NETWORK, ROOT)
+        assert (cluster, document.hash, document.body) == (CLUSTER, NETWORK, ROOT)
         assert document.data == ROOT_DATA
 
 
 def test_unknown_fields_in_network_id_file_are_ignored() -> None:
     """ROOT-4."""
     cluster, document = verify_marker(encode({**MARKER, "bucket": "soma"}), NETWORK)
-    assert (cluster, document.digest) == (CLUSTER, NETWORK)
+    assert (cluster, document.hash) == (CLUSTER, NETWORK)
 
 
 @pytest.mark.parametrize(

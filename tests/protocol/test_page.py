@@ -65,7 +65,7 @@ def test_built_page_of_messages_is_unchanged_after_verification() -> None:
     hashes = tuple(item_hash(item.data) for item in items)
     assert page.header == make_header(seq=3, prev=HASH, floor=2, audience=ALL, items=hashes)
     assert page.items == tuple(items)
-    assert page.digest == built.digest
+    assert page.hash == built.hash
     assert page.stream == Stream(AUTHOR, CORE.key, EPOCH, ALL) == get_stream(page.header)
 
 
@@ -73,7 +73,7 @@ def test_page_digest_is_hash_of_signed_bytes() -> None:
     """ENV-9."""
     built = make_page()
     body = encode(decode(built.data)["signed"])
-    assert built.digest == hashlib.sha256(pre_auth_encode("soma/page/1", body)).hexdigest()
+    assert built.hash == hashlib.sha256(pre_auth_encode("soma/page/1", body)).hexdigest()
 
 
 def test_built_page_is_canonical_json() -> None:
@@ -253,7 +253,7 @@ def test_page_at_size_limit_is_accepted_and_larger_one_is_rejected() -> None:
     spare_bytes = limits.page_bytes_max - len(make_page((*items, b'""')).data)
     full = make_page((*items, b'"' + b"y" * spare_bytes + b'"'))
     assert len(full.data) == limits.page_bytes_max
-    assert verify_page(full.data, NETWORK).digest == full.digest
+    assert verify_page(full.data, NETWORK).hash == full.hash
     with pytest.raises(ValueError, match=f"{limits.page_bytes_max + 1} bytes"):
         make_page((*items, b'"' + b"y" * (spare_bytes + 1) + b'"'))
     assert get_broken_rule(full.data + b" ") == "ENV-1"
@@ -300,7 +300,7 @@ def test_page_with_its_messages_removed_keeps_its_digest_and_valid_signature() -
     data = without_items(FIRST.data)
     envelope = parse_envelope(data, (TYPE,), limits.page_bytes_max)
     assert envelope.rest == {}
-    assert envelope.digest == FIRST.digest
+    assert envelope.hash == FIRST.hash
     assert envelope.is_signed_by(CORE.key)
 
 
@@ -371,7 +371,7 @@ def test_erasing_a_message_keeps_page_signature_valid_and_only_affects_own_broad
     erased_hashes = frozenset({item_hash(pair[0])})
     erased_page = erase_items(feed.data, AUTHOR, erased_hashes)
     page = verify_page(erased_page, NETWORK, erased_hashes)
-    assert page.digest == feed.digest
+    assert page.hash == feed.hash
     assert [item is None for item in page.items] == [True, False]
     assert verify_page_allowing_erasures(erased_page, NETWORK).items == page.items
     assert verify_page_header(erased_page, NETWORK) == page.header

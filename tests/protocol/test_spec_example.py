@@ -69,7 +69,7 @@ def test_example_page_in_specification_passes_verification(example: dict[str, st
     (item,) = page.items
     assert not isinstance(item, Exception)
     assert item is not None
-    assert (page.digest, item.id) == (example["hash"], example["its id"])
+    assert (page.hash, item.id) == (example["hash"], example["its id"])
     assert item.body == Note(text="hé")
     fingerprint = format_fingerprint(compute_fingerprint(urlsafe_b64decode(example["key"] + "=")))
     assert fingerprint == example["fingerprint"]

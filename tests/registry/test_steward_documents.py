@@ -53,7 +53,7 @@ def test_listing_steward_documents_ignores_junk_and_documents_in_the_wrong_folde
     """LAYOUT-2."""
     for document in verify_samples():
         folder, _, name = layout.document_path(
-            document.type, document.number, document.digest
+            document.type, document.number, document.hash
         ).partition("/")
         other = layout.ORDERS if folder == layout.CHARTER else layout.CHARTER
         share.write(f"{other}/{name}", document.data)

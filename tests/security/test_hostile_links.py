@@ -355,7 +355,7 @@ def sign_next_delegation(region: Network, delegation: bytes) -> bytes:
     """Sign a delegation that replaces the given one and names another steward."""
     before = verify_document(delegation, region.signing.load_catalog().trust)
     stewards = (Steward(name="eve", key=THIEF.key),)
-    body = replace_fields(before.body, version=2, prev=before.digest, stewards=stewards)
+    body = replace_fields(before.body, version=2, prev=before.hash, stewards=stewards)
     return region.signing.sign_unpublished(body).data
 
 
@@ -425,7 +425,7 @@ def test_renewed_remote_root_does_not_revive_an_older_roster() -> None:
     new = region.sign_roster(region.members() | {"core": compromised}).data
     assert not is_accepted(lab, region, "core", new)
     body = replace_fields(
-        region.root.body, version=2, network=region.network, prev=region.root.digest
+        region.root.body, version=2, network=region.network, prev=region.root.hash
     )
     renewed = sign_document(body, region.network, region.steward)
     assert not is_accepted(lab, region, "core", renewed, old)

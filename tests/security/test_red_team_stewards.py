@@ -90,7 +90,7 @@ def test_steward_and_peers_pick_same_lower_hash_of_two_conflicting_roots(
     stewards.publish(second)
     stewards.tick()
     lower = min(get_path_and_digest(first)[1], get_path_and_digest(second)[1])
-    assert stewards.signing("kay").load_catalog().trust.digest == lower
+    assert stewards.signing("kay").load_catalog().trust.hash == lower
     assert stewards.get_effective_digest("core", "soma/root/1") == lower
 
 
@@ -381,7 +381,7 @@ def test_voter_list_ignores_conflicting_roster_of_revoked_steward(stewards: Stew
         if (document.type, document.number) == (ROSTER, 1)
     )
     forged_members = (Member(name="core", keys=(MemberKey(key=stewards.keys["eve"].key),)),)
-    fields: dict[str, Any] = {"version": number, "prev": first.digest, "members": forged_members}
+    fields: dict[str, Any] = {"version": number, "prev": first.hash, "members": forged_members}
     forged = next(
         data
         for signed_ms in count()
@@ -399,7 +399,7 @@ def test_voter_list_ignores_conflicting_roster_of_revoked_steward(stewards: Stew
     for peer in stewards.network.peers.values():
         electors = get_electors(peer, number)
         assert electors is not None
-        assert electors.digest == genuine
+        assert electors.hash == genuine
 
 
 def test_request_preview_shows_unknown_fields_of_the_item() -> None:

@@ -131,6 +131,6 @@ def test_no_task_starts_while_a_halt_is_known_to_be_hidden() -> None:
     submit.add_task(scout, "make")
     halt = sign_halt(network.signing, "*", "theft")
     network.tick("core")
-    network.memory.remove(layout.document_path(halt.type, halt.number, halt.digest))
+    network.memory.remove(layout.document_path(halt.type, halt.number, halt.hash))
     network.tick("scout")
     assert run_ready_tasks(scout) == []

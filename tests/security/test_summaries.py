@@ -101,7 +101,7 @@ class Region:
         [current] = self.eu.signing.list_documents("soma/charter/1")
         assert isinstance(current.body, Charter)
         votable = (VotableKey(key="pace", cluster="eu", roster=1, regional=True),)
-        self.eu.signing.sign(replace(current.body, version=2, prev=current.digest, votable=votable))
+        self.eu.signing.sign(replace(current.body, version=2, prev=current.hash, votable=votable))
         self.eu.clock.advance(2_000)
         self.eu.tick("core")
         proposal_id = propose_value(self.eu, "core", "slow")
@@ -291,7 +291,7 @@ def test_bridge_cannot_invent_repeat_or_borrow_ballots(region: Region) -> None:
         (ada.key, own[1]),
         sign(ada, yes=False),
         sign(ada, version=2),
-        sign(ada, roster_hash=local_electors.digest),
+        sign(ada, roster_hash=local_electors.hash),
     ):
         ballots = ClusterBallots(proposal=vote.proposal.hash, yes=(own, extra))
         region.publish(region.forge(ballots=(ballots, ballots)))

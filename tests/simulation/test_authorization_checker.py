@@ -48,7 +48,7 @@ def make_checker(network: Network) -> tuple[AuthorizationChecker, Any]:
     """Return a checker whose ledger lists all of core's documents as signed, and core."""
     home = network.peers["core"].home
     signed = {
-        document.digest: document.data
+        document.hash: document.data
         for type_ in BODY_TYPES
         for document in homes.list_documents(home, type_)
     }

@@ -136,7 +136,7 @@ def assert_no_fault_remains(world: World) -> None:
     for folder in files.TOP_FOLDERS:
         world.drive.store.list_names(folder, 1)
     orders = {
-        document.digest: document.body
+        document.hash: document.body
         for document in world.steward.signing.list_documents("soma/order/1")
     }
     assert not find_active_halts(

@@ -355,7 +355,7 @@ def test_signing_preview_names_the_keys_orders_and_requests_a_document_refers_to
         f"revokes the key {format_key_fingerprint(CORE.key)} of core@lab.eu"
         " for the whole network: stolen"
     )
-    resume = replace(HALT, order="resume", scope="*", reason="", lifts=(documents[1].digest, HASH))
+    resume = replace(HALT, order="resume", scope="*", reason="", lifts=(documents[1].hash, HASH))
     assert describe_new_version(resume, documents) == [
         "resumes the whole network",
         "lifts the halt of lab.eu: rest",

@@ -146,7 +146,7 @@ def test_announced_roster_that_was_packed_during_a_tick_is_not_reported_as_withh
     admit_members(kay, 3)
     report = network.tick("core", Fault(name="hidden", path="charter/*.roster.*"))
     assert (report.problems, network.problem_keys("core")) == ([], [])
-    assert stewards.get_effective_digest("core", ROSTER, CLUSTER) == load_current_roster(kay).digest
+    assert stewards.get_effective_digest("core", ROSTER, CLUSTER) == load_current_roster(kay).hash
 
 
 def test_compaction_does_not_change_the_audit(

@@ -48,7 +48,7 @@ def test_linked_cluster_applies_reset_and_cannot_be_rolled_back(
     kay = stewards.signing("kay")
     sign_next_root(kay, RootChange(until=0))
     remote = Network(("ada",), cluster="plant", seed=8)
-    remote.linked[CLUSTER] = root_fingerprint(kay.load_catalog().trust.digest)
+    remote.linked[CLUSTER] = root_fingerprint(kay.load_catalog().trust.hash)
     remote.sign_roster(remote.members())
     remote.tick("ada")
     ada = remote.peers["ada"]

@@ -241,7 +241,7 @@ def test_version_numbers_exhausted_by_thief_restart_after_revocation(stewards: S
     good = kay.sign(build_next_charter(kay, CLUSTER, {}, get_base_charter(kay, CLUSTER)))
     stewards.tick()
     assert may_resume(stewards, "lee")
-    assert stewards.is_effective_everywhere(CHARTER, CLUSTER, good.digest)
+    assert stewards.is_effective_everywhere(CHARTER, CLUSTER, good.hash)
 
 
 def test_delegates_roster_stays_in_force_after_two_stewards_withdraw_the_delegation(
@@ -288,14 +288,14 @@ def test_thief_cannot_get_documents_cosigned_while_removal_of_stolen_key_is_pend
     if attack == "rival root":
         removal = RootChange(remove=("max",))
         roots = (
-            build_next_root(trust.root, trust.digest, trust.network, removal, signed_ms)
+            build_next_root(trust.root, trust.hash, trust.network, removal, signed_ms)
             for signed_ms in range(200)
         )
         parts = (
             verify_partial_document(stewards.sign_to_bytes(root, "max"), trust) for root in roots
         )
         steward_documents.publish_partial_document(
-            kay.share, min(parts, key=lambda entry: entry.digest)
+            kay.share, min(parts, key=lambda entry: entry.hash)
         )
     with pytest.raises(WaitingError):
         stewards.reset(kay, "max", theft_ms)
@@ -306,7 +306,7 @@ def test_thief_cannot_get_documents_cosigned_while_removal_of_stolen_key_is_pend
         entry.document.type
         for entry in list_pending_documents(lee.load_catalog(), lee.clock.wall_ms())
     } == {ROOT}
-    cosign_pending(lee, prefixes=[honest.digest])
+    cosign_pending(lee, prefixes=[honest.hash])
     delegate_roles(lee, "other.eu", {"ned": stewards.keys["ned"].key}, ["order"])
     for steward in (lee, kay):
         cosign_pending(steward)

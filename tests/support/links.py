@@ -98,7 +98,7 @@ def forge_receipt(lab: Network, recipient: str) -> Relay:
         audience=recipient,
         received=last_page.seq,
         processed=last_page.seq,
-        head=last_page.digest,
+        head=last_page.hash,
     )
     receipt = Receipt(
         network=network,

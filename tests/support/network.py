@@ -212,7 +212,7 @@ class Network:
             roles=tuple(Role(role=role, keys=(self.steward.key,)) for role in ROLES),
         )
         self.root = verify.verify_first_root(verify.sign_document(root, "", self.steward))
-        self.network = self.root.digest
+        self.network = self.root.hash
         self.signing = self._make_signing()
         steward_documents.create_network_folders(self.memory)
         self.marker = canonical.encode(
@@ -319,7 +319,7 @@ class Network:
                 network=self.network,
                 cluster=self.cluster,
                 version=current.number + 1,
-                prev=current.digest,
+                prev=current.hash,
                 at=self.clock.wall_ms(),
                 members=entries,
                 linked=tuple(
@@ -350,7 +350,7 @@ class Network:
             Charter(
                 network=self.network,
                 version=current.number + 1,
-                prev=current.digest,
+                prev=current.hash,
                 at=self.clock.wall_ms(),
                 policy=rules,
                 budgets=budgets,
@@ -712,7 +712,7 @@ def make_insight(text: str, *topics: str) -> Insight:
 
 def get_document_path(document: StewardDocument) -> str:
     """Return the path of a steward document in the shared folder."""
-    return layout.document_path(document.type, document.number, document.digest)
+    return layout.document_path(document.type, document.number, document.hash)
 
 
 def deny_access(path: str, op: str | None = None) -> Fault:

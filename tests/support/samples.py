@@ -110,7 +110,7 @@ ROOT = Root(
     ),
 )
 ROOT_DATA = verify.sign_document(ROOT, "", STEWARD)
-NETWORK = verify.verify_first_root(ROOT_DATA).digest
+NETWORK = verify.verify_first_root(ROOT_DATA).hash
 TRUST = build_root_trust(NETWORK, ROOT, NETWORK)
 OTHER_NETWORK = "f" * 64
 

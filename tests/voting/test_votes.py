@@ -438,7 +438,7 @@ def test_automatically_cast_ballot_counts_but_stewards_ballot_does_not() -> None
 
     members = tuple(sorted((*body.members, kay), key=lambda member: member.name))
     network.signing.sign(
-        replace(body, version=body.version + 1, prev=current.digest, members=members)
+        replace(body, version=body.version + 1, prev=current.hash, members=members)
     )
     allow_voting(network, KEY)
     network.run_rounds(2)

@@ -67,7 +67,7 @@ def admit_newcomer(stewards: Stewards) -> None:
     """Admit zoe, who is only in the newest roster."""
     signing = stewards.signing("kay")
     current = max(signing.list_documents(ROSTER), key=lambda document: document.number)
-    stewards.last[ROSTER, CLUSTER] = (current.number, current.digest)
+    stewards.last[ROSTER, CLUSTER] = (current.number, current.hash)
     stewards.network.add_peer("zoe")
     stewards.sign(stewards.roster("zoe"), "kay")
     stewards.network.run_rounds(3)
@@ -137,7 +137,7 @@ def test_newcomer_learns_vote_result_after_steward_change_that_needs_two_signatu
     assert all(signed.waits_for is None for signed in cosign_pending(lee))
     signing = stewards.signing("kay")
     before = max(signing.list_documents(ROSTER), key=lambda document: document.number)
-    stewards.last[ROSTER, CLUSTER] = (before.number, before.digest)
+    stewards.last[ROSTER, CLUSTER] = (before.number, before.hash)
     stewards.network.add_peer("zoe")
     stewards.sign(stewards.roster("zoe"), "kay", "lee")
     stewards.network.run_rounds(3)

@@ -58,7 +58,7 @@ def command(
         "order": "halt" if duration_ms is None else "pause",
         "scope": resolved_scope,
         "reason": reason,
-        "digest": order.digest,
+        "digest": order.hash,
     }
     subject = f"{describe_scope(resolved_scope)} is"
     resume_command = f"peer resume {quote_argument(scope)}" if scope else "peer resume"

@@ -21,7 +21,7 @@ def command(invocation: Invocation, scope: str | None, passphrase_file: str | No
     resolved_scope = resolve_scope(signing, scope)
     orders = sign_resume(signing, resolved_scope)
     lifted = sum(len(getattr(order.body, "lifts", ())) for order in orders)
-    digests = [order.digest for order in orders]
+    digests = [order.hash for order in orders]
     value = {"order": "resume", "scope": resolved_scope, "lifted": lifted, "digests": digests}
     lines = [f"{format_count(lifted, 'halt')} lifted; peers resume at their next tick"]
     if covers_linked_clusters(signing, resolved_scope):

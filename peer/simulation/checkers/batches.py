@@ -28,7 +28,7 @@ class FlushChecker(Checker):
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
         """Record the documents and items that have reached the drive."""
         if instance.view.drive.defers_writes and (document := parse_document(data)):
-            self._written_digests.add(document.digest)
+            self._written_digests.add(document.hash)
             if document.type == PAGE:
                 self._written_item_ids.update(list_page_item_ids(document.body))
 
@@ -46,7 +46,7 @@ class FlushChecker(Checker):
         while instance.view.unconfirmed:
             data = instance.view.unconfirmed.pop()
             document = parse_document(data)
-            if document is None or document.digest in self._written_digests:
+            if document is None or document.hash in self._written_digests:
                 continue
             body = document.body
             if document.type == RECEIPT:

@@ -174,7 +174,7 @@ CALLS_PER_RENEWAL = 4
 # Feed pages are kept for 90 days, but a wrong clock can make a page seem a week older.
 MIN_FEED_RETENTION_MS = (90 - 7) * DAY_MS
 EFFECTIVE_DOCUMENTS_SQL = (
-    "(SELECT digest FROM document WHERE number = 0"
+    "(SELECT hash FROM document WHERE number = 0"
     " UNION SELECT type || scope FROM document WHERE number > 0)"
 )
 
@@ -343,7 +343,7 @@ class QuiescenceChecker(Checker):
 
     def _count_unknown_documents(self, instance: Instance) -> int:
         """Count the files in the steward folders that match no document in the peer's home."""
-        rows = instance.home.db.read("SELECT type, number, digest FROM document")
+        rows = instance.home.db.read("SELECT type, number, hash FROM document")
         known = {
             f"{number}.{doc_type.split('/')[1]}.{digest[:8]}.json"
             if number
@@ -366,7 +366,7 @@ class QuiescenceChecker(Checker):
                 or "no reason given"
             )
             self.fail(instance.name, f"failed to recover and is still paused: {reason}")
-        hidden = instance.home.db.read("SELECT type, digest FROM withheld_document")
+        hidden = instance.home.db.read("SELECT type, hash FROM withheld_document")
         if hidden:
             self.fail(
                 instance.name,

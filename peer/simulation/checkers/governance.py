@@ -49,8 +49,8 @@ class OrderIndex:
         for data in [*self._signed.values()][self._indexed_count :]:
             document = parse_document(data)
             if document is not None and document.type == ORDER:
-                self._orders[document.digest] = SignedOrder(
-                    f"orders/{document.digest[:16]}.json", data, document.body
+                self._orders[document.hash] = SignedOrder(
+                    f"orders/{document.hash[:16]}.json", data, document.body
                 )
         self._indexed_count = len(self._signed)
         return self._orders
@@ -252,7 +252,7 @@ class HaltChecker(Checker):
 
     def _list_stored_orders(self, instance: Instance) -> set[str]:
         """Return every order that this home has ever stored; a verified order stays effective."""
-        rows = instance.home.db.read("SELECT digest FROM document WHERE type = ?", ORDER)
+        rows = instance.home.db.read("SELECT hash FROM document WHERE type = ?", ORDER)
         home, stored = self._ever_stored.get(instance, (instance.home, set()))
         if home is not instance.home:
             stored = set()
@@ -261,7 +261,7 @@ class HaltChecker(Checker):
         return stored
 
     def _list_hidden_orders(self, instance: Instance) -> set[str]:
-        rows = instance.home.db.read("SELECT digest FROM withheld_document WHERE type = ?", ORDER)
+        rows = instance.home.db.read("SELECT hash FROM withheld_document WHERE type = ?", ORDER)
         return {row[0] for row in rows}
 
     def _can_read_orders(self, instance: Instance) -> bool:
@@ -316,7 +316,7 @@ class _PagedItem:
     """An item, with the policies and denials that its home knew when it was put in a page."""
 
     id: str
-    digest: str
+    hash: str
     audience: str
     policies: list[list[dict[str, Any]]]
     denied: bool
@@ -385,7 +385,7 @@ class ApprovalChecker(Checker):
         """Return the (request hash, requester) pair that a decision on this item must name."""
         address = instance.identity.address
         network = self.world.steward.network
-        return compute_request_hash(network, address, item.audience, item.digest), address
+        return compute_request_hash(network, address, item.audience, item.hash), address
 
     def _needs_approval(self, instance: Instance, item: _PagedItem) -> bool:
         if (
@@ -413,7 +413,7 @@ class ApprovalChecker(Checker):
         return [charter.body.get("policy", []) for charter in charters if charter is not None]
 
     def _has_document(self, instance: Instance, digest: str) -> bool:
-        row = instance.home.db.read_one("SELECT 1 FROM document WHERE digest = ?", digest)
+        row = instance.home.db.read_one("SELECT 1 FROM document WHERE hash = ?", digest)
         return row is not None
 
     def _index_decisions(self) -> None:
@@ -427,7 +427,7 @@ class ApprovalChecker(Checker):
                 if document.body["decision"] == "approve":
                     self._approvals.add(key)
                 else:
-                    self._denials.setdefault(key, []).append(document.digest)
+                    self._denials.setdefault(key, []).append(document.hash)
         self._indexed_count = len(signed)
 
 
@@ -489,17 +489,17 @@ class AuthorizationChecker(Checker):
 
     def _check_documents(self, instance: Instance) -> None:
         signed = self.world.ledger.signed
-        for digest, data in instance.home.db.read("SELECT digest, data FROM document"):
+        for digest, data in instance.home.db.read("SELECT hash, data FROM document"):
             if data in self._verified:
                 continue
             document = parse_document(data)
-            if document is None or document.digest != digest or digest not in signed:
+            if document is None or document.hash != digest or digest not in signed:
                 label = "a malformed document" if document is None else f"a {document.type}"
                 self.fail(
                     instance.name, f"wrongly accepted {label} ({digest[:8]}) that no steward signed"
                 )
             self._verified.add(data)
-        for (digest,) in instance.home.db.read("SELECT digest FROM withheld_document"):
+        for (digest,) in instance.home.db.read("SELECT hash FROM withheld_document"):
             if digest not in signed:
                 self.fail(
                     instance.name,

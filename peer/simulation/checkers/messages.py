@@ -343,7 +343,7 @@ class ReceiptChecker(Checker):
         if payload is not None and payload.type == PAGE:
             body = payload.body
             position = (body["author"], body["epoch"], body["audience"], body["seq"])
-            self._pages.setdefault(position, {})[payload.digest] = list_page_item_ids(body)
+            self._pages.setdefault(position, {})[payload.hash] = list_page_item_ids(body)
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
         """If the file is a receipt, check that the peer has stored all that it acknowledges."""
@@ -375,7 +375,7 @@ class ReceiptChecker(Checker):
             )
         stream_id, floor = stream
         rows = instance.home.db.read(
-            "SELECT seq, digest, refused FROM incoming_page WHERE stream_row_id = ?", stream_id
+            "SELECT seq, hash, refused FROM incoming_page WHERE stream_row_id = ?", stream_id
         )
         pages = {row[0]: (row[1], row[2]) for row in rows}
         covered = list(range(max(floor, 1), entry["received"] + 1))

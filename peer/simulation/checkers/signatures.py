@@ -213,9 +213,9 @@ class SequenceNumberChecker(Checker):
         sequence_key = None if payload is None else _get_sequence_key(payload.type, payload.body)
         if payload is None or sequence_key is None:
             return
-        first_digest = self._digests.setdefault(sequence_key, payload.digest)
+        first_digest = self._digests.setdefault(sequence_key, payload.hash)
         if (
-            first_digest != payload.digest
+            first_digest != payload.hash
             and instance.honest
             and sequence_key[2] not in instance.cloned_epochs
         ):
@@ -367,7 +367,7 @@ class ForkDetectionChecker(Checker):
             if other is None:
                 continue
             position = (other.identity.address, epoch, seq)
-            stored = instance.home.db.read_one(f"SELECT digest {_STORED_FEED_PAGE_SQL}", *position)
+            stored = instance.home.db.read_one(f"SELECT hash {_STORED_FEED_PAGE_SQL}", *position)
             if (
                 stored is not None
                 and stored[0] != page_digest
@@ -423,12 +423,12 @@ class ForkDetectionChecker(Checker):
             if claimed != position or not str(claimed[2]).startswith(file.epoch8):
                 continue
             row = instance.home.db.read_one(
-                "SELECT digest FROM incoming_page JOIN incoming_stream"
+                "SELECT hash FROM incoming_page JOIN incoming_stream"
                 " ON incoming_page.stream_row_id = incoming_stream.row_id WHERE author = ?"
                 " AND key = ? AND epoch = ? AND audience = ? AND seq = ?",
                 *position,
             )
-            if row is not None and row[0] != page.digest and _is_valid_page(page, data):
+            if row is not None and row[0] != page.hash and _is_valid_page(page, data):
                 forks.add((position[0], position[1], file.seq, f"{folder}/{name}"))
         return forks
 
@@ -607,7 +607,7 @@ class WriteAheadChecker(Checker):
     def _check_document(self, instance: Instance, path: str, data: bytes) -> None:
         document = parse_document(data)
         row = document and instance.home.db.read_one(
-            "SELECT data FROM document WHERE digest = ?", document.digest
+            "SELECT data FROM document WHERE hash = ?", document.hash
         )
         if not row or bytes(row[0]) != data:
             self.fail(instance.name, f"wrongly wrote document {path} before storing it in its home")

@@ -140,7 +140,7 @@ def inject_equivocation(world: World, instance: Instance, rng: SeededRng) -> str
     ahead = rng.roll_permille(200)  # Use a position that the attacker has not reached yet.
     if ahead:
         newest = outgoing.get_page(epoch, audience, last)
-        header = replace(header, seq=last + 1, prev=newest.digest if newest else header.prev)
+        header = replace(header, seq=last + 1, prev=newest.hash if newest else header.prev)
     second_header = replace(header, at=header.at + 1, items=())
     data = build_page(second_header, [item.data], Signer(attacker.signer.seed)).data
     name = PageName(attacker.name, epoch[:8], second_header.seq)
@@ -455,7 +455,7 @@ def inject_false_remote_receipt(world: World, instance: Instance, rng: SeededRng
         (author, *row)
         for author in list_victims(world, attacker)
         for row in author.home.db.read(
-            "SELECT audience, epoch, seq, digest FROM outgoing_page WHERE acknowledged_at IS NULL"
+            "SELECT audience, epoch, seq, hash FROM outgoing_page WHERE acknowledged_at IS NULL"
             " AND audience LIKE '%@%' AND audience NOT LIKE ? ORDER BY row_id",
             f"%@{world.cluster}",
         )

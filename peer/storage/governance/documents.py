@@ -24,7 +24,7 @@ class StoredDocument:
     """A verified steward document, or the signed summary (head) of one that is missing.
 
     Attributes:
-        digest: The document's hash.
+        hash: The document's hash.
         type: The document's type, such as a roster or charter.
         scope: The cluster or network to which it applies.
         number: Its version within that type and scope, or 0 if the type has no versions.
@@ -32,7 +32,7 @@ class StoredDocument:
         keys: The signers' keys, separated by spaces.
     """
 
-    digest: str
+    hash: str
     type: str
     scope: str
     number: int
@@ -71,10 +71,10 @@ class DocumentStore(Store):
             awaited, because this one is the same document or at least as new.
         """
         self._db.write(
-            "INSERT INTO document (digest, type, scope, number, data, stored_at, keys)"
+            "INSERT INTO document (hash, type, scope, number, data, stored_at, keys)"
             " VALUES (?, ?, ?, ?, ?, ?, ?)"
-            " ON CONFLICT (digest) DO UPDATE SET data = excluded.data, keys = excluded.keys",
-            document.digest,
+            " ON CONFLICT (hash) DO UPDATE SET data = excluded.data, keys = excluded.keys",
+            document.hash,
             document.type,
             document.scope,
             document.number,
@@ -85,27 +85,27 @@ class DocumentStore(Store):
         # The effective documents may change, so drop the values cached from them.
         self._db.write("DELETE FROM key_value WHERE name IN ('roster_cache', 'no_halt_until')")
         superseded = (
-            " FROM withheld_document WHERE digest = ?1"
+            " FROM withheld_document WHERE hash = ?1"
             " OR (type = ?2 AND scope = ?3 AND number > 0 AND number <= ?4)"
         )
-        values = (document.digest, document.type, document.scope, document.number)
-        digests = [row[0] for row in self._db.read(f"SELECT digest{superseded}", *values)]
+        values = (document.hash, document.type, document.scope, document.number)
+        digests = [row[0] for row in self._db.read(f"SELECT hash{superseded}", *values)]
         self._db.write(f"DELETE{superseded}", *values)
         return digests
 
     def delete(self, digest: str) -> None:
         """Delete a document that a reset has voided."""
-        self._db.write("DELETE FROM document WHERE digest = ?", digest)
+        self._db.write("DELETE FROM document WHERE hash = ?", digest)
 
     def get_first_seen_times(self) -> dict[str, int]:
         """Return the wall-clock time in milliseconds at which each digest was first stored."""
-        return {row[0]: row[1] for row in self._db.read("SELECT digest, stored_at FROM document")}
+        return {row[0]: row[1] for row in self._db.read("SELECT hash, stored_at FROM document")}
 
     def list_by_type(self, type_: str) -> list[StoredDocument]:
         """Return the documents of a type, by descending version and then ascending digest."""
         rows = self._db.read(
-            "SELECT digest, type, scope, number, data, keys FROM document WHERE type = ?"
-            " ORDER BY number DESC, digest",
+            "SELECT hash, type, scope, number, data, keys FROM document WHERE type = ?"
+            " ORDER BY number DESC, hash",
             type_,
         )
         return [StoredDocument(*row) for row in rows]
@@ -119,8 +119,8 @@ class DocumentStore(Store):
             number: The version.
         """
         rows = self._db.read(
-            "SELECT digest, type, scope, number, data, keys FROM document"
-            " WHERE type = ? AND scope = ? AND number = ? ORDER BY digest",
+            "SELECT hash, type, scope, number, data, keys FROM document"
+            " WHERE type = ? AND scope = ? AND number = ? ORDER BY hash",
             type_,
             scope,
             number,
@@ -129,7 +129,7 @@ class DocumentStore(Store):
 
     def list_metadata(self) -> list[StoredDocument]:
         """Return all stored documents with an empty `data` field, in order of digest."""
-        rows = self._db.read("SELECT digest, type, scope, number, x'', keys FROM document")
+        rows = self._db.read("SELECT hash, type, scope, number, x'', keys FROM document")
         # Sorting in SQL would scan the table, with every roster, instead of its index.
         return [StoredDocument(*row) for row in sorted(rows, key=lambda row: row[0])]
 
@@ -142,23 +142,23 @@ class DocumentStore(Store):
     def get(self, digest: str) -> StoredDocument | None:
         """Return the document with this digest, or None."""
         row = self._db.read_one(
-            "SELECT digest, type, scope, number, data, keys FROM document WHERE digest = ?", digest
+            "SELECT hash, type, scope, number, data, keys FROM document WHERE hash = ?", digest
         )
         return None if row is None else StoredDocument(*row)
 
     def get_digests(self) -> set[str]:
         """Return the digests of all stored documents. Do not modify the result."""
         return self.get_derived(
-            "digests", lambda: {row[0] for row in self._db.read("SELECT digest FROM document")}
+            "digests", lambda: {row[0] for row in self._db.read("SELECT hash FROM document")}
         )
 
     def list_conflicts(self) -> list[tuple[str, str, int, str]]:
         """Return (type, scope, number, digest) for different documents with the same version."""
         rows = self._db.read_cached(
-            "SELECT type, scope, number, digest FROM document AS this WHERE number > 0 AND EXISTS"
+            "SELECT type, scope, number, hash FROM document AS this WHERE number > 0 AND EXISTS"
             " (SELECT 1 FROM document AS other WHERE other.type = this.type"
             " AND other.scope = this.scope AND other.number = this.number"
-            " AND other.digest <> this.digest) ORDER BY 1, 2, 3, 4"
+            " AND other.hash <> this.hash) ORDER BY 1, 2, 3, 4"
         )
         return [(row[0], row[1], row[2], row[3]) for row in rows]
 
@@ -183,7 +183,7 @@ class DocumentStore(Store):
     def clear_withheld(self, digests: Iterable[str]) -> None:
         """Stop treating the documents with these hashes as announced but missing (withheld)."""
         for digest in digests:
-            self._db.write("DELETE FROM withheld_document WHERE digest = ?", digest)
+            self._db.write("DELETE FROM withheld_document WHERE hash = ?", digest)
 
     def list_withheld(self) -> list[StoredDocument]:
         """Return the steward documents that were announced but cannot be found.
@@ -191,6 +191,6 @@ class DocumentStore(Store):
         Their `data` is the signed summary (head) that announced them.
         """
         rows = self._db.read_cached(
-            "SELECT digest, type, scope, number, data FROM withheld_document ORDER BY digest"
+            "SELECT hash, type, scope, number, data FROM withheld_document ORDER BY hash"
         )
         return [StoredDocument(*row) for row in rows]

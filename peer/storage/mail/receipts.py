@@ -174,7 +174,7 @@ class ReceiptStore(Store):
 
     def _get_page_digest(self, epoch: str, recipient: str, seq: int) -> str | None:
         row = self._db.read_one(
-            "SELECT digest FROM outgoing_page WHERE epoch = ? AND audience = ? AND seq = ?",
+            "SELECT hash FROM outgoing_page WHERE epoch = ? AND audience = ? AND seq = ?",
             epoch,
             recipient,
             seq,

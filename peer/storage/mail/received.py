@@ -59,13 +59,13 @@ class StoredPage:
     """The header of a received page.
 
     Attributes:
-        digest: The page's digest.
-        prev: The digest of the preceding page.
+        hash: The page's hash.
+        prev: The hash of the preceding page.
         signed_header: The header and signature without the items, which suffices as proof.
         refused: The id of the rule under which the page was rejected, if any.
     """
 
-    digest: str
+    hash: str
     prev: str | None
     signed_header: bytes
     refused: str | None
@@ -192,7 +192,7 @@ class ReceivedStore(Store):
     def get_adjacent_pages(self, stream_id: int, seq: int) -> dict[int, StoredPage]:
         """Return the stored pages at `seq - 1`, `seq` and `seq + 1`, by sequence number."""
         rows = self._db.read(
-            "SELECT seq, digest, prev, signed_header, refused FROM incoming_page"
+            "SELECT seq, hash, prev, signed_header, refused FROM incoming_page"
             " WHERE stream_row_id = ? AND seq BETWEEN ? AND ?",
             stream_id,
             seq - 1,
@@ -382,7 +382,7 @@ class ReceivedStore(Store):
         while previous < received:  # Read in batches, because 100,000 pages may follow a gap.
             previous = received
             rows = self._db.read(
-                "SELECT seq, digest FROM incoming_page WHERE stream_row_id = ? AND seq >= ?"
+                "SELECT seq, hash FROM incoming_page WHERE stream_row_id = ? AND seq >= ?"
                 " ORDER BY seq LIMIT ?",
                 stream.row_id,
                 max(received, 1),

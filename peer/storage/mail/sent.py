@@ -31,7 +31,7 @@ class OutgoingStream(NamedTuple):
         epoch: The local epoch.
         audience: The recipient's full address, or `all` for the feed.
         seq: The sequence number of the latest page, or 0.
-        digest: The digest of that page.
+        hash: The hash of that page.
         stop_reason: The reason why no more pages may be built, if any.
         floor: The lowest sequence number that is still available.
         announced_floor: The floor stated in the latest page.
@@ -43,7 +43,7 @@ class OutgoingStream(NamedTuple):
     epoch: str
     audience: str
     seq: int
-    digest: str | None
+    hash: str | None
     stop_reason: str | None
     floor: int
     announced_floor: int
@@ -59,7 +59,7 @@ class SentPage(NamedTuple):
     epoch: str
     audience: str
     seq: int
-    digest: str
+    hash: str
     data: bytes
     delivered_at: int | None
 
@@ -67,7 +67,7 @@ class SentPage(NamedTuple):
 WITHDRAWN = 0  # The `acknowledged_at` of a page whose items were moved to another page.
 _STREAM_TABLES = ("outgoing_stream", "outgoing_page", "item")
 _SELECT_PAGES = (
-    "SELECT row_id, epoch, audience, seq, digest, data, delivered_at"
+    "SELECT row_id, epoch, audience, seq, hash, data, delivered_at"
     " FROM outgoing_page JOIN outgoing_page_data USING (row_id)"
 )
 
@@ -209,7 +209,7 @@ class SentStore(Store):
             if is_same_stream and stamp == self._db.get_change_stamp(*_STREAM_TABLES):
                 return cached
         rows = self._db.read_cached(
-            "SELECT outgoing_stream.seq, outgoing_stream.digest, outgoing_stream.stop_reason,"
+            "SELECT outgoing_stream.seq, outgoing_stream.hash, outgoing_stream.stop_reason,"
             " floor, announced_floor, must_announce_floor, (SELECT count(*) FROM outgoing_page"
             " WHERE audience = ?1 AND acknowledged_at IS NULL), EXISTS (SELECT 1 FROM item"
             " WHERE audience = ?1 AND state = 'waiting') FROM (SELECT 1) LEFT JOIN outgoing_stream"
@@ -252,7 +252,7 @@ class SentStore(Store):
         sequence number still available.
         """
         rows = self._db.read_cached(
-            "SELECT epoch, outgoing_page.seq, outgoing_page.digest, floor FROM outgoing_page"
+            "SELECT epoch, outgoing_page.seq, outgoing_page.hash, floor FROM outgoing_page"
             " JOIN outgoing_stream USING (epoch, audience) WHERE audience = 'all'"
             " AND acknowledged_at IS NULL ORDER BY row_id DESC LIMIT 1"
         )
@@ -290,9 +290,9 @@ class SentStore(Store):
             data: The signed page.
         """
         self._db.write(
-            "INSERT INTO outgoing_stream (epoch, audience, seq, digest, announced_floor)"
+            "INSERT INTO outgoing_stream (epoch, audience, seq, hash, announced_floor)"
             " VALUES (?, ?, ?, ?, ?) ON CONFLICT (epoch, audience) DO UPDATE"
-            " SET seq = excluded.seq, digest = excluded.digest,"
+            " SET seq = excluded.seq, hash = excluded.hash,"
             " announced_floor = excluded.announced_floor,"
             " must_announce_floor = must_announce_floor AND last_expired_seq >="
             " excluded.announced_floor",
@@ -303,7 +303,7 @@ class SentStore(Store):
             header.floor,
         )
         row_id = self._db.insert(
-            "INSERT INTO outgoing_page (row_id, epoch, audience, seq, digest, built_at,"
+            "INSERT INTO outgoing_page (row_id, epoch, audience, seq, hash, built_at,"
             f" delivered_at) VALUES ({NEXT_PAGE_ID_SQL}, ?, ?, ?, ?, ?, ?)",
             stream.epoch,
             stream.audience,
@@ -324,7 +324,7 @@ class SentStore(Store):
             reason: The explanation shown to the user.
         """
         self._db.write(
-            "INSERT INTO outgoing_stream (epoch, audience, seq, digest, stop_reason)"
+            "INSERT INTO outgoing_stream (epoch, audience, seq, hash, stop_reason)"
             " VALUES (?, ?, 0, '', ?) ON CONFLICT (epoch, audience) DO UPDATE"
             " SET stop_reason = excluded.stop_reason",
             epoch,

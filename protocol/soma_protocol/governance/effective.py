@@ -80,7 +80,7 @@ class DocumentSummary:
     type: str
     scope: str
     number: int
-    digest: str
+    hash: str
     keys: frozenset[str]
     load_body: Callable[[], StewardBody]
 
@@ -125,7 +125,7 @@ def compute_effective_documents(
     if not roots:
         return None
     root_trusts = [
-        build_root_trust(network, _load_body_as(document, Root), document.digest)
+        build_root_trust(network, _load_body_as(document, Root), document.hash)
         for document in roots
     ]
     for type_ in (DELEGATION, REVOCATION, ORDER):
@@ -133,7 +133,7 @@ def compute_effective_documents(
         by_type[type_] = [entry for entry in documents if not is_void(entry, root_trusts[-1])]
     delegations = by_type.pop(DELEGATION, [])
     signed_delegations = [
-        SignedDelegation(_load_body_as(document, Delegation), document.keys, document.digest)
+        SignedDelegation(_load_body_as(document, Delegation), document.keys, document.hash)
         for document in delegations
     ]
     root_revocations, delegate_revocations = _classify_revocations(
@@ -148,7 +148,7 @@ def compute_effective_documents(
     newest, unauthorized = _select_newest(
         [*delegations, *chain.from_iterable(by_type.values())], trust
     )
-    newest[ROOT, "*"] = roots[-1].digest
+    newest[ROOT, "*"] = roots[-1].hash
     expiry_times = [document.delegation.until for document in signed_delegations] + [
         current_root.until
     ]
@@ -162,7 +162,7 @@ def compute_effective_documents(
     )
     return EffectiveDocuments(
         intern_trust(trust),
-        tuple(document.digest for document in roots),
+        tuple(document.hash for document in roots),
         newest,
         unauthorized,
         _collect_active_halts(orders, trust),
@@ -183,7 +183,7 @@ def _classify_revocations(
     by_root = [
         document
         for document in revocations
-        if document.digest in root_trusts[-1].kept
+        if document.hash in root_trusts[-1].kept
         or any(_may_revoke(document, trust) for trust in root_trusts)
     ]
     revoked_by_root = frozenset(
@@ -216,19 +216,19 @@ def _build_root_chain(network: str, roots: Iterable[DocumentSummary]) -> list[Do
     A home stores only the first successor that it saw for each root, so a thief with the keys of a
     superseded root cannot redirect peers that know the real successor.
     """
-    remaining = {root.digest: root for root in roots}
+    remaining = {root.hash: root for root in roots}
     first = remaining.pop(network, None)
     ordered = [] if first is None else [first]
     while ordered:
         successors = [
             root
             for root in remaining.values()
-            if _load_body_as(root, Root).prev == ordered[-1].digest
+            if _load_body_as(root, Root).prev == ordered[-1].hash
         ]
         if not successors:
             break
-        ordered.append(min(successors, key=lambda root: root.digest))
-        del remaining[ordered[-1].digest]
+        ordered.append(min(successors, key=lambda root: root.hash))
+        del remaining[ordered[-1].hash]
     return ordered
 
 
@@ -242,7 +242,7 @@ def _select_newest(
     newest: dict[tuple[str, str], str] = {}
     unauthorized: set[tuple[str, str]] = set()
     by_type_and_scope: dict[tuple[str, str], list[DocumentSummary]] = {}
-    for document in sorted(documents, key=lambda document: (-document.number, document.digest)):
+    for document in sorted(documents, key=lambda document: (-document.number, document.hash)):
         by_type_and_scope.setdefault((document.type, document.scope), []).append(document)
     for type_and_scope, ranked in by_type_and_scope.items():
         best = next((document for document in ranked if is_authorized(document, trust)), None)
@@ -251,20 +251,20 @@ def _select_newest(
             if best is None:
                 continue
             unauthorized.add(type_and_scope)
-        newest[type_and_scope] = best.digest
+        newest[type_and_scope] = best.hash
     return newest, frozenset(unauthorized)
 
 
 def is_void(document: DocumentSummary, trust: Trust) -> bool:
     """Return whether a reset has voided a stored document."""
     return trust.root.generation is not None and trust.is_void(
-        document.digest, document.load_body(), document.keys
+        document.hash, document.load_body(), document.keys
     )
 
 
 def is_authorized(document: DocumentSummary, trust: Trust) -> bool:
     """Return whether the root keeps a stored document, or its signers may currently sign it."""
-    return trust.authorizes(document.digest, document.load_body(), document.keys)
+    return trust.authorizes(document.hash, document.load_body(), document.keys)
 
 
 def find_voting_dependencies(
@@ -276,7 +276,7 @@ def find_voting_dependencies(
     declare it and the rosters that they name. They matter even if superseded, because new peers
     must be able to verify earlier decisions.
     """
-    charters = {document.digest: document for document in stored if document.type == CHARTER}
+    charters = {document.hash: document for document in stored if document.type == CHARTER}
     rosters: dict[tuple[str, int], list[DocumentSummary]] = {}
     for document in stored:
         if document.type == ROSTER:
@@ -293,19 +293,19 @@ def find_voting_dependencies(
                 for votable in _load_body_as(document, Charter).votable
                 if (votable.key, votable.cluster) in keys
             ]
-            needed.update([document.digest] if declared else [])
+            needed.update([document.hash] if declared else [])
             roster_groups = [
                 rosters.get((votable.cluster, votable.roster), []) for votable in declared
             ]
             needed.update(
-                _select_roster(group, effective.trust).digest for group in roster_groups if group
+                _select_roster(group, effective.trust).hash for group in roster_groups if group
             )
     return frozenset(needed)
 
 
 def _select_roster(rosters: list[DocumentSummary], trust: Trust) -> DocumentSummary:
     """Among rosters of one version, prefer an authorized one, then the lowest digest."""
-    return min(rosters, key=lambda roster: (not is_authorized(roster, trust), roster.digest))
+    return min(rosters, key=lambda roster: (not is_authorized(roster, trust), roster.hash))
 
 
 def _collect_active_halts(orders: list[DocumentSummary], trust: Trust) -> dict[str, Order]:
@@ -317,10 +317,10 @@ def _collect_active_halts(orders: list[DocumentSummary], trust: Trust) -> dict[s
         # its signers.
         if (
             body.order != "resume"
-            or document.digest in trust.kept
+            or document.hash in trust.kept
             or any(trust.may_sign("resume", document.scope, key) for key in document.keys)
         ):
-            valid_orders[document.digest] = body
+            valid_orders[document.hash] = body
     return find_active_halts(valid_orders)
 
 

@@ -144,7 +144,7 @@ def can_replace_chain(
     old_roster, old_trust = _find_effective_roster(old)
     if trust.network != old_trust.network:
         return local_roster.get_linked_root(new.cluster) is not None
-    if old_trust.digest not in (roots := _list_roots(new)):
+    if old_trust.hash not in (roots := _list_roots(new)):
         # Only a steward's pin can replace a root with its rival (ROOT-12).
         added = {root_fingerprint(digest) for digest in set(roots) - set(_list_roots(old))}
         return local_roster.get_linked_root(new.cluster) in added
@@ -192,14 +192,14 @@ def _list_roots(proof: ClusterProof) -> list[str]:
                 continue
             previous = roots[-1]
             assert isinstance(previous.body, Root)
-            trust = build_root_trust(roots[0].digest, previous.body, previous.digest)
+            trust = build_root_trust(roots[0].hash, previous.body, previous.hash)
             try:
                 roots.append(verify_next_root(data, trust))
             except RuleError as error:
                 raise RuleError(
                     "LINK-18", f"the roots of cluster {proof.cluster} do not form one chain"
                 ) from error
-    return [root.digest for root in roots]
+    return [root.hash for root in roots]
 
 
 def _verify_documents(
@@ -208,12 +208,12 @@ def _verify_documents(
     """Return the first root's digest and all documents that verify under it, by digest."""
     files = [canonical.encode(document) for document in documents]
     first_root = verify_first_root(files[0])
-    verified = {first_root.digest: first_root}
+    verified = {first_root.hash: first_root}
     while True:  # Repeat, because one document can authorize others.
-        effective = _compute_effective(first_root.digest, verified)
+        effective = _compute_effective(first_root.hash, verified)
         previous_count = len(verified)
         delegations = [
-            SignedDelegation(document.body, document.keys, document.digest)
+            SignedDelegation(document.body, document.keys, document.hash)
             for document in verified.values()
             if isinstance(document.body, Delegation)
         ]
@@ -226,9 +226,9 @@ def _verify_documents(
                 except RuleError:
                     if (document := verify_document(data, historical_trust)).type != REVOCATION:
                         continue
-                verified.setdefault(document.digest, document)
+                verified.setdefault(document.hash, document)
         if len(verified) == previous_count:
-            return first_root.digest, verified
+            return first_root.hash, verified
 
 
 @memoized
@@ -274,7 +274,7 @@ def to_document_summary(document: StewardDocument) -> DocumentSummary:
         document.type,
         document.scope,
         document.number,
-        document.digest,
+        document.hash,
         document.keys,
         lambda: document.body,
     )

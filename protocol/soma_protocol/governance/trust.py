@@ -88,7 +88,7 @@ class SignedDelegation:
 
     delegation: Delegation
     keys: frozenset[str]
-    digest: str
+    hash: str
 
 
 @record
@@ -100,7 +100,7 @@ class Trust:
     Attributes:
         network: The network id.
         root: The current root.
-        digest: The digest of that root.
+        hash: The hash of that root.
         grants: The grants of the root and of valid delegations.
         revoked: The revoked (key, scope) pairs.
         expired: Whether the root has expired.
@@ -112,7 +112,7 @@ class Trust:
 
     network: str
     root: Root
-    digest: str
+    hash: str
     grants: tuple[Grant, ...]
     revoked: frozenset[tuple[str, str]] = frozenset()
     expired: bool = False
@@ -250,7 +250,7 @@ class Trust:
 
     def __hash__(self) -> int:
         """Hash only the fields that usually differ, because hashing a whole root is slow."""
-        return hash((self.network, self.digest, len(self.grants), self.revoked, self.expired))
+        return hash((self.network, self.hash, len(self.grants), self.revoked, self.expired))
 
     def _valid_keys(self, grant: Grant, keys: frozenset[str], scope: str) -> frozenset[str]:
         """Return those of `keys` that are in the grant and not revoked for `scope`."""
@@ -323,9 +323,7 @@ def _apply_delegations(
     expired = trust.root.until is not None and now_ms > trust.root.until + EXPIRY_GRACE_MS
     extended = replace(trust, revoked=revoked, expired=expired)
     by_scope: dict[str, list[SignedDelegation]] = {}
-    for signed in sorted(
-        delegations, key=lambda signed: (-signed.delegation.version, signed.digest)
-    ):
+    for signed in sorted(delegations, key=lambda signed: (-signed.delegation.version, signed.hash)):
         by_scope.setdefault(signed.delegation.scope, []).append(signed)
     # Apply broad scopes first, because a delegation depends only on broader ones.
     for scope in sorted(by_scope, key=_scope_sort_key):
@@ -350,7 +348,7 @@ def build_historical_trust(trust: Trust, delegations: Iterable[SignedDelegation]
     all_delegations = [
         signed
         for signed in delegations
-        if not trust.is_void(signed.digest, signed.delegation, signed.keys)
+        if not trust.is_void(signed.hash, signed.delegation, signed.keys)
     ]
     grants = [grant for signed in all_delegations for grant in _delegated_grants(signed, 1, 0)]
     names = [
@@ -382,7 +380,7 @@ def _delegation_depth(trust: Trust, signed: SignedDelegation) -> int | None:
         )
         if may_delegate(shallow_trust, signed.delegation, signed.keys):
             return depth + 1
-    return 1 if signed.digest in trust.kept else None
+    return 1 if signed.hash in trust.kept else None
 
 
 def may_delegate(trust: Trust, delegation: Delegation, keys: frozenset[str]) -> bool:

@@ -67,7 +67,7 @@ class StewardDocument:
     type: str
     scope: str
     number: int
-    digest: str
+    hash: str
     keys: frozenset[str]
     body: StewardBody
     head: dict[str, Any]
@@ -122,10 +122,10 @@ def verify_first_root(data: bytes, network: str | None = None) -> StewardDocumen
 
 def _verify_first_root(data: bytes, envelope: Envelope, network: str | None) -> StewardDocument:
     root = wire.validate(Root, envelope.body, "ROOT-1")
-    if network is not None and envelope.digest != network:
+    if network is not None and envelope.hash != network:
         raise RuleError(
             "ROOT-2",
-            f"the root ({envelope.digest[:8]}…) differs from the pinned one that this peer trusts",
+            f"the root ({envelope.hash[:8]}…) differs from the pinned one that this peer trusts",
         )
     if (root.version, root.network, root.prev) != (1, "", None):
         raise RuleError(
@@ -133,7 +133,7 @@ def _verify_first_root(data: bytes, envelope: Envelope, network: str | None) -> 
         )
     _check_consistency(root)
     keys = _signing_keys(envelope)
-    root_trust = build_root_trust(envelope.digest, root, envelope.digest)
+    root_trust = build_root_trust(envelope.hash, root, envelope.hash)
     for key in sorted(keys):
         if not root_trust.may_sign("root", "*", key):
             raise RuleError(
@@ -142,7 +142,7 @@ def _verify_first_root(data: bytes, envelope: Envelope, network: str | None) -> 
             )
     if root_trust.find_grant("root", "*", keys) is None:
         raise RuleError("ROOT-10", "the root is signed by too few of its own stewards")
-    return _verify_signatures_and_head(data, envelope, root, keys, envelope.digest)
+    return _verify_signatures_and_head(data, envelope, root, keys, envelope.hash)
 
 
 @memoized
@@ -182,9 +182,7 @@ def _verify_next_root(data: bytes, envelope: Envelope, trust: Trust) -> StewardD
             f"the new root is signed by too few stewards of root version {trust.root.version}",
         )
     if (
-        build_root_trust(trust.network, root, document.digest).find_grant(
-            "root", "*", document.keys
-        )
+        build_root_trust(trust.network, root, document.hash).find_grant("root", "*", document.keys)
         is None
     ):
         raise RuleError("ROOT-10", "the root is signed by too few of its own stewards")
@@ -194,7 +192,7 @@ def _verify_next_root(data: bytes, envelope: Envelope, trust: Trust) -> StewardD
 def _verify_non_root(data: bytes, envelope: Envelope, trust: Trust) -> StewardDocument:
     document = _verify_partial(data, envelope, trust)
     body = document.body
-    if trust.keeps_copy(document.digest, document.keys):
+    if trust.keeps_copy(document.hash, document.keys):
         return document
     if trust.expired and get_document_action(body) not in STOP_ACTIONS:
         raise RuleError("ROOT-11", "the root has expired; its stewards must sign a new one")
@@ -226,7 +224,7 @@ def _verify_partial(data: bytes, envelope: Envelope, trust: Trust) -> StewardDoc
     _check_consistency(body)
     scope = get_document_scope(body)
     keys = _signing_keys(envelope)
-    digest = envelope.digest if trust.kept else ""  # Hashing a large roster takes time.
+    digest = envelope.hash if trust.kept else ""  # Hashing a large roster takes time.
     if trust.is_void(digest, body, keys):
         raise RuleError("AUTH-28", "a reset voided the document, or its reset is not in effect")
     if not isinstance(body, Root) and trust.keeps_copy(digest, keys):
@@ -248,7 +246,7 @@ def _check_version_chain(body: StewardBody, trust: Trust) -> None:
         if body.version != trust.root.version + 1:
             reason = f"root version {body.version} does not follow version {trust.root.version}"
             raise RuleError("ROOT-7", reason)
-        if body.prev != trust.digest:
+        if body.prev != trust.hash:
             raise RuleError(
                 "ROOT-8", "the new root does not name the current root as its predecessor (`prev`)"
             )
@@ -278,7 +276,7 @@ def _verify_signatures_and_head(
         raise RuleError("AUTH-5", "a steward's signature is invalid")
     head = envelope.rest.get("head")
     scope = get_document_scope(body)
-    digest = envelope.digest
+    digest = envelope.hash
     if len(canonical.encode_unchecked(head)) > limits.document_bytes_max:
         raise RuleError(
             "ENV-1", "the signed summary (`head`) in this steward document exceeds the size limit"
@@ -319,7 +317,7 @@ def find_missing_signatures(document: StewardDocument, trust: Trust) -> MissingS
     keys = document.keys
     missing, names = trust.count_missing_signatures(action, scope, keys)
     if isinstance(document.body, Root):
-        new_trust = build_root_trust(trust.network, document.body, document.digest)
+        new_trust = build_root_trust(trust.network, document.body, document.hash)
         missing_in_new, new_names = new_trust.count_missing_signatures(action, scope, keys)
         candidates = [
             group for count, group in ((missing, names), (missing_in_new, new_names)) if count
@@ -334,7 +332,7 @@ def merge_partial_documents(parts: Sequence[StewardDocument]) -> bytes:
     Raises:
         ValueError: The copies are of different documents.
     """
-    if len({part.digest for part in parts}) != 1:
+    if len({part.hash for part in parts}) != 1:
         raise ValueError("cannot merge signatures of different documents")
     values = [canonical.decode(part.data) for part in parts]
     merged = values[0]

@@ -36,7 +36,7 @@ def peer(tmp_path: Path) -> PeerCli:
     assert isinstance(charter.body, Charter)
     votable = (VotableKey(key="pace", cluster="lab", roster=roster),)
     body: Any = replace(
-        charter.body, version=charter.number + 1, prev=charter.digest, votable=votable
+        charter.body, version=charter.number + 1, prev=charter.hash, votable=votable
     )
     signing.sign(body)
     cli.tick_all()

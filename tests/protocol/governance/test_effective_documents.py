@@ -96,7 +96,7 @@ def test_root_document_versions_after_a_missing_version_are_ignored() -> None:
     third = make_stored(make_root(3, "22", KAY), "33", LEE)
     assert compute_effective(FIRST_ROOT, third).roots == (NETWORK,)
     assert compute_effective(third, second, FIRST_ROOT).roots == (NETWORK, "22", "33")
-    assert compute_effective(third, second, FIRST_ROOT).trust.digest == "33"
+    assert compute_effective(third, second, FIRST_ROOT).trust.hash == "33"
 
 
 def test_lower_hash_wins_between_two_root_documents_of_the_same_version() -> None:
@@ -137,7 +137,7 @@ def test_charter_with_enough_signers_wins_over_higher_version_with_too_few() -> 
     second = make_stored(make_root(2, NETWORK, KAY, LEE, threshold=2), "22", KAY, LEE)
     alone = make_charter(9, "c9", KAY)
     assert compute_effective(FIRST_ROOT, second, alone).newest[CHARTER] == "c9"
-    both = replace(alone, number=2, digest="c2", keys=frozenset((KAY.key, LEE.key)))
+    both = replace(alone, number=2, hash="c2", keys=frozenset((KAY.key, LEE.key)))
     assert compute_effective(FIRST_ROOT, second, alone, both).newest[CHARTER] == "c2"
 
 

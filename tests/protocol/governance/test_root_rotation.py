@@ -125,7 +125,7 @@ def make_next_root(trust: Trust | None, *roles: Role, **overrides: Any) -> Root:
     """Build the successor of the trusted root, or a first root if `trust` is None."""
     if trust is None:
         return Root(version=1, at=AT, stewards=STEWARDS, roles=roles, **overrides)
-    values = {"version": trust.root.version + 1, "prev": trust.digest, **overrides}
+    values = {"version": trust.root.version + 1, "prev": trust.hash, **overrides}
     return Root(network=trust.network, at=AT, stewards=STEWARDS, roles=roles, **values)
 
 
@@ -150,7 +150,7 @@ def get_document_violation(data: bytes, trust: Trust) -> str | None:
 
 def trust_root(document: StewardDocument, network: str) -> Trust:
     assert isinstance(document.body, Root)
-    return build_root_trust(network, document.body, document.digest)
+    return build_root_trust(network, document.body, document.hash)
 
 
 @cache
@@ -161,7 +161,7 @@ def make_first_trust(
     roles = [make_role(name, keys, threshold) for name in ("root", "charter")]
     data = sign_document(make_next_root(None, *roles, until=until), "", *get_signers(keys))
     document = verify_first_root(data)
-    return trust_root(document, document.digest)
+    return trust_root(document, document.hash)
 
 
 def make_charter(trust: Trust, version: int = 1, **overrides: Any) -> Charter:
@@ -277,7 +277,7 @@ def test_changing_root_keys_needs_enough_signatures_from_both_old_and_new_keys(
             return
         assert version.broken_rule is None
         assert document.body == body
-        trust = trust_root(document, trust.network if trust else document.digest)
+        trust = trust_root(document, trust.network if trust else document.hash)
     assert trust is not None
     assert trust.root.version == len(versions)
 
@@ -339,7 +339,7 @@ def test_root_document_with_wrong_hash_of_its_predecessor_is_rejected(prev: str 
         first_trust.network,
     )
     body = make_next_root(
-        second_trust, make_role("root", [1]), prev=first_trust.digest if prev == "first" else prev
+        second_trust, make_role("root", [1]), prev=first_trust.hash if prev == "first" else prev
     )
     assert (
         get_root_violation(sign_document(body, first_trust.network, KEYS[1]), second_trust)
@@ -380,7 +380,7 @@ def compute_effective(
         first_trust.root.type,
         "*",
         1,
-        first_trust.digest,
+        first_trust.hash,
         frozenset((KEYS[1].key,)),
         lambda: first_trust.root,
     )
@@ -515,7 +515,7 @@ def test_unknown_fields_in_steward_document_are_covered_by_signature_but_ignored
     data = sign_raw("soma/root/1", value, trust)
     document = verify_next_root(data, trust)
     assert document.number == 2
-    assert document.digest == sha256_hex(pre_auth_encode("soma/root/1", encode(value)))
+    assert document.hash == sha256_hex(pre_auth_encode("soma/root/1", encode(value)))
 
 
 def sign_raw(type_: str, value: dict[str, Any], trust: Trust, **head: Any) -> bytes:

@@ -115,21 +115,21 @@ def test_signed_steward_document_verifies_and_exposes_its_metadata(body: Steward
         == {"charter": "*", "roster": CLUSTER, "order": CLUSTER}[body.type.split("/")[1]]
     )
     assert document.number == (0 if body is HALT else 1)
-    assert document.digest == sha256_hex(pre_auth_encode(body.type, encode(decode(data)["signed"])))
+    assert document.hash == sha256_hex(pre_auth_encode(body.type, encode(decode(data)["signed"])))
     head = verify_head(encode(document.head), TRUST)
     assert (head.document_type, head.scope, head.number) == (
         body.type,
         document.scope,
         document.number,
     )
-    assert head.hash == document.digest
+    assert head.hash == document.hash
 
 
 def test_first_root_document_verifies_and_its_digest_is_the_network_id() -> None:
     """ROOT-1, ROOT-3."""
     for network in (None, NETWORK):
         document = verify_first_root(ROOT_DATA, network)
-        assert (document.body, document.digest) == (ROOT, NETWORK)
+        assert (document.body, document.hash) == (ROOT, NETWORK)
         assert (document.type, document.scope, document.number) == ("soma/root/1", "*", 1)
         assert verify_head(encode(document.head), TRUST).hash == NETWORK
 
@@ -440,7 +440,7 @@ def test_root_document_with_unusable_signing_roles_is_rejected(roles: list[dict[
 def test_first_root_document_whose_hash_is_not_the_known_network_id_is_rejected() -> None:
     """ROOT-2."""
     other = sign_modified_root(at=0)
-    assert verify_first_root(other).digest != NETWORK
+    assert verify_first_root(other).hash != NETWORK
     assert get_root_violation(other, NETWORK) == "ROOT-2"
 
 
@@ -470,7 +470,7 @@ def test_first_root_document_must_be_signed_by_a_root_key_that_it_lists() -> Non
 def test_first_root_document_is_rejected_if_its_signed_summary_names_another_network() -> None:
     """HEAD-2, AUTH-6."""
     assert get_root_violation(sign_document(ROOT, OTHER_NETWORK, STEWARD)) == "AUTH-6"
-    assert verify_first_root(sign_modified_root()).digest == NETWORK
+    assert verify_first_root(sign_modified_root()).hash == NETWORK
 
 
 def test_document_of_another_type_is_rejected_as_root_document() -> None:

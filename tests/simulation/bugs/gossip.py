@@ -65,8 +65,8 @@ BUGS = (
         (
             Edit(
                 "peer.delivery.store_pages:store_page",
-                "if stored.digest == page.digest:\n",
-                "if stored.digest == page.digest:\n"
+                "if stored.hash == page.hash:\n",
+                "if stored.hash == page.hash:\n"
                 "            if header.network != peer.identity.network:\n"
                 "                sql = \"UPDATE item SET state = 'new' WHERE stream_row_id = ?\"\n"
                 "                peer.home.db.write(sql, stream.row_id)\n",

@@ -83,9 +83,9 @@ BUGS = (
                 "    with peer.home.transaction():\n"
                 "        paths = steward_documents.list_document_paths(peer.share, 4096, str)\n"
                 "        for stored in peer.home.documents.list_by_type(ORDER):\n"
-                "            if layout.document_path(stored.type, 0, stored.digest) not in paths:\n"
-                "                sql = 'DELETE FROM document WHERE digest = ?'\n"
-                "                peer.home.db.write(sql, stored.digest)\n"
+                "            if layout.document_path(stored.type, 0, stored.hash) not in paths:\n"
+                "                sql = 'DELETE FROM document WHERE hash = ?'\n"
+                "                peer.home.db.write(sql, stored.hash)\n"
                 "    problems: list[str] = []\n",
             ),
         ),

@@ -213,8 +213,8 @@ BUGS = (
         (
             Edit(
                 "peer.delivery.store_pages:_check_hash_chain",
-                "if previous is not None and previous.digest != page.header.prev:",
-                "if (None if previous is None else previous.digest) != page.header.prev:",
+                "if previous is not None and previous.hash != page.header.prev:",
+                "if (None if previous is None else previous.hash) != page.header.prev:",
             ),
         ),
     ),
@@ -224,7 +224,7 @@ BUGS = (
         (
             Edit(
                 "peer.delivery.read_heartbeats:_apply_feed_head",
-                "stored is not None and stored.digest != heartbeat.feed.hash",
+                "stored is not None and stored.hash != heartbeat.feed.hash",
                 "False",
             ),
         ),

@@ -55,10 +55,10 @@ class Stewards:
         body = network.root.body
         assert isinstance(body, Root)
         self.root = body
-        self.digest = network.root.digest
+        self.hash = network.root.hash
         self.last: dict[tuple[str, str], tuple[int, str]] = {}
         for document in network.signing.archive:
-            self.last[(document.type, document.scope)] = (document.number, document.digest)
+            self.last[(document.type, document.scope)] = (document.number, document.hash)
 
     def common_fields(self) -> dict[str, Any]:
         """Return the network id, time and generation, which every document contains."""
@@ -101,7 +101,7 @@ class Stewards:
         values: dict[str, Any] = {
             **self.common_fields(),
             "version": self.root.version + 1,
-            "prev": self.digest,
+            "prev": self.hash,
             "stewards": stewards,
             "roles": roles,
             **overrides,
@@ -115,7 +115,7 @@ class Stewards:
         body = self.next_root(names, threshold, **overrides)
         data = self.sign_to_bytes(body, *signer_names)
         self.root = body
-        _, self.digest = get_path_and_digest(data)
+        _, self.hash = get_path_and_digest(data)
         return self.publish(data)
 
     def charter(self, text: str = "a goal", scope: str = "*", **overrides: Any) -> Charter:
@@ -206,7 +206,7 @@ class Stewards:
         """Sign a reset with the default decisions after the named steward's key was stolen."""
         plan = ResetPlan(steward, ResetEvidence(steward), {self.keys[name].key}, since_ms)
         self.root = sign_reset(steward, plan, select_changes(plan.changes), change)
-        self.digest = steward.load_catalog().trust.digest
+        self.hash = steward.load_catalog().trust.hash
         return self.root
 
     def get_effective_digest(

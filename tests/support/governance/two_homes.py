@@ -63,7 +63,7 @@ class TwoHomeNetwork:
         )
         newest = max(signing.list_documents(CHARTER), key=lambda document: document.number)
         assert isinstance(newest.body, Charter)
-        body = replace(newest.body, version=newest.number + 1, prev=newest.digest, policy=RULES)
+        body = replace(newest.body, version=newest.number + 1, prev=newest.hash, policy=RULES)
         signing.sign(body)
         self.core("tick")
         self.kay("tick")

@@ -42,7 +42,7 @@ def allow_voting(network: Network, *keys: str, roster: int | None = None) -> Ste
         Charter(
             network=network.network,
             version=current.number + 1,
-            prev=current.digest,
+            prev=current.hash,
             at=network.clock.wall_ms(),
             votable=tuple(VotableKey(key=key, cluster=CLUSTER, roster=roster) for key in keys),
         )

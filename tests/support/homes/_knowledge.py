@@ -27,8 +27,8 @@ def get_neighbours(owner: HomeOwner) -> dict[str, Neighbour]:
 def get_documents(owner: ReadableHome) -> dict[str, StoredDocument]:
     """Return the stored steward documents, by digest."""
     return {
-        document.digest: document
-        for document in _read_records(owner, StoredDocument, "document", "ORDER BY number, digest")
+        document.hash: document
+        for document in _read_records(owner, StoredDocument, "document", "ORDER BY number, hash")
     }
 
 

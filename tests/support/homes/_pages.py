@@ -15,7 +15,7 @@ class SentPageRow(NamedTuple):
     epoch: str
     audience: str
     seq: int
-    digest: str
+    hash: str
     data: bytes
     acknowledged_at: int | None
     refused: str | None
@@ -43,7 +43,7 @@ class ReceivedPageRow(NamedTuple):
 
     stream_row_id: int
     seq: int
-    digest: str
+    hash: str
     refused: str | None
 
 

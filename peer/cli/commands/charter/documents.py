@@ -166,7 +166,7 @@ def _sign_pending(
             return True
         output.print_note(
             "peer: not signed, because it conflicts with a pending change of stewards; "
-            f"if it is genuine, pass --only {document.digest[:16]}"
+            f"if it is genuine, pass --only {document.hash[:16]}"
         )
         return False
 
@@ -174,7 +174,7 @@ def _sign_pending(
     rows = [
         {
             "document": format_title(result.document.body),
-            "hash": result.document.digest,
+            "hash": result.document.hash,
             "waits_for": result.waits_for,
         }
         for result in results
@@ -218,7 +218,7 @@ def _cosign_file(
     missing = sorted(missing_signatures.names) if missing_signatures.needed else []
     value = {
         "document": format_title(document.body),
-        "hash": document.digest,
+        "hash": document.hash,
         "file": to,
         "signatures_needed": missing_signatures.needed,
         "missing": missing,
@@ -247,7 +247,7 @@ def publish_document(invocation: Invocation, file: str) -> None:
         raise UsageError(f"peers would reject this document: {error}") from error
     value = {
         "document": format_title(document.body),
-        "hash": document.digest,
+        "hash": document.hash,
         "complete": is_complete,
     }
     outcome = (

@@ -66,7 +66,7 @@ def command(
     before = signing.load_catalog()
     keys, default_scope = resolve_keys(signing, before, subject)
     resolved_scope = parse_scope(scope_) if scope_ else default_scope
-    digests = [revoke_key(signing, key, resolved_scope, reason).digest for key in keys]
+    digests = [revoke_key(signing, key, resolved_scope, reason).hash for key in keys]
     fingerprints = [format_key_fingerprint(key) for key in keys]
     value = {
         "subject": subject,

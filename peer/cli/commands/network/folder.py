@@ -118,7 +118,7 @@ def _create_subcluster(
     created = CreatedNetwork(signer.network, cluster, signer.name, key_folder)
     return network_to_json(created, share, encrypted=is_key_encrypted(key_folder)) | {
         "parent": parent,
-        "root": format_root_fingerprint(signing.load_catalog().trust.digest),
+        "root": format_root_fingerprint(signing.load_catalog().trust.hash),
     }
 
 

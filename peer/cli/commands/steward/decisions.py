@@ -79,7 +79,7 @@ def _decide_request(
         "scope": subject.scope,
         "subject": subject.hash,
         "reason": reason,
-        "digest": decision.digest,
+        "digest": decision.hash,
         "changed": not decision.already_signed,
     }
     already = " already" if decision.already_signed else ""

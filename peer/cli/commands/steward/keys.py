@@ -317,7 +317,7 @@ def delegate_scope(
     value = {
         "scope": scope,
         "version": document.number,
-        "digest": document.digest,
+        "digest": document.hash,
         "stewards": sorted(delegates),
         "revoked": revoke,
     }

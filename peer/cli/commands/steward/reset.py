@@ -128,7 +128,7 @@ def reset_stewards(
         root = sign_reset(signing, plan, kept, change, new_signer)
     adopt_next_key(signing, ring, root)
     catalog = signing.load_catalog()
-    fingerprint = format_root_fingerprint(catalog.trust.digest)
+    fingerprint = format_root_fingerprint(catalog.trust.hash)
     value |= {
         "root": fingerprint,
         "root_version": root.version,
