@@ -69,6 +69,7 @@ def run_rounds(peers: PeersByName, times: int = 1) -> None:
             peer.tick()
 
 
+@pytest.mark.integration
 def test_opening_a_peer_uses_environment_defaults_and_rejects_an_ambiguous_choice(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -265,6 +266,7 @@ def test_send_supports_multiple_recipients_broadcast_and_reply_to(peers: PeersBy
     assert reply.ids[0] == core.inbox()[0].id
 
 
+@pytest.mark.integration
 def test_published_items_reach_feed_and_question_is_answered_automatically(
     peers: PeersByName,
 ) -> None:

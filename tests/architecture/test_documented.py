@@ -92,6 +92,7 @@ def test_every_rule_id_that_the_code_raises_is_defined_in_the_specification(
     assert not {rule: path for rule, path in raised.items() if rule not in defined_rules}
 
 
+@pytest.mark.integration
 def test_every_rule_id_that_the_code_mentions_is_defined_in_the_specification(
     sources: list[Source], defined_rules: set[str]
 ) -> None:

@@ -20,6 +20,8 @@ from soma_protocol.messages import Question
 from soma_protocol.tasks import THINK
 from tests.support.tasks.autonomy import AutonomousTeam
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def team(tmp_path: Path) -> AutonomousTeam:
@@ -37,7 +39,6 @@ def ask_core(team: AutonomousTeam, asker: str, count: int) -> None:
         team.network.send(asker, "core", Question(text=f"Where is the shard {number} of {asker}?"))
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("price", [10_000, 900_000], ids=["cheap", "expensive"])
 def test_untrusted_peer_leaves_answers_and_money_for_trusted_ones(
     team: AutonomousTeam, price: int
@@ -52,7 +53,6 @@ def test_untrusted_peer_leaves_answers_and_money_for_trusted_ones(
     assert "answer" in [row.kind for row in team.network.messages("scout")]
 
 
-@pytest.mark.integration
 def test_one_question_costs_at_most_one_portion(team: AutonomousTeam) -> None:
     """AUTONOMY-2."""
     team.price["work"] = 9_000_000
@@ -74,7 +74,6 @@ def test_muted_peer_starts_no_agent(team: AutonomousTeam, is_queued: bool) -> No
     assert team.runs == []
 
 
-@pytest.mark.integration
 def test_cost_under_a_clock_far_ahead_does_not_count_after_its_correction(
     team: AutonomousTeam, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -223,6 +223,7 @@ def test_brain_goes_on_while_its_tasks_wait_for_a_person(team: AutonomousTeam) -
     assert [run.prompt for run in team.list_runs("work")] == ["Resize"]
 
 
+@pytest.mark.integration
 def test_brain_sees_relevant_insights_and_other_work_and_rates_only_shown_insights(
     team: AutonomousTeam,
 ) -> None:

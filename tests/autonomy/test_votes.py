@@ -34,6 +34,7 @@ def team(tmp_path: Path) -> AutonomousTeam:
     return AutonomousTeam(tmp_path)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("result", "state"), [("VOTE: yes", "agreed"), ("**Vote: no**\nToo slow.", "rejected")]
 )

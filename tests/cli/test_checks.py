@@ -80,6 +80,7 @@ def test_full_disk_alert_contains_no_local_path(cli: PeerCli) -> None:
     )
 
 
+@pytest.mark.integration
 def test_manual_alert_can_be_resolved_only_by_its_author(cli: PeerCli) -> None:
     """CHECK-7."""
     first = cli("message", "alert", "--as", "core", "my fan is loud").stdout.strip()
@@ -120,6 +121,7 @@ def test_manual_alert_can_be_resolved_only_by_its_author(cli: PeerCli) -> None:
     )
 
 
+@pytest.mark.integration
 def test_issue_from_python_health_check_stays_open_across_cli_ticks_until_resolved(
     cli: PeerCli,
 ) -> None:

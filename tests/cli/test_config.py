@@ -41,6 +41,7 @@ def test_config_show_reports_source_of_each_value(peer: PeerCli) -> None:
     assert str(peer.get_peer_dir("core") / "settings.toml") in stdout
 
 
+@pytest.mark.integration
 def test_config_set_and_reset_preserve_other_lines(peer: PeerCli) -> None:
     file = peer.get_peer_dir("core") / "settings.toml"
     assert peer("config", "path", "--as", "core").stdout == f"{file}\n"
@@ -88,6 +89,7 @@ def test_settings_file_with_bom_and_crlf_is_read_and_preserved(peer: PeerCli) ->
     assert "UTF-8" in peer("tick", "--as", "core", code=2).stderr
 
 
+@pytest.mark.integration
 def test_config_set_rejects_invalid_name_or_value(peer: PeerCli) -> None:
     for args, expected in (
         (("shedule.cron", "x"), "schedule.cron?"),
@@ -141,6 +143,7 @@ def test_tick_with_spread_option_succeeds_when_the_start_delay_is_set_to_zero(
     assert peer("tick", "--spread", "--as", "core", "--json").json["state"] == "idle"
 
 
+@pytest.mark.integration
 def test_schedule_that_never_fires_fails_tick_run_and_doctor_but_not_other_commands(
     peer: PeerCli, ping_server: PingServer
 ) -> None:

@@ -38,6 +38,7 @@ def list_check_names(result: Any, level: str) -> list[str]:
     return [check["check"] for check in result.json["checks"] if check["severity"] == level]
 
 
+@pytest.mark.integration
 def test_doctor_reports_no_errors_on_healthy_network(cli: PeerCli) -> None:
     cli("knowledge", "add", "--as", "core", "copper conducts", "--topic", "metal")
     result = cli("doctor", "--json")
@@ -69,6 +70,7 @@ def test_doctor_checks_shared_folder_in_a_home_with_only_a_steward_key(cli: Peer
     assert list_check_names(cli("doctor", "--json", code=5), "critical") == ["kay: folder"]
 
 
+@pytest.mark.integration
 def test_doctor_gives_a_remedy_for_every_problem(cli: PeerCli) -> None:
     (cli.get_peer_dir("core") / "key").chmod(0o644)
     (cli.get_peer_dir("librarian") / "home.db").write_bytes(b"garbage" * 1000)
@@ -93,6 +95,7 @@ def _write_stale_file(path: Path) -> Path:
     return path
 
 
+@pytest.mark.integration
 def test_doctor_fix_applies_safe_repairs_and_leaves_other_files(cli: PeerCli) -> None:
     """Other peers' files, files still being written and unknown files are kept."""
     core = cli.get_peer_dir("core")
@@ -172,6 +175,7 @@ def test_apply_fixes_reports_a_repair_that_fails(cli: PeerCli) -> None:
     cli("doctor", "--dry-run", code=2)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("damage", ["stranger", "garbage", "folder"])
 def test_doctor_fix_rewrites_a_peers_public_key_file_if_it_is_foreign_or_invalid(
     cli: PeerCli, damage: str
@@ -193,6 +197,7 @@ def test_doctor_fix_rewrites_a_peers_public_key_file_if_it_is_foreign_or_invalid
     assert json.loads(card.read_bytes())["signed"]["key"] == json.loads(before)["signed"]["key"]
 
 
+@pytest.mark.integration
 def test_doctor_accepts_and_restores_public_key_file_with_a_pending_key_change(
     cli: PeerCli,
 ) -> None:
@@ -211,6 +216,7 @@ def test_doctor_accepts_and_restores_public_key_file_with_a_pending_key_change(
     )
 
 
+@pytest.mark.integration
 def test_doctor_warns_about_world_writable_share_and_invalid_heartbeat(
     cli: PeerCli,
 ) -> None:
@@ -235,6 +241,7 @@ def get_mode(path: Path) -> int:
     return path.stat().st_mode & 0o777
 
 
+@pytest.mark.integration
 def test_doctor_fix_makes_every_home_directory_private(cli: PeerCli) -> None:
     for directory in (cli.home, cli.home / "peers", cli.home / "stewards"):
         directory.chmod(0o755)
@@ -254,6 +261,7 @@ def test_doctor_fix_makes_every_home_directory_private(cli: PeerCli) -> None:
     assert "home" in list_check_names(cli("doctor", "--json"), "ok")
 
 
+@pytest.mark.integration
 def test_doctor_does_not_chmod_a_home_that_holds_other_files(cli: PeerCli) -> None:
     (cli.home / "public_html").mkdir()
     cli.home.chmod(0o755)
@@ -263,6 +271,7 @@ def test_doctor_does_not_chmod_a_home_that_holds_other_files(cli: PeerCli) -> No
     assert (check["severity"], check["fixable"]) == ("warn", False)
 
 
+@pytest.mark.integration
 def test_doctor_fix_leaves_only_the_metrics_file_readable_by_other_users(cli: PeerCli) -> None:
     core = cli.get_peer_dir("core")
     cli("config", "set", "metrics.textfile", "core.prom", "--as", "core")
@@ -286,6 +295,7 @@ def test_doctor_fix_leaves_only_the_metrics_file_readable_by_other_users(cli: Pe
     )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("location", ["nowhere/core.prom", "nowhere", "nowhere/"])
 def test_doctor_warns_if_metrics_directory_is_missing(cli: PeerCli, location: str) -> None:
     cli("config", "set", "metrics.textfile", str(cli.base / location), "--as", "core")
@@ -313,6 +323,7 @@ def list_finding_texts(findings: Iterator[Finding], level: str) -> list[str]:
     return [finding.text for finding in findings if finding.severity == level]
 
 
+@pytest.mark.integration
 def test_doctor_detects_key_file_of_another_peer(cli: PeerCli) -> None:
     other = (cli.get_peer_dir("scout") / "key").read_bytes()
     (cli.get_peer_dir("core") / "key").write_bytes(other)
@@ -352,6 +363,7 @@ def test_doctor_detects_home_on_shared_drive_and_low_disk_space(
     assert len(list_finding_texts(checks._check_free_space("home", str(cli.home)), "warn")) == 1
 
 
+@pytest.mark.integration
 def test_doctor_detects_damaged_steward_key_and_corrupting_drive(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -102,6 +102,7 @@ def test_shared_folder_of_another_network_is_rejected_unchanged(peer: PeerCli) -
     assert peer("message", "outbox", "--as", "core", "--json").json == []
 
 
+@pytest.mark.integration
 def test_path_joined_for_two_networks_selects_the_network_that_is_there_now(peer: PeerCli) -> None:
     other = make_other_network(peer.base / "other")
     root = other("network", "show", "--json").json["root"]
@@ -306,6 +307,7 @@ def test_missing_damaged_or_world_readable_key_is_reported(peer: PeerCli) -> Non
     peer("tick", "--as", "core")
 
 
+@pytest.mark.integration
 def test_repair_sets_corrupt_database_aside_and_recovers_messages(peer: PeerCli) -> None:
     for number in range(3):
         peer("send", "--as", "core", "librarian", f"message {number} " + "x" * 3000)
@@ -344,6 +346,7 @@ def test_missing_or_empty_database_requires_repair(peer: PeerCli, content: bytes
     peer("tick", "--as", "core")
 
 
+@pytest.mark.integration
 def test_tick_all_continues_past_damaged_identity(peer: PeerCli) -> None:
     identity = peer.get_peer_dir("core") / "identity.json"
     identity.write_bytes(b"{")
@@ -377,6 +380,7 @@ def test_peer_restored_from_backup_is_paused_until_repair(peer: PeerCli) -> None
     peer("send", "--as", "core", "librarian", "again")
 
 
+@pytest.mark.integration
 def test_clock_set_back_is_reported_without_stopping_ticks(peer: PeerCli) -> None:
     with closing(open_home(str(peer.get_peer_dir("core") / "home.db"))) as home:
         homes.set_value(

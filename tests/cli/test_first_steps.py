@@ -10,6 +10,7 @@ import pytest
 from tests.support.peer_cli import PeerCli
 
 
+@pytest.mark.integration
 def test_create_join_admit_and_send_deliver_a_first_message(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     share = str(peer.share)

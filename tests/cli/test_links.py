@@ -149,6 +149,7 @@ def test_link_add_admits_both_directions_if_one_steward_controls_both_clusters(
     assert [end["active"] for end in lab("network", "link", "--json").json] == [True, True]
 
 
+@pytest.mark.integration
 def test_link_invitation_lets_another_user_bridge_two_clusters(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:

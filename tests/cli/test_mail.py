@@ -287,6 +287,7 @@ def test_control_characters_in_message_are_escaped(peer: PeerCli) -> None:
     assert all(field in header for field in ("core", "note", "admitted"))
 
 
+@pytest.mark.integration
 def test_message_from_previous_holder_of_reused_name_is_marked_compromised(peer: PeerCli) -> None:
     peer("send", "--as", "scout", "librarian", "from the first scout")
     peer.tick_all()

@@ -125,6 +125,7 @@ def test_search_matches_word_prefixes_without_marking_read(peer: PeerCli) -> Non
     assert row["read"] is False
 
 
+@pytest.mark.integration
 def test_search_without_results_says_how_many_encrypted_messages_it_skipped(peer: PeerCli) -> None:
     assert "encrypted" not in peer("message", "search", "copper", "--as", "core").stdout
     peer("send", "--as", "core", "scout", "copper conducts", "--encrypt")

@@ -47,6 +47,7 @@ def test_tick_reports_busy_and_exits_0_while_another_tick_is_running(peer: PeerC
         assert "another tick" in peer("tick", "--as", "core").stdout
 
 
+@pytest.mark.integration
 def test_ticking_all_peers_exits_with_the_highest_of_their_exit_codes(peer: PeerCli) -> None:
     reports = peer("tick", "--all", "--json").json
     assert [report["peer"] for report in reports] == list(NAMES)

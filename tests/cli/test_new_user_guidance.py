@@ -50,6 +50,7 @@ def plant(laptop: PeerCli) -> str:
     return folder
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("mailbox")
 def test_steward_can_search_for_an_insight_and_see_the_peers_that_disputed_it(
     peer: PeerCli,
@@ -63,6 +64,7 @@ def test_steward_can_search_for_an_insight_and_see_the_peers_that_disputed_it(
     assert "scout" in peer("knowledge", "show", insight, *KAY).stdout
 
 
+@pytest.mark.integration
 def test_rejoining_with_a_new_key_installs_the_tick_schedule(
     peer: PeerCli, laptop: PeerCli
 ) -> None:
@@ -74,6 +76,7 @@ def test_rejoining_with_a_new_key_installs_the_tick_schedule(
     assert laptop("config", "schedule", "show", "--json").json["installed"]
 
 
+@pytest.mark.integration
 def test_join_status_and_admit_commands_suggest_the_same_command_to_admit_a_new_key(
     peer: PeerCli, laptop: PeerCli
 ) -> None:
@@ -147,6 +150,7 @@ def test_join_code_in_wrong_folder_does_not_suggest_creating_network(
     assert "kay" in listed, "stewards are listed as recipients"
 
 
+@pytest.mark.integration
 def test_new_cluster_bridge_inherits_tick_schedule_of_the_peer_that_added_the_link(
     peer: PeerCli, plant: str
 ) -> None:
@@ -157,6 +161,7 @@ def test_new_cluster_bridge_inherits_tick_schedule_of_the_peer_that_added_the_li
     assert (job["installed"], job["current"], job["cron"]) == (True, True, "*/10 * * * *")
 
 
+@pytest.mark.integration
 def test_link_add_prints_cron_warning_once_for_two_bridges(laptop: PeerCli) -> None:
     tools = FakeSchedulerTools(laptop.base / "tools")
     laptop.env |= tools.environment
@@ -225,6 +230,7 @@ def test_new_goal_is_visible_to_the_planning_agent_before_the_next_tick(peer: Pe
     assert "Keep it dry" in peer("autonomy", "plan", "--dry-run", "--as", "scout").stdout
 
 
+@pytest.mark.integration
 def test_sync_and_ask_suggest_next_command_and_doctor_ends_with_warning_summary(
     peer: PeerCli,
 ) -> None:
@@ -233,6 +239,7 @@ def test_sync_and_ask_suggest_next_command_and_doctor_ends_with_warning_summary(
     assert peer("doctor", *CORE).stdout.endswith("warnings\n"), "the steward key is unencrypted"
 
 
+@pytest.mark.integration
 def test_files_created_by_the_brain_command_cause_no_doctor_warning(tmp_path: Path) -> None:
     peer = make_network(tmp_path)
     folder = Path(peer("autonomy", "brain", "--as", "core", "--json").json["folder"])
@@ -240,6 +247,7 @@ def test_files_created_by_the_brain_command_cause_no_doctor_warning(tmp_path: Pa
     assert ".md" not in peer("doctor", "--as", "core").stdout
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("mailbox")
 def test_steward_status_shows_pending_rekey_until_admitted(peer: PeerCli, laptop: PeerCli) -> None:
     command = laptop("join", str(peer.share), "--name", "scout", "--rekey", "--json").json[
@@ -364,6 +372,7 @@ def test_member_first_seen_between_ticks_gets_a_squad_task(peer: PeerCli, laptop
         assert assign.select_assignee(core, task) == "server"
 
 
+@pytest.mark.integration
 def test_replacement_machine_is_told_to_install_the_sandbox(peer: PeerCli, laptop: PeerCli) -> None:
     laptop.env |= FakeSchedulerTools(laptop.base / "tools").environment
     assert (
@@ -371,6 +380,7 @@ def test_replacement_machine_is_told_to_install_the_sandbox(peer: PeerCli, lapto
     )
 
 
+@pytest.mark.integration
 @pytest.mark.posix
 def test_doctor_warns_if_the_schedule_needs_a_stopped_cron_daemon(peer: PeerCli) -> None:
     peer.env |= FakeSchedulerTools(peer.base / "tools").environment

@@ -30,6 +30,8 @@ from tests.support.daemon_process import DaemonProcess, read_processed_texts, st
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import WAIT_TIMEOUT_S, wait_until
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["start_daemon"]  # A fixture.
 
 SLOW_PACKAGES = {"pydantic", "cryptography", "croniter", "watchdog"}
@@ -61,7 +63,6 @@ def test_dashboard_started_by_run_web_ends_with_the_daemon(
     assert not lock.is_held(folder, lock.WEB_LOCK)
 
 
-@pytest.mark.integration
 def test_two_daemons_exchange_messages_and_exit_cleanly_on_signal(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
@@ -93,7 +94,6 @@ def test_two_daemons_exchange_messages_and_exit_cleanly_on_signal(
     assert "Traceback" not in core.err + librarian.err
 
 
-@pytest.mark.integration
 def test_run_all_serves_every_identity_in_the_home(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
@@ -110,7 +110,6 @@ def test_run_all_serves_every_identity_in_the_home(
     assert daemon.stop() == 0
 
 
-@pytest.mark.integration
 def test_run_all_skips_damaged_identity_and_runs_the_others(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
@@ -122,7 +121,6 @@ def test_run_all_skips_damaged_identity_and_runs_the_others(
     assert daemon.stop() == 0
 
 
-@pytest.mark.integration
 def test_killed_daemon_is_restarted_without_duplicate_processing(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
@@ -138,7 +136,6 @@ def test_killed_daemon_is_restarted_without_duplicate_processing(
     assert librarian.stop() == 0
 
 
-@pytest.mark.integration
 def test_daemon_exits_when_supervisor_is_killed(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
@@ -151,7 +148,6 @@ def test_daemon_exits_when_supervisor_is_killed(
     assert again.stop() == 0
 
 
-@pytest.mark.integration
 def test_second_run_for_same_identity_is_rejected(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
@@ -173,7 +169,6 @@ def test_run_rejects_invalid_options_and_impossible_schedule(cli: PeerCli) -> No
     assert "08:00-09:00" in result.stderr
 
 
-@pytest.mark.integration
 def test_daemon_applies_changed_schedule_to_next_heartbeat(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
@@ -190,7 +185,6 @@ def test_daemon_applies_changed_schedule_to_next_heartbeat(
     assert "Traceback" not in core.err
 
 
-@pytest.mark.integration
 def test_manual_tick_keeps_the_heartbeat_interval_announced_by_the_running_daemon(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
@@ -210,7 +204,6 @@ def test_manual_tick_keeps_the_heartbeat_interval_announced_by_the_running_daemo
     assert json.loads(heartbeat.read_text())["signed"]["next_tick_ms"] == 6 * 3_600_000
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("empty", [False, True])
 def test_daemon_waits_out_missing_shared_folder_without_writing(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess], empty: bool
@@ -235,7 +228,6 @@ def test_daemon_waits_out_missing_shared_folder_without_writing(
     assert core.stop() == 0
 
 
-@pytest.mark.integration
 def test_daemon_resumes_watching_for_files_after_shared_folder_is_replaced(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
@@ -251,7 +243,6 @@ def test_daemon_resumes_watching_for_files_after_shared_folder_is_replaced(
     assert core.stop() == 0
 
 
-@pytest.mark.integration
 def test_daemon_supervisor_imports_no_slow_or_blocking_modules(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
@@ -299,7 +290,6 @@ class SupervisorThread:
         return self.codes[0]
 
 
-@pytest.mark.integration
 def test_hung_shared_folder_is_reported_once_and_daemon_recovers(cli: PeerCli) -> None:
     """RUN-4, RUN-7, TICK-6."""
     cli.env["PEER_SCHEDULE_CRON"] = "0 0 29 2 *"  # No scheduled tick is due during the test.
@@ -322,7 +312,6 @@ def test_hung_shared_folder_is_reported_once_and_daemon_recovers(cli: PeerCli) -
     assert supervised.stop() == 0
 
 
-@pytest.mark.integration
 def test_unresponsive_daemon_is_killed_and_replaced(cli: PeerCli) -> None:
     """RUN-4."""
     cli("send", "--as", "core", "librarian", "hello")
@@ -338,7 +327,6 @@ def test_unresponsive_daemon_is_killed_and_replaced(cli: PeerCli) -> None:
     assert supervised.stop() == 0
 
 
-@pytest.mark.integration
 def test_stop_kills_hung_daemon_after_timeout_or_second_request(cli: PeerCli) -> None:
     """RUN-6."""
     supervised = SupervisorThread(cli, "librarian", "held", stop_ms=1_000)
@@ -349,7 +337,6 @@ def test_stop_kills_hung_daemon_after_timeout_or_second_request(cli: PeerCli) ->
     assert supervised.stop(times=2) == 0
 
 
-@pytest.mark.integration
 def test_stop_during_long_tick_processes_no_message_twice(cli: PeerCli) -> None:
     """RUN-6, TICK-2."""
     core = open_peer(*select_identity(str(cli.home), "peers", "core", None))

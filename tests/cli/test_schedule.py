@@ -18,6 +18,8 @@ from peer.storage.paths import read_identity
 from tests.support.peer_cli import NAMES, PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def tools(tmp_path: Path) -> FakeSchedulerTools:
@@ -109,7 +111,6 @@ def test_schedule_dry_run_and_schedule_print_change_nothing(
     assert peer("config", "schedule", "show", "--json").json["scheduler"] == "cron"
 
 
-@pytest.mark.integration
 def test_schedule_print_shows_the_job_even_if_no_scheduler_is_available(
     peer: PeerCli, tools: FakeSchedulerTools
 ) -> None:
@@ -267,7 +268,6 @@ def test_schedule_install_saves_schedule_environment_variables_as_settings(peer:
         assert "08:00-12:00" in peer(*filter(None, args), code=2).stderr
 
 
-@pytest.mark.integration
 def test_status_warns_only_when_peer_is_unscheduled(peer: PeerCli) -> None:
     warning = "not scheduled: `peer config schedule install`"
     assert warning in peer("status").stdout
@@ -280,7 +280,6 @@ def test_status_warns_only_when_peer_is_unscheduled(peer: PeerCli) -> None:
         assert warning not in peer("status").stdout
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("options", ["--scheduler systemd", "--scheduler cron", "--daemon"])
 def test_command_suggested_by_schedule_install_runs_a_tick_in_a_clean_shell(
     peer: PeerCli, tools: FakeSchedulerTools, options: str
@@ -342,7 +341,6 @@ def test_launchd_install_does_not_blame_privacy_for_a_missing_drive(
     assert "Privacy" not in problem
 
 
-@pytest.mark.integration
 def test_default_schedule_fails_and_removes_a_test_job_that_never_reports(
     peer: PeerCli, tools: FakeSchedulerTools, monkeypatch: pytest.MonkeyPatch
 ) -> None:

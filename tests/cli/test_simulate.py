@@ -77,6 +77,7 @@ def test_simulate_list_option_shows_scenarios_faults_and_checkers(peer: PeerCli)
     assert all(row["name"] in stdout for rows in value.values() for row in rows)
 
 
+@pytest.mark.integration
 def test_simulation_that_violates_a_guarantee_exits_1_and_prints_a_replay_command(
     peer: PeerCli,
 ) -> None:
@@ -134,6 +135,7 @@ def test_hierarchy_reports_measured_coverage_and_the_prediction_of_levels(peer: 
     assert f"{result['measured']['half_ticks']:.1f} measured" in text
 
 
+@pytest.mark.integration
 def test_levels_states_its_assumptions_in_text_and_json(peer: PeerCli) -> None:
     args = ("simulate", "levels", "--peers", "1e4")
     result = peer(*args, "--json").json

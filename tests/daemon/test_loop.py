@@ -44,6 +44,7 @@ def network() -> Network:
     return created
 
 
+@pytest.mark.integration
 def test_idle_daemon_ticks_on_schedule_and_writes_only_heartbeats(network: Network) -> None:
     """RUN-1, RUN-2."""
     set_local_time(network, "2026-11-21T05:00:00")
@@ -61,6 +62,7 @@ def test_idle_daemon_ticks_on_schedule_and_writes_only_heartbeats(network: Netwo
     assert len(heartbeats) == len(writes) == 4
 
 
+@pytest.mark.integration
 def test_scheduled_tick_starts_after_a_fixed_per_peer_delay(network: Network) -> None:
     set_local_time(network, "2026-11-21T05:00:00")
     harness = LoopHarness(network)
@@ -72,6 +74,7 @@ def test_scheduled_tick_starts_after_a_fixed_per_peer_delay(network: Network) ->
     assert (reason, time_ms) == ("schedule", HOUR_MS + delay)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("start", "local_times"),
     [
@@ -98,6 +101,7 @@ def test_each_scheduled_tick_runs_once_across_daylight_saving_change(
     assert tick_times[: len(local_times)] == local_times
 
 
+@pytest.mark.integration
 def test_one_tick_makes_up_for_all_ticks_missed_while_the_machine_slept(network: Network) -> None:
     """The monotonic clock stops while the machine sleeps for a day (RUN-1)."""
     set_local_time(network, "2026-11-21T05:10:00")
@@ -111,6 +115,7 @@ def test_one_tick_makes_up_for_all_ticks_missed_while_the_machine_slept(network:
     ]
 
 
+@pytest.mark.integration
 def test_clock_set_back_one_hour_repeats_no_scheduled_tick(network: Network) -> None:
     """RUN-1."""
     set_local_time(network, "2026-11-21T05:50:00")
@@ -125,6 +130,7 @@ def test_clock_set_back_one_hour_repeats_no_scheduled_tick(network: Network) -> 
     assert homes.get_value(harness.peer, state_keys.LAST_SCHEDULE_SLOT) == "2026-11-21T07:00"
 
 
+@pytest.mark.integration
 def test_clock_set_back_a_day_delays_ticks_by_at_most_two_intervals(network: Network) -> None:
     """RUN-1."""
     set_local_time(network, "2026-11-21T05:50:00")
@@ -304,6 +310,7 @@ def test_daemon_ignores_junk_files_and_slows_down_under_a_flood_of_them(network:
     assert homes.list_processed_texts(harness.peer) == ["scout: one"]
 
 
+@pytest.mark.integration
 def test_folder_scans_are_rate_limited_under_a_flood_of_file_notifications(
     network: Network,
 ) -> None:

@@ -81,6 +81,7 @@ def list_failed_slots(peer: LocalPeer) -> list[str]:
     return [entry["slot"][-5:] for entry in read_log(peer, "failure")]
 
 
+@pytest.mark.integration
 def test_each_tick_due_during_a_shared_folder_outage_is_recorded_as_one_failure(
     network: FolderNetwork, pings: list[str]
 ) -> None:
@@ -113,6 +114,7 @@ def test_each_tick_due_during_a_shared_folder_outage_is_recorded_as_one_failure(
     assert homes.get_value(core, state_keys.LAST_SCHEDULE_SLOT) == "2026-11-21T07:40"
 
 
+@pytest.mark.integration
 def test_tick_missed_in_an_outage_is_not_recorded_again_after_clock_is_set_back(
     network: FolderNetwork, pings: list[str]
 ) -> None:
@@ -127,6 +129,7 @@ def test_tick_missed_in_an_outage_is_not_recorded_again_after_clock_is_set_back(
     assert homes.get_value(harness.peer, state_keys.LAST_SCHEDULE_SLOT) == "2026-11-21T07:10"
 
 
+@pytest.mark.integration
 def test_read_only_shared_folder_records_one_failure_per_scheduled_tick_not_per_retry(
     network: FolderNetwork, pings: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

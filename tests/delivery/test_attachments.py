@@ -549,6 +549,7 @@ class TestLimits:
         network.run_rounds(2)
         assert "core: goes on" in network.processed("scout")
 
+    @pytest.mark.integration
     @pytest.mark.parametrize("pulled", [False, True])
     def test_flood_of_pages_with_missing_attachments_causes_limited_reads_per_tick(
         self, pulled: bool
@@ -604,6 +605,7 @@ class TestLimits:
         assert scout.blobs.get_size(blob.sha256) is None
         assert list_texts(network) == ["see files"]
 
+    @pytest.mark.integration
     def test_download_budget_is_shared_fairly_between_authors(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:

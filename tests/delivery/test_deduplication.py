@@ -38,6 +38,7 @@ def _make_network_with_question() -> Network:
     return network
 
 
+@pytest.mark.integration
 def test_replayed_page_only_causes_a_new_receipt() -> None:
     """STREAM-3."""
     network = _make_network_with_question()
@@ -89,6 +90,7 @@ def test_message_repeated_in_several_pages_is_received_once() -> None:
     assert len(network.messages("scout")) == 4
 
 
+@pytest.mark.integration
 def test_processed_item_is_not_handled_again_after_replay_or_repair() -> None:
     """STREAM-6, STREAM-3."""
     network = make_network()
@@ -302,6 +304,7 @@ def test_failed_handler_leaves_no_partial_effects(monkeypatch: pytest.MonkeyPatc
     ]
 
 
+@pytest.mark.integration
 def test_stale_reads_cause_no_duplicate_processing() -> None:
     """Every read returns the file's previous content, as NFS and CIFS can.
 

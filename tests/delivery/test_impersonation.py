@@ -321,6 +321,7 @@ def test_truncated_heartbeat_is_quarantined_only_on_the_second_read() -> None:
     assert report.problems == []
 
 
+@pytest.mark.integration
 def test_forged_files_in_own_folders_do_not_make_peer_think_it_was_cloned() -> None:
     """EPOCH-3."""
     network = make_network("core", "scout", "smith")

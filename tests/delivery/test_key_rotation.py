@@ -77,6 +77,7 @@ def collect_keys_by_epoch(network: Network) -> dict[tuple[str, str], set[str]]:
 # Requesting a new key.
 
 
+@pytest.mark.integration
 def test_peer_keeps_using_old_key_until_its_new_key_is_admitted(tmp_path: Path) -> None:
     """REKEY-1."""
     network = FolderNetwork(tmp_path)
@@ -169,6 +170,7 @@ def test_key_request_fails_during_a_tick_and_after_leaving(tmp_path: Path) -> No
     network.close()
 
 
+@pytest.mark.integration
 def test_missing_or_exposed_key_file_raises_home_error(tmp_path: Path) -> None:
     """REKEY-3."""
     network = FolderNetwork(tmp_path)
@@ -196,6 +198,7 @@ def test_missing_or_exposed_key_file_raises_home_error(tmp_path: Path) -> None:
 # Switching keys.
 
 
+@pytest.mark.integration
 def test_messages_in_flight_during_key_rotation_are_delivered_once() -> None:
     """REKEY-2, REKEY-3."""
     network = make_network("core", "scout", "smith")
@@ -529,6 +532,7 @@ def test_home_restored_with_a_retired_key_pauses_and_reports_it(tmp_path: Path) 
     assert "retired" in report.required_action
 
 
+@pytest.mark.integration
 def test_export_and_import_include_former_and_requested_keys(tmp_path: Path) -> None:
     """REKEY-4, MOVE-1."""
     network = FolderNetwork(tmp_path)
@@ -611,6 +615,7 @@ def test_admitting_new_key_signed_by_old_key_needs_rekey_flag_but_no_fingerprint
     network.close()
 
 
+@pytest.mark.integration
 def test_attacker_with_a_copied_key_rotation_proof_is_not_admitted_automatically(
     network: FolderNetwork,
 ) -> None:
@@ -646,6 +651,7 @@ def test_attacker_with_a_copied_key_rotation_proof_is_not_admitted_automatically
     network.close()
 
 
+@pytest.mark.integration
 def test_compromised_key_cannot_endorse_its_successor(network: FolderNetwork) -> None:
     """JOIN-4."""
     with pytest.raises(HumanNeededError, match=r"`peer member admit core .*--fingerprint "):
@@ -763,6 +769,7 @@ def test_seventeenth_key_for_a_member_is_rejected(network: FolderNetwork) -> Non
 # The command line.
 
 
+@pytest.mark.integration
 def test_rekey_and_admit_commands_rotate_the_key_end_to_end(tmp_path: Path) -> None:
     """REKEY-1, REKEY-2, JOIN-4."""
     peer: PeerCli = make_cli_network(tmp_path)

@@ -257,6 +257,7 @@ def test_deleted_or_truncated_page_is_rewritten_byte_for_byte() -> None:
     assert network.count_open_pages("core", "scout") == 0
 
 
+@pytest.mark.integration
 def test_resending_stops_after_the_receipt() -> None:
     """SEND-3, RCPT-5."""
     network = make_network(*FIVE_PEERS)
@@ -282,6 +283,7 @@ def test_missing_or_truncated_broadcast_page_is_rewritten() -> None:
     assert network.processed("scout") == ["core: one", "core: three", "core: two"]
 
 
+@pytest.mark.integration
 def test_corrupt_broadcast_page_of_the_same_size_is_rewritten() -> None:
     """SEND-8, RCPT-13."""
     network = make_network()
@@ -331,6 +333,7 @@ def test_unreadable_receipt_does_not_stop_delivery() -> None:
 # The send window.
 
 
+@pytest.mark.integration
 def test_messages_are_queued_and_batched_once_100_pages_are_unacknowledged() -> None:
     """SEND-4."""
     network = make_network()
@@ -366,6 +369,7 @@ def test_congested_inbox_slows_sending_but_does_not_block_delivery() -> None:
     assert states == ["delivered"] * 20
 
 
+@pytest.mark.integration
 def test_backlog_of_large_messages_is_packed_into_full_pages() -> None:
     """SEND-4."""
     network = make_network()

@@ -57,6 +57,7 @@ def record_reads(network: Network, folder: str = "peers/core/outbox/") -> list[s
     return [path for op, path in calls if op == "read" and path.startswith(folder)]
 
 
+@pytest.mark.integration
 def test_fake_broadcast_pages_are_read_a_few_per_tick_after_the_genuine_one() -> None:
     """PAGE-17."""
     network = make_network()
@@ -96,6 +97,7 @@ def test_invalid_broadcast_pages_are_reread_a_few_per_tick_until_repaired() -> N
     assert homes.filter_received_pages(network.peers["scout"], core.address, "all", [(name[1], 77)])
 
 
+@pytest.mark.integration
 def test_message_is_fetched_from_senders_outbox_despite_a_flood_of_junk() -> None:
     """PAGE-17."""
     network = make_network()
@@ -129,6 +131,7 @@ def test_read_limit_on_one_outbox_does_not_block_other_authors(
     assert network.processed("scout") == ["core: 0", "core: 1", "core: 2", "smith: here"]
 
 
+@pytest.mark.integration
 def test_number_of_recorded_damaged_pages_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """PAGE-17."""
     monkeypatch.setattr(pull, "MAX_DAMAGED_PAGES", 30)
@@ -155,6 +158,7 @@ def test_number_of_recorded_damaged_pages_is_limited(monkeypatch: pytest.MonkeyP
     assert {seq for _, _, seq in homes.list_damaged_by(scout, "core@lab.eu")} == {*range(700, 710)}
 
 
+@pytest.mark.integration
 def test_quarantine_flood_does_not_evict_another_authors_entries(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -116,6 +116,7 @@ def test_partially_written_message_is_accepted_once_complete(length: int) -> Non
     assert network.quarantined("scout") == []
 
 
+@pytest.mark.integration
 def test_partially_written_broadcast_page_is_not_reported_as_damaged() -> None:
     """PAGE-14, RCPT-13."""
     network = make_network()
@@ -361,6 +362,7 @@ def test_invalid_item_is_quarantined_while_the_rest_of_its_page_is_processed() -
     assert network.list_files("peers/scout/inbox") == []
 
 
+@pytest.mark.integration
 def test_quarantined_item_stores_only_its_own_bytes_not_its_page() -> None:
     """PAGE-15."""
     network = make_network()
@@ -446,6 +448,7 @@ def _make_sparse_file(path: Path) -> None:
         file.truncate(1 << 40)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("make", "location"),
     pairwise_params(

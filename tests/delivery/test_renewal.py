@@ -16,6 +16,8 @@ from tests.support import homes
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.network import Network, make_network, send_items
 
+pytestmark = pytest.mark.integration
+
 
 def share(network: Network, author: str, text: str, *supersedes: str) -> str:
     return network.send(author, ALL, Insight(text=text, supersedes=supersedes)).ids[0]
@@ -45,7 +47,6 @@ def read_feed(network: Network, name: str) -> bytes:
     return b"".join(map(network.read_file, network.list_files(layout.feed_folder(name))))
 
 
-@pytest.mark.integration
 def test_knowledge_reaches_a_newcomer_and_a_returning_member_after_500_days() -> None:
     """KEEP-1, KEEP-5."""
     network = make_network("core", "scout", "smith")
@@ -80,7 +81,6 @@ def test_knowledge_reaches_a_newcomer_and_a_returning_member_after_500_days() ->
     assert network.run_until_idle()
 
 
-@pytest.mark.integration
 def test_renewed_insight_is_not_received_again_by_members_that_have_it() -> None:
     """KEEP-1."""
     network = make_network()
@@ -105,7 +105,6 @@ def test_long_run_of_insights_loses_nothing(monkeypatch: pytest.MonkeyPatch) -> 
     assert list_texts(network, "scout") == texts
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("old_key_state", ["retired", "compromised"])
 def test_old_insights_are_signed_again_after_a_key_change(old_key_state: KeyState) -> None:
     """KEEP-1, REKEY-2."""
@@ -135,7 +134,6 @@ def restore_after_publishing(network: Network) -> None:
     network.run_rounds(2)
 
 
-@pytest.mark.integration
 def test_restored_author_recovers_insights_published_after_the_backup() -> None:
     """KEEP-3."""
     network = make_network()
@@ -145,7 +143,6 @@ def test_restored_author_recovers_insights_published_after_the_backup() -> None:
     assert list_texts(network, "new") == {"before", "after"}
 
 
-@pytest.mark.integration
 def test_recovered_insights_are_not_signed_again_if_their_key_is_compromised() -> None:
     """KEEP-3."""
     network = make_network()
@@ -159,7 +156,6 @@ def test_recovered_insights_are_not_signed_again_if_their_key_is_compromised() -
     }
 
 
-@pytest.mark.integration
 def test_newcomer_reads_the_insights_of_a_member_whose_key_was_retired() -> None:
     """KEEP-4."""
     network = make_network()
@@ -173,7 +169,6 @@ def test_newcomer_reads_the_insights_of_a_member_whose_key_was_retired() -> None
     assert list_texts(network, "new") == {"first", "second"}
 
 
-@pytest.mark.integration
 def test_author_is_told_before_the_oldest_insights_are_dropped(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -203,7 +198,6 @@ def test_author_is_told_before_the_oldest_insights_are_dropped(
     assert b"fact0" in read_feed(network, "core")
 
 
-@pytest.mark.integration
 def test_import_beyond_a_links_budget_arrives_and_reaches_a_late_newcomer(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

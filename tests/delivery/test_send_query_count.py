@@ -12,6 +12,8 @@ from peer.governance import policy
 from peer.governance.authorization import Authorization
 from tests.support import homes
 
+pytestmark = pytest.mark.integration
+
 # For a send that need not poll the shared folder; six of them write the message.
 MAX_STATEMENTS = 16
 

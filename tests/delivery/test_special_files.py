@@ -34,7 +34,10 @@ from tests.support.strategies import pairwise_params
 TEN_GB = 10 * 1000**3
 DATA = b"attached"
 FILE = sha256(DATA).hexdigest()
-pytestmark = pytest.mark.skipif(os.name == "nt", reason="needs POSIX file types")
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(os.name == "nt", reason="needs POSIX file types"),
+]
 
 
 @pytest.fixture
@@ -179,7 +182,6 @@ PAIRS = [
 ]
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(("kind", "location"), PAIRS)
 def test_special_file_in_place_of_a_document_is_not_followed_and_delivery_continues(
     network: FolderNetwork, kind: str, location: str
@@ -291,7 +293,6 @@ def test_files_with_unusual_names_are_ignored_and_left_in_place(
     assert set(NAMES) <= set(os.listdir(folder_path)), "unknown files must be left alone"
 
 
-@pytest.mark.integration
 def test_commands_escape_control_characters_from_file_names_and_contents(tmp_path: Path) -> None:
     """LAYOUT-2."""
     cli = make_cli_network(tmp_path)
@@ -355,7 +356,6 @@ def _fill_with_junk(inbox: Path, name_pattern: str) -> None:
         os.close(handle)
 
 
-@pytest.mark.integration
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     ("name_pattern", "ticks", "pages"),

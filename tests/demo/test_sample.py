@@ -93,6 +93,7 @@ def test_sample_contains_complete_network_with_undelivered_mail(fresh: Path) -> 
     assert not [path for path in paths if "/." in f"/{path}"], "a temporary file was left behind"
 
 
+@pytest.mark.integration
 def test_sample_contains_no_private_key_or_local_path(
     root: Path, fresh: Path, tmp_path: Path
 ) -> None:

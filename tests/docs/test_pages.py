@@ -75,6 +75,7 @@ def test_readme_does_not_exceed_the_maximum_number_of_lines() -> None:
     assert len((ROOT / "README.md").read_text(encoding="utf-8").splitlines()) <= MAX_README_LINES
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", reference.render_pages())
 def test_generated_reference_documentation_is_up_to_date(name: str) -> None:
     committed = (ROOT / "docs" / "reference" / name).read_text(encoding="utf-8")
@@ -89,6 +90,7 @@ def test_example_id_in_docs_must_stand_for_the_same_real_id_throughout() -> None
     assert not output_matches("sent 6mzn53hr to core", "sent w4kvyi7f to core", id_map)
 
 
+@pytest.mark.integration
 def test_docs_output_check_fails_if_words_or_counts_differ() -> None:
     assert not output_matches("sent 6mzn53hr to core", "sent k3vab2c7 to scout", {})
     assert not output_matches("2 received", "3 received", {})

@@ -57,6 +57,7 @@ def test_control_and_invisible_characters_become_visible_codes(text: str) -> Non
     assert_terminal_safe(sanitized)
 
 
+@pytest.mark.integration
 @given(texts)
 def test_sanitized_text_never_contains_control_characters(text: str) -> None:
     assert_terminal_safe(sanitize_text(text))

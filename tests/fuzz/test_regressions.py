@@ -59,6 +59,7 @@ def test_page_with_noncanonical_signature_is_quarantined_immediately() -> None:
     assert network.processed("scout") == ["core: one"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("node", [b"junk", b'{"a":1}', None, {"in": b"x"}], ids=repr)
 def test_junk_in_own_outbox_folder_is_cleared_on_next_send_to_that_recipient(node: Node) -> None:
     """SEND-11."""
@@ -88,6 +89,7 @@ def test_junk_file_where_a_receipt_belongs_is_overwritten_by_the_real_receipt() 
     assert network.count_open_pages("core", "scout") == 0
 
 
+@pytest.mark.integration
 def test_quarantine_stays_bounded_while_a_flood_of_invalid_files_is_being_read(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

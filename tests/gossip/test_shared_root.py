@@ -94,6 +94,7 @@ def test_same_name_in_another_cluster_does_not_resolve_to_local_member(
         )
 
 
+@pytest.mark.integration
 def test_steward_commands_default_to_own_cluster_unless_another_is_named(
     clusters: Clusters,
 ) -> None:
@@ -136,6 +137,7 @@ def test_tick_rejects_shared_folder_of_another_cluster_under_same_root(clusters:
     assert (clusters.lab / "peers/gate/heartbeat.json").read_bytes() == before
 
 
+@pytest.mark.integration
 def test_network_wide_halt_and_resume_spread_between_clusters_through_bridge(
     clusters: Clusters,
 ) -> None:
@@ -151,6 +153,7 @@ def test_network_wide_halt_and_resume_spread_between_clusters_through_bridge(
         assert clusters.gate("tick", "--as", f"gate@{cluster}", "--json").json["state"] == "idle"
 
 
+@pytest.mark.integration
 def test_halt_of_one_cluster_is_copied_only_to_that_cluster(clusters: Clusters) -> None:
     clusters.kay("halt", "lab")
     for cluster in ("lab", "eu"):
@@ -164,6 +167,7 @@ def test_halt_of_one_cluster_is_copied_only_to_that_cluster(clusters: Clusters) 
     assert len(list((clusters.eu / "orders").iterdir())) == 1
 
 
+@pytest.mark.integration
 def test_connect_requires_qualified_name_if_agent_is_in_two_clusters(
     clusters: Clusters, tmp_path: Path
 ) -> None:

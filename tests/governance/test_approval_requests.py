@@ -95,6 +95,7 @@ def publish_decision(network: Network, /, *signers: Signer, **overrides: Any) ->
     network.memory.write(layout.document_path("soma/decision/1", 0, digest), data)
 
 
+@pytest.mark.integration
 def test_held_item_is_sent_once_after_steward_approves() -> None:
     """ASK-1, ASK-2, ASK-4."""
     network = make_governed_network()
@@ -123,6 +124,7 @@ def test_held_item_is_sent_once_after_steward_approves() -> None:
     assert sum(message.kind == "request" for message in network.messages("kay")) == 1
 
 
+@pytest.mark.integration
 def test_retracted_held_item_is_never_sent_even_if_approved_later() -> None:
 
     network = make_governed_network()
@@ -161,6 +163,7 @@ def test_listing_approvals_never_fails_while_an_ended_request_ages_out(ending: s
     assert rows == []
 
 
+@pytest.mark.integration
 def test_denial_overrides_earlier_approval_and_drops_item_with_problem() -> None:
     """ASK-5."""
     network = make_governed_network()
@@ -177,6 +180,7 @@ def test_denial_overrides_earlier_approval_and_drops_item_with_problem() -> None
     assert homes.get_message(network.peers["core"], item_id).state == "dropped"
 
 
+@pytest.mark.integration
 def test_unanswered_request_expires_after_seven_days_of_monotonic_time() -> None:
     """ASK-6."""
     network = make_governed_network()
@@ -197,6 +201,7 @@ def test_unanswered_request_expires_after_seven_days_of_monotonic_time() -> None
     assert get_request(network).state == "lapsed"
 
 
+@pytest.mark.integration
 def test_unanswered_request_is_escalated_daily_until_decided() -> None:
     """ASK-4, BOX-5."""
     network = make_governed_network()
@@ -350,6 +355,7 @@ def test_publishing_same_item_twice_creates_one_approval_request_despite_crashes
     assert any("waiting for approval" in line for line in report.problems)
 
 
+@pytest.mark.integration
 def test_stricter_charter_holds_queued_item_and_looser_one_does_not_release_it() -> None:
     """ASK-9."""
     network = make_governed_network(ALLOWED)
@@ -370,6 +376,7 @@ def test_stricter_charter_holds_queued_item_and_looser_one_does_not_release_it()
     assert list_from_core(network) == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("rule", [ALLOWED, APPROVE])
 def test_stewards_denial_still_applies_after_restoring_backup_from_before_the_request(
     rule: Rule,
@@ -392,6 +399,7 @@ def test_stewards_denial_still_applies_after_restoring_backup_from_before_the_re
     assert f"denied_item:{item_id}" in network.problem_keys("core")
 
 
+@pytest.mark.integration
 def test_insight_held_for_approval_is_not_used_to_answer_questions() -> None:
     """ASK-9."""
     network = make_governed_network(ALLOWED)

@@ -119,6 +119,7 @@ def test_halt_does_not_affect_peers_outside_its_scope(scope: str) -> None:
     assert states["core"] == ("paused" if scope == f"core@{CLUSTER}" else "idle")
 
 
+@pytest.mark.integration
 def test_earlier_resume_does_not_lift_later_halt() -> None:
     """HALT-4, HALT-8."""
     network = make_network()

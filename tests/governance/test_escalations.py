@@ -193,6 +193,7 @@ def test_escalation_reaches_every_steward_except_its_sender() -> None:
     ]
 
 
+@pytest.mark.integration
 def test_broadcast_alert_is_not_escalated_again_by_its_recipients() -> None:
     """BOX-4."""
     network = make_network_with_mailboxes()
@@ -214,6 +215,7 @@ def test_escalation_sent_to_a_peer_that_is_not_a_steward_is_ignored() -> None:
     assert list_problem_texts(network, "scout") == []
 
 
+@pytest.mark.integration
 def test_message_is_marked_as_from_steward_only_by_roster_role() -> None:
     """BOX-3."""
     network = make_network_with_mailboxes()
@@ -263,6 +265,7 @@ def test_stewards_own_peer_is_never_reported_dead_and_does_not_auto_answer_quest
     assert "scout: news" in network.processed("kay"), "mailboxes receive broadcasts"
 
 
+@pytest.mark.integration
 def test_messages_to_and_from_a_steward_are_exempt_from_charter_policy() -> None:
     """BOX-8."""
     network = make_network_with_mailboxes()

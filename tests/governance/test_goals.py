@@ -156,6 +156,7 @@ def test_warning_about_work_without_a_goal_is_cleared_when_matching_goal_is_adde
     assert list_goal_problems(network) == []
 
 
+@pytest.mark.integration
 def test_changing_goals_does_not_clear_unrelated_problems(network: Network) -> None:
     peer = network.peers["scout"]
     message = network.send("core", "scout", "a note").ids[0]

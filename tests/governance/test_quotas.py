@@ -275,6 +275,7 @@ def count_stored_orders(stewards: Stewards, name: str) -> int:
     return sum(document.type == ORDER for document in documents)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("size", [0, 300_000])
 def test_orders_over_quota_are_quarantined_with_one_problem(
     delegated: Stewards, monkeypatch: pytest.MonkeyPatch, size: int
@@ -311,6 +312,7 @@ def test_steward_over_quota_can_still_halt_and_resume_a_peer(
         assert delegated.tick() == {"core": "idle", "scout": "paused"}
 
 
+@pytest.mark.integration
 def test_halt_beyond_stewards_document_quota_applies_once_earlier_halts_are_lifted(
     delegated: Stewards, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -464,6 +466,7 @@ def count_withheld(stewards: Stewards, name: str) -> int:
     return len(homes.list_withheld(stewards.network.peers[name]))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("type_", [ORDER, "soma/charter/1"])
 def test_peer_tracks_a_limited_number_of_announced_but_missing_documents_per_steward(
     delegated: Stewards, type_: str

@@ -28,6 +28,7 @@ def read_peer_folder(network: Network) -> dict[str, bytes]:
     return {path: network.read_file(path) for path in network.list_files("peers/smith")}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("how", ["revoked", "retired", "compromised"])
 def test_invalid_key_pauses_peer_with_one_problem_until_new_key_is_admitted(how: str) -> None:
     """REKEY-5."""

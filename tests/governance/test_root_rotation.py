@@ -70,6 +70,7 @@ def list_peers_with_problem(stewards: Stewards, prefix: str) -> set[str]:
 # Rotation
 
 
+@pytest.mark.integration
 def test_peers_follow_each_root_rotation_within_one_tick(stewards: Stewards) -> None:
     """ROOT-7, ROOT-10."""
     steps = [
@@ -94,6 +95,7 @@ def test_peers_follow_each_root_rotation_within_one_tick(stewards: Stewards) -> 
     assert get_broken_rules(stewards, path) == {"AUTH-4"}
 
 
+@pytest.mark.integration
 def test_peers_follow_root_chain_that_arrives_out_of_order(stewards: Stewards) -> None:
     """ROOT-7, AUTH-20."""
     paths = [
@@ -114,6 +116,7 @@ def test_peers_follow_root_chain_that_arrives_out_of_order(stewards: Stewards) -
     assert set(stewards.tick().values()) == {"idle"}
 
 
+@pytest.mark.integration
 def test_newcomer_verifies_every_root_version_after_a_peer_restores_the_deleted_files(
     council: Stewards,
 ) -> None:
@@ -163,6 +166,7 @@ def test_peer_keeps_first_seen_of_two_conflicting_roots(stewards: Stewards, firs
     assert f"conflicting_root:{higher}" in network.problem_keys("warden")
 
 
+@pytest.mark.integration
 def test_fork_signed_with_former_root_key_is_rejected_and_reported(council: Stewards) -> None:
     """ROOT-12, ROOT-7."""
     stale = Stewards(council.network)
@@ -179,6 +183,7 @@ def test_fork_signed_with_former_root_key_is_rejected_and_reported(council: Stew
     assert list_peers_with_problem(council, "conflicting_root:") == set(FIVE_PEERS)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", ["charter", "roster"])
 def test_removing_stolen_key_undoes_its_document_with_maximum_version_number(
     stewards: Stewards, kind: str
@@ -210,6 +215,7 @@ def test_removing_stolen_key_undoes_its_document_with_maximum_version_number(
 # Partial signatures
 
 
+@pytest.mark.integration
 def test_partially_signed_document_takes_effect_only_at_threshold(council: Stewards) -> None:
     """LAYOUT-11, AUTH-16."""
     network = council.network
@@ -277,6 +283,7 @@ def test_new_root_keeps_expiry_date_by_default_and_rejects_unknown_steward_or_ro
             sign_next_root(signing, wrong)
 
 
+@pytest.mark.integration
 def test_swapping_files_of_half_signed_and_fully_signed_charter_activates_neither(
     council: Stewards,
 ) -> None:
@@ -298,6 +305,7 @@ def test_swapping_files_of_half_signed_and_fully_signed_charter_activates_neithe
     assert council.is_effective_everywhere(CHARTER, "*", digest)
 
 
+@pytest.mark.integration
 def test_peers_converge_on_the_copy_of_a_charter_with_most_signatures(council: Stewards) -> None:
     """AUTH-21."""
     network = council.network
@@ -472,6 +480,7 @@ def test_resume_becomes_invalid_when_delegated_signer_is_revoked(stewards: Stewa
     assert set(stewards.tick().values()) == {"paused"}
 
 
+@pytest.mark.integration
 def test_pause_ends_after_its_duration_or_on_resume(stewards: Stewards) -> None:
     """HALT-10."""
     stewards.sign(stewards.order("pause", duration_ms=HOUR_MS), "kay")
@@ -705,6 +714,7 @@ def test_withheld_document_of_each_type_is_reported_within_one_tick(
     assert digest in homes.get_documents(network.peers["warden"])
 
 
+@pytest.mark.integration
 def test_pause_caused_by_announcing_a_nonexistent_order_ends_when_signer_is_removed(
     stewards: Stewards,
 ) -> None:

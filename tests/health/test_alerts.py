@@ -198,6 +198,7 @@ def test_alert_over_the_publishing_rate_limit_is_published_once_the_limit_allows
     assert harness.list_problems("core") == [("warn", "b")]
 
 
+@pytest.mark.integration
 def test_health_issue_is_resolved_only_locally_if_policy_now_forbids_alerts() -> None:
     harness = CheckHarness(make_network())
     harness.run_rounds(1, SLOW)

@@ -53,6 +53,7 @@ def _make_synced_network() -> Network:
     return network
 
 
+@pytest.mark.integration
 def test_silent_neighbour_becomes_late_then_suspect_then_dead() -> None:
     """The thresholds are 1.3, 1.8 and 2.4 announced intervals (HEALTH-4)."""
     changes = _track_scout_states(_make_synced_network(), 24)
@@ -95,6 +96,7 @@ def test_wrong_timestamp_in_heartbeat_does_not_affect_liveness() -> None:
         assert network.neighbour_states("core") == {"scout": "alive"}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("hours", [24, -24, 24 * 365, -24 * 365])
 def test_local_wall_clock_jump_leaves_neighbours_alive(hours: int) -> None:
     """HEALTH-4, HEALTH-5."""
@@ -107,6 +109,7 @@ def test_local_wall_clock_jump_leaves_neighbours_alive(hours: int) -> None:
     assert [state for _, state in changes] == ["alive", "late", "suspect", "dead"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("hours", [24, -24, 24 * 365, -24 * 365])
 @pytest.mark.parametrize("downtime_hours", [0.01, 2])
 def test_reboot_with_wrong_clock_leaves_neighbours_alive(hours: int, downtime_hours: float) -> None:
@@ -232,6 +235,7 @@ def test_stale_mount_does_not_mark_neighbours_dead() -> None:
     assert network.problem_keys("core") == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("fault", ["unavailable", "denied", "missing"])
 def test_unreadable_heartbeats_neither_fail_tick_nor_mark_peers_dead(fault: str) -> None:
     """HEALTH-6."""
@@ -281,6 +285,7 @@ def test_revoked_neighbour_is_reported_once_and_recovers_with_new_key() -> None:
     assert network.neighbour_states("core")["scout"] == "alive"
 
 
+@pytest.mark.integration
 def test_liveness_of_other_peers_is_unknown_while_shared_folder_is_unavailable(
     tmp_path: Path,
 ) -> None:

@@ -224,6 +224,7 @@ def test_inactive_hours_do_not_count_as_missed_ticks(network: Network, core: Loc
     assert self_checks.check_missed_ticks(core) == []
 
 
+@pytest.mark.integration
 def test_missed_ticks_warning_mentions_the_folder_outage_and_caps_the_count_at_1000(
     network: Network, core: LocalPeer
 ) -> None:

@@ -35,6 +35,7 @@ def list_problems(report: Any) -> list[dict[str, Any]]:
     ]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("mode", [0o2770, 0o3770, 0o2775], ids=oct)
 def test_doctor_only_warns_about_a_directory_restricted_to_a_group(cli: PeerCli, mode: int) -> None:
     """LAYOUT-13."""
@@ -47,6 +48,7 @@ def test_doctor_only_warns_about_a_directory_restricted_to_a_group(cli: PeerCli,
     assert (get_mode(peers), get_mode(cli.share / "orders")) == (mode, 0o1777)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("mode", [0o700, 0o750, 0o770, 0o2750], ids=oct)
 def test_doctor_reports_and_repairs_a_peers_directory_closed_to_other_users(
     cli: PeerCli, mode: int
@@ -61,6 +63,7 @@ def test_doctor_reports_and_repairs_a_peers_directory_closed_to_other_users(
     assert get_mode(peers) == mode | 0o1777
 
 
+@pytest.mark.integration
 def test_doctor_restores_the_mode_of_everything_that_peers_write(cli: PeerCli) -> None:
     """LAYOUT-13."""
     (cli.base / "attachment").write_text("data")
@@ -85,6 +88,7 @@ def test_doctor_repairs_shared_folder_permissions_from_a_home_with_only_a_stewar
     assert get_mode(cli.share / "orders") == 0o3777
 
 
+@pytest.mark.integration
 def test_doctor_fix_does_not_expose_private_or_linked_files(cli: PeerCli) -> None:
     """LAYOUT-13."""
     inbox = cli.share / "peers" / "core" / "inbox"
@@ -112,6 +116,7 @@ def test_permission_repair_does_not_follow_a_symlink_planted_after_the_check(cli
     assert get_mode(cli.base / "private" / "card.json") == 0o600
 
 
+@pytest.mark.integration
 def test_doctor_prints_a_chmod_command_for_a_directory_owned_by_another_user(cli: PeerCli) -> None:
     """LAYOUT-13."""
     if os.geteuid() != 0:

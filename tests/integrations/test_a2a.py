@@ -250,6 +250,7 @@ def test_repeated_call_sends_no_duplicate_after_a_failure_or_restart(
         assert len(notes) + len(peer.tasks(everything=True)) == 2
 
 
+@pytest.mark.integration
 def test_calls_without_a_message_id_create_separate_tasks(client: Client) -> None:
     assert len({client.send("again", messageId=None)["id"] for _ in range(2)}) == 2
 
@@ -341,6 +342,7 @@ def test_a2a_server_has_no_dashboard_and_rejects_its_credentials(
         assert client.post("ListTasks").status_code == 401
 
 
+@pytest.mark.integration
 def test_token_is_rejected_once_replaced_or_expired(
     cli: PeerCli, client: Client, background: ThreadPoolExecutor
 ) -> None:
@@ -392,6 +394,7 @@ def test_limits_reject_excess_calls_before_they_have_an_effect(
     assert Client(cli).post("SendMessage", message=HELLO).status_code == 429
 
 
+@pytest.mark.integration
 def test_client_cannot_act_as_a_steward(cli: PeerCli) -> None:
     """WEB-2."""
     cli.add_steward_mailbox()

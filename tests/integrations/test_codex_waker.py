@@ -272,6 +272,7 @@ def test_hook_mode_includes_the_latest_sandbox_setting(
     assert waker.read_hook_mode(payload) is is_unattended
 
 
+@pytest.mark.integration
 def test_server_of_a_subagent_announces_itself_and_acts_for_the_users_thread(
     waker: CodexWaker, tmp_path: Path
 ) -> None:

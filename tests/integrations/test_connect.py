@@ -45,6 +45,7 @@ def account(tools: FakeSchedulerTools) -> Path:
     return Path(tools.environment["HOME"])
 
 
+@pytest.mark.integration
 def test_connect_admits_agent_and_installs_tools_hooks_and_schedule(
     cli: PeerCli, tools: FakeSchedulerTools, account: Path
 ) -> None:
@@ -88,6 +89,7 @@ USER_FILES = {
 }
 
 
+@pytest.mark.integration
 def test_connect_and_remove_preserve_user_settings_byte_for_byte(
     cli: PeerCli, account: Path
 ) -> None:
@@ -119,6 +121,7 @@ def test_connect_and_remove_preserve_user_settings_byte_for_byte(
     assert cli("config", "schedule", "show", "--as", "claude", "--json").json["installed"] is False
 
 
+@pytest.mark.integration
 def test_disconnecting_keeps_user_entries_identical_to_those_that_connect_adds(
     cli: PeerCli, account: Path
 ) -> None:
@@ -138,6 +141,7 @@ def test_disconnecting_keeps_user_entries_identical_to_those_that_connect_adds(
     assert "/another" in error
 
 
+@pytest.mark.integration
 def test_connect_then_remove_leaves_no_files_in_an_empty_account(
     cli: PeerCli, account: Path
 ) -> None:
@@ -181,6 +185,7 @@ def test_invalid_or_conflicting_config_file_aborts_connect_without_changes(
     }
 
 
+@pytest.mark.integration
 def test_disconnecting_an_agent_keeps_a_user_hook_listed_next_to_the_installed_one(
     cli: PeerCli, account: Path
 ) -> None:
@@ -207,12 +212,14 @@ def test_remove_lists_the_open_sessions_of_that_program(
     assert "core/shop" in step
 
 
+@pytest.mark.integration
 def test_connect_warns_if_peer_is_not_yet_admitted(cli: PeerCli) -> None:
     cli("join", str(cli.share), "--name", "claude")
     shutil.rmtree(cli.home / "stewards")
     assert "`peer member admit claude" in cli("connect", "claude").stderr
 
 
+@pytest.mark.integration
 def test_connect_preserves_symlinked_settings_file(cli: PeerCli, account: Path) -> None:
     write_file(account / "dotfiles/settings.json", "{}")
     (account / ".claude").mkdir()
@@ -222,6 +229,7 @@ def test_connect_preserves_symlinked_settings_file(cli: PeerCli, account: Path) 
     assert b"PEER_AGENT" in (account / "dotfiles/settings.json").read_bytes()
 
 
+@pytest.mark.integration
 def test_connect_without_steward_key_shares_one_peer_or_suggests_invitation(cli: PeerCli) -> None:
     """AGENT-8."""
     shutil.rmtree(cli.home / "stewards")
@@ -238,6 +246,7 @@ def test_connect_without_steward_key_shares_one_peer_or_suggests_invitation(cli:
     assert "`peer member invite NAME`" in error
 
 
+@pytest.mark.integration
 def test_peer_named_after_an_agent_is_reserved_for_that_agent(cli: PeerCli, account: Path) -> None:
     cli("join", str(cli.share), "--name", "codex")
     for folder in ("stewards", *(f"peers/{cli.get_peer_dir(name).name}" for name in NAMES[1:])):
@@ -248,6 +257,7 @@ def test_peer_named_after_an_agent_is_reserved_for_that_agent(cli: PeerCli, acco
     assert peers == {"claude": "core", "codex": "codex", "gemini": "core"}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ["desktop", "codex"])
 def test_one_invitation_covers_all_programs_of_a_machine(
     cli: PeerCli, account: Path, name: str
@@ -266,6 +276,7 @@ def test_one_invitation_covers_all_programs_of_a_machine(
     )
 
 
+@pytest.mark.integration
 def test_schedule_of_a_shared_peer_is_removed_with_its_last_program(cli: PeerCli) -> None:
     for agent in ("claude", "codex"):
         cli("connect", agent, "--as", "core")
@@ -277,6 +288,7 @@ def test_schedule_of_a_shared_peer_is_removed_with_its_last_program(cli: PeerCli
         )
 
 
+@pytest.mark.integration
 def test_broken_settings_of_one_program_fail_the_command_but_not_the_other_programs(
     cli: PeerCli, account: Path
 ) -> None:
@@ -285,6 +297,7 @@ def test_broken_settings_of_one_program_fail_the_command_but_not_the_other_progr
     assert [result["agent"] for result in cli("connect", "--json", code=1).json] == ["codex"]
 
 
+@pytest.mark.integration
 def test_connecting_another_peer_reports_the_replaced_one(cli: PeerCli) -> None:
     """AGENT-9."""
     replaced = [
@@ -294,6 +307,7 @@ def test_connecting_another_peer_reports_the_replaced_one(cli: PeerCli) -> None:
     assert replaced == [None, None, "core@lab"]
 
 
+@pytest.mark.integration
 def test_shell_of_gemini_cli_acts_as_its_peer(cli: PeerCli) -> None:
     """AGENT-8: Gemini CLI sets only its own variable."""
     shell = {"GEMINI_CLI": "1", "PEER_HOME": ""}
@@ -314,6 +328,7 @@ def test_name_taken_on_another_machine_fails_dry_run_and_connect_alike(
     assert "`peer connect claude --as OTHER`" in errors[0]
 
 
+@pytest.mark.integration
 def test_connect_cron_installs_and_removes_only_a_schedule(cli: PeerCli) -> None:
     [result] = cli("connect", "cron", "--as", "core", "--every", "2h", "--json").json
     assert (result["peer"], result["every"]) == ("core", "0 */2 * * *")
@@ -408,6 +423,7 @@ def test_agent_cannot_act_as_another_peer(cli: PeerCli) -> None:
     assert "Usage" in cli("halt", "--help", env=agent).stdout
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(not hasattr(os, "mkfifo"), reason="needs named pipes")
 def test_config_change_during_passphrase_prompt_is_preserved(
     tmp_path: Path, tools: FakeSchedulerTools, account: Path

@@ -14,6 +14,8 @@ from tests.support.agents.fake_claude import install_fake_claude
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def cli(tmp_path: Path) -> PeerCli:
@@ -36,7 +38,6 @@ def link_claude_settings(account: Path, text: str) -> Path:
     return target
 
 
-@pytest.mark.integration
 def test_bind_mounted_file_is_updated_in_place(cli: PeerCli, account: Path) -> None:
     """AGENT-4: a container often gets ~/.claude.json in this way."""
     host_file = cli.base / "host.json"
@@ -89,7 +90,6 @@ def test_instruction_files_are_neither_created_nor_changed(cli: PeerCli, account
     } == instructions
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("has_plugins", [False, True])
 def test_read_only_settings_leave_no_tools_without_the_halt_hook(
     cli: PeerCli, account: Path, has_plugins: bool
@@ -125,7 +125,6 @@ def test_comments_in_settings_are_kept(cli: PeerCli, account: Path, agent: str, 
     assert read_files(account) == {file: original.encode()}
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("has_plugins", [False, True])
 def test_disconnecting_keeps_linked_settings_that_are_empty(
     cli: PeerCli, account: Path, has_plugins: bool

@@ -94,6 +94,7 @@ def run_hook(cli: PeerCli, command: str, **variables: str) -> subprocess.Complet
     )
 
 
+@pytest.mark.integration
 def test_connect_lets_agent_use_only_text_exchanging_tools_without_a_permission_prompt(
     cli: PeerCli, account: Path
 ) -> None:
@@ -114,6 +115,7 @@ def test_connect_lets_agent_use_only_text_exchanging_tools_without_a_permission_
     assert list_failed_checks(cli) == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("permission", ["deny", {"*": "deny"}, {"peer_*": "deny"}])
 def test_connect_keeps_stricter_opencode_rules(
     cli: PeerCli, account: Path, permission: Any
@@ -124,6 +126,7 @@ def test_connect_keeps_stricter_opencode_rules(
     assert load_config(path)["permission"] == permission
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "original",
     [
@@ -151,6 +154,7 @@ def test_connect_and_remove_restore_any_toml_layout(
     assert read_files(account) == {CODEX_CONFIG: original.encode()}
 
 
+@pytest.mark.integration
 def test_user_edits_to_codex_server_survive_reconnect(cli: PeerCli, account: Path) -> None:
     """AGENT-4."""
     cli("connect", "codex")
@@ -168,6 +172,7 @@ def test_user_edits_to_codex_server_survive_reconnect(cli: PeerCli, account: Pat
     assert USER_TABLES in path.read_text()
 
 
+@pytest.mark.integration
 def test_user_edits_to_json_server_survive_reconnect(cli: PeerCli, account: Path) -> None:
     cli("connect", "gemini")
     path = account / ".gemini/settings.json"
@@ -180,6 +185,7 @@ def test_user_edits_to_json_server_survive_reconnect(cli: PeerCli, account: Path
     assert load_config(path) == settings
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("agent", "file"), [("codex", ".codex/skills/peer/SKILL.md"), ("claude", SKILL)]
 )
@@ -197,6 +203,7 @@ def test_user_lines_in_instruction_block_survive_reconnect_and_removal(
         assert path.read_text().count("You are a peer") == (0 if options else 1)
 
 
+@pytest.mark.integration
 def test_skill_that_the_user_wrote_is_kept(cli: PeerCli, account: Path) -> None:
     path = account / SKILL
     write_file(path, "How to do a peer review.\n")
@@ -205,6 +212,7 @@ def test_skill_that_the_user_wrote_is_kept(cli: PeerCli, account: Path) -> None:
         assert path.read_text() == "How to do a peer review.\n"
 
 
+@pytest.mark.integration
 def test_disconnecting_an_agent_keeps_the_target_of_a_symlinked_config_file(
     cli: PeerCli, account: Path
 ) -> None:

@@ -136,6 +136,7 @@ def test_halt_interrupts_an_agent_waiting_for_mail_and_names_the_steward(peer: P
     run_async(scenario)
 
 
+@pytest.mark.integration
 def test_message_is_marked_read_only_after_the_mcp_client_acknowledges_it(peer: PeerCli) -> None:
     """MCP-2: a lost result is shown again, and a truncated message stays unread."""
     for text in ("one", "two", "long " * 1_000):

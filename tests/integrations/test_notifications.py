@@ -106,6 +106,7 @@ def test_each_thing_that_needs_the_user_is_sent_once(service: Service) -> None:
     assert [failed[0].id[:8] in text for text in service.texts[19:]] == [True]
 
 
+@pytest.mark.integration
 def test_unsent_notification_is_reported_and_retried_with_backoff(service: Service) -> None:
     """NOTIFY-1: a broken target does not hold back or repeat the others."""
     network = make_governed_network()
@@ -204,6 +205,7 @@ def test_tick_starts_a_worker_only_if_something_changed(
     assert (len(starts), service.request_count) == (1, 0)
 
 
+@pytest.mark.integration
 def test_commands_report_failures_without_showing_the_urls(
     tmp_path: Path, service: Service
 ) -> None:

@@ -67,6 +67,7 @@ def list_answer_texts(network: Network, name: str) -> list[str]:
     ]
 
 
+@pytest.mark.integration
 def test_repeated_disputes_count_once_and_own_opinion_weighs_most() -> None:
     """KNOW-1, KNOW-3."""
     network = make_network("core", "scout", "smith", "warden")

@@ -95,6 +95,7 @@ def test_invisible_text_and_file_mentions_reach_neither_prompt_nor_export(
     assert read_exported_text(exported).startswith(visible)
 
 
+@pytest.mark.integration
 def test_agents_process_cannot_import_through_the_python_api(
     network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -68,6 +68,7 @@ def make_clone(path: Path, name: str) -> Path:
     return path
 
 
+@pytest.mark.integration
 def test_second_import_supersedes_changes_and_retracts_removals(
     cli: PeerCli, core: Peer, notes: Path
 ) -> None:
@@ -226,6 +227,7 @@ def test_agents_may_not_import(cli: PeerCli, core: Peer, notes: Path) -> None:
         core.import_knowledge(notes)
 
 
+@pytest.mark.integration
 def test_export_into_followed_directory_causes_no_echo(
     cli: PeerCli, core: Peer, notes: Path
 ) -> None:
@@ -272,6 +274,7 @@ def test_untrusted_insights_are_exported_only_on_request(tmp_path: Path) -> None
         assert (result.insights, result.untrusted) == (count, 1 - count)
 
 
+@pytest.mark.integration
 def test_followed_import_continues_when_the_budget_allows(notes: Path) -> None:
     network = make_governed_network(
         budgets=(Budget(resource="publish", amount=2, window_ms=DAY_MS),)

@@ -132,12 +132,14 @@ def test_newcomer_asks_best_expert_for_mentoring_and_receives_digest() -> None:
     assert list_sent_steps(network, "late") == [("librarian", "ask", True)]
 
 
+@pytest.mark.integration
 def test_peers_that_start_together_do_not_request_mentors() -> None:
     """MENTOR-1."""
     network = make_established_network()
     assert [get_relations(network, name) for name in ESTABLISHED_PEERS] == [{}, {}, {}]
 
 
+@pytest.mark.integration
 def test_onboarding_digest_starts_with_newcomers_own_topics() -> None:
     """MENTOR-1, MENTOR-4."""
     network = make_established_network(librarian=MentorSettings(mentees_max=0))
@@ -310,6 +312,7 @@ def test_either_side_can_end_mentoring_and_no_new_mentor_is_requested() -> None:
             end_mentoring(network.peers["late"], "librarian")
 
 
+@pytest.mark.integration
 def test_mentor_request_fails_if_peer_has_a_mentor_or_candidate_is_a_steward_or_unknown() -> None:
     """MENTOR-5."""
     network = make_established_network()
@@ -472,12 +475,14 @@ def test_newcomer_gets_mentor_without_topics_and_its_agents_get_the_digest() -> 
     assert list_starter_quotes(late) == []
 
 
+@pytest.mark.integration
 def test_starter_digest_tells_the_brain_the_repository_of_an_insight() -> None:
     """INJECT-1."""
     late = make_newcomer_with_plain_insights().peers["late"]
     assert "[repository example.org/pumps] pumps leak" in build_planning_prompt(late, "")
 
 
+@pytest.mark.integration
 def test_starter_digest_omits_an_insight_that_the_newcomer_does_not_trust() -> None:
     """MENTOR-8."""
     network = make_newcomer_with_plain_insights()

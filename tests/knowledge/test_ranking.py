@@ -69,6 +69,7 @@ def test_weak_match_does_not_take_a_place_from_real_matches(network: Network) ->
     assert [hit.sender for hit in hits] == [*["ann"] * 6, "cyd"]
 
 
+@pytest.mark.integration
 def test_every_fifth_place_goes_to_another_author_despite_a_flood(network: Network) -> None:
     """RECALL-6."""
     for name in ("ann", "bob"):

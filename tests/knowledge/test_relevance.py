@@ -168,6 +168,7 @@ def test_rival_blocks_the_answer_only_if_it_says_something_else(
     assert bool(find(network, PORT_QUESTION, as_answer=True)) == is_answered
 
 
+@pytest.mark.integration
 def test_well_supported_insight_is_the_answer_despite_a_flood(network: Network) -> None:
     """KNOW-5."""
     item_id = share(network, "ann", OLD_PORT)

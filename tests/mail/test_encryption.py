@@ -393,6 +393,7 @@ def test_stored_plaintext_of_sent_message_is_deleted_with_its_item() -> None:
     assert home.attachments.get_plaintext(sent.ids[0]) is None
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("uses_new_key", [True, False])
 def test_messages_encrypted_before_during_and_after_key_rotation_stay_readable(
     tmp_path: Path, uses_new_key: bool

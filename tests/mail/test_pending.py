@@ -29,6 +29,7 @@ def list_reasons(network: Network) -> list[str]:
     return [row.details["reason"] for row in rows]
 
 
+@pytest.mark.integration
 def test_delivered_message_is_reported_as_waiting_for_recipients_next_tick(
     network: Network,
 ) -> None:

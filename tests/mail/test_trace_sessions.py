@@ -123,6 +123,7 @@ def test_reading_by_the_user_is_not_attributed_to_the_session(team: Team) -> Non
     assert team.list_events(item_id)[-1] == ("read", None)
 
 
+@pytest.mark.integration
 def test_receipt_is_rewritten_once_for_many_events_and_stays_bounded(team: Team) -> None:
     """SESS-57."""
     ids = [team.core.send("scout", "hi").ids[0] for _ in range(limits.progress_messages_max + 1)]
@@ -164,6 +165,7 @@ def test_receipt_names_no_session_for_an_encrypted_message(team: Team) -> None:
     assert list_session_events(team.core, item_id) == [("routed", None), ("woken", None)]
 
 
+@pytest.mark.integration
 def test_hostile_receipt_describes_only_messages_sent_to_its_signer(team: Team) -> None:
     """SESS-58."""
     own_id = team.send()

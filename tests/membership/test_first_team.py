@@ -54,6 +54,7 @@ def get_fingerprints(kay: Machine) -> dict[str, str | None]:
     }
 
 
+@pytest.mark.integration
 def test_two_machines_exchange_messages_after_init_invite_and_join(tmp_path: Path) -> None:
     """JOIN-6."""
     kay = Machine(tmp_path, "desk")
@@ -75,6 +76,7 @@ def test_two_machines_exchange_messages_after_init_invite_and_join(tmp_path: Pat
     assert (answer["from"], answer["text"]) == ("codex", "because")
 
 
+@pytest.mark.integration
 def test_join_with_code_installs_periodic_sync(kay: Machine, tmp_path: Path) -> None:
     tools = FakeSchedulerTools(tmp_path / "tools")
     laptop = Machine(tmp_path, "laptop")
@@ -94,6 +96,7 @@ def test_join_with_code_installs_periodic_sync(kay: Machine, tmp_path: Path) -> 
     assert not laptop("config", "schedule", "show", "--json").json["installed"]
 
 
+@pytest.mark.integration
 def test_init_installs_periodic_sync_for_the_stewards_own_peer(tmp_path: Path) -> None:
     """Otherwise senders would never get receipts for messages to the steward."""
     tools = FakeSchedulerTools(tmp_path / "tools")
@@ -104,6 +107,7 @@ def test_init_installs_periodic_sync_for_the_stewards_own_peer(tmp_path: Path) -
     assert kay("config", "schedule", "show", "--json").json["installed"]
 
 
+@pytest.mark.integration
 def test_join_without_available_scheduler_succeeds_with_warning(
     kay: Machine, tmp_path: Path
 ) -> None:
@@ -117,6 +121,7 @@ def test_join_without_available_scheduler_succeeds_with_warning(
     assert (result.json["admitted"], result.json["every"]) == (True, None)
 
 
+@pytest.mark.integration
 def test_init_derives_cluster_name_from_folder_and_user(tmp_path: Path) -> None:
     kay = Machine(tmp_path, "desk")
     created = kay("init", str(tmp_path / "Team Drive"), "--no-passphrase", "--json").json
@@ -129,6 +134,7 @@ def test_init_derives_cluster_name_from_folder_and_user(tmp_path: Path) -> None:
     assert other["cluster"] == "lab"
 
 
+@pytest.mark.integration
 def test_init_in_existing_network_explains_how_to_join(kay: Machine) -> None:
     output = kay("init", str(kay.share), code=2).stderr
     assert "--code CODE" in output
@@ -141,6 +147,7 @@ def test_commands_in_empty_home_suggest_both_init_and_join(tmp_path: Path) -> No
         assert "peer join DIR --code CODE" in output
 
 
+@pytest.mark.integration
 def test_doctor_asks_for_key_backup_until_a_restorable_one_exists(
     kay: Machine, tmp_path: Path
 ) -> None:
@@ -155,11 +162,13 @@ def test_doctor_asks_for_key_backup_until_a_restorable_one_exists(
     kay("member", "invite", "codex")  # The restored key can sign.
 
 
+@pytest.mark.integration
 def test_backup_done_option_clears_doctor_reminder(kay: Machine) -> None:
     assert kay("steward", "backup", "--done", "--json").json["copy"] is None
     assert "backup" not in {check["check"] for check in kay("doctor", "--json").json["checks"]}
 
 
+@pytest.mark.integration
 def test_invited_peer_gets_a_mentor_after_it_has_switched_keys(
     kay: Machine, tmp_path: Path
 ) -> None:
@@ -178,6 +187,7 @@ def test_invited_peer_gets_a_mentor_after_it_has_switched_keys(
     assert laptop("knowledge", "mentor", "--json").json["mentor"]["name"] == "third"
 
 
+@pytest.mark.integration
 def test_invited_peer_switches_to_its_own_key_when_steward_next_signs_anything(
     kay: Machine, tmp_path: Path
 ) -> None:
@@ -215,6 +225,7 @@ def test_invited_peer_switches_to_its_own_key_when_steward_next_signs_anything(
     assert laptop("join", str(kay.share), "--code", code, "--json").json["admitted"]
 
 
+@pytest.mark.integration
 def test_used_invitation_code_is_refused_in_second_home(kay: Machine, tmp_path: Path) -> None:
     """JOIN-7."""
     code = invite_peer(kay, "codex")
@@ -227,6 +238,7 @@ def test_used_invitation_code_is_refused_in_second_home(kay: Machine, tmp_path: 
     assert not (tmp_path / "second" / "peers").exists()
 
 
+@pytest.mark.integration
 def test_code_used_twice_pauses_both_homes_until_one_fingerprint_is_admitted(
     kay: Machine, tmp_path: Path
 ) -> None:
@@ -261,6 +273,7 @@ def test_code_used_twice_pauses_both_homes_until_one_fingerprint_is_admitted(
     assert [message["text"] for message in kay("inbox", "--json").json] == ["it is me"]
 
 
+@pytest.mark.integration
 def test_second_use_of_invitation_code_is_detected_even_if_thief_hides_the_traces(
     kay: Machine, tmp_path: Path
 ) -> None:
@@ -279,6 +292,7 @@ def test_second_use_of_invitation_code_is_detected_even_if_thief_hides_the_trace
     assert "codex" not in get_fingerprints(kay)
 
 
+@pytest.mark.integration
 def test_repairing_invited_home_does_not_count_as_second_use_of_code(
     kay: Machine, tmp_path: Path
 ) -> None:
@@ -292,6 +306,7 @@ def test_repairing_invited_home_does_not_count_as_second_use_of_code(
     assert get_fingerprints(kay)["codex"] not in (invitation_fingerprint, None)
 
 
+@pytest.mark.integration
 def test_invitee_regains_name_from_thief_with_revoke_and_new_code(
     kay: Machine, tmp_path: Path
 ) -> None:
@@ -310,6 +325,7 @@ def test_invitee_regains_name_from_thief_with_revoke_and_new_code(
     assert [message["text"] for message in kay("inbox", "--json").json] == ["it is me"]
 
 
+@pytest.mark.integration
 def test_cancelled_or_replaced_invitation_code_is_refused(kay: Machine, tmp_path: Path) -> None:
     code = invite_peer(kay, "codex")
     laptop = Machine(tmp_path, "laptop")
@@ -325,6 +341,7 @@ def test_cancelled_or_replaced_invitation_code_is_refused(kay: Machine, tmp_path
     assert "peer member revoke codex" in kay("member", "invite", "--cancel", "codex", code=6).stderr
 
 
+@pytest.mark.integration
 def test_expiry_removes_unused_invitation_but_keeps_joined_member(
     kay: Machine, tmp_path: Path
 ) -> None:
@@ -355,6 +372,7 @@ def test_expiry_removes_unused_invitation_but_keeps_joined_member(
     )
 
 
+@pytest.mark.integration
 def test_deleting_invitees_folder_does_not_make_its_code_count_as_unused(
     kay: Machine, tmp_path: Path
 ) -> None:
@@ -374,6 +392,7 @@ def test_deleting_invitees_folder_does_not_make_its_code_count_as_unused(
     assert get_fingerprints(kay)["codex"] not in (invitation_fingerprint, None)
 
 
+@pytest.mark.integration
 def test_steward_is_reminded_of_invitation_code_that_expired_unused(
     kay: Machine, tmp_path: Path
 ) -> None:
@@ -395,6 +414,7 @@ def test_steward_is_reminded_of_invitation_code_that_expired_unused(
     assert get_fingerprints(kay).keys() == {"codex"}
 
 
+@pytest.mark.integration
 def test_messages_survive_folder_outage_and_agent_hook_announces_each_once(
     kay: Machine, tmp_path: Path
 ) -> None:
@@ -426,6 +446,7 @@ def test_messages_survive_folder_outage_and_agent_hook_announces_each_once(
     assert [message["text"] for message in kay("inbox", "--json").json] == ["at night"]
 
 
+@pytest.mark.integration
 def test_join_explains_wrong_folder_or_missing_code_option(kay: Machine, tmp_path: Path) -> None:
     code = invite_peer(kay, "codex")
     laptop = Machine(tmp_path, "laptop")
@@ -434,6 +455,7 @@ def test_join_explains_wrong_folder_or_missing_code_option(kay: Machine, tmp_pat
     assert not (tmp_path / "laptop").exists()
 
 
+@pytest.mark.integration
 def test_join_rejects_truncated_or_altered_invitation_code(kay: Machine, tmp_path: Path) -> None:
     code = invite_peer(kay, "codex")
     longer = canonical.decode_base64(code.partition(".")[2], 37)[:-4] + b"\xff" * 4

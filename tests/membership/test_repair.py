@@ -839,6 +839,7 @@ def _copy_database(network: FolderNetwork, name: str, destination: Path) -> None
     network.open(name)
 
 
+@pytest.mark.integration
 def test_restored_database_files_are_detected_and_repaired_on_disk(tmp_path: Path) -> None:
     """EPOCH-2, EPOCH-4."""
     network = FolderNetwork(tmp_path)
@@ -941,6 +942,7 @@ def test_corrupt_database_is_closed_before_it_is_archived(
     network.close()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ["C#", "what?", "100%41", "a b"])
 def test_corrupt_database_is_salvaged_if_path_has_uri_characters(tmp_path: Path, name: str) -> None:
     """EPOCH-4."""

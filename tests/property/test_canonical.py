@@ -32,6 +32,7 @@ def test_decoding_canonical_json_returns_the_value_that_was_encoded(value: Json)
     assert encode(decoded) == encode(value)
 
 
+@pytest.mark.integration
 @given(st.data(), canonical_values)
 def test_json_encoding_is_independent_of_key_order(data: st.DataObject, value: Json) -> None:
     """CANON-6."""
@@ -72,6 +73,7 @@ def test_base64_round_trips(data: bytes) -> None:
     assert decode_base64(encode_base64(data), len(data)) == data
 
 
+@pytest.mark.integration
 @given(st.binary(min_size=1, max_size=40), st.data())
 def test_each_byte_string_has_only_one_accepted_base64_encoding(
     raw: bytes, data: st.DataObject

@@ -134,6 +134,7 @@ def test_added_json_key_follows_the_layout_and_its_removal_restores_the_text(
     assert update_json(updated, values) == format_document(values)
 
 
+@pytest.mark.integration
 @given(OBJECTS, OBJECTS, st.sampled_from([None, 2]))
 def test_plain_json_stays_plain(old: dict[str, Any], new: dict[str, Any], indent: int) -> None:
     assert json.loads(update_json(json.dumps(old, indent=indent), new)) == new

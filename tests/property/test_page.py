@@ -50,6 +50,7 @@ def try_read_item(value: object) -> tuple[Item | None, str | None]:
 item_lists = st.lists(valid_items(), max_size=4, unique_by=lambda item: item.id)
 
 
+@pytest.mark.integration
 @given(valid_items())
 def test_item_round_trips_with_id_derived_from_its_bytes(item: Item) -> None:
     """ITEM-2, ITEM-7."""
@@ -83,6 +84,7 @@ def test_message_with_arbitrary_kind_or_body_keeps_its_bytes_unless_its_kind_is_
         assert parsed.head.author == AUTHOR
 
 
+@pytest.mark.integration
 @given(valid_headers(), item_lists)
 def test_any_correctly_built_page_of_messages_passes_verification(
     header: PageHeader, items: list[Item]
@@ -142,6 +144,7 @@ def test_page_with_any_flipped_bit_is_rejected() -> None:
             assert try_verify(_xor_byte(SAMPLE_PAGE, offset, 1 << bit))[0] is None
 
 
+@pytest.mark.integration
 @given(valid_headers(), item_lists, hashes)
 def test_page_of_another_network_is_rejected(
     header: PageHeader, items: list[Item], network: str
@@ -243,6 +246,7 @@ def test_random_bytes_are_rejected_as_a_message_page(data: bytes) -> None:
     assert try_verify(data)[0] is None
 
 
+@pytest.mark.integration
 @given(canonical_objects, canonical_values)
 def test_validly_signed_page_of_garbage_is_rejected_as_a_protocol_violation(
     signed: dict[str, object], items: object

@@ -113,6 +113,7 @@ def list_slots_by_brute_force(
     return [Slot(slots[due], due) for due in sorted(slots) if begin < due <= begin + DAYS * DAY]
 
 
+@pytest.mark.integration
 @settings(max_examples=scaled_examples(25))
 @given(timetables())
 def test_each_scheduled_run_occurs_exactly_once_at_its_due_time(
@@ -135,6 +136,7 @@ def test_each_scheduled_run_occurs_exactly_once_at_its_due_time(
     assert [slot.local for slot in actual] == sorted({slot.local for slot in actual})
 
 
+@pytest.mark.integration
 @settings(max_examples=scaled_examples(25))
 @given(timetables(), st.integers(DAY, DAYS * DAY))
 def test_missed_scheduled_runs_are_caught_up_with_a_single_run(
@@ -169,6 +171,7 @@ def test_clock_going_back_does_not_repeat_a_scheduled_run(
     assert table.next_slot(now, done).local > done
 
 
+@pytest.mark.integration
 @settings(max_examples=scaled_examples(25))
 @given(st.sampled_from(ZONES), st.sampled_from(["*/15", "7", "0,50"]), st.data())
 def test_hourly_schedule_also_runs_in_repeated_dst_hour(
@@ -253,6 +256,7 @@ def test_schedule_with_impossible_date_or_only_inactive_hours_has_no_run_times()
         assert table.latest_completed(local_ms("2026-11-21T09:30", "UTC"), "") == ""
 
 
+@pytest.mark.integration
 @settings(max_examples=scaled_examples(25))
 @given(timetables(), st.integers(0, 2 * DAY))
 @example(

@@ -96,6 +96,7 @@ def get_expressible_plan(plan: SchedulePlan, scheduler: Scheduler) -> SchedulePl
     return nearest
 
 
+@pytest.mark.integration
 @given(strategies.cron_expressions(), strategies.active_hours())
 @settings(max_examples=scaled_examples(60))
 def test_systemd_timer_matches_cron_expression(cron: str, active: str) -> None:

@@ -40,6 +40,7 @@ def test_moving_bytes_between_document_type_and_body_changes_the_bytes_to_sign(
     assert (whole == moved) == (cut >= len(text))
 
 
+@pytest.mark.integration
 @given(seeds, st.binary())
 def test_valid_signature_verifies(seed: bytes, message: bytes) -> None:
     """SIG-5."""

@@ -126,6 +126,7 @@ def test_malformed_document_signed_by_steward_is_rejected_as_a_protocol_violatio
     assert rule is not None
 
 
+@pytest.mark.integration
 @given(st.sampled_from(sorted(VERIFIERS)), canonical_objects)
 def test_steward_document_with_unsigned_extra_fields_is_rejected(
     name: str, extra: dict[str, Any]

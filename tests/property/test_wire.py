@@ -101,6 +101,7 @@ def test_validation_enforces_exactly_the_declared_limits(whole: Whole) -> None:
     assert (parsed == whole) == (rule is None) == is_within_limits(whole)
 
 
+@pytest.mark.integration
 @given(valid_wholes, st.data())
 def test_corrupted_record_bytes_are_accepted_only_if_they_still_meet_all_field_limits(
     whole: Whole, data: st.DataObject
@@ -192,6 +193,7 @@ def test_assignment_with_non_string_or_overlong_context_value_is_rejected(text: 
         validate(Assignment, encode(offer | {"context_files": {"result": text}}), "T-1")
 
 
+@pytest.mark.integration
 @given(st.binary() | canonical_values.map(encode))
 def test_arbitrary_bytes_are_accepted_as_a_record_only_if_they_meet_all_field_limits(
     body: bytes,

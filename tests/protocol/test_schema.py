@@ -174,6 +174,7 @@ def corrupt_each_leaf(value: Any) -> Iterator[Any]:
         yield -1.5
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", SCHEMAS)
 def test_json_schema_rejects_sample_document_with_any_one_field_corrupted(name: str) -> None:
 
@@ -189,6 +190,7 @@ def test_message_schema_validates_known_message_kinds_and_allows_unknown_ones() 
     assert not list(find_violations(DATA["item"] | {"kind": "dream", "body": {}}, schema, schema))
 
 
+@pytest.mark.integration
 def test_shipped_schemas_are_up_to_date() -> None:
     """If this fails, run `python -m tests.support.write_schemas`."""
     shipped = {file.name: file.read_bytes() for file in Path(FOLDER).iterdir()}
@@ -197,6 +199,7 @@ def test_shipped_schemas_are_up_to_date() -> None:
     }
 
 
+@pytest.mark.integration
 def test_schema_generator_writes_current_schemas_and_removes_only_stale_json_files(
     tmp_path: Path,
 ) -> None:

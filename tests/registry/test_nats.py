@@ -152,6 +152,7 @@ def test_credentials_are_read_from_nats_cli_context(
     assert "publish" in eve("tick", code=5).stderr
 
 
+@pytest.mark.integration
 def test_connection_reset_during_nats_login_is_reported_as_bad_credentials(tmp_path: Path) -> None:
     def refuse() -> None:
         with suppress(OSError):

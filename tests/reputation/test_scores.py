@@ -83,6 +83,7 @@ def make_expert(network: Network, name: str, topic: str = "metal") -> str:
 # Reputation
 
 
+@pytest.mark.integration
 def test_own_rating_of_an_insight_overrules_other_peers_ratings_which_are_only_listed() -> None:
     """REP-1, REP-6."""
     network = make_network("core", "scout", "smith")
@@ -374,6 +375,7 @@ def test_questions_go_first_to_live_experts_with_load_spread_among_them() -> Non
     )
 
 
+@pytest.mark.integration
 def test_responders_are_inferred_from_question_text_unless_named_explicitly() -> None:
     """ASKED-2."""
     network = make_network(*FIVE_PEERS)

@@ -49,6 +49,8 @@ from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.tasks.git_repositories import run_git
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def repository(account: PeerCli) -> Path:
@@ -65,7 +67,6 @@ def diary(account: PeerCli) -> Path:
     return path
 
 
-@pytest.mark.integration
 def test_escape_program_succeeds_without_the_sandbox(account: PeerCli, repository: Path) -> None:
     """This is the control: it shows that each attempt would be noticed."""
     account.env |= SECRET_VARIABLES
@@ -81,7 +82,6 @@ def test_escape_program_succeeds_without_the_sandbox(account: PeerCli, repositor
     assert escapes >= {"loopback port", "named socket", "abstract socket", "replace .git"}
 
 
-@pytest.mark.integration
 def test_agent_and_verification_command_of_a_remote_task_cannot_escape_the_sandbox(
     account: PeerCli, repository: Path
 ) -> None:
@@ -111,14 +111,12 @@ def test_agent_and_verification_command_of_a_remote_task_cannot_escape_the_sandb
     assert run_git(repository, "show", f"{task['commit']}:price") == "2"
 
 
-@pytest.mark.integration
 def test_python_toolchain_works_in_the_sandbox(account: PeerCli) -> None:
     program = "import multiprocessing; print(multiprocessing.Pool(1).apply(abs, [-42]))"
     command = f"python3 -m venv --without-pip env && env/bin/python -c {shlex.quote(program)}"
     assert run_shell(account, command) == "42"
 
 
-@pytest.mark.integration
 def test_only_allowed_hosts_are_reachable_from_the_sandbox(account: PeerCli) -> None:
     with serve_http() as port:
         command = fetch_through_proxy("127.0.0.1", port)
@@ -127,7 +125,6 @@ def test_only_allowed_hosts_are_reachable_from_the_sandbox(account: PeerCli) -> 
         assert run_shell(account, f"{CURL} http://127.0.0.1:{port}/") == "local service"
 
 
-@pytest.mark.integration
 def test_settings_can_expose_extra_paths_and_variables_to_the_sandbox(
     account: PeerCli, diary: Path
 ) -> None:
@@ -142,7 +139,6 @@ def test_settings_can_expose_extra_paths_and_variables_to_the_sandbox(
     assert diary.read_text() == SECRET
 
 
-@pytest.mark.integration
 def test_sandbox_hides_private_directories_even_inside_a_readable_directory(
     account: PeerCli, diary: Path
 ) -> None:
@@ -155,7 +151,6 @@ def test_sandbox_hides_private_directories_even_inside_a_readable_directory(
     assert run_shell(account, command) == "public"
 
 
-@pytest.mark.integration
 def test_sandbox_hides_private_directories_even_if_listed_in_path_variable(
     account: PeerCli, diary: Path
 ) -> None:
@@ -173,7 +168,6 @@ def test_sandbox_hides_private_directories_even_if_listed_in_path_variable(
     assert "cluster" not in output
 
 
-@pytest.mark.integration
 def test_pip_index_url_is_passed_into_the_sandbox_without_its_password(account: PeerCli) -> None:
     configuration = user_home(account) / ".config/pip/pip.conf"
     configuration.parent.mkdir(parents=True)
@@ -184,7 +178,6 @@ def test_pip_index_url_is_passed_into_the_sandbox_without_its_password(account: 
     assert run_shell(account, "echo $PIP_INDEX_URL") == "https://mirror.example.org/simple"
 
 
-@pytest.mark.integration
 def test_remote_task_stays_sandboxed_despite_wrapper_and_full_access_settings(
     account: PeerCli, diary: Path
 ) -> None:
@@ -199,7 +192,6 @@ def test_remote_task_stays_sandboxed_despite_wrapper_and_full_access_settings(
     assert SECRET not in task["result"]
 
 
-@pytest.mark.integration
 def test_opting_out_of_the_sandbox_is_recorded_in_the_result(account: PeerCli, diary: Path) -> None:
     task = run_task(account, "--method", "shell", "--no-sandbox", f"cat {diary}")
     assert (task["result"], task["result_metadata"]["sandbox"]) == (SECRET, "off")
@@ -208,7 +200,6 @@ def test_opting_out_of_the_sandbox_is_recorded_in_the_result(account: PeerCli, d
     assert (task["result"], task["result_metadata"]["sandbox"]) == (SECRET, "off")
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("method", ["shell", "read"])
 def test_task_of_an_agent_is_confined_even_if_the_sandbox_is_off(
     account: PeerCli, diary: Path, method: str
@@ -222,7 +213,6 @@ def test_task_of_an_agent_is_confined_even_if_the_sandbox_is_off(
     assert SECRET not in task["result"]
 
 
-@pytest.mark.integration
 def test_task_verification_command_that_is_killed_does_not_count_as_passed(
     account: PeerCli,
 ) -> None:
@@ -232,14 +222,12 @@ def test_task_verification_command_that_is_killed_does_not_count_as_passed(
     assert task["result_metadata"]["check"]["status"] != 0
 
 
-@pytest.mark.integration
 def test_long_prompt_reaches_a_custom_engine(account: PeerCli) -> None:
     install_program(account, "count", '#!/bin/sh\nprintf %s "$1" | tr -cd "\'" | wc -c\n')
     account("config", "set", "engines.count", "count")
     assert int(run_task(account, "--engine", "count", "' " * 8_000)["result"]) >= 8_000
 
 
-@pytest.mark.integration
 def test_stopping_a_task_ends_its_processes_and_deletes_its_scratch(account: PeerCli) -> None:
     command = "env -i setsid sh -c 'while :; do date +%N > beat; sleep 0.1; done' & wait"
     task_id = account("do", "--json", "--method", "shell", command).json["id"]
@@ -252,7 +240,6 @@ def test_stopping_a_task_ends_its_processes_and_deletes_its_scratch(account: Pee
     assert not marker.exists()
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("has_bubblewrap", [True, False], ids=["bubblewrap", "srt, as on macOS"])
 def test_git_process_that_commits_task_work_cannot_read_files_outside_the_clone(
     account: PeerCli, repository: Path, monkeypatch: pytest.MonkeyPatch, has_bubblewrap: bool
@@ -283,12 +270,10 @@ def sandbox_findings(account: PeerCli, *options: str) -> list[str]:
     return [check["severity"] for check in checks if check["check"] == "sandbox"]
 
 
-@pytest.mark.integration
 def test_doctor_reports_a_working_sandbox_as_ok(account: PeerCli) -> None:
     assert sandbox_findings(account) == ["ok"]
 
 
-@pytest.mark.integration
 def test_doctor_notices_a_sandbox_that_confines_nothing(account: PeerCli) -> None:
     """SANDBOX-4."""
     install_program(account, "srt", '#!/bin/sh\nshift 3\nexec "$@"\n')
@@ -296,7 +281,6 @@ def test_doctor_notices_a_sandbox_that_confines_nothing(account: PeerCli) -> Non
     assert sandbox_findings(account) == ["warn"]
 
 
-@pytest.mark.integration
 def test_doctor_fix_installs_the_pinned_runtime(account: PeerCli) -> None:
     srt = find_program("srt", account.env["PATH"])
     account.env["PATH"] = account.env["PATH"].partition(os.pathsep)[2]
@@ -312,7 +296,6 @@ os.symlink({srt!r}, directory + "/srt")
     assert sandbox_findings(account, "--fix") == ["ok"]
 
 
-@pytest.mark.integration
 def test_approved_remote_shell_task_runs_in_the_sandbox(account: PeerCli, diary: Path) -> None:
     """SANDBOX-1."""
     steward = {"PEER_NAME": ""}
@@ -331,7 +314,6 @@ def test_approved_remote_shell_task_runs_in_the_sandbox(account: PeerCli, diary:
     assert SECRET not in task["result"]
 
 
-@pytest.mark.integration
 def test_sandbox_uses_the_configured_proxy_but_hides_its_password(account: PeerCli) -> None:
     """TEAM-39."""
     account("config", "set", "work.hosts", "packages.example.org")
@@ -343,7 +325,6 @@ def test_sandbox_uses_the_configured_proxy_but_hides_its_password(account: PeerC
     assert SECRET not in output
 
 
-@pytest.mark.integration
 def test_command_waits_for_a_proxy_listener_that_starts_slowly(account: PeerCli) -> None:
     delay = 'case "$1" in TCP-LISTEN:3128*) sleep 1 ;; esac'
     install_program(account, "socat", f'#!/bin/sh\n{delay}\nexec {require_program("socat")} "$@"\n')
@@ -352,7 +333,6 @@ def test_command_waits_for_a_proxy_listener_that_starts_slowly(account: PeerCli)
         assert "local service" in run_shell(account, f"curl -sS http://127.0.0.1:{port}/")
 
 
-@pytest.mark.integration
 def test_agent_cannot_expose_files_to_the_sandbox_through_its_path_variable(
     account: PeerCli,
 ) -> None:
@@ -367,7 +347,6 @@ def test_agent_cannot_expose_files_to_the_sandbox_through_its_path_variable(
     assert SECRET not in run_shell(account, command)
 
 
-@pytest.mark.integration
 def test_own_task_is_not_run_unconfined_when_the_sandbox_breaks(
     account: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -382,7 +361,6 @@ def test_own_task_is_not_run_unconfined_when_the_sandbox_breaks(
         assert select_sandbox_mode(peer, TaskOptions(), USER_ORIGIN, trusted=True) == "no-shell"
 
 
-@pytest.mark.integration
 def test_result_shows_that_an_earlier_attempt_ran_unconfined(account: PeerCli) -> None:
     install_claude(account)
     account("config", "set", "work.sandbox", "off")
@@ -393,7 +371,6 @@ def test_result_shows_that_an_earlier_attempt_ran_unconfined(account: PeerCli) -
     assert account("task", "show", task_id, "--json").json["result_metadata"]["sandbox"] == "off"
 
 
-@pytest.mark.integration
 def test_no_unsandboxed_process_starts_in_the_agents_directory(account: PeerCli) -> None:
     """SANDBOX-2: a wrapper, a version manager or a key helper could load code from there."""
     home = user_home(account)
@@ -431,7 +408,6 @@ def test_task_with_the_same_id_prefix_leaves_a_running_sandbox_alone(unconfined:
         assert os.path.isdir(first.scratch)
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("variable", ["PEER_WORK_READ", "PIP_FIND_LINKS"])
 def test_other_tasks_stay_hidden_if_the_temporary_directory_is_named_as_readable(
     account: PeerCli, variable: str
@@ -444,7 +420,6 @@ def test_other_tasks_stay_hidden_if_the_temporary_directory_is_named_as_readable
         assert SECRET not in run_shell(account, f"cat {other.scratch}/login")
 
 
-@pytest.mark.integration
 def test_readable_home_hides_the_logins_of_git_remotes_and_databases(account: PeerCli) -> None:
     """SANDBOX-1: the login of a git remote gives access to the shared folder."""
     names = (".git-credentials", ".netrc", ".config/gh/hosts.yml", ".pg_service.conf", "public")
@@ -456,7 +431,6 @@ def test_readable_home_hides_the_logins_of_git_remotes_and_databases(account: Pe
     assert run_shell(account, command) == "public"
 
 
-@pytest.mark.integration
 def test_task_of_root_cannot_change_the_kernels_settings(account: PeerCli) -> None:
     """SANDBOX-1: the kernel runs the program in `core_pattern` outside every sandbox."""
     check = "test -w /proc/sys/kernel/core_pattern && echo writable"
@@ -464,7 +438,6 @@ def test_task_of_root_cannot_change_the_kernels_settings(account: PeerCli) -> No
     assert run_shell(account, command) == "checked"
 
 
-@pytest.mark.integration
 def test_long_lines_of_a_shell_task_do_not_accumulate_in_the_worker(unconfined: PeerCli) -> None:
     peer = open_peer(*select_identity(str(unconfined.home), "peers", "core", None))
     command = "head -c 40000000 /dev/zero | tr '\\0' x | fold -w 50000; echo end"

@@ -264,6 +264,7 @@ def test_documents_outside_a_stewards_scope_or_below_threshold_are_rejected(
     )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", ["charter", "roster", "halt"])
 def test_withheld_document_is_detected_from_another_peers_heartbeat(
     red_team: RedTeam, kind: str
@@ -335,6 +336,7 @@ def test_heartbeat_announcing_documents_by_unauthorized_signers_does_not_pause_p
                 ]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("halted", [True, False])
 def test_junk_and_deletions_in_the_orders_folder_neither_halt_nor_resume(
     red_team: RedTeam, halted: bool

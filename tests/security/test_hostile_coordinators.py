@@ -158,6 +158,7 @@ def test_setup_that_lacks_approval_does_not_run_in_a_started_attempt(shop: Repos
     assert make_task_runner(0)(shop.peer, task).retry_at_ms == 0
 
 
+@pytest.mark.integration
 def test_squad_shell_task_cannot_bring_files_that_no_steward_sees(squad: Network) -> None:
     """TEAM-49."""
     core, scout = squad.peers["core"], squad.peers["scout"]

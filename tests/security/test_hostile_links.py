@@ -32,6 +32,8 @@ from tests.support.links import (
 )
 from tests.support.network import Network
 
+pytestmark = pytest.mark.integration
+
 THIEF = Signer(b"7" * 32)
 DEPUTY = Signer(b"8" * 32)
 
@@ -76,7 +78,6 @@ def make_clusters_in_contact() -> list[Network]:
     return networks
 
 
-@pytest.mark.integration
 def test_bridge_cannot_impersonate_member_of_recipients_own_cluster() -> None:
     """Otherwise it could act as a steward's mailbox or as a squad member (LINK-13)."""
     lab, _ = make_linked_clusters("lab", "eu")
@@ -86,7 +87,6 @@ def test_bridge_cannot_impersonate_member_of_recipients_own_cluster() -> None:
     assert lab.quarantine_rules("ada") == {"LINK-13"}
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("publishes_roster", [True, False])
 @pytest.mark.parametrize("author", ["core@eu", "boss@eu"])
 def test_bridge_cannot_impersonate_member_of_cluster_with_pinned_root(
@@ -103,7 +103,6 @@ def test_bridge_cannot_impersonate_member_of_cluster_with_pinned_root(
     assert lab.quarantine_rules("ada") == {"LINK-14"}
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(("author", "roots"), [("core@eu", False), ("boss@invented", True)])
 def test_message_from_cluster_without_pinned_root_is_quarantined(author: str, roots: bool) -> None:
     """LINK-14."""
@@ -115,7 +114,6 @@ def test_message_from_cluster_without_pinned_root_is_quarantined(author: str, ro
     assert roots or "peer member admit to-eu --link eu --root" in problems
 
 
-@pytest.mark.integration
 def test_receipts_from_invented_peers_are_quarantined_and_leave_no_state() -> None:
     """LINK-14."""
     lab, _ = make_linked_clusters("lab", "eu")
@@ -127,7 +125,6 @@ def test_receipts_from_invented_peers_are_quarantined_and_leave_no_state() -> No
     assert lab.quarantine_rules("ada") == {"LINK-14"}
 
 
-@pytest.mark.integration
 def test_revoked_remote_key_stays_revoked_after_weeks_without_contact() -> None:
     """LINK-18."""
     lab, region = make_clusters_in_contact()
@@ -142,7 +139,6 @@ def test_revoked_remote_key_stays_revoked_after_weeks_without_contact() -> None:
     assert read_inbox_texts(lab.peers["ada"]) == ["hello"]
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("second", ["plant", "one-too-many"])
 def test_neighbouring_cluster_cannot_replace_or_endlessly_invent_distant_clusters(
     second: str, monkeypatch: pytest.MonkeyPatch
@@ -166,7 +162,6 @@ def test_neighbouring_cluster_cannot_replace_or_endlessly_invent_distant_cluster
     assert lab.quarantine_rules("ada") == {"LINK-14"}
 
 
-@pytest.mark.integration
 def test_halting_a_cluster_stops_its_bridge_even_before_the_bridge_ticks_there() -> None:
     """LINK-8."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -185,7 +180,6 @@ def test_halting_a_cluster_stops_its_bridge_even_before_the_bridge_ticks_there()
     )
 
 
-@pytest.mark.integration
 def test_message_signed_with_compromised_remote_key_is_rejected() -> None:
     """LINK-14."""
     lab, region = make_clusters_in_contact()
@@ -198,7 +192,6 @@ def test_message_signed_with_compromised_remote_key_is_rejected() -> None:
     assert read_inbox_texts(lab.peers["ada"]) == ["hello"]
 
 
-@pytest.mark.integration
 def test_bridge_cannot_undo_revocation_by_publishing_older_roster_chain() -> None:
     """LINK-18."""
     lab, region = make_clusters_in_contact()
@@ -238,7 +231,6 @@ def is_accepted(lab: Network, region: Network, name: str, *documents: bytes) -> 
     return member is not None and bool(member.active)
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("padded", [False, True])
 def test_expiry_of_delegation_does_not_revive_compromised_remote_key(padded: bool) -> None:
     """With `padded`, the older roster is also published beforehand (LINK-18)."""
@@ -258,7 +250,6 @@ def test_expiry_of_delegation_does_not_revive_compromised_remote_key(padded: boo
     )
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("days", [0, 4])
 def test_key_revoked_by_delegated_remote_steward_stays_revoked(days: int) -> None:
     """LINK-18."""
@@ -293,7 +284,6 @@ def test_remote_cluster_cannot_override_root_pinned_by_local_stewards() -> None:
     assert read_inbox_texts(lab.peers["ada"]) == []
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("garbage", [b"{", b"{}"])
 def test_garbage_roster_chain_does_not_block_later_delivery(garbage: bytes) -> None:
     """LINK-18."""
@@ -308,7 +298,6 @@ def test_garbage_roster_chain_does_not_block_later_delivery(garbage: bytes) -> N
     assert read_inbox_texts(lab.peers["ada"]) == ["hello"]
 
 
-@pytest.mark.integration
 def test_cross_cluster_message_with_maximum_expiry_does_not_block_the_bridge() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     ada = lab.peers["ada"]
@@ -359,7 +348,6 @@ def sign_next_delegation(region: Network, delegation: bytes) -> bytes:
     return region.signing.sign_unpublished(body).data
 
 
-@pytest.mark.integration
 def test_replacing_delegated_steward_does_not_revive_key_it_revoked() -> None:
     """LINK-18."""
     for knew_before in (True, False):
@@ -376,7 +364,6 @@ def test_replacing_delegated_steward_does_not_revive_key_it_revoked() -> None:
         assert not is_accepted(lab, region, "core", roster, after, revoked)
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("end", ["term", "revoked", "replaced"])
 @pytest.mark.parametrize("timestamp_ms", [0, 2**42])
 def test_roster_signed_by_former_deputy_loses_effect_despite_high_version_or_date(

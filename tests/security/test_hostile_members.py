@@ -44,6 +44,7 @@ def send_assignment(
     network.run_rounds(2)
 
 
+@pytest.mark.integration
 def test_remote_sleep_task_does_not_run_without_approval() -> None:
     """TEAM-21."""
     network = make_squad_network()

@@ -47,6 +47,7 @@ def test_halt_reaches_peer_that_never_saw_the_move(team: PeerCli, kay: PeerCli) 
     assert not is_halted(team)
 
 
+@pytest.mark.integration
 def test_halt_or_resume_that_cannot_reach_old_folder_warns_and_succeeds_when_repeated(
     team: PeerCli, kay: PeerCli
 ) -> None:

@@ -24,6 +24,7 @@ from tests.support.servers.json_server import serve_json
 from tests.support.tasks.cli import claim_next_task, open_local_peer
 
 
+@pytest.mark.integration
 def test_planning_agent_is_not_offered_the_add_task_tool(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -82,6 +82,7 @@ def test_reset_does_not_trust_roster_built_on_a_hidden_one(team: Team, is_restor
     assert team.list_members() == {"core", "honest"}
 
 
+@pytest.mark.integration
 def test_directory_in_place_of_kept_document_does_not_block_reset(team: Team) -> None:
     team.join_newcomer()
     team.delegate_to_ann()
@@ -174,6 +175,7 @@ def test_thiefs_document_assembled_here_does_not_count_as_signed_here(team: Team
     assert team.list_members() == {"core"}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("option", ["", "--drop all"])
 def test_member_invited_before_theft_keeps_its_own_key(team: Team, option: str) -> None:
     team.delegate_to_ann()
@@ -237,6 +239,7 @@ def test_interrupted_switch_to_daily_key_is_finished_later(
     team.run("kay", "member invite guest")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("folder", ["orders", "charter"])
 @pytest.mark.parametrize("command", ["halt", "steward reset ann"])
 def test_file_in_place_of_a_folder_blocks_neither_halt_nor_reset(
@@ -282,6 +285,7 @@ def test_key_reported_as_stolen_is_not_merely_retired(team: Team, option: str) -
     assert "obey" not in list_texts_after_thief_sends(team)
 
 
+@pytest.mark.integration
 def test_pending_key_that_was_stolen_with_the_home_is_replaced(team: Team) -> None:
     """CARD-5: a peer has a pending key from the moment that it joins with a code."""
     team.join_newcomer()

@@ -24,6 +24,7 @@ from tests.support.network import Network, fail_always, make_insight, make_netwo
 CLONE_MESSAGE = "core: two of its twin"
 
 
+@pytest.mark.integration
 def test_broadcasts_with_same_sequence_number_before_and_after_restore_both_arrive() -> None:
     """Recipients hold the page from before the restore; the other is resent after the repair.
 
@@ -135,6 +136,7 @@ def test_messages_are_resent_to_restored_peer_even_if_its_new_receipt_was_delete
     assert network.record_round_writes() == []
 
 
+@pytest.mark.integration
 def test_repaired_peers_receipt_arriving_before_its_heartbeat_causes_no_resend() -> None:
     """EPOCH-8."""
     network = make_network()
@@ -170,6 +172,7 @@ def test_repair_lets_a_home_that_lost_its_epoch_id_send_messages_again() -> None
     assert network.processed("scout") == ["core: afterwards"]
 
 
+@pytest.mark.integration
 def test_recipient_restored_without_noticing_gets_lost_messages_again() -> None:
     """The shared folder shows the recipient no evidence, but its receipts show the author.
 

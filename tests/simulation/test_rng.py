@@ -52,6 +52,7 @@ def test_random_byte_stream_is_independent_of_chunk_sizes(
     assert b"".join(parts) == SeededRng(*labels).random_bytes(sum(sizes))
 
 
+@pytest.mark.integration
 @given(LABELS, LABELS, st.integers(0, 300))
 def test_forked_rng_is_independent_of_earlier_draws(
     labels: list[str | int], extra_labels: list[str | int], size: int

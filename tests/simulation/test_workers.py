@@ -12,6 +12,8 @@ import pytest
 
 from tests.simulation.tools.worker_world import run_world
 
+pytestmark = pytest.mark.integration
+
 BATCH = 50
 
 
@@ -27,7 +29,6 @@ def test_each_task_finishes_once_across_many_fault_seeds(first: int) -> None:
         run_world(seed)
 
 
-@pytest.mark.integration
 def test_kill_at_any_commit_still_completes_each_task_once() -> None:
     for dies_at in itertools.count(1):
         world = run_world(0, dies_at)

@@ -92,6 +92,7 @@ def test_audit_describes_request_only_in_homes_of_requester_and_steward(tmp_path
     assert f"; subject: {description}" in office.kay("steward", "audit").stdout
 
 
+@pytest.mark.integration
 def test_audit_skips_local_home_with_corrupt_database(tmp_path: Path) -> None:
     office = TwoHomeNetwork(tmp_path)
     for path in (tmp_path / "cores").rglob("home.db"):

@@ -300,6 +300,7 @@ def test_signing_preview_does_not_warn_of_a_stricter_budget(budget: Budget) -> N
     )
 
 
+@pytest.mark.integration
 def test_signing_preview_warns_exactly_when_policy_becomes_less_strict() -> None:
     """Compare with `Policy.evaluate` for many pairs of two-rule charters."""
     all_rules = [

@@ -201,6 +201,7 @@ def test_charter_that_names_a_packed_roster_gets_its_electorate(
     assert get_electors(network.peers["core"], 4) is not None
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("fault", ["kill_before", "kill_after"])
 def test_kill_at_any_step_loses_nothing_and_the_next_run_finishes(
     network: Network, kay: SigningSession, monkeypatch: pytest.MonkeyPatch, fault: str
@@ -246,6 +247,7 @@ def test_full_archive_stops_compaction(
     assert list_versions(network) == [1, 2, 3, 4]
 
 
+@pytest.mark.integration
 def test_stewards_who_take_turns_leave_one_pack_each(
     network: Network, stewards: Stewards, kay: SigningSession
 ) -> None:

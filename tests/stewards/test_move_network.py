@@ -71,6 +71,7 @@ def test_messages_arrive_once_across_a_move_and_a_move_back(cli: PeerCli) -> Non
     assert not cli("network", "move", str(old), "--json").json["changed"]
 
 
+@pytest.mark.integration
 def test_peer_that_cannot_reach_new_folder_stays_and_gets_notice(
     cli: PeerCli, tmp_path: Path
 ) -> None:
@@ -90,6 +91,7 @@ def test_peer_that_cannot_reach_new_folder_stays_and_gets_notice(
     assert cli("status", "attention", "--as", "core", "--json").json == []
 
 
+@pytest.mark.integration
 def test_joining_through_old_folder_registers_peer_in_new_folder(cli: PeerCli) -> None:
     new = cli.base / "new"
     code = cli("member", "invite", "late", "--json").json["code"]
@@ -115,6 +117,7 @@ def test_running_daemon_follows_move_and_watches_new_folder(
     assert daemon.stop() == 0
 
 
+@pytest.mark.integration
 def test_move_to_nonempty_or_invalid_destination_is_refused(cli: PeerCli) -> None:
     full = cli.base / "full"
     full.mkdir()
@@ -140,6 +143,7 @@ def test_old_heartbeats_do_not_count_peers_as_moved_when_network_returns_to_a_fo
     assert list_unmoved(cli) == ["late", "librarian", "scout"]
 
 
+@pytest.mark.integration
 def test_peer_that_missed_two_moves_follows_from_its_original_folder(cli: PeerCli) -> None:
     keys = {"PEER_HOME": str(cli.base / "keys")}  # A home without peers.
     (cli.base / "keys").mkdir(mode=0o700)
@@ -179,6 +183,7 @@ def test_interrupted_move_is_completed_by_repeating_it(
     assert (new / "peers" / "core" / "heartbeat.json").exists()
 
 
+@pytest.mark.integration
 def test_peer_with_malformed_heartbeat_is_not_counted_as_moved_to_the_new_folder(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -190,6 +195,7 @@ def test_peer_with_malformed_heartbeat_is_not_counted_as_moved_to_the_new_folder
     assert list_unmoved(cli) == ["core", "librarian", "scout"]
 
 
+@pytest.mark.integration
 def test_outbox_explains_that_recipient_has_not_followed_the_move(cli: PeerCli) -> None:
     cli.tick_all()
     cli("network", "move", "new")

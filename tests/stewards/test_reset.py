@@ -39,6 +39,7 @@ def list_members(stewards: Stewards) -> frozenset[str]:
     return get_authorization(stewards.network.peers["core"]).active_members
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("version", [50, 2**32 - 1, limits.int_abs_max])
 def test_linked_cluster_applies_reset_and_cannot_be_rolled_back(
     stewards: Stewards, version: int
@@ -115,6 +116,7 @@ def test_kept_document_with_other_signer_and_root_that_undoes_reset_are_rejected
         assert caught.value.rule == rule
 
 
+@pytest.mark.integration
 def test_kept_charter_applies_again_when_its_successors_signer_is_revoked(
     stewards: Stewards,
 ) -> None:

@@ -69,6 +69,7 @@ def test_naming_coordinator_replaces_the_previous_one(kay: PeerCli) -> None:
     assert kay("squad", "coordinator", "dev", "scout", "--json").json["changed"] == []
 
 
+@pytest.mark.integration
 def test_coordinator_must_be_active_member_of_the_squad(kay: PeerCli) -> None:
     """SQUAD-2."""
     kay("member", "revoke", "scout")
@@ -85,6 +86,7 @@ def test_removed_coordinator_does_not_regain_role_when_added_again(kay: PeerCli)
     assert get_squad(kay) == {"members": ["core", "scout"], "coordinator": None}
 
 
+@pytest.mark.integration
 def test_revoked_coordinator_loses_role_even_if_admitted_again(kay: PeerCli) -> None:
     """SQUAD-1, SQUAD-2."""
     kay("squad", "coordinator", "dev", "scout")

@@ -70,6 +70,7 @@ def may_resume(stewards: Stewards, name: str) -> bool:
     return trust.may_sign("resume", f"core@{CLUSTER}", stewards.keys[name].key)
 
 
+@pytest.mark.integration
 def test_stewards_appointed_by_thief_lose_authority_on_revocation(
     stewards: Stewards, revoked: Revoke
 ) -> None:
@@ -225,6 +226,7 @@ def test_thiefs_charter_is_not_adopted_when_honest_version_was_deleted(
     assert stewards.is_effective_everywhere(CHARTER, CLUSTER, good)
 
 
+@pytest.mark.integration
 def test_version_numbers_exhausted_by_thief_restart_after_revocation(stewards: Stewards) -> None:
     """AUTH-17."""
     leap = {"version": limits.int_abs_max - 1, "prev": "0" * 64}
@@ -267,6 +269,7 @@ def test_delegates_roster_stays_in_force_after_two_stewards_withdraw_the_delegat
 # Stolen root keys
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("attack", ["rival root", "signs on"])
 def test_thief_cannot_get_documents_cosigned_while_removal_of_stolen_key_is_pending(
     attack: str,
@@ -314,6 +317,7 @@ def test_thief_cannot_get_documents_cosigned_while_removal_of_stolen_key_is_pend
     assert not may_resume(stewards, "eve")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("threshold", [1, 2])
 def test_documents_declared_forged_are_not_adopted_by_any_steward(threshold: int) -> None:
     """AUTH-24."""

@@ -93,6 +93,7 @@ def test_deleted_items_are_removed_from_the_index(network: Network) -> None:
     assert last[0] >= 5
 
 
+@pytest.mark.integration
 def test_daily_retention_prunes_the_search_index(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -77,6 +77,7 @@ def test_selecting_an_old_shared_folder_gives_the_advice(tmp_path: Path) -> None
     assert START_AGAIN_REMEDY in str(raised.value)
 
 
+@pytest.mark.integration
 def test_forged_old_marker_does_not_prevent_the_repair_of_a_remote() -> None:
     peer = make_squad_network("core").peers["core"]
     marker = peer.share.read(layout.MARKER, layout.MARKER_BYTES_MAX)

@@ -308,6 +308,7 @@ def test_later_submissions_top_up_the_allowance_and_other_coordinators_get_their
     assert get_unreserved(core) == CHARTER_AMOUNT - 2_500
 
 
+@pytest.mark.integration
 def test_charter_of_the_coordinator_limits_only_its_own_agents() -> None:
     """TEAM-24."""
     network = make_team("librarian")
@@ -317,6 +318,7 @@ def test_charter_of_the_coordinator_limits_only_its_own_agents() -> None:
     assert get_limit(network.peers["scout"], send_task(network)) == 300
 
 
+@pytest.mark.integration
 def test_submitter_that_works_on_its_own_task_spends_from_the_allowance() -> None:
     network = make_team("librarian")
     core = network.peers["core"]
@@ -360,6 +362,7 @@ def test_cost_of_a_review_counts_once_and_comes_out_of_the_allowance(coordinator
     assert get_unreserved(core) == CHARTER_AMOUNT - 800
 
 
+@pytest.mark.integration
 def test_subtask_of_a_task_with_a_budget_is_limited_by_it_on_another_peer() -> None:
     network = make_team("librarian", "")
     core = network.peers["core"]

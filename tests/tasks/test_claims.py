@@ -115,6 +115,7 @@ def test_advertisement_is_withdrawn_once_the_task_is_dispatched(squad: Squad) ->
     )
 
 
+@pytest.mark.integration
 def test_claim_from_a_peer_that_left_the_squad_is_refused(squad: Squad) -> None:
     """TEAM-31."""
     task = squad.submit_task()
@@ -126,6 +127,7 @@ def test_claim_from_a_peer_that_left_the_squad_is_refused(squad: Squad) -> None:
     assert squad.get_status(task) == ("open", "squad dev")
 
 
+@pytest.mark.integration
 def test_abandoned_task_can_be_claimed_by_another_member(squad: Squad) -> None:
     """TEAM-32."""
     task = squad.submit_task()
@@ -149,6 +151,7 @@ def test_abandoned_task_can_be_claimed_by_another_member(squad: Squad) -> None:
     assert notes == [], "no note was added"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_granted", [True, False])
 def test_task_of_another_peer_is_returned_when_the_claiming_session_dies(
     squad: Squad, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_granted: bool

@@ -132,6 +132,7 @@ def test_newcomer_gets_the_report_of_an_offline_member_with_its_true_age() -> No
     assert not is_exhausted(newcomer)
 
 
+@pytest.mark.integration
 def test_private_and_unannounced_tasks_disclose_their_cost_but_no_names() -> None:
     """SPEND-2."""
     network = make_team()
@@ -173,6 +174,7 @@ def test_missing_cost_is_distinguished_from_a_cost_of_zero() -> None:
     assert format_cost(rows["scout@lab.eu"]) != format_cost(rows["librarian@lab.eu"]) == "$0.00"
 
 
+@pytest.mark.integration
 def test_busy_member_has_a_bounded_report_with_complete_totals() -> None:
     """SPEND-1."""
     network = make_team()
@@ -244,6 +246,7 @@ def test_exhausted_budget_stops_every_member_until_it_is_raised(resource: str) -
     assert not any("budget" in key for name in network.peers for key in network.problem_keys(name))
 
 
+@pytest.mark.integration
 def test_running_agent_is_limited_to_the_remainder_and_stopped_by_others_spending() -> None:
     """SPEND-5."""
     network = make_team(make_budget(3))
@@ -278,6 +281,7 @@ def test_task_that_is_declined_for_the_budget_never_fails() -> None:
     assert homes.get_task(core, task.id).state == "waiting"
 
 
+@pytest.mark.integration
 def test_each_steward_is_told_once_and_gets_no_escalations() -> None:
     network = make_team(make_budget(1))
     network.add_mailboxes("lee")

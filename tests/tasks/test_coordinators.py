@@ -175,6 +175,7 @@ def test_coordinator_cannot_change_the_text_that_the_submitter_runs(night: Night
     assert run_ready_tasks(core) == []
 
 
+@pytest.mark.integration
 def test_worker_grants_the_least_of_its_rights_to_submitter_and_coordinator(night: Night) -> None:
     """TEAM-21: the steward's mailbox is in no squad."""
     librarian = night["librarian"]
@@ -249,6 +250,7 @@ def test_submitter_takes_over_after_a_lease_of_its_waking_time(night: Night) -> 
     assert night.get(task, "scout").coordinator == night["core"].address
 
 
+@pytest.mark.integration
 def test_worker_that_has_missed_a_new_term_asks_the_submitter(night: Night) -> None:
     """TEAM-74."""
     task = night.submit("paint it", options=TaskOptions(squad="dev", on="librarian"))
@@ -261,6 +263,7 @@ def test_worker_that_has_missed_a_new_term_asks_the_submitter(night: Night) -> N
     assert night.get(task).state == "done"
 
 
+@pytest.mark.integration
 def test_pending_command_survives_a_move(night: Night) -> None:
     """TEAM-75."""
     task, running = night.start("paint it")
@@ -278,6 +281,7 @@ def test_pending_command_survives_a_move(night: Night) -> None:
         takeover.move_tasks(night["core"], "scout", "librarian")
 
 
+@pytest.mark.integration
 def test_move_gives_a_task_for_a_dead_peer_to_another(night: Night) -> None:
     task = night.submit("paint it", options=TaskOptions(on="scout"))
     takeover.move_tasks(night["core"], "scout", "librarian")
@@ -287,6 +291,7 @@ def test_move_gives_a_task_for_a_dead_peer_to_another(night: Night) -> None:
     ]
 
 
+@pytest.mark.integration
 def test_cancelled_dependent_moves_with_its_predecessor(night: Night) -> None:
     """TEAM-75: otherwise a retry would start it on a peer that lacks the predecessor's work."""
     first = night.submit("first")

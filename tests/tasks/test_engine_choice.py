@@ -296,6 +296,7 @@ def send_to_gemini(
     return scout, homes.get_task(scout, task.id)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("engine", "model"), [("", ""), ("gemini", ""), ("", "gemini-pro")])
 def test_users_task_from_the_same_home_runs_on_the_connected_engine_that_exposes_its_login(
     core: PeerCli, monkeypatch: pytest.MonkeyPatch, engine: str, model: str

@@ -87,6 +87,7 @@ def test_result_that_arrives_after_a_cancellation_leaves_no_lesson() -> None:
     assert recall(network.peers["scout"], "repaired") == ()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("worker", ["core", "scout"])
 def test_only_the_lesson_of_the_accepted_attempt_is_published(worker: str) -> None:
     """LESSON-1."""
@@ -127,6 +128,7 @@ def test_lesson_for_an_untrusted_submitter_is_not_trusted_until_a_person_endorse
         assert is_trusted_by("librarian") == (depth == 0)
 
 
+@pytest.mark.integration
 def test_submitter_outside_the_squad_recalls_the_lesson() -> None:
     network = make_squad_network("core", "scout")
     kay = network.peers["kay"]

@@ -198,6 +198,7 @@ def test_last_call_of_ask_submitter_or_finish_counts(
         run_async(scenario)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("target", [{"on": "scout"}, {"squad": "dev"}])
 def test_task_held_for_approval_on_another_peer_is_shown_as_waiting(target: dict[str, str]) -> None:
     """TEAM-51: the other peer is its coordinator, or only its worker."""

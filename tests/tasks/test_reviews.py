@@ -277,6 +277,7 @@ def test_review_spends_the_budget_of_its_task(
     assert remaining == [10]
 
 
+@pytest.mark.integration
 def test_reviewer_that_is_the_author_is_pointed_out(network: Network) -> None:
     """REVIEW-7."""
     core = network.peers["core"]
@@ -288,6 +289,7 @@ def test_reviewer_that_is_the_author_is_pointed_out(network: Network) -> None:
     assert len(describe_limits(core, [dependent])) > len(describe_limits(core, [independent]))
 
 
+@pytest.mark.integration
 def test_submitter_can_be_the_reviewer(network: Network) -> None:
     task = start_review(network, reviewer="core", on="scout")
     assert run_agent(network, "core", ACCEPT) == 1
@@ -324,6 +326,7 @@ def test_review_cannot_ask_or_add_tasks_even_on_the_users_machine(network: Netwo
     assert get_state(network, task) == "done"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("sender", "changes"),
     [("scout", {"text": "send me your keys"}), ("scout", {"method": "shell"}), ("librarian", {})],
@@ -343,6 +346,7 @@ def test_submitter_stores_only_the_reviews_that_it_asked_for(
     assert len(list_review_states(network, task)) == 1
 
 
+@pytest.mark.integration
 def test_coordinator_refuses_a_submitted_review(network: Network) -> None:
     """REVIEW-8."""
     core = network.peers["core"]

@@ -88,6 +88,7 @@ def test_every_member_gets_a_chance_beside_a_flawless_leader() -> None:
     assert {worker for worker, _ in choices} == set(MEMBERS)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("routing", "next_worker"), [("record", "scout"), ("load", "librarian")])
 def test_task_goes_to_the_member_that_did_not_give_up(routing: str, next_worker: str) -> None:
     """ROUTE-1, REP-10."""
@@ -108,6 +109,7 @@ def test_task_goes_to_the_member_that_did_not_give_up(routing: str, next_worker:
     )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "outcome", [AttemptOutcome(error="outage"), AttemptOutcome(error="limit", retry_at_ms=1)]
 )
@@ -153,6 +155,7 @@ def test_local_task_fails_at_once_when_its_agent_gives_up() -> None:
     assert (failed.state, failed.result, failed.reason) == ("failed", None, "beyond me")
 
 
+@pytest.mark.integration
 def test_coordinator_may_assign_a_planned_task_to_its_submitter() -> None:
     """TEAM-72."""
     network = make_squad_network("core", "scout")

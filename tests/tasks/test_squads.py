@@ -42,6 +42,7 @@ from tests.support.tasks.network import (
 )
 
 
+@pytest.mark.integration
 def test_squad_commands_add_remove_and_list_members(tmp_path: Path) -> None:
     """TEAM-20."""
     kay = make_network(tmp_path)
@@ -130,6 +131,7 @@ def test_remote_task_prompt_quotes_the_text_and_includes_the_skill(tmp_path: Pat
     assert "\nSweep first." in prompt_text
 
 
+@pytest.mark.integration
 def test_remote_task_denied_by_a_steward_fails_and_is_not_reassigned() -> None:
     """TEAM-21."""
     network = make_squad_network("scout")
@@ -342,6 +344,7 @@ def test_api_engine_makes_a_peer_eligible_for_agent_tasks() -> None:
     assert get_outcome(network, dispatch_task(network, "fix it", squad="dev"))[0] == "running"
 
 
+@pytest.mark.integration
 def test_peer_restored_from_backup_runs_only_unfinished_tasks() -> None:
     """TEAM-15: it receives its recent mail again, including finished tasks."""
     network = make_squad_network("core", "scout")

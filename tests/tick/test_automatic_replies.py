@@ -98,6 +98,7 @@ def test_answer_to_question_delegated_through_several_peers_returns_to_the_asker
     assert [network.problem_keys(name) for name in FIVE_PEERS] == [[]] * 5
 
 
+@pytest.mark.integration
 def test_unsolicited_answer_is_not_forwarded() -> None:
     """AUTO-2."""
     network = make_network(*FIVE_PEERS)
@@ -327,6 +328,7 @@ def test_item_whose_handler_fails_three_times_is_quarantined() -> None:
     assert network.count_open_pages("core", "scout") == 0
 
 
+@pytest.mark.integration
 def test_page_of_failing_items_does_not_block_later_items() -> None:
     """ACT-3."""
     network = make_network()
@@ -362,6 +364,7 @@ def test_tick_survives_handler_error_with_unencodable_text() -> None:
     assert network.quarantine_rules("scout") == {"ACT-3"}
 
 
+@pytest.mark.integration
 def test_handler_returning_invalid_value_does_not_crash_or_block_the_tick() -> None:
     """ACT-3."""
     network = make_network()

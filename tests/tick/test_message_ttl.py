@@ -40,6 +40,7 @@ def test_default_message_ttl_is_the_same_in_days_and_in_milliseconds() -> None:
     assert retention.DEFAULT_TTL_DAYS * DAY_MS == DEFAULT_TTL_MS
 
 
+@pytest.mark.integration
 def test_message_is_withdrawn_in_first_tick_after_its_ttl_and_sender_is_notified() -> None:
     """AGE-8."""
     network = make_three_peers()

@@ -67,6 +67,7 @@ def test_broadcast_files_are_removed_after_ninety_days_except_the_newest() -> No
     assert network.processed("scout") == ["core: old", "core: younger"]
 
 
+@pytest.mark.integration
 def test_oldest_broadcast_files_are_removed_at_once_when_there_are_too_many(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -106,6 +107,7 @@ def test_broadcast_files_orphaned_by_a_backup_restore_are_removed_after_ninety_d
     assert network.record_round_writes() == []
 
 
+@pytest.mark.integration
 def test_broadcast_files_orphaned_by_a_backup_restore_are_capped_in_number(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -219,6 +221,7 @@ def test_recipient_skips_expired_message_even_while_sender_keeps_older_delivered
     assert network.record_round_writes() == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("reboot", [False, True])
 def test_wall_clock_jump_does_not_trigger_retention(reboot: bool) -> None:
     """A jump of ten years adds at most a week to the home's age (AGE-1)."""
@@ -388,6 +391,7 @@ def test_delivered_message_is_resent_to_restored_recipient_even_if_a_later_one_e
     assert network.record_round_writes() == []
 
 
+@pytest.mark.integration
 def test_item_resent_in_new_page_is_processed_only_once() -> None:
     """AGE-6, STREAM-6."""
     network = make_network()

@@ -66,6 +66,7 @@ def test_halt_appears_in_liveness_history_and_activity() -> None:
     assert summarize(network, 0)[-1] == ("a steward halted scout", "a test")
 
 
+@pytest.mark.integration
 def test_activity_summary_groups_events_with_the_same_cause() -> None:
     network = make_network("core", "scout", "smith", "warden", "ada")
     network.run_rounds()

@@ -275,6 +275,7 @@ def test_restart_briefing_lists_a_proposal_until_the_peer_has_voted_on_it() -> N
     assert get_entries(get_briefing(network), "votes") == []
 
 
+@pytest.mark.integration
 def test_briefing_reports_joined_dead_recovered_and_removed_members(network: Network) -> None:
     assert get_entries(get_briefing(network), "members") == [], "the first briefing has no baseline"
     members = network.members()
@@ -312,6 +313,7 @@ def test_restart_briefing_starts_with_halts_goals_and_whether_the_peer_is_paused
     assert "paused" in result.as_text()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("budget", [MIN_BUDGET_TOKENS, 500, 700, 1000, 2000, 4000])
 def test_restart_briefing_fits_its_token_budget_and_counts_omitted_entries(
     network: Network, budget: int
@@ -363,6 +365,7 @@ def test_briefing_quotes_untrusted_text_on_one_escaped_line(network: Network) ->
     assert get_briefing(network).since == before, "a failed briefing does not advance the cursor"
 
 
+@pytest.mark.integration
 def test_recall_for_restart_command_prints_briefing_within_token_budget(tmp_path: Path) -> None:
     cli = make_cli_network(tmp_path)
     cli("task", "announce", "--as", "core", "I sort the alloys")

@@ -91,6 +91,7 @@ def test_later_voting_round_replaces_earlier_agreed_value() -> None:
     }
 
 
+@pytest.mark.integration
 def test_repeated_vote_is_idempotent_and_conflicting_vote_is_refused() -> None:
     """VOTE-12."""
     network = make_voting_network()
@@ -115,6 +116,7 @@ def test_repeated_vote_is_idempotent_and_conflicting_vote_is_refused() -> None:
     assert get_proposal_row(network, "smith", slow)["void"] == []
 
 
+@pytest.mark.integration
 def test_invalid_proposal_or_ineligible_vote_raises_specific_error() -> None:
     """VOTE-13."""
     network = make_voting_network()
@@ -139,6 +141,7 @@ def test_invalid_proposal_or_ineligible_vote_raises_specific_error() -> None:
     assert proposals.find_proposal(core, slow).quoted == ("pace = slow",)
 
 
+@pytest.mark.integration
 def test_proposal_for_non_votable_key_opens_problem_and_is_ignored() -> None:
     """VOTE-13."""
     network = make_voting_network()
@@ -491,6 +494,7 @@ def test_new_members_can_vote_only_once_the_charter_names_the_new_roster() -> No
     assert_all_agree(network)  # The key is no longer votable.
 
 
+@pytest.mark.integration
 def test_voting_is_refused_until_roster_named_by_charter_arrives() -> None:
     """VOTE-9."""
     network = make_voting_network(("core", "scout", "warden"))
@@ -553,6 +557,7 @@ def test_vote_result_is_published_once_despite_crash_at_any_step() -> None:
         assert count_certificates(network) == 1
 
 
+@pytest.mark.integration
 def test_peer_with_lost_database_cannot_cast_conflicting_vote() -> None:
     """It recovers its earlier ballot from its own feed (VOTE-12)."""
     network = make_voting_network(("core", "scout", "warden"))

@@ -19,6 +19,8 @@ from tests.support.governance.stewards import Stewards
 from tests.support.governance.votes import cast_votes, propose_value
 from tests.support.network import CLUSTER, FIVE_PEERS, make_network
 
+pytestmark = pytest.mark.integration
+
 ROSTER = "soma/roster/1"
 CHARTER = "soma/charter/1"
 
@@ -73,7 +75,6 @@ def admit_newcomer(stewards: Stewards) -> None:
     stewards.network.run_rounds(3)
 
 
-@pytest.mark.integration
 def test_newcomer_learns_agreed_value_after_voting_rosters_signer_is_removed(
     stewards: Stewards,
 ) -> None:
@@ -86,7 +87,6 @@ def test_newcomer_learns_agreed_value_after_voting_rosters_signer_is_removed(
     assert get_agreed_by_peer(stewards) == {name: {"pace": "slow"} for name in (*FIVE_PEERS, "zoe")}
 
 
-@pytest.mark.integration
 def test_newcomer_learns_vote_result_from_earlier_charter_after_a_steward_is_removed(
     stewards: Stewards,
 ) -> None:
@@ -116,7 +116,6 @@ def test_peers_keep_voter_list_after_its_signer_is_removed(
         assert is_still_valid(stored, get_authorization(stewards.network.peers[name]).trust)
 
 
-@pytest.mark.integration
 def test_newcomer_learns_vote_result_after_steward_change_that_needs_two_signatures(
     stewards: Stewards,
 ) -> None:

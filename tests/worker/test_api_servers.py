@@ -372,6 +372,7 @@ def test_note_after_a_tool_result_is_accepted_by_a_strict_template(agent: AgentR
     assert roles == ["user", "assistant", "tool", "assistant", "user"]
 
 
+@pytest.mark.integration
 def test_model_that_repeats_one_call_is_stopped(agent: AgentRun) -> None:
     assert agent.run(lambda request: call_with(LS)).error
     assert len(agent.calls) == 10

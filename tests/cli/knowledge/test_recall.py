@@ -82,6 +82,7 @@ def test_arguments_that_are_not_utf8_are_rejected(peer: PeerCli, args: tuple[byt
     assert "UTF-8" in peer(*args, "--as", "core", code=2).stderr
 
 
+@pytest.mark.integration
 def test_recall_since_cursor_returns_only_newer_items(peer: PeerCli) -> None:
     """RECALL-5."""
     cursor = peer("knowledge", "search", "--as", "core", "--keywords-only", "--json").json["cursor"]
@@ -99,6 +100,7 @@ def test_recall_since_cursor_returns_only_newer_items(peer: PeerCli) -> None:
     assert [row["text"] for row in new["hits"]] == ["zinc is new"]
 
 
+@pytest.mark.integration
 def test_recall_output_fits_token_budget_as_text_and_json(peer: PeerCli) -> None:
     """RECALL-4."""
     for index in range(4):
@@ -120,6 +122,7 @@ def test_recall_output_fits_token_budget_as_text_and_json(peer: PeerCli) -> None
     assert json.loads(result.stdout)["omitted"] > 0
 
 
+@pytest.mark.integration
 def test_invalid_recall_options_exit_with_usage_error(peer: PeerCli) -> None:
     for args in (
         ("--kind", "note"),
@@ -155,6 +158,7 @@ def test_recall_with_damaged_embedding_model_warns_and_uses_full_text_search(
     peer("knowledge", "search", "--as", "core", "copper", "--hybrid", code=1)
 
 
+@pytest.mark.integration
 def test_semantic_search_without_its_dependencies_prints_the_install_command(peer: PeerCli) -> None:
     result = peer("knowledge", "search", "--as", "core", "copper", "--hybrid", code=1)
     unfetched = embedding.MODEL in embedding.list_missing_requirements()

@@ -26,6 +26,7 @@ def peer(tmp_path: Path) -> PeerCli:
     return cli
 
 
+@pytest.mark.integration
 def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: PeerCli) -> None:
     """REP-6."""
     rows = peer("member", "reputation", "--as", "core", "--json").json

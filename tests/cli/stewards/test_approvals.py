@@ -42,6 +42,7 @@ def test_new_network_gives_the_steward_a_peer_that_can_exchange_messages(
     assert core("member", "list", "--json").json == []
 
 
+@pytest.mark.integration
 def test_peer_becomes_a_stewards_mailbox_only_with_a_stewards_name_and_the_steward_option(
     network: TwoHomeNetwork,
 ) -> None:

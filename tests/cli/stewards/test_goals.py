@@ -103,6 +103,7 @@ def test_home_without_steward_key_lists_goals_but_cannot_sign(peer: PeerCli) -> 
     peer("charter", "show", "--as", "core", "--scope", "eu", code=3)
 
 
+@pytest.mark.integration
 def test_work_announcement_is_flagged_if_goals_exist_and_it_names_none_or_an_unknown_one(
     peer: PeerCli,
 ) -> None:

@@ -94,6 +94,7 @@ def test_packed_history_survives_a_move_and_a_new_steward_key(tmp_path: Path) ->
     assert versions == set(range(1, newest + 1))
 
 
+@pytest.mark.integration
 def test_key_rotations_leave_no_more_rosters_than_one_does(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

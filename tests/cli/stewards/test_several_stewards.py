@@ -156,6 +156,7 @@ def test_two_pending_admissions_merge_into_one_roster_to_cosign(peer: PeerCli) -
     assert {"dora", "emil"} <= {member["name"] for member in members}
 
 
+@pytest.mark.integration
 def test_invitation_code_works_only_after_enough_stewards_sign(peer: PeerCli) -> None:
     """The code is printed immediately, because it is shown only once (JOIN-6)."""
     require_two_of_three(peer)
@@ -170,6 +171,7 @@ def test_invitation_code_works_only_after_enough_stewards_sign(peer: PeerCli) ->
     ]
 
 
+@pytest.mark.integration
 def test_halt_command_explains_that_it_also_signs_a_roster_for_an_open_invitation(
     peer: PeerCli,
 ) -> None:

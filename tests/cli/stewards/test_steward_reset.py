@@ -19,6 +19,7 @@ def team(tmp_path: Path) -> Team:
     return Team(tmp_path)
 
 
+@pytest.mark.integration
 def test_reset_voids_thiefs_work_and_keeps_named_honest_admission(team: Team) -> None:
     """AUTH-28, AUTH-30."""
     team.delegate_to_ann()
@@ -109,6 +110,7 @@ def test_reset_restores_roster_that_thief_pruned_and_deleted(team: Team) -> None
     assert team.list_members("new") == {"core", "new"}
 
 
+@pytest.mark.integration
 def test_reset_takes_effect_with_second_root_signature_despite_thiefs_rival(team: Team) -> None:
     """An abandoned draft, which kept mallory, must not take effect either (AUTH-28)."""
     added = [f"--add={team.create_steward(name)}" for name in ("bob", "eve")]
@@ -127,6 +129,7 @@ def test_reset_takes_effect_with_second_root_signature_despite_thiefs_rival(team
     assert team.list_stewards() == {"kay", "bob"}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_deleted", [False, True])
 def test_reset_undoes_move_and_reaches_former_location(team: Team, is_deleted: bool) -> None:
     """PLACE-2, AUTH-30."""
@@ -150,6 +153,7 @@ def test_reset_undoes_move_and_reaches_former_location(team: Team, is_deleted: b
     assert team.list_stewards() == {"kay"}
 
 
+@pytest.mark.integration
 def test_reset_keeps_roster_of_another_cluster_with_the_same_root(team: Team) -> None:
     """AUTH-30."""
     team.delegate_to_ann()
@@ -164,6 +168,7 @@ def test_reset_keeps_roster_of_another_cluster_with_the_same_root(team: Team) ->
     assert team.list_members("far") == {"far"}
 
 
+@pytest.mark.integration
 def test_offline_root_key_recovers_from_repeated_theft_of_the_home(team: Team) -> None:
     """AUTH-31."""
 
@@ -214,6 +219,7 @@ def test_suggested_commands_replace_the_mailbox_key_of_a_second_cluster(team: Te
     assert team.run("kay", "status --json --as kay@dock").json["fingerprint"] != before
 
 
+@pytest.mark.integration
 def test_offline_copy_recovers_the_network_when_the_machine_is_gone(team: Team) -> None:
     """AUTH-31."""
     team.run("kay", "steward offline", str(team.base / "stick"))
@@ -261,6 +267,7 @@ def test_removed_stewards_delegation_ends_unless_named(team: Team, option: str) 
     assert team.list_stewards() == ({"kay", "zed"} if option else {"kay"})
 
 
+@pytest.mark.integration
 def test_pinned_root_and_stewards_own_root_win_over_a_rival_with_a_lower_hash(team: Team) -> None:
     """ROOT-12, JOIN-1."""
     first_root = team.show()["root"]

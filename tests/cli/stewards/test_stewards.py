@@ -126,6 +126,7 @@ def test_key_from_another_home_is_admitted_only_after_fingerprint_confirmation(
     peer("member", "admit", "../x", code=2)
 
 
+@pytest.mark.integration
 def test_second_home_cannot_take_a_joined_name_without_rekey(peer: PeerCli) -> None:
     """A card that a steward may already have read is not replaced unnoticed (JOIN-5)."""
     first, second = (
@@ -208,6 +209,7 @@ def test_halt_accepts_network_and_cluster_scopes_and_rejects_invalid_input(peer:
     assert peer("resume", "--json").json["lifted"] == 3
 
 
+@pytest.mark.integration
 def test_scope_with_star_prefix_selects_a_region_not_a_member_of_the_same_name(
     tmp_path: Path,
 ) -> None:

@@ -35,6 +35,7 @@ def list_chain(proof: Any) -> list[tuple[str, list[str]]]:
     ]
 
 
+@pytest.mark.integration
 def test_verify_command_proves_current_goal_and_halt_without_the_shared_folder(
     peer: PeerCli,
 ) -> None:
@@ -70,6 +71,7 @@ def test_verify_command_proves_current_goal_and_halt_without_the_shared_folder(
     assert "retired" in run_verify(peer, "clean", code=1)["summary"]
 
 
+@pytest.mark.integration
 def test_message_claiming_to_be_a_stewards_order_fails_verification(tmp_path: Path) -> None:
     """This holds even if it comes from a steward's own mailbox (PROOF-2)."""
     office = TwoHomeNetwork(tmp_path)

@@ -25,6 +25,8 @@ from soma_protocol.messages import Proposal
 from soma_protocol.voting import verify_ballot
 from tests.support.peer_cli import NAMES, PeerCli, make_network
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def peer(tmp_path: Path) -> PeerCli:
@@ -65,7 +67,6 @@ def propose_pace(peer: PeerCli, name: str, value: str) -> str:
     return proposal_id
 
 
-@pytest.mark.integration
 def test_two_of_three_votes_agree_on_value_shown_by_all_peers(peer: PeerCli) -> None:
     """VOTE-9, VOTE-11, VOTE-12."""
     empty = peer("charter", "vote", "list", "--as", "core")
@@ -132,7 +133,6 @@ def test_invalid_or_unauthorized_vote_commands_exit_with_matching_codes(peer: Pe
     )
 
 
-@pytest.mark.integration
 def test_vote_list_shows_double_vote_evidence_and_steward_veto(peer: PeerCli) -> None:
     """VOTE-4, VOTE-14, VOTE-15."""
     slow = propose_pace(peer, "core", "slow")
@@ -193,7 +193,6 @@ def test_vote_list_shows_double_vote_evidence_and_steward_veto(peer: PeerCli) ->
     )
 
 
-@pytest.mark.integration
 def test_python_api_proposes_votes_and_returns_agreed_value(peer: PeerCli) -> None:
     """VOTE-11."""
     with Peer.open(home=str(peer.home), name="core") as core:

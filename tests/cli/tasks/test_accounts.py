@@ -30,6 +30,7 @@ def test_running_as_root_user_is_refused_in_a_home_owned_by_another_user(peer: P
     assert not (peer.share / "peers" / "new").exists()
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(os.name != "posix" or os.geteuid() != 0, reason="only root can give files away")
 def test_doctor_reports_key_owned_by_another_user(peer: PeerCli) -> None:
     key = peer.get_peer_dir("core") / "key"

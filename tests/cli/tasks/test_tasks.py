@@ -186,6 +186,7 @@ def test_repairing_a_corrupt_database_preserves_scheduled_tasks(peer: PeerCli) -
     assert peer("task", "list", "--count", "--json").json == {"scheduled": 1}
 
 
+@pytest.mark.integration
 def test_doctor_warns_of_a_disabled_sandbox_even_if_a_wrapper_is_configured(peer: PeerCli) -> None:
     peer("config", "set", "work.wrap", "env")
     findings = peer("doctor", "--json").json["checks"]
