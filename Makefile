@@ -2,8 +2,8 @@
 
 PYTHON  ?= python3
 WORKERS ?= 2
-# Integration tests wait for subprocesses or I/O, so use one more test process than there are cores.
-TESTERS ?= 3
+# Integration tests wait for subprocesses or I/O, so they use more processes than there are cores.
+TESTERS ?= 4
 SEEDS   ?= 100
 # The test files or directories to run, for example TESTS=tests/tasks.
 TESTS   ?= tests
@@ -37,7 +37,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help demo test test-integration test-slow test-latest coverage coverage-all model static \
+.PHONY: help venv demo test test-integration test-slow test-latest coverage coverage-all model static \
         lint format format-check types layers sample \
         sample-is-current schemas reference bench sim years floods git-load bugs fuzz soak drives crash \
         networks sandbox postgres agents windows check constraints clean
@@ -45,6 +45,8 @@ unexport PYTHONDONTWRITEBYTECODE
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
 	  while read -r name text; do printf '  make %-18s %s\n' "$$name" "$$text"; done
+
+venv: $(DEV)  ## Install the development dependencies in .venv
 
 demo: $(RUNTIME)  ## Show sessions, shared memory and a night of work with scripted agents
 	$(BIN)/peer demo

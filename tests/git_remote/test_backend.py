@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 from pathlib import Path
 
@@ -225,12 +226,15 @@ def test_rate_limit_during_an_upload_starts_the_pause(lab: Lab) -> None:
 
 
 @pytest.mark.integration
-def test_silent_host_times_out(lab: Lab) -> None:
+def test_silent_host_times_out(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
     """GIT-2."""
     lab.server.latency_s = 3_600
     mirror = lab.open_mirror("a")
     mirror.repository.stall_timeout_s = 0.5
-    with pytest.raises(UnreachableError):
+    readings_ms = itertools.count(lab.now_ms, 250)
+    monkeypatch.setattr(SystemClock, "monotonic_ms", lambda clock: next(readings_ms))
+    # Git's own limit would raise the same error after a minute, with another message.
+    with pytest.raises(UnreachableError, match="timed out after"):
         mirror.fetch()
 
 

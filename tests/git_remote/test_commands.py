@@ -239,6 +239,7 @@ def test_status_shows_a_halt_and_its_end_before_the_next_tick(team: GitTeam) -> 
     assert not team.scout("status", "--json").json["halts"]
 
 
+@pytest.mark.slow
 def test_message_is_queued_while_its_attachment_is_uploaded(
     team: GitTeam, https_server: HttpsGitServer, tmp_path: Path
 ) -> None:

@@ -87,6 +87,7 @@ def world(template: Path, tmp_path: Path) -> Hierarchy:
     return Hierarchy(tmp_path)
 
 
+@pytest.mark.slow
 def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarchy) -> None:
     """SUM-7, SUM-10."""
     ada = world.homes["ada"]
@@ -139,6 +140,7 @@ def test_regional_halt_and_resume_report_which_clusters_have_confirmed(world: Hi
     assert world.read_confirmations("halt").keys() == expected.keys()
 
 
+@pytest.mark.slow
 def test_halt_crosses_clusters_outside_its_scope_without_halting_them(world: Hierarchy) -> None:
     """REGION-5."""
     world.steward("halt", "lab.eu", "--network", "dock.us")
@@ -152,6 +154,7 @@ def test_halt_crosses_clusters_outside_its_scope_without_halting_them(world: Hie
     world.steward("halt", "nowhere.eu", code=3)
 
 
+@pytest.mark.slow
 def test_region_agrees_once_two_thirds_of_its_clusters_have(world: Hierarchy) -> None:
     """REGION-1."""
     draft = world.base / "charter.toml"

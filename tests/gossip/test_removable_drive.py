@@ -104,6 +104,7 @@ def test_tick_reports_unplugged_link_drive_as_unavailable_without_failing(
     assert "failure" not in plant_site("status", "log", "--as", "plant").stdout
 
 
+@pytest.mark.slow
 def test_weekly_drive_swap_delivers_mail_and_insights_without_problems(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

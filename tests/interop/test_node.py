@@ -12,7 +12,10 @@ import pytest
 
 from tests.support.peer_cli import PeerCli, make_network
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(not shutil.which("node"), reason="needs Node")]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(not shutil.which("node"), reason="needs Node"),
+]
 TEXT = 'hé 😀 "quoted" \\ \u2028\n\tend'  # JSON encoders escape these differently.
 
 

@@ -376,7 +376,7 @@ def test_submitted_counters_can_be_raised(squad: Network) -> None:
         assert merge_state.record_landing(scout, stored, third, COMMIT, NO_METADATA)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_long_chain_fails_and_is_retried_as_a_whole(outsider: Network) -> None:
     """TEAM-37: a recursion error would break every tick that tries to end its first task."""
     scout, librarian = outsider.peers["scout"], outsider.peers["librarian"]

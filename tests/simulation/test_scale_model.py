@@ -155,6 +155,7 @@ def test_bytes_read_per_simulated_tick_match_scale_model(peers: int) -> None:
     ],
     ids=["three levels", "two bridges", "full links"],
 )
+@pytest.mark.slow
 def test_model_predicts_coverage_in_a_small_hierarchy_of_real_peers(experiment: Experiment) -> None:
     budget = limits.link_daily_max
     measured = measure_coverage(experiment, 1)

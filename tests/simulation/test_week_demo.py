@@ -11,7 +11,7 @@ from peer.cli import main
 from peer.simulation.week import demo
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_demo_reports_missed_targets_and_leaves_autonomy_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:

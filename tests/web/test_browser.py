@@ -32,7 +32,7 @@ __all__ = ["shop", "squad"]
 BROWSER = shutil.which("chromium") or shutil.which("google-chrome")
 DRIVER = shutil.which("chromedriver")
 pytestmark = [
-    pytest.mark.slow,
+    pytest.mark.integration,
     pytest.mark.skipif(
         not (BROWSER and DRIVER) and not os.environ.get("REQUIRE_BROWSER"),
         reason="needs the packages chromium and chromium-driver",

@@ -6,6 +6,7 @@ Each line of stdin is a prompt or a note, as a JSON string. SIGTERM cancels the 
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 import logging
 import os
@@ -122,4 +123,7 @@ def _read_inputs(loop: asyncio.AbstractEventLoop, inputs: asyncio.Queue[str | No
 
 
 if __name__ == "__main__":
+    # Scanning the SDK's many classes for garbage would double the cost of the start and the exit.
+    gc.set_threshold(50_000, 20, 100)
     main()
+    gc.freeze()

@@ -143,6 +143,9 @@ class HttpsGitServer(GitServer):
         self.environment = {
             "GIT_CONFIG_GLOBAL": str(self.config_file),
             "GIT_SSL_CAINFO": str(ca_file),
+            "GIT_SSL_CAPATH": str(
+                directory / "none"
+            ),  # The system's certificates are slow to load.
         }
         threading.Thread(target=self._listener.serve_forever, args=(0.05,), daemon=True).start()
 

@@ -220,7 +220,7 @@ def cancel_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) 
 def retry_task(
     invocation: Invocation, id: str, whole_plan: bool, budget: float | None, no_baseline: bool
 ) -> None:
-    """Restart a task that failed, was cancelled or failed its baseline.
+    """Restart a task after a failure, cancellation or red baseline.
 
     Tasks that failed only because they depended on this one are restarted too.
     """
