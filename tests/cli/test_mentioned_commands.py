@@ -76,7 +76,6 @@ def find_unknown_word(line: str) -> str | None:
     return next((option for option in used if option not in known), None)
 
 
-@pytest.mark.integration
 def test_every_mentioned_command_and_option_has_a_current_name() -> None:
     patterns = (
         "*.md",

@@ -38,8 +38,6 @@ from tests.support.faulty_share import Fault
 from tests.support.links import add_bridge, make_linked_clusters, publish_forgery, run_all_rounds
 from tests.support.network import Network
 
-pytestmark = pytest.mark.integration
-
 REPOSITORY = Path(__file__).parents[2]
 
 
@@ -54,6 +52,7 @@ def get_opinion(peer: LocalPeer, insight_id: str) -> Opinion:
     )
 
 
+@pytest.mark.integration
 def test_insight_is_forwarded_across_two_bridges_with_its_original_author() -> None:
     """LINK-2, LINK-4."""
     lab, region, plant = make_linked_clusters("lab", "eu", "plant")
@@ -74,6 +73,7 @@ def publish_insight(network: Network, author: str, text: str) -> str:
     return insight_id
 
 
+@pytest.mark.integration
 def test_dispute_from_remote_cluster_is_forwarded_back_to_the_author() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     insight = publish_insight(lab, "ada", "grease keeps the valve free")
@@ -85,6 +85,7 @@ def test_dispute_from_remote_cluster_is_forwarded_back_to_the_author() -> None:
     ]
 
 
+@pytest.mark.integration
 def test_broadcast_question_is_answered_from_another_cluster() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     publish_insight(region, "core", "pump seven leaks when the gasket is dry")
@@ -103,6 +104,7 @@ def test_broadcast_question_is_answered_from_another_cluster() -> None:
     assert message.details["via"] == ["to-eu"], "the answer names its bridge"
 
 
+@pytest.mark.integration
 def test_answer_reaches_the_inbox_of_an_asker_that_is_the_bridge() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     publish_insight(region, "core", "pump seven leaks when the gasket is dry")
@@ -111,6 +113,7 @@ def test_answer_reaches_the_inbox_of_an_asker_that_is_the_bridge() -> None:
     assert [answer.author for answer in lab.messages("to-eu")] == ["core@eu"]
 
 
+@pytest.mark.integration
 def test_erasure_is_forwarded_to_every_cluster_that_has_the_item() -> None:
     """LINK-9."""
     lab, region, plant = make_linked_clusters("lab", "eu", "plant")
@@ -137,6 +140,7 @@ def test_nothing_is_forwarded_by_member_without_link_role() -> None:
     assert not region.quarantined("core")
 
 
+@pytest.mark.integration
 def test_insight_forged_by_one_bridge_is_disputed_by_a_second_bridge() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     add_bridge(lab, region, "second-")
@@ -149,6 +153,7 @@ def test_insight_forged_by_one_bridge_is_disputed_by_a_second_bridge() -> None:
     assert "forged_page:to-lab@eu" in region.problem_keys("second-lab")
 
 
+@pytest.mark.integration
 def test_two_bridges_do_not_forward_the_same_item_twice() -> None:
     """LINK-3."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -160,6 +165,7 @@ def test_two_bridges_do_not_forward_the_same_item_twice() -> None:
     assert len([peer for peer in region.peers.values() if homes.has_published(peer)]) == 1
 
 
+@pytest.mark.integration
 def test_bridge_forwards_nothing_while_it_is_halted_in_the_source_cluster() -> None:
     """LINK-8."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -189,6 +195,7 @@ def test_insight_with_local_topic_or_forbidden_by_charter_is_not_forwarded() -> 
     }
 
 
+@pytest.mark.integration
 def test_many_endorsements_forwarded_by_one_bridge_are_outweighed_by_two_local_disputes() -> None:
     """LINK-6."""
     lab = Network([f"liar{number}" for number in range(8)], cluster="lab", seed=3)
@@ -207,6 +214,7 @@ def test_many_endorsements_forwarded_by_one_bridge_are_outweighed_by_two_local_d
     assert get_opinion(region.peers["core"], insight).certainty < 0.5
 
 
+@pytest.mark.integration
 def test_remote_author_loses_earned_trust_after_changing_key() -> None:
     """LINK-5."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -226,6 +234,7 @@ def test_remote_author_loses_earned_trust_after_changing_key() -> None:
     assert get_opinion(core, after).certainty < before
 
 
+@pytest.mark.integration
 def test_bridge_killed_during_tick_forwards_all_items_after_restart() -> None:
     """LINK-7."""
     for call in (3, 20, 24, 28):
@@ -241,6 +250,7 @@ def test_bridge_killed_during_tick_forwards_all_items_after_restart() -> None:
         assert sorted(node.id for node in nodes) == sorted(insights)
 
 
+@pytest.mark.integration
 def test_bridge_keeps_forwarding_after_it_is_restored_from_backup() -> None:
     """LINK-7."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -312,6 +322,7 @@ def test_insights_to_review_list_disputed_insights_first_then_unfamiliar_authors
     assert [node.id for node in select_insights_to_review(gate)] == [of_ada]
 
 
+@pytest.mark.integration
 def test_items_from_bridge_with_bad_reputation_are_not_forwarded_further() -> None:
     """Otherwise a hostile bridge could evade its reputation by inventing authors (REP-7)."""
     lab, region, plant = networks = make_linked_clusters("lab", "eu", "plant")
@@ -325,6 +336,7 @@ def test_items_from_bridge_with_bad_reputation_are_not_forwarded_further() -> No
     assert not homes.get_node(plant.peers["core"], other)
 
 
+@pytest.mark.integration
 def test_insights_by_peer_that_endorsed_only_false_insights_are_not_forwarded() -> None:
     """Otherwise a group of liars would lose reputation and still be forwarded (REP-7)."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -342,6 +354,7 @@ def test_insights_by_peer_that_endorsed_only_false_insights_are_not_forwarded() 
     assert not homes.get_node(region.peers["core"], insight)
 
 
+@pytest.mark.integration
 def test_disputing_an_insight_lowers_trust_in_its_author_endorsers_and_bridge() -> None:
     """A peer that takes a side after the local dispute gains nothing (REP-7)."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -366,6 +379,7 @@ def test_disputing_an_insight_lowers_trust_in_its_author_endorsers_and_bridge() 
 
 
 @pytest.mark.parametrize("page", [{}, {"signed": []}, {"signed": {"author": 5, "items": [7]}}])
+@pytest.mark.integration
 def test_malformed_forwarded_item_does_not_block_gossip_between_clusters(
     page: dict[str, Any],
 ) -> None:
@@ -377,6 +391,7 @@ def test_malformed_forwarded_item_does_not_block_gossip_between_clusters(
     assert homes.get_node(region.peers["ada"], insight)
 
 
+@pytest.mark.integration
 def test_item_withdrawn_by_one_bridge_is_forwarded_again_by_another() -> None:
     """LINK-9."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -393,6 +408,7 @@ def test_item_withdrawn_by_one_bridge_is_forwarded_again_by_another() -> None:
     assert homes.get_node(region.peers["core"], insight)
 
 
+@pytest.mark.integration
 def test_remote_question_is_not_answered_from_local_only_insight() -> None:
     """LINK-10."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -406,6 +422,7 @@ def test_remote_question_is_not_answered_from_local_only_insight() -> None:
     assert homes.list_nodes(region.peers["ada"], "answer") == []
 
 
+@pytest.mark.integration
 def test_bridge_forwarding_insight_to_only_one_member_cannot_keep_it_from_the_cluster() -> None:
     """Otherwise the honest bridge would assume that the whole cluster has the item (LINK-2)."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -420,6 +437,7 @@ def test_bridge_forwarding_insight_to_only_one_member_cannot_keep_it_from_the_cl
     assert homes.get_node(region.peers["core"], insight)
 
 
+@pytest.mark.integration
 def test_tick_without_links_does_not_import_gossip_package() -> None:
 
     script = (
@@ -431,6 +449,7 @@ def test_tick_without_links_does_not_import_gossip_package() -> None:
     assert result.stdout.strip() == "[]", result
 
 
+@pytest.mark.integration
 def test_returning_link_backfills_the_insights_and_retractions_that_it_missed() -> None:
     """LINK-23."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -458,6 +477,7 @@ def test_returning_link_backfills_the_insights_and_retractions_that_it_missed() 
     assert homes.list_nodes(region.peers["core"], "retraction")
 
 
+@pytest.mark.integration
 def test_bridge_reviews_an_insight_from_a_third_cluster_after_forwarding_it() -> None:
     lab, region, plant = networks = make_linked_clusters("lab", "eu", "plant")
     insight = publish_insight(lab, "ada", "the dam holds")

@@ -20,8 +20,6 @@ from tests.support.links import (
     run_all_rounds,
 )
 
-pytestmark = pytest.mark.integration
-
 DAY_MS = 24 * 3_600_000
 
 
@@ -63,6 +61,7 @@ def move_stick(source: Site, destination: Site) -> None:
     source.stick.rename(destination.stick)
 
 
+@pytest.mark.integration
 def test_offline_sites_exchange_mail_over_removable_drive(sites: tuple[Site, Site]) -> None:
     lab_site, plant_site = sites
     for source, destination in ((lab_site, plant_site), (plant_site, lab_site)):
@@ -88,6 +87,7 @@ def test_offline_sites_exchange_mail_over_removable_drive(sites: tuple[Site, Sit
     )
 
 
+@pytest.mark.integration
 def test_tick_reports_unplugged_link_drive_as_unavailable_without_failing(
     sites: tuple[Site, Site],
 ) -> None:
@@ -144,6 +144,7 @@ def test_weekly_drive_swap_delivers_mail_and_insights_without_problems(
         assert [problem.text for problem in homes.list_problems(region.peers[name])] == []
 
 
+@pytest.mark.integration
 def test_stewards_own_peer_reports_unplugged_drive_as_unavailable_without_failing(
     tmp_path: Path,
 ) -> None:

@@ -32,8 +32,6 @@ from tests.support.links import (
 )
 from tests.support.network import Network
 
-pytestmark = pytest.mark.integration
-
 
 def decrypt_text(peer: LocalPeer, message: Message) -> str:
     """Return the text of an encrypted note."""
@@ -58,6 +56,7 @@ def test_cross_cluster_message_stays_pending_until_recipients_receipt_returns() 
     assert read_inbox_texts(core) == ["hello"]
 
 
+@pytest.mark.integration
 def test_trace_shows_processed_when_bridge_and_recipient_receipts_arrive_together() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     lab.send("ada", "core@eu", "hello")
@@ -68,6 +67,7 @@ def test_trace_shows_processed_when_bridge_and_recipient_receipts_arrive_togethe
     assert trace_message(ada.home, ada.identity, homes.list_sent(ada, 1)[0]).state == "processed"
 
 
+@pytest.mark.integration
 def test_messages_across_two_bridges_are_delivered_exactly_once() -> None:
     """LINK-15."""
     networks = make_linked_clusters("lab", "eu", "plant")
@@ -85,6 +85,7 @@ def test_messages_across_two_bridges_are_delivered_exactly_once() -> None:
         )
 
 
+@pytest.mark.integration
 def test_manual_and_automatic_answers_reach_asker_in_another_cluster() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     ada = lab.peers["ada"]
@@ -102,6 +103,7 @@ def test_manual_and_automatic_answers_reach_asker_in_another_cluster() -> None:
     assert read_inbox(ada)[1].details["via"] == ["to-eu"]
 
 
+@pytest.mark.integration
 def test_attachments_are_forwarded_across_two_bridges() -> None:
     networks = make_linked_clusters("lab", "eu", "plant")
     ada = networks[0].peers["ada"]
@@ -118,6 +120,7 @@ def test_attachments_are_forwarded_across_two_bridges() -> None:
     assert homes.count_open_pages(ada, "core@plant") == 0
 
 
+@pytest.mark.integration
 def test_encrypted_cross_cluster_message_is_readable_only_by_its_recipient() -> None:
     """This works for the first message too, because the bridge publishes the remote roster."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -144,6 +147,7 @@ def test_encrypting_to_remote_peer_fails_if_its_cluster_root_is_not_pinned() -> 
         lab.send("ada", "core@eu", "the code is 4711", encrypt=True)
 
 
+@pytest.mark.integration
 def test_encryption_key_of_peer_two_bridges_away_arrives_with_first_receipt() -> None:
     lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
     with pytest.raises(HumanNeededError, match="without --encrypt"):
@@ -158,6 +162,7 @@ def test_encryption_key_of_peer_two_bridges_away_arrives_with_first_receipt() ->
 
 
 @pytest.mark.parametrize("roots", [True, False])
+@pytest.mark.integration
 def test_receipt_forged_by_bridge_is_quarantined(roots: bool) -> None:
     """LINK-19."""
     lab, region = make_linked_clusters("lab", "eu", roots=roots)
@@ -174,6 +179,7 @@ def test_receipt_forged_by_bridge_is_quarantined(roots: bool) -> None:
     assert homes.count_open_pages(ada, "core@eu") == (0 if roots else 1)
 
 
+@pytest.mark.integration
 def test_rejected_message_is_delivered_once_stewards_pin_the_remote_root() -> None:
     """LINK-18."""
     lab, region = networks = make_linked_clusters("lab", "eu", roots=False)
@@ -190,6 +196,7 @@ def test_rejected_message_is_delivered_once_stewards_pin_the_remote_root() -> No
     assert homes.count_open_pages(lab.peers["ada"], "core@eu") == 0
 
 
+@pytest.mark.integration
 def test_member_with_two_links_routes_mail_between_both_neighbouring_clusters() -> None:
     """LINK-18."""
     lab, region, plant = networks = make_linked_clusters("lab", "eu", "plant")
@@ -205,6 +212,7 @@ def test_member_with_two_links_routes_mail_between_both_neighbouring_clusters() 
     assert homes.count_open_pages(lab.peers["ada"], "core@plant") == 0
 
 
+@pytest.mark.integration
 def test_unacknowledged_message_is_retried_through_another_bridge() -> None:
     """LINK-15."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -244,6 +252,7 @@ def test_send_to_mistyped_remote_address_returns_a_warning() -> None:
     assert lab.send("ada", "core@eu", "hello").warnings == ()
 
 
+@pytest.mark.integration
 def test_message_to_unknown_remote_peer_gets_one_unreachable_note_and_expires() -> None:
     """LINK-16."""
     networks = make_linked_clusters("lab", "eu", "plant")
@@ -269,6 +278,7 @@ def test_message_to_unknown_remote_peer_gets_one_unreachable_note_and_expires() 
     assert homes.count_open_pages(ada, "cora@plant") == 0, "expiry closes the page"
 
 
+@pytest.mark.integration
 def test_messages_over_an_authors_daily_forwarding_limit_are_delayed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -312,6 +322,7 @@ def test_message_forwarded_by_member_that_is_neither_author_nor_bridge_is_quaran
     assert "LINK-13" in lab.quarantine_rules("to-eu")
 
 
+@pytest.mark.integration
 def test_remote_peers_new_key_is_accepted_once_its_roster_lists_it() -> None:
     """LINK-14."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -332,6 +343,7 @@ def test_remote_peers_new_key_is_accepted_once_its_roster_lists_it() -> None:
 
 @pytest.mark.parametrize("author", ["ada", "to-eu"])
 @pytest.mark.parametrize("recipient", ["core@eu", "to-lab@eu"])
+@pytest.mark.integration
 def test_bridge_identities_can_send_and_receive_cross_cluster_messages(
     author: str, recipient: str
 ) -> None:
@@ -347,6 +359,7 @@ def test_bridge_identities_can_send_and_receive_cross_cluster_messages(
     assert homes.count_open_pages(core, f"{author}@lab") == 0
 
 
+@pytest.mark.integration
 def test_wait_returns_when_remote_recipient_has_processed_the_message() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     sent = lab.send("ada", "core@eu", "hello")
@@ -370,6 +383,7 @@ def test_charter_can_forbid_cross_cluster_messages_while_allowing_local_ones() -
 
 
 @pytest.mark.parametrize("page", [{}, {"signed": []}, {"signed": {"type": "soma/receipt/1"}}])
+@pytest.mark.integration
 def test_malformed_or_oversized_cross_cluster_messages_do_not_block_valid_ones(
     page: dict[str, Any],
 ) -> None:
@@ -385,6 +399,7 @@ def test_malformed_or_oversized_cross_cluster_messages_do_not_block_valid_ones(
     assert lab.quarantine_rules("core")
 
 
+@pytest.mark.integration
 def test_intermediate_bridge_retries_through_a_different_next_hop() -> None:
     """LINK-15."""
     lab, region, plant = networks = make_linked_clusters("lab", "eu", "plant")

@@ -137,7 +137,6 @@ def test_tick_rejects_shared_folder_of_another_cluster_under_same_root(clusters:
     assert (clusters.lab / "peers/gate/heartbeat.json").read_bytes() == before
 
 
-@pytest.mark.integration
 def test_network_wide_halt_and_resume_spread_between_clusters_through_bridge(
     clusters: Clusters,
 ) -> None:
@@ -153,7 +152,6 @@ def test_network_wide_halt_and_resume_spread_between_clusters_through_bridge(
         assert clusters.gate("tick", "--as", f"gate@{cluster}", "--json").json["state"] == "idle"
 
 
-@pytest.mark.integration
 def test_halt_of_one_cluster_is_copied_only_to_that_cluster(clusters: Clusters) -> None:
     clusters.kay("halt", "lab")
     for cluster in ("lab", "eu"):

@@ -25,8 +25,6 @@ from tests.support.links import (
 )
 from tests.support.network import Network
 
-pytestmark = pytest.mark.integration
-
 FIRE = Alert(text="the kiln is on fire", severity="critical")
 
 
@@ -69,6 +67,7 @@ def small_budget(monkeypatch: pytest.MonkeyPatch) -> int:
 
 
 @pytest.mark.parametrize(("endorser", "rounds"), [("to-eu", 3), ("core", 4), ("ada", 5), ("", 5)])
+@pytest.mark.integration
 def test_insight_is_held_only_at_its_origin_and_each_hop_takes_one_round(
     endorser: str, rounds: int
 ) -> None:
@@ -81,6 +80,7 @@ def test_insight_is_held_only_at_its_origin_and_each_hop_takes_one_round(
 
 
 @pytest.mark.parametrize("side", [0, 1])
+@pytest.mark.integration
 def test_tick_of_either_identity_forwards_in_both_directions(side: int) -> None:
     """LINK-22."""
     lab, region = networks = make_linked_clusters("lab", "eu")
@@ -101,6 +101,7 @@ def test_retraction_at_the_end_of_the_review_stops_the_insight() -> None:
     assert not list_insight_ids(region)
 
 
+@pytest.mark.integration
 def test_critical_alert_and_its_resolution_cross_two_hops_in_three_rounds() -> None:
     """LINK-26."""
     lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
@@ -116,6 +117,7 @@ def test_critical_alert_and_its_resolution_cross_two_hops_in_three_rounds() -> N
     assert count_worst_rounds(networks, lambda: not list_alert_problems(plant)) == 3
 
 
+@pytest.mark.integration
 def test_warning_ends_in_other_clusters_when_its_author_is_removed() -> None:
     lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
     lab.send("ada", ALL, FIRE)
@@ -127,6 +129,7 @@ def test_warning_ends_in_other_clusters_when_its_author_is_removed() -> None:
     assert list_alert_problems(plant) == [f"message:core@lab:{kept_id}"]
 
 
+@pytest.mark.integration
 def test_erased_alert_disappears_from_other_clusters() -> None:
     lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
     flood = Alert(text="the cellar is flooded", severity="critical")
@@ -147,6 +150,7 @@ def test_charter_keeps_critical_alerts_in_the_cluster() -> None:
     assert not list_alert_problems(region)
 
 
+@pytest.mark.integration
 def test_alerts_cross_a_full_link_but_one_author_cannot_flood_it(small_budget: int) -> None:
     lab, region = networks = make_linked_clusters("lab", "eu")
     share_many(lab, small_budget)
@@ -185,6 +189,7 @@ def assert_nothing_leaked(network: Network) -> None:
         assert not [node.text for node in nodes if "secret" in node.text]
 
 
+@pytest.mark.integration
 def test_new_links_backfill_only_valid_insights_and_open_alerts_over_two_hops() -> None:
     """LINK-23."""
     lab, region, plant = networks = [
@@ -241,6 +246,7 @@ def test_backfill_starts_with_endorsed_insights_and_leaves_room_for_new_ones(
     assert len(list_insight_ids(region)) == small_budget // 2
 
 
+@pytest.mark.integration
 def test_full_link_forwards_the_best_endorsed_first_and_the_rest_later(
     small_budget: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -270,6 +276,7 @@ def test_full_link_forwards_the_best_endorsed_first_and_the_rest_later(
     assert list_insight_ids(region) == noise | set(ranking)
 
 
+@pytest.mark.integration
 def test_question_pulls_a_few_valid_insights_over_two_full_links(small_budget: int) -> None:
     """LINK-25."""
     lab, region, plant = networks = make_linked_clusters("lab", "eu", "plant")

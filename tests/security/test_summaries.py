@@ -123,7 +123,6 @@ def region() -> Iterator[Region]:
         yield Region()
 
 
-@pytest.mark.integration
 def test_forged_summaries_are_unverified_and_show_no_figures(region: Region) -> None:
     """SUM-1, SUM-2, SUM-3, SUM-4, SUM-5, SUM-10."""
     tampered = region.forge()
@@ -147,7 +146,6 @@ def test_forged_summaries_are_unverified_and_show_no_figures(region: Region) -> 
     assert region.publish(region.forge())["lab.eu"].summary == "current"
 
 
-@pytest.mark.integration
 def test_bridge_can_neither_speak_for_nor_invent_nor_hide_a_cluster(region: Region) -> None:
     entry = region.forge(author="to-eu@plant.eu", network=region.plant.network, totals=INVENTED)
     names = ("plant.eu", "eu", "ghost.eu")
@@ -166,7 +164,6 @@ def test_older_summary_does_not_replace_newer_one_even_after_withdrawal(region: 
         assert region.publish(*entries)["lab.eu"].health == "critical"
 
 
-@pytest.mark.integration
 def test_replayed_summary_is_stale_on_first_sight_and_left_out_of_totals(region: Region) -> None:
     recorded = region.forge()
     region.eu.clock.advance(3 * DAY_MS)

@@ -17,8 +17,6 @@ from peer.simulation.plan import Plan
 from peer.simulation.run import run_simulation
 from peer.simulation.scenario import load_scenario
 
-pytestmark = pytest.mark.integration
-
 BATCH = 10
 
 
@@ -32,6 +30,7 @@ def test_short_night_ends_with_every_task_merged_once() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(1, int(os.environ.get("SEEDS", BATCH)), BATCH))
+@pytest.mark.integration
 def test_no_task_is_lost_or_merged_twice_despite_takeovers_and_restores(first: int) -> None:
     """TEAM-71, TEAM-73, TEAM-74, TEAM-75, TEAM-76, TEAM-77."""
     scenario = load_scenario("night")

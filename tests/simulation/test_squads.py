@@ -18,8 +18,6 @@ from peer.simulation.results import RunResult
 from peer.simulation.run import run_simulation
 from peer.simulation.scenario import load_scenario
 
-pytestmark = pytest.mark.integration
-
 SCENARIO = "squad"
 BATCH = 10
 
@@ -40,6 +38,7 @@ def test_squad_finishes_each_task_once_despite_faults() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, int(os.environ.get("SEEDS", BATCH)), BATCH))
+@pytest.mark.integration
 def test_squad_finishes_each_task_once_and_rarely_duplicates_work_under_random_faults(
     first: int,
 ) -> None:

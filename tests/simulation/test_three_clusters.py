@@ -10,8 +10,6 @@ from peer.simulation.plan import Plan
 from peer.simulation.run import run_simulation
 from peer.simulation.scenario import load_scenario
 
-pytestmark = pytest.mark.integration
-
 SCENARIO = load_scenario("three-clusters")
 
 
@@ -31,6 +29,7 @@ def test_insights_reach_all_clusters_despite_one_lost_and_one_lying_bridge() -> 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 7))
+@pytest.mark.integration
 def test_three_cluster_simulation_violates_no_invariant(seed: int) -> None:
     assert run_simulation(Plan(SCENARIO, seed)).violations == ()
 

@@ -20,8 +20,6 @@ from tests.support.governance.votes import (
 )
 from tests.support.network import CLUSTER, FIVE_PEERS, Network
 
-pytestmark = pytest.mark.integration
-
 
 def compromise_key(network: Network, name: str, how: str) -> None:
     """Invalidate a peer's key with a roster or a revocation, leaving the charter as it is."""

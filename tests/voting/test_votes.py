@@ -141,7 +141,6 @@ def test_invalid_proposal_or_ineligible_vote_raises_specific_error() -> None:
     assert proposals.find_proposal(core, slow).quoted == ("pace = slow",)
 
 
-@pytest.mark.integration
 def test_proposal_for_non_votable_key_opens_problem_and_is_ignored() -> None:
     """VOTE-13."""
     network = make_voting_network()
@@ -209,7 +208,6 @@ def test_veto_of_agreed_value_restores_previous_value() -> None:
     assert_all_agree(network)
 
 
-@pytest.mark.integration
 def test_veto_of_losing_proposal_keeps_agreed_value() -> None:
     """VOTE-14."""
     network = make_voting_network()
@@ -223,7 +221,6 @@ def test_veto_of_losing_proposal_keeps_agreed_value() -> None:
     assert_all_agree(network, pace="slow")
 
 
-@pytest.mark.integration
 def test_veto_signed_with_peer_key_is_quarantined() -> None:
     """VOTE-14."""
     network = make_voting_network()
@@ -280,7 +277,6 @@ def test_double_voter_is_disqualified_and_reported_with_proof() -> None:
     assert not any(key.startswith("double_vote:") for key in network.problem_keys("core"))
 
 
-@pytest.mark.integration
 def test_later_double_vote_does_not_invalidate_a_certified_result() -> None:
     """VOTE-10."""
     network = make_voting_network()
@@ -332,7 +328,6 @@ def test_conflicting_vote_results_are_void_and_double_voters_are_named() -> None
     assert get_proposal_row(network, "core", again)["version"] == 3
 
 
-@pytest.mark.integration
 def test_forged_ballots_and_certificates_are_not_counted() -> None:
     """VOTE-2, VOTE-3, VOTE-5, VOTE-7, VOTE-8."""
     network = make_voting_network()
@@ -406,7 +401,6 @@ def test_message_handler_cannot_propose_a_vote() -> None:
     assert get_proposal_states(network, "scout") == {}
 
 
-@pytest.mark.integration
 def test_message_handler_sees_values_agreed_by_vote() -> None:
     """VOTE-11."""
     network = make_voting_network()
@@ -426,7 +420,6 @@ def test_message_handler_sees_values_agreed_by_vote() -> None:
     assert seen == [{KEY: "slow"}]
 
 
-@pytest.mark.integration
 def test_automatically_cast_ballot_counts_but_stewards_ballot_does_not() -> None:
     """VOTE-9."""
     network = make_voting_network(("core", "scout", "warden"))
@@ -557,7 +550,6 @@ def test_vote_result_is_published_once_despite_crash_at_any_step() -> None:
         assert count_certificates(network) == 1
 
 
-@pytest.mark.integration
 def test_peer_with_lost_database_cannot_cast_conflicting_vote() -> None:
     """It recovers its earlier ballot from its own feed (VOTE-12)."""
     network = make_voting_network(("core", "scout", "warden"))

@@ -19,8 +19,6 @@ from tests.support.governance.stewards import Stewards
 from tests.support.governance.votes import cast_votes, propose_value
 from tests.support.network import CLUSTER, FIVE_PEERS, make_network
 
-pytestmark = pytest.mark.integration
-
 ROSTER = "soma/roster/1"
 CHARTER = "soma/charter/1"
 
@@ -116,6 +114,7 @@ def test_peers_keep_voter_list_after_its_signer_is_removed(
         assert is_still_valid(stored, get_authorization(stewards.network.peers[name]).trust)
 
 
+@pytest.mark.integration
 def test_newcomer_learns_vote_result_after_steward_change_that_needs_two_signatures(
     stewards: Stewards,
 ) -> None:

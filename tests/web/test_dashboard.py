@@ -97,7 +97,6 @@ def test_every_dashboard_route_rejects_a_client_that_is_not_logged_in(cli: PeerC
     stranger.get("/", 403)
 
 
-@pytest.mark.integration
 def test_login_link_works_once_and_expires_after_two_minutes(cli: PeerCli) -> None:
     first = WebClient(cli)
     second = WebClient(cli)
@@ -203,7 +202,6 @@ def test_dashboard_of_an_empty_network_explains_how_to_add_peers(tmp_path: Path)
         WebClient(cli).log_in().get(path)
 
 
-@pytest.mark.integration
 def test_large_cluster_is_drawn_as_grid_with_only_dead_peers_named(
     kay: WebClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -237,7 +235,6 @@ def test_large_cluster_is_drawn_as_grid_with_only_dead_peers_named(
     assert ">w9<" in kay.get("/network?all")
 
 
-@pytest.mark.integration
 def test_very_long_message_is_shown_collapsed(cli: PeerCli, kay: WebClient, core: Peer) -> None:
     text = "word " * 11_999 + "last"
     message_id = core.send("kay", text).ids[0]
@@ -411,7 +408,6 @@ def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebCl
     kay.post("/do", 403, form="g", text="an agent would have to do this")
 
 
-@pytest.mark.integration
 def test_spending_total_counts_a_task_with_several_labels_once(
     cli: PeerCli, kay: WebClient
 ) -> None:
@@ -440,7 +436,6 @@ def test_form_submitted_repeatedly_is_executed_once(
     assert [message.text for message in core.inbox()] == ["once", "once"]
 
 
-@pytest.mark.integration
 def test_failed_form_shows_error_and_preserves_submitted_text(kay: WebClient) -> None:
     body = kay.post("/messages", 404, form="1", to="nobody-here", text="a long <i>letter</i>")
     assert "a long &lt;i&gt;letter&lt;/i&gt;" in body
@@ -460,7 +455,6 @@ def test_dashboard_of_a_non_steward_peer_cannot_sign_with_the_stewards_key(cli: 
     assert cli("network", "show", "--json").json["halts"] == []
 
 
-@pytest.mark.integration
 def test_dashboard_task_with_check_command_is_refused_unless_shell_tasks_are_enabled(
     cli: PeerCli, kay: WebClient
 ) -> None:
@@ -581,7 +575,6 @@ def test_session_expires_while_the_server_keeps_running(
     kay.get("/", 403)
 
 
-@pytest.mark.integration
 def test_forms_without_an_id_are_each_executed(kay: WebClient, core: Peer) -> None:
     for text in ("first", "second"):
         kay.post("/messages", to="core", text=text)
