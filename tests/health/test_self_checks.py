@@ -133,12 +133,13 @@ def test_disk_issue_severity_follows_usage_thresholds(
 
 
 def test_full_shared_disk_is_reported_by_only_one_peer(
-    network: Network, monkeypatch: pytest.MonkeyPatch
+    network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fake_disks(monkeypatch, 10, 10_000, share=(97, 3))
     texts = {}
     for name, peer in network.peers.items():
-        peer.folder = "/home"
+        (home := tmp_path / f"home-{name}").mkdir()
+        peer.folder = str(home)
         peer.identity = replace(peer.identity, share="/drive")
         texts[name] = [issue.text for issue in self_checks.check_disk_space(peer)]
     assert texts == {
