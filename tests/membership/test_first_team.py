@@ -68,7 +68,8 @@ def test_two_machines_exchange_messages_after_init_invite_and_join(tmp_path: Pat
     assert (joined["admitted"], joined["pinned"]) == (True, True)
 
     sent = kay("send", "codex", "why?", "--kind", "question").stdout.strip()
-    assert laptop("status").stdout.startswith("codex@share-kay "), "the status must show no problem"
+    [item] = laptop("status", "--json").json["action_items"]
+    assert sent[:8] in item["remedy"], "the status must show the question, and no problem"
     (row,) = laptop("inbox", "--json").json
     assert (row["id"], row["from"], row["text"]) == (sent, "kay", "why?")
     laptop("message", "reply", sent, "because")

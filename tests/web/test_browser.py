@@ -109,7 +109,7 @@ class Browser:
             self.set_viewport(width, colours)
             page = self.driver.execute_script(
                 "const {scrollWidth: width, scrollHeight: height} = document.documentElement;"
-                "reject {width, height}"
+                "return {width, height}"
             )
             assert page["width"] <= width, name
             if shots := os.environ.get("WEB_SHOTS"):

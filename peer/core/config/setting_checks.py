@@ -142,17 +142,3 @@ def check_required_command(value: str) -> None:
     check_command(value)
     if not value.strip():
         raise ValueError("the command is empty")
-
-
-def describe_line(text: str, section: str, key: str) -> str:
-    """Return ` line 3` for an error message, or "" if the key has no line of its own.
-
-    The section "" stands for the lines before the first header.
-    """
-    current_section = ""
-    for number, line in enumerate(text.split("\n"), 1):
-        if line.lstrip().startswith("["):
-            current_section = line.partition("]")[0].strip("[ \t")
-        elif current_section == section and line.partition("=")[0].strip() == key:
-            return f" line {number}"
-    return ""

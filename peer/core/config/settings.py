@@ -32,12 +32,11 @@ from peer.core.config.setting_checks import (
     check_time_zone,
     check_url,
     check_variable_names,
-    describe_line,
     in_range,
     is_custom_name,
     one_of,
 )
-from peer.platform.encoding import open_text
+from peer.core.config.settings_file import describe_line, read_settings_text
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
 from soma_protocol.records import declared_defaults, field_names, record
@@ -745,24 +744,6 @@ def get_definition(name: str) -> Any:
     if definition is None:
         raise UsageError(f"unknown setting {name}", _suggest_setting(name))
     return definition
-
-
-def read_settings_text(path: str) -> str:
-    """Read a settings file, or return "" if it does not exist.
-
-    Raises:
-        UsageError: The file is unreadable or is not UTF-8.
-    """
-    try:
-        # Keep the editor's line endings.
-        with open_text(path, newline="") as file:
-            return file.read()
-    except FileNotFoundError:
-        return ""
-    except UnicodeDecodeError as error:
-        raise UsageError(f"{path} is not UTF-8", "save the file as UTF-8 or remove it") from error
-    except OSError as error:
-        raise UsageError(f"cannot read {path} ({error})", "fix or remove that file") from error
 
 
 def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:

@@ -12,6 +12,7 @@ from typing import Any
 
 from peer.core.config import settings
 from peer.core.config.settings import SettingValue
+from peer.core.config.settings_file import read_settings_text
 from peer.core.lock import wait_for_lock
 from peer.storage.paths import write_private
 from soma_protocol.errors import UsageError
@@ -50,7 +51,7 @@ def update_settings(folder: str, changes: Mapping[str, SettingValue | None]) -> 
     path = os.path.join(folder, settings.SETTINGS_FILE)
     # Without the lock, one of two concurrent edits would be lost.
     with wait_for_lock(folder, settings.SETTINGS_LOCK, lambda: None):
-        old_text = settings.read_settings_text(path)
+        old_text = read_settings_text(path)
         settings.parse_settings_text(path, old_text)
         removals = {alias: None for name in changes for alias in settings.list_aliases(name)}
         new_text = _apply_changes(path, old_text, {**changes, **removals})

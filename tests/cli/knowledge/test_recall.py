@@ -158,8 +158,8 @@ def test_recall_with_damaged_embedding_model_warns_and_uses_full_text_search(
     peer("knowledge", "search", "--as", "core", "copper", "--hybrid", code=1)
 
 
-@pytest.mark.integration
 def test_semantic_search_without_its_dependencies_prints_the_install_command(peer: PeerCli) -> None:
+    embedding.load_embedder.cache_clear()  # An integration test may have loaded the model.
     result = peer("knowledge", "search", "--as", "core", "copper", "--hybrid", code=1)
     unfetched = embedding.MODEL in embedding.list_missing_requirements()
     assert (

@@ -143,10 +143,7 @@ def test_second_home_cannot_take_a_joined_name_without_rekey(peer: PeerCli) -> N
     command = second(*args, "--rekey", "--json").json["admit_command"]
     assert command.startswith("peer member admit guest --rekey --fingerprint ")
     assert command in peer("member", "admit", "guest", "--rekey", code=6).stderr
-    assert (
-        command
-        in peer("member", "admit", *command.split()[2:3], *command.split()[4:], code=2).stderr
-    )
+    assert command in peer(*command.replace(" --rekey", "").split()[1:], code=2).stderr
     peer(*command.split()[1:])
     second("tick", "--as", "guest")
 
