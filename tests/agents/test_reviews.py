@@ -25,7 +25,7 @@ def test_reviewer_reads_the_diff_and_the_author_continues_its_session(
         if diff := re.search(r"The change is in (\S+\.diff)", request.user):
             if not steps:
                 return shell_call(agent, f"cat {diff[1]} price.txt; echo mine > reviewer.txt")
-            verdict = "accept" if "+right" in str(request.tool_results) else "return\nBE-EXACT"
+            verdict = "accept" if "+right" in str(request.tool_results) else "reject\nBE-EXACT"
             finish = ToolCall("mcp__peer__finish", {"text": f"VERDICT: {verdict}"})
             return finish if steps == 1 else "Good bye."
         # Only a new session would be sent the task's text again.
