@@ -19,6 +19,7 @@ class TaskOptions(SharedOptions):
 
     Attributes:
         repo: The path of the git repository to work in.
+        uncommitted: Whether to start from its working tree instead of its last commit.
         every: The cron expression of a recurring task.
         report_hours: The period that a task with the method `report` covers.
         no_sandbox: Whether the user wants this local task to run unconfined.
@@ -26,6 +27,7 @@ class TaskOptions(SharedOptions):
     """
 
     repo: str = ""
+    uncommitted: bool = False
     every: str = ""
     report_hours: int = 0
     no_sandbox: bool = False
