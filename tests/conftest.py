@@ -131,6 +131,8 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         # The tests only read the model that `make` downloaded.
         patch.setenv("HF_HUB_CACHE", HF_HUB_CACHE)
         patch.setenv("PATH", str(tools), prepend=os.pathsep)
+        # No test may reach the user's keychain.
+        patch.setenv("PYTHON_KEYRING_BACKEND", "keyring.backends.fail.Keyring")
         patch.setenv("COLUMNS", "100")
         patch.setenv("SHLVL", "1")  # Commands count as the user's, not as a scheduler's.
         # This machine's free disk space must not affect the results.

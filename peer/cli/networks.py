@@ -7,12 +7,13 @@ from typing import Any
 from peer.cli.arguments import parse_name
 from peer.cli.invocation import Invocation
 from peer.cli.signing import (
-    obtain_new_passphrase,
+    obtain_new_secret,
     open_documents,
 )
 from peer.cli.visitors import open_as_visitor
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.git_remote.access import describe_unattended_problem
+from peer.core.keys import read_protection
 from peer.core.local_peer import open_peer
 from peer.formatting import output
 from peer.governance.pinning import format_root_fingerprint
@@ -43,16 +44,18 @@ def create_and_describe_network(
         cluster: The address of the first cluster.
         steward: The steward's name.
         no_passphrase: Store the steward's key unencrypted.
-        passphrase_file: A file with the key's passphrase. Without one, the user is prompted.
+        passphrase_file: A file with the key's passphrase. The default is the keychain or a prompt.
     """
     steward = parse_name(steward)
     check_not_a_network(share)  # Fail before asking for a passphrase.
-    passphrase = obtain_new_passphrase(steward, no_passphrase=no_passphrase, file=passphrase_file)
+    secret = obtain_new_secret(
+        invocation.home, steward, no_passphrase=no_passphrase, file=passphrase_file
+    )
     created = create_network_with_mailbox(
-        invocation.home, share, cluster, steward, passphrase, SystemClock(), SystemEntropy()
+        invocation.home, share, cluster, steward, secret, SystemClock(), SystemEntropy()
     )
     print_git_notes(share)
-    return network_to_json(created, share, encrypted=passphrase is not None)
+    return network_to_json(created, share)
 
 
 def print_git_notes(share: str) -> None:
@@ -67,14 +70,14 @@ def print_git_notes(share: str) -> None:
         output.print_warning(problem)
 
 
-def network_to_json(created: CreatedNetwork, share: str, *, encrypted: bool) -> dict[str, Any]:
+def network_to_json(created: CreatedNetwork, share: str) -> dict[str, Any]:
     """Return the `--json` summary of a newly created network or cluster.
 
     Args:
         created: The new network.
         share: Its shared folder.
-        encrypted: Whether the steward's key has a passphrase.
     """
+    protection = read_protection(created.folder).kind
     return {
         "network": created.network,
         "root": format_root_fingerprint(created.network),
@@ -82,7 +85,8 @@ def network_to_json(created: CreatedNetwork, share: str, *, encrypted: bool) -> 
         "steward": created.steward,
         "mailbox": created.steward,
         "share": share,
-        "encrypted": encrypted,
+        "encrypted": protection != "none",
+        "protection": protection,
         "key": created.folder,
     }
 

@@ -1,8 +1,9 @@
 """Unlock a steward's key and open a signing session for a command.
 
-A passphrase comes from a named file, a named file descriptor or a terminal prompt. It is never read
-from an argument or the environment, where other processes could see it. A summary of each document
-is printed on stderr before the document is signed.
+A new key is protected by the keychain if there is one. A passphrase comes from a named file, a
+named file descriptor or a terminal prompt. It is never read from an argument or the environment,
+where other processes could see it. A summary of each document is printed on stderr before the
+document is signed.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ import click
 from peer.cli.invocation import Invocation
 from peer.cli.options import context_option
 from peer.cli.visitors import open_as_visitor
-from peer.core import keys, lock
+from peer.core import keychain, keys, lock
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.local_peer import open_peer
 from peer.core.shared_folder import open_share, start_watchdog
@@ -34,9 +35,9 @@ from peer.stewards.describe import WarningLine
 from peer.stewards.first_seen import FirstSeenLog
 from peer.stewards.halts import resolve_scope
 from peer.stewards.invitations import finalize_invitations
-from peer.stewards.keyring import KeyRing, adopt_next_key
 from peer.stewards.move_network import have_all_followed
 from peer.stewards.signing import SigningSession
+from peer.stewards.steward_keys import StewardKeys, adopt_next_key, discard_unused_entry
 from peer.stewards.store import FolderArchive
 from peer.storage.paths import expand_user_path
 from soma_protocol.errors import HomeError, HumanNeededError, RuleError, SomaError, UsageError
@@ -45,6 +46,7 @@ from soma_protocol.names import check_scope
 
 MAX_PASSPHRASE_BYTES = 4_096
 _DESCRIPTOR_KEY = "peer.cli.passphrase"
+_GIVEN_PASSPHRASE_KEY = "peer.cli.given_passphrase"
 _ROOT_KEY_FOLDER_KEY = "peer.cli.root_key"
 _MAX_DESCRIPTOR = 2**31 - 1  # The largest value of a C int.
 
@@ -90,10 +92,10 @@ def new_passphrase_options(command: Any) -> Any:
         "--passphrase-file",
         metavar="F",
         type=expand_user_path,
-        help="Encrypt the key with the passphrase in this file",
+        help="Protect the key with the passphrase in this file, not with the keychain",
     )
     no_passphrase_option = click.option(
-        "--no-passphrase", is_flag=True, help="Store the steward's key unencrypted"
+        "--no-passphrase", is_flag=True, help="Store the key unencrypted; only for tests"
     )
     return no_passphrase_option(file_option(descriptor_option(command)))
 
@@ -149,15 +151,16 @@ def _get_descriptor() -> int | None:
     return descriptor
 
 
-def open_key_ring(invocation: Invocation, passphrase_file: str | None) -> KeyRing:
-    """Return the selected steward's key ring, which asks for the passphrase on first use."""
+def open_key_ring(invocation: Invocation, passphrase_file: str | None) -> StewardKeys:
+    """Return the selected steward's keys, which are unlocked on first use."""
     _check_single_source(passphrase_file)
     folder, identity = invocation.steward()
-    return KeyRing(
+    return StewardKeys(
         invocation.home,
         folder,
         identity,
-        lambda: _obtain_passphrase(identity.name, passphrase_file),
+        partial(_obtain_passphrase, file=passphrase_file),
+        prefers_passphrase=is_passphrase_given(passphrase_file),
     )
 
 
@@ -172,7 +175,11 @@ def open_documents(invocation: Invocation) -> SigningSession:
 
 
 def open_signing_with_ring(
-    invocation: Invocation, ring: KeyRing, *, read_only: bool = False, allow_offline: bool = False
+    invocation: Invocation,
+    ring: StewardKeys,
+    *,
+    read_only: bool = False,
+    allow_offline: bool = False,
 ) -> SigningSession:
     """Open a session that signs documents as a steward, with keys that are already loaded.
 
@@ -187,12 +194,7 @@ def open_signing_with_ring(
     """
     folder, identity = invocation.steward()
     if not read_only:
-        wait_message = f"waiting for another command that is signing as {identity.name}"
-        signing_lock = lock.wait_for_lock(
-            folder, lock.SIGNING_LOCK, lambda: output.print_note(wait_message)
-        )
-        with suppress(HomeError):  # A full disk must not prevent a halt.
-            click.get_current_context().with_resource(signing_lock)
+        hold_signing_lock(folder, identity.name)
     clock = SystemClock()
     share = start_watchdog(open_share(identity.share, identity.name, home=invocation.home), clock)
     signing = SigningSession(
@@ -211,7 +213,11 @@ def open_signing_with_ring(
         signing.root_signer = ring.unlock_offline_key(root_key_folder)
     if keys.has_next_key(folder):
         root = signing.load_catalog().trust.root
-        adopt_next_key(signing, ring, root)
+        try:
+            adopt_next_key(signing, ring, root)
+        except HumanNeededError:
+            if not read_only:  # Reading needs no key.
+                raise
     if not read_only:
         click.get_current_context().call_on_close(lambda: _warn_about_history(signing))
         click.get_current_context().call_on_close(
@@ -219,6 +225,16 @@ def open_signing_with_ring(
         )
         click.get_current_context().call_on_close(lambda: _warn_about_unreached_folders(signing))
     return signing
+
+
+def hold_signing_lock(folder: str, steward: str) -> None:
+    """Keep other commands from signing or changing a steward's keys until this command ends."""
+    wait_message = f"waiting for another command that is signing as {steward}"
+    signing_lock = lock.wait_for_lock(
+        folder, lock.SIGNING_LOCK, lambda: output.print_note(wait_message)
+    )
+    with suppress(HomeError):  # A full disk must not prevent a halt.
+        click.get_current_context().with_resource(signing_lock)
 
 
 def _warn_about_history(signing: SigningSession) -> None:
@@ -296,41 +312,106 @@ def print_signing_preview(lines: list[str], heading: str = "signing:") -> None:
         output.print_note(output.style_error(line) if isinstance(text, WarningLine) else line)
 
 
-def obtain_new_passphrase(steward: str, *, no_passphrase: bool, file: str | None) -> bytes | None:
-    """Get the passphrase for a new steward key from a file, a descriptor or a prompt.
+def is_passphrase_given(file: str | None) -> bool:
+    """Return whether the command has `--passphrase-fd`, or `file` as its `--passphrase-file`."""
+    return (file, _get_descriptor()) != (None, None)
 
-    Args:
-        steward: The steward's name, for the prompt.
-        no_passphrase: Whether `--no-passphrase` was given.
-        file: The value of `--passphrase-file`.
 
-    Returns:
-        The passphrase, or None if the key is to be stored unencrypted.
+def predict_protection(*, no_passphrase: bool, file: str | None) -> str:
+    """Return "keychain", "passphrase" or "none": the choice that `obtain_new_secret` would make.
 
     Raises:
-        UsageError: The options conflict, or none was given and stdin is not a terminal.
+        UsageError: The options conflict, or a passphrase is needed and cannot be asked for.
     """
-    _check_single_source(file)
-    descriptor = _get_descriptor()
-    if no_passphrase and (file, descriptor) != (None, None):
-        option = "--passphrase-fd" if file is None else "--passphrase-file"
-        raise UsageError(f"--no-passphrase and {option} cannot be combined; use only one")
+    _check_new_key_options(no_passphrase, file)
+    if no_passphrase:
+        return "none"
+    if not is_passphrase_given(file):
+        if keychain.is_keychain_available():
+            return "keychain"
+        _require_terminal("no keychain is available", "--passphrase-file")
+    return "passphrase"
+
+
+def obtain_new_secret(
+    home: str, steward: str, *, no_passphrase: bool, file: str | None
+) -> keys.KeySecret:
+    """Return the secret for a new steward key: as the options say, or else the default one.
+
+    Args:
+        home: The home that will hold the key.
+        steward: The steward's name, for the prompt.
+        no_passphrase: Whether `--no-passphrase` was given, for which the result is None.
+        file: The value of `--passphrase-file`.
+
+    Raises:
+        UsageError: The options conflict, or a passphrase is needed and cannot be asked for.
+    """
+    _check_new_key_options(no_passphrase, file)
     if no_passphrase:
         return None
-    if (given := _read_given_passphrase(file)) is not None:
-        return given
-    if not is_terminal(sys.stdin):
-        raise UsageError(
-            "the steward's key needs a passphrase; give --passphrase-file F, --passphrase-fd N, or"
-            " --no-passphrase"
-        )
+    return _read_given_passphrase(file) or obtain_default_secret(home, steward, "--passphrase-file")
+
+
+def obtain_default_secret(home: str, steward: str, option: str) -> keys.KeySecret:
+    """Create a secret in the keychain, or ask for a new passphrase if that fails.
+
+    The entry is deleted again if no key in `home` uses it when the command ends. The other
+    arguments and the errors are those of `ask_new_passphrase`.
+    """
+    try:
+        secret = keychain.create_secret(SystemEntropy())
+    except keychain.KeychainError as error:
+        return ask_new_passphrase(steward, error.problem, option)
+    click.get_current_context().call_on_close(partial(discard_unused_entry, home, secret.entry))
+    return secret
+
+
+def make_key_portable(ring: StewardKeys, steward: str, file: str | None) -> None:
+    """Give a key that the keychain protects a passphrase, before it is copied off this machine."""
+    reason = "a copy must work without this keychain"
+    ring.make_portable(
+        lambda: (
+            _read_given_passphrase(file) or ask_new_passphrase(steward, reason, "--passphrase-file")
+        ),
+        SystemEntropy(),
+    )
+
+
+def ask_new_passphrase(steward: str, reason: str, option: str) -> bytes:
+    """Ask for a new passphrase twice.
+
+    Args:
+        steward: The steward's name.
+        reason: A clause that says why a passphrase is needed.
+        option: The option with which a script supplies it.
+
+    Raises:
+        UsageError: Standard input is not a terminal.
+    """
+    _require_terminal(reason, option)
     entered = click.prompt(
-        f"New passphrase for the key of {steward}",
+        f"New passphrase for the key of {steward} ({reason})",
         hide_input=True,
         confirmation_prompt=True,
         err=True,
     )
     return str(entered).encode()
+
+
+def _require_terminal(reason: str, option: str) -> None:
+    if not is_terminal(sys.stdin):
+        raise UsageError(
+            f"the steward's key needs a passphrase, because {reason}",
+            f"run this at a terminal, or give {option} F",
+        )
+
+
+def _check_new_key_options(no_passphrase: bool, file: str | None) -> None:
+    _check_single_source(file)
+    if no_passphrase and is_passphrase_given(file):
+        option = "--passphrase-fd" if file is None else "--passphrase-file"
+        raise UsageError(f"--no-passphrase and {option} cannot be combined; use only one")
 
 
 def read_passphrase(source: str | int) -> bytes:
@@ -377,16 +458,28 @@ def _check_single_source(file: str | None) -> None:
 def _read_given_passphrase(file: str | None) -> bytes | None:
     """Read the passphrase from the given file or descriptor; return None if there is neither."""
     source = _get_descriptor() if file is None else file
-    return None if source is None else read_passphrase(source)
+    if source is None:
+        return None
+    # A pipe can be read only once.
+    given: dict[str | int, bytes] = click.get_current_context().meta.setdefault(
+        _GIVEN_PASSPHRASE_KEY, {}
+    )
+    if source not in given:
+        given[source] = read_passphrase(source)
+    return given[source]
 
 
-def _obtain_passphrase(steward: str, file: str | None) -> bytes:
+def _obtain_passphrase(label: str, file: str | None) -> bytes:
     """Get the passphrase of an existing key, prompting for it if no source was given."""
     if (given := _read_given_passphrase(file)) is not None:
         return given
     if not is_terminal(sys.stdin):
         raise HumanNeededError(
-            f"the key of {steward} is encrypted; give --passphrase-file or --passphrase-fd, or run"
+            f"{label} is encrypted; give --passphrase-file or --passphrase-fd, or run"
             " this at a terminal"
         )
-    return str(click.prompt(f"Passphrase of {steward}", hide_input=True, err=True)).encode()
+    return str(
+        click.prompt(
+            f"Passphrase of {label.removeprefix('the key of ')}", hide_input=True, err=True
+        )
+    ).encode()

@@ -7,6 +7,10 @@
 A steward's seed is encrypted with ChaCha20-Poly1305 under a key derived from the passphrase with
 Argon2id (RFC 9106; t = 3, 64 MiB, 4 lanes). PKCS #8 encryption is not used because libraries offer
 it only with much weaker key derivation.
+
+By default, a random secret in the system's keychain takes the place of the passphrase. The key file
+may also hold that secret encrypted with a passphrase, so that it can be opened without the
+keychain.
 """
 
 from __future__ import annotations
@@ -15,13 +19,15 @@ import os
 import re
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from peer.core.clock import Entropy
+from peer.core.secret_formats import KEY_PREFIX
 from peer.platform.files import replace_file
 from peer.storage.paths import read_private, write_private
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HomeError, HumanNeededError, RuleError
+from soma_protocol.records import record
 from soma_protocol.signing import Signer
 
 if TYPE_CHECKING:
@@ -35,6 +41,55 @@ KEY_FILE = "key"
 NEXT_KEY_FILE = "key.next"
 _BACKUP_MARKER_FILE = "backup"  # Names the public key that has been backed up.
 _match_retired_key_file = re.compile(r"key\.([1-9][0-9]{0,3})\Z").match
+
+
+@record
+class KeychainSecret:
+    """A random secret that encrypts a steward's key and is kept in the system's keychain.
+
+    Attributes:
+        entry: The name of its entry in the keychain.
+        value: The secret.
+        fallback: The secret encrypted with a passphrase, for use without the keychain.
+    """
+
+    entry: str
+    value: bytes
+    fallback: dict[str, Any] | None = None
+
+
+KeySecret = KeychainSecret | bytes | None  # Bytes are a passphrase, and None means no encryption.
+
+
+@record
+class KeyProtection:
+    """The ways to unlock a key file. With neither of them, it is not encrypted.
+
+    Attributes:
+        keychain_entry: The name of the keychain entry that unlocks it, or "".
+        has_passphrase: Whether a passphrase unlocks it.
+    """
+
+    keychain_entry: str
+    has_passphrase: bool
+
+    @property
+    def kind(self) -> Literal["keychain", "passphrase", "none"]:
+        """The protection in everyday use."""
+        if self.keychain_entry:
+            return "keychain"
+        return "passphrase" if self.has_passphrase else "none"
+
+    def describe(self) -> str:
+        """Return a phrase that completes "the key is"."""
+        if self.keychain_entry:
+            return "unlocked by the keychain" + (" or a passphrase" if self.has_passphrase else "")
+        return "encrypted with a passphrase" if self.has_passphrase else "not encrypted"
+
+
+def encode_secret(data: bytes) -> str:
+    """Encode key material with the prefix by which the secret check recognises it."""
+    return KEY_PREFIX + canonical.encode_base64(data)
 
 
 class DeferredSigner(Signer):
@@ -64,7 +119,7 @@ class RecoverySigner(Signer):
 
 def store_recovery_key(folder: str, seed: bytes) -> Signer:
     """Replace a peer's pending key with one that loads as a `RecoverySigner`."""
-    fields = {"seed": canonical.encode_base64(seed), "recovery": True}
+    fields = {"seed": encode_secret(seed), "recovery": True}
     write_private(os.path.join(folder, NEXT_KEY_FILE), canonical.encode(fields))
     return RecoverySigner(seed)
 
@@ -77,9 +132,7 @@ def store_key(folder: str, seed: bytes, name: str = KEY_FILE) -> Signer:
         seed: The 32-byte Ed25519 seed.
         name: The name of the key file.
     """
-    write_private(
-        os.path.join(folder, name), canonical.encode({"seed": canonical.encode_base64(seed)})
-    )
+    write_private(os.path.join(folder, name), canonical.encode({"seed": encode_secret(seed)}))
     return Signer(seed)
 
 
@@ -198,55 +251,102 @@ def load_decryption_keys(folder: str) -> list[DecryptionKey]:
     return decryption_keys
 
 
-def store_encrypted_key(
-    folder: str, seed: bytes, passphrase: bytes, entropy: Entropy, name: str = KEY_FILE
+def store_steward_key(
+    folder: str, seed: bytes, secret: KeySecret, entropy: Entropy, name: str = KEY_FILE
 ) -> Signer:
-    """Write a steward's private key to a file, encrypted with a passphrase.
+    """Write a steward's private key to a file, and return its signer.
 
     Args:
         folder: The steward's directory.
         seed: The 32-byte Ed25519 seed.
-        passphrase: The passphrase that protects the key.
+        secret: The keychain secret or passphrase that encrypts it, or None for neither.
         entropy: The source of the salt and the nonce.
         name: The name of the key file.
     """
-    salt = entropy.random_bytes(16)
-    nonce = entropy.random_bytes(12)
-    from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
-
-    encrypted = ChaCha20Poly1305(_derive_passphrase_key(passphrase, salt, **_ARGON2)).encrypt(
-        nonce, seed, _ASSOCIATED_DATA
-    )
-    fields = _ARGON2 | {
-        "salt": canonical.encode_base64(salt),
-        "nonce": canonical.encode_base64(nonce),
-        "encrypted": canonical.encode_base64(encrypted),
-    }
+    if secret is None:
+        return store_key(folder, seed, name)
+    if isinstance(secret, KeychainSecret):
+        fields = _encrypt(seed, secret.value, entropy) | {"keychain": secret.entry}
+        if secret.fallback:
+            fields["fallback"] = secret.fallback
+    else:
+        fields = _encrypt(seed, secret, entropy)
     write_private(os.path.join(folder, name), canonical.encode(fields))
     return Signer(seed)
 
 
-def is_key_encrypted(folder: str) -> bool:
-    """Return whether the current key in `folder` is protected by a passphrase."""
-    return "encrypted" in _read_key_file(folder, KEY_FILE)
-
-
-def load_encrypted_key(folder: str, passphrase: bytes, name: str = KEY_FILE) -> Signer:
-    """Load and decrypt a steward's passphrase-protected key.
-
-    Args:
-        folder: The steward's directory.
-        passphrase: The passphrase that protects the key.
-        name: The name of the key file.
+def load_steward_seed(folder: str, secret: KeySecret, name: str = KEY_FILE) -> bytes:
+    """Load the seed that `store_steward_key` wrote with the same arguments.
 
     Raises:
-        HumanNeededError: The passphrase is wrong.
+        HumanNeededError: The secret is wrong.
         HomeError: The file is damaged.
     """
+    if secret is None:
+        return load_seed(folder, name)
+    passphrase = secret.value if isinstance(secret, KeychainSecret) else secret
+    return _decrypt(folder, _read_key_file(folder, name), passphrase, limits.seed_bytes)
+
+
+def read_protection(folder: str, name: str = KEY_FILE) -> KeyProtection:
+    """Return how a key file is protected, without unlocking it.
+
+    Raises:
+        HomeError: The file is damaged, or other users can read it.
+    """
+    fields = _read_key_file(folder, name)
+    entry = str(fields.get("keychain", ""))
+    return KeyProtection(entry, ("fallback" if entry else "encrypted") in fields)
+
+
+def is_key_encrypted(folder: str) -> bool:
+    """Return whether the keychain or a passphrase protects the current key in `folder`."""
+    return read_protection(folder).kind != "none"
+
+
+def add_fallback(secret: KeychainSecret, passphrase: bytes, entropy: Entropy) -> KeychainSecret:
+    """Return a keychain secret that `passphrase` can recover from the files that it encrypts."""
+    return KeychainSecret(secret.entry, secret.value, _encrypt(secret.value, passphrase, entropy))
+
+
+def load_keychain_secret(folder: str, name: str, read: Callable[[str], bytes]) -> KeychainSecret:
+    """Return the secret of a key file, given a function that reads a keychain entry."""
+    fields = _read_key_file(folder, name)
+    return KeychainSecret(fields["keychain"], read(fields["keychain"]), fields.get("fallback"))
+
+
+def recover_secret(folder: str, name: str, passphrase: bytes) -> KeySecret:
+    """Return the secret of a key file, given its passphrase.
+
+    Raises:
+        HumanNeededError: The passphrase does not open the file's keychain secret.
+    """
+    fields = _read_key_file(folder, name)
+    if "keychain" not in fields:
+        return passphrase
+    size = len(encode_secret(bytes(limits.seed_bytes)))
+    value = _decrypt(folder, fields["fallback"], passphrase, size)
+    return KeychainSecret(fields["keychain"], value, fields["fallback"])
+
+
+def _encrypt(data: bytes, passphrase: bytes, entropy: Entropy) -> dict[str, Any]:
+    from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
+
+    salt = entropy.random_bytes(16)
+    nonce = entropy.random_bytes(12)
+    cipher = ChaCha20Poly1305(_derive_passphrase_key(passphrase, salt, **_ARGON2))
+    return {
+        **_ARGON2,
+        "salt": canonical.encode_base64(salt),
+        "nonce": canonical.encode_base64(nonce),
+        "encrypted": encode_secret(cipher.encrypt(nonce, data, _ASSOCIATED_DATA)),
+    }
+
+
+def _decrypt(folder: str, fields: dict[str, Any], passphrase: bytes, size: int) -> bytes:
     from cryptography.exceptions import InvalidTag
     from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
-    fields = _read_key_file(folder, name)
     try:
         kdf_parameters = {name: int(fields[name]) for name in _ARGON2}
     except (KeyError, TypeError, ValueError) as error:
@@ -260,9 +360,9 @@ def load_encrypted_key(folder: str, passphrase: bytes, name: str = KEY_FILE) -> 
     key = _derive_passphrase_key(
         passphrase, _decode_field(folder, fields, "salt", 16), **kdf_parameters
     )
-    encrypted = _decode_field(folder, fields, "encrypted", limits.seed_bytes + 16)
+    encrypted = _decode_field(folder, fields, "encrypted", size + 16)
     try:
-        seed = ChaCha20Poly1305(key).decrypt(
+        return ChaCha20Poly1305(key).decrypt(
             _decode_field(folder, fields, "nonce", 12), encrypted, _ASSOCIATED_DATA
         )
     except InvalidTag as error:
@@ -270,7 +370,6 @@ def load_encrypted_key(folder: str, passphrase: bytes, name: str = KEY_FILE) -> 
             "wrong passphrase for the steward key",
             "try again, or use a different --passphrase-file",
         ) from error
-    return Signer(seed)
 
 
 def has_next_key(folder: str) -> bool:
@@ -332,8 +431,8 @@ def _read_key_file(folder: str, name: str) -> dict[str, Any]:
 
 def _decode_field(folder: str, fields: dict[str, Any], name: str, size: int) -> bytes:
     try:
-        return canonical.decode_base64(fields[name], size)
-    except (KeyError, TypeError, RuleError) as error:
+        return canonical.decode_base64(fields[name].removeprefix(KEY_PREFIX), size)
+    except (AttributeError, KeyError, TypeError, RuleError) as error:
         raise _damaged_key_error(folder) from error
 
 

@@ -14,6 +14,11 @@ from collections.abc import Iterator
 
 MASK = "[secret]"  # It is shorter than any secret, so a masked text stays within its size limit.
 
+# The prefixes of the secrets that this software generates.
+KEY_PREFIX = "soma_key_"
+CODE_PREFIX = "soma_code_"
+TOKEN_PREFIX = "soma_token_"
+
 _WORD_START = r"(?<![A-Za-z0-9])"
 _PRIVATE_KEY = (
     r"-----BEGIN [A-Z0-9 ]{0,20}PRIVATE KEY(?: BLOCK)?-----"

@@ -99,7 +99,7 @@ def create_network_with_mailbox(
     share_path: str,
     cluster: str,
     steward: str,
-    passphrase: bytes | None,
+    secret: keys.KeySecret,
     clock: Clock,
     entropy: Entropy,
 ) -> CreatedNetwork:
@@ -113,7 +113,7 @@ def create_network_with_mailbox(
         share_path: The new or empty shared folder.
         cluster: The name of the first cluster.
         steward: The name of the first steward.
-        passphrase: The passphrase for the steward's key, or None to store the key unencrypted.
+        secret: The keychain secret or passphrase that encrypts the steward's key, if any.
         clock: The source of time.
         entropy: The source of randomness for the keys.
     """
@@ -122,7 +122,7 @@ def create_network_with_mailbox(
         share_path,
         cluster,
         steward,
-        passphrase,
+        secret,
         clock,
         entropy,
         mailbox_seed=entropy.random_bytes(limits.seed_bytes),

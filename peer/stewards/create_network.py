@@ -73,7 +73,7 @@ def create_network(
     share_path: str,
     cluster: str,
     steward: str,
-    passphrase: bytes | None,
+    secret: keys.KeySecret,
     clock: Clock,
     entropy: Entropy,
     seed: bytes | None = None,
@@ -87,7 +87,7 @@ def create_network(
         share_path: The new or empty shared folder.
         cluster: The name of the first cluster.
         steward: The name of the first steward.
-        passphrase: The passphrase for the steward's key, or None to store the key unencrypted.
+        secret: The keychain secret or passphrase that encrypts the steward's key, if any.
         clock: The source of time.
         entropy: The source of randomness.
         seed: The seed of the steward's key, or None for a random one.
@@ -108,10 +108,7 @@ def create_network(
     identity = Identity(name=steward, cluster=cluster, network=network, share=path, key=signer.key)
     folder = get_identity_dir(home, "stewards", identity.address, network)
     make_private_folder(folder)
-    if passphrase is None:
-        keys.store_key(folder, seed)
-    else:
-        keys.store_encrypted_key(folder, seed, passphrase, entropy)
+    keys.store_steward_key(folder, seed, secret, entropy)
     save_identity(home, "stewards", identity)
     members: tuple[Member, ...] = ()
     if mailbox_seed is not None:

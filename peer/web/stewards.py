@@ -30,10 +30,10 @@ _COMMAND_TIMEOUT_S = 90
 
 @record
 class LocalSteward:
-    """A steward whose key is in this home; `is_locked` means that it needs a passphrase."""
+    """A steward whose key is in this home, and the ways to unlock it."""
 
     name: str
-    is_locked: bool
+    protection: keys.KeyProtection
 
 
 def find_local_steward(peer: Peer) -> LocalSteward | None:
@@ -44,7 +44,7 @@ def find_local_steward(peer: Peer) -> LocalSteward | None:
         return None
     if (identity.address, identity.network) != (peer.address, peer.identity.network):
         return None
-    return LocalSteward(identity.name, keys.is_key_encrypted(folder))
+    return LocalSteward(identity.name, keys.read_protection(folder))
 
 
 def run_steward_command(
@@ -82,9 +82,10 @@ def run_steward_command(
         steward.name,
     ]
     options += [f"--reason={reason}"] if reason else []
+    options += ["--passphrase-fd", "0"] if passphrase else []
     try:
         result = subprocess.run(
-            [*PEER_COMMAND, *command.split(), *options, "--passphrase-fd", "0", "--", target],
+            [*PEER_COMMAND, *command.split(), *options, "--", target],
             input=passphrase.encode(),
             capture_output=True,
             env=environment,

@@ -9,6 +9,7 @@ import pytest
 
 from peer.core import keys
 from soma_protocol.errors import HumanNeededError
+from soma_protocol.signing import Signer
 from tests.support.network import SeededEntropy
 
 pytestmark = pytest.mark.integration
@@ -16,9 +17,9 @@ pytestmark = pytest.mark.integration
 
 def test_key_file_uses_argon2_cost_recommended_by_rfc_9106(tmp_path: Path) -> None:
     """Three passes over 64 MiB is the RFC's second option, for machines with little memory."""
-    signer = keys.store_encrypted_key(str(tmp_path), bytes(32), b"four words", SeededEntropy("key"))
+    signer = keys.store_steward_key(str(tmp_path), bytes(32), b"four words", SeededEntropy("key"))
     written = json.loads((tmp_path / keys.KEY_FILE).read_text())
     assert (written["iterations"], written["memory_kib"], written["lanes"]) == (3, 64 * 1024, 4)
-    assert keys.load_encrypted_key(str(tmp_path), b"four words").key == signer.key
+    assert Signer(keys.load_steward_seed(str(tmp_path), b"four words")).key == signer.key
     with pytest.raises(HumanNeededError, match="wrong passphrase"):
-        keys.load_encrypted_key(str(tmp_path), b"other words")
+        keys.load_steward_seed(str(tmp_path), b"other words")

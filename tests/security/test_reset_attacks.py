@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from peer.core.clock import SystemEntropy
-from peer.stewards.keyring import KeyRing
+from peer.stewards.steward_keys import StewardKeys
 from peer.storage.paths import list_identities
 from soma_registry import layout
 from tests.support.governance.steward_team import Team
@@ -228,9 +228,9 @@ def test_interrupted_switch_to_daily_key_is_finished_later(
     root_key = copy.read_bytes()
     home = str(team.base / "kay")
     ((folder, identity),) = list_identities(home, "stewards")
-    ring = KeyRing(home, folder, identity, bytes)
+    ring = StewardKeys(home, folder, identity, str.encode)
     with monkeypatch.context() as patch:
-        patch.setattr(f"peer.stewards.keyring.{step}", Mock(side_effect=KeyboardInterrupt))
+        patch.setattr(f"peer.stewards.steward_keys.{step}", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             ring.promote_next_key([identity.key, ring.ensure_next_key(SystemEntropy()).key])
     team.run("kay", "steward offline", str(stick), code=None)

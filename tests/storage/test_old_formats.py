@@ -13,7 +13,7 @@ from peer.locator import Locator
 from peer.membership import repair
 from peer.membership.export import import_peer
 from peer.stewards.create_network import check_not_a_network
-from peer.stewards.keyring import restore_steward
+from peer.stewards.steward_keys import restore_steward
 from peer.storage.paths import START_AGAIN_REMEDY, OldHomeError
 from soma_protocol.errors import WrongShareError
 from soma_registry import layout

@@ -27,8 +27,8 @@ from peer.core.shared_folder import open_share
 from peer.membership.join import join_network
 from peer.stewards.admission import admit_peer
 from peer.stewards.create_network import create_network
-from peer.stewards.keyring import back_up_steward
 from peer.stewards.signing import SigningSession
+from peer.stewards.steward_keys import back_up_steward
 from peer.stewards.store import FolderArchive
 from peer.storage.paths import select_identity
 from peer.tick.phases import run_tick

@@ -205,8 +205,8 @@ def _warn_about_unencrypted_keys(invocation: Invocation) -> None:
     for folder, steward in paths.list_identities(invocation.home, "stewards"):
         if not keys.is_key_encrypted(folder):
             output.print_note(
-                f"peer: the key of {steward.name} has no passphrase, so agents here can sign with"
-                f" it; in production, move {folder} to an account that no agent uses"
+                f"peer: the key of {steward.name} in {folder} is not encrypted; "
+                "run `peer steward protect`"
             )
 
 

@@ -31,7 +31,7 @@ from soma_protocol.errors import UsageError
     examples=[
         "peer init /mnt/team/peers",
         "peer init git@github.com:me/team.git",
-        "peer init --no-passphrase",
+        "peer init --passphrase-file F",
     ],
 )
 @click.argument("dir", required=False)
@@ -50,7 +50,7 @@ def command(
 
     DIR is a new or empty folder that all your machines can reach, or the URL of a private git
     repository; it defaults to the current folder. The steward's key controls membership. You are
-    asked for its passphrase unless you give one of the passphrase options.
+    asked for a passphrase if the system has no keychain to protect it.
     """
     share = parse_shared_folder(dir or invocation.network or ".")
     steward = invocation.name or _get_login_name()

@@ -187,16 +187,11 @@ def _check_home_drive(home: str, identity: Identity) -> Findings:
 def _check_steward_keys(home: str, clock: Clock) -> Findings:
     """Check the steward keys. Any program with access to such a key can sign as the steward."""
     errors: list[HomeError] = []
-    peer_names = ", ".join(
-        identity.name for _, identity in list_identities(home, "peers", errors=[])
-    )
     stewards = list_identities(home, "stewards", errors=errors)
     yield from (finding_from_error("steward key", error) for error in errors)
     for folder, steward in stewards:
         try:
-            protection = (
-                "encrypted with a passphrase" if keys.is_key_encrypted(folder) else "not encrypted"
-            )
+            protection = keys.read_protection(folder)
         except HomeError as error:
             yield finding_from_error("steward key", error)
             continue
@@ -210,16 +205,16 @@ def _check_steward_keys(home: str, clock: Clock) -> Findings:
                 "have a backup",
             )
         yield from _check_root_key(home, steward)
-        text = f"the key of {steward.name} is {protection}"
-        if peer_names:
+        text = f"the key of {steward.name} is {protection.describe()}"
+        if protection.kind == "none":
             yield finding_warn(
                 "steward key",
-                f"{text}, and peers use the same home: {peer_names}",
-                "this is fine for a trial; in production, keep stewards/ under an account that "
-                "no agent uses",
+                f"{text}, so any program that reads it can sign as the steward",
+                "run `peer steward protect`",
             )
         else:
             yield finding_ok("steward key", text)
+        if not list_identities(home, "peers", errors=[]):
             yield from _check_share(steward, clock)
 
 

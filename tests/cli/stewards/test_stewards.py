@@ -23,7 +23,7 @@ def test_network_create_without_valid_passphrase_option_creates_nothing(tmp_path
     share = str(peer.share)
     result = peer("network", "create", share, *CREATE, code=2)
     assert "--passphrase-file" in result.stderr
-    assert "--no-passphrase" in result.stderr
+    assert "--passphrase-file" in result.stderr
     empty = tmp_path / "empty"
     missing = tmp_path / "missing"
     empty.write_text("\n")

@@ -12,6 +12,7 @@ from peer.stewards.signing import SigningSession
 from peer.stewards.store import FolderArchive
 from peer.storage.paths import select_identity
 from soma_protocol.governance.documents import CHARTER, Charter, Rule
+from soma_protocol.signing import Signer
 from tests.support.peer_cli import PeerCli
 
 CREATE = ("--cluster", "lab", "--steward", "kay")
@@ -55,7 +56,7 @@ class TwoHomeNetwork:
             share=open_share(identity.share, "kay"),
             clock=SystemClock(),
             unlock=lambda: (
-                keys.load_encrypted_key(folder, b"right")
+                Signer(keys.load_steward_seed(folder, b"right"))
                 if keys.is_key_encrypted(folder)
                 else keys.load_key(folder)
             ),

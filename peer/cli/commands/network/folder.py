@@ -22,7 +22,6 @@ from peer.cli.signing import (
     passphrase_option,
     root_key_option,
 )
-from peer.core.keys import is_key_encrypted
 from peer.core.text import format_count, format_minute
 from peer.formatting import output
 from peer.formatting.stewards import format_stewards
@@ -39,7 +38,7 @@ from soma_protocol.governance.documents import describe_halt
 @group.command(
     "create",
     examples=[
-        "peer network create DIR --cluster lab --steward kay --no-passphrase",
+        "peer network create DIR --cluster lab --steward kay",
         "peer network create DIR --cluster lab.eu --steward kay --passphrase-file F",
         "peer network create DIR --cluster plant --parent FOLDER",
     ],
@@ -70,7 +69,7 @@ def create_network(
 
     DIR is a new or empty folder. Stewards are the people whose keys sign for a network: only they
     can admit peers, set goals and issue halts. You also get a mailbox that peers can write to. You
-    are asked for a passphrase unless you give one of the passphrase options.
+    are asked for a passphrase if the system has no keychain.
 
     With --parent, DIR instead becomes another cluster of an existing network, signed with your
     existing key. Later commands act on the cluster that --network names, or by default on the
@@ -116,7 +115,7 @@ def _create_subcluster(
     create_cluster_with_mailbox(signing, share, cluster)
     key_folder, signer = parent_invocation.steward()
     created = CreatedNetwork(signer.network, cluster, signer.name, key_folder)
-    return network_to_json(created, share, encrypted=is_key_encrypted(key_folder)) | {
+    return network_to_json(created, share) | {
         "parent": parent,
         "root": format_root_fingerprint(signing.load_catalog().trust.hash),
     }

@@ -30,8 +30,8 @@ from peer.scheduling.install import (
     find_installed_cron,
 )
 from peer.stewards.admission import unlink_cluster
-from peer.stewards.keyring import KeyRing
 from peer.stewards.signing import SigningSession
+from peer.stewards.steward_keys import StewardKeys
 from peer.storage.paths import Identity
 from soma_protocol.errors import NotFoundError, UsageError
 
@@ -115,7 +115,7 @@ def _schedule_bridge(invocation: Invocation, bridge: Identity, cron: str | None)
 
 @contextmanager
 def _open_steward_session(
-    invocation: Invocation, rings: dict[str, KeyRing], passphrase_file: str | None, share: str
+    invocation: Invocation, rings: dict[str, StewardKeys], passphrase_file: str | None, share: str
 ) -> Iterator[SigningSession | None]:
     """Open a signing session for a shared folder, or yield None if its steward is not in this home.
 

@@ -12,8 +12,14 @@ from peer.cli.commands.steward import group
 from peer.cli.invocation import Invocation
 from peer.cli.networks import load_network_summary
 from peer.cli.signing import (
+    ask_new_passphrase,
     format_pending_signatures,
-    obtain_new_passphrase,
+    hold_signing_lock,
+    is_passphrase_given,
+    make_key_portable,
+    new_passphrase_options,
+    obtain_default_secret,
+    obtain_new_secret,
     open_key_ring,
     open_signing,
     open_signing_with_ring,
@@ -21,8 +27,10 @@ from peer.cli.signing import (
     parse_threshold,
     passphrase_option,
     print_signing_preview,
+    read_passphrase,
     root_key_option,
 )
+from peer.core import keys
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.validation import parse_duration_ms
 from peer.formatting import output
@@ -32,8 +40,8 @@ from peer.platform.terminal import is_terminal
 from peer.stewards import delegation
 from peer.stewards.delegation import RootChange
 from peer.stewards.describe import describe_document
-from peer.stewards.keyring import back_up_steward, create_steward, restore_steward, rotate_root
-from peer.storage.paths import list_identities
+from peer.stewards.steward_keys import back_up_steward, create_steward, restore_steward, rotate_root
+from peer.storage.paths import expand_user_path, list_identities
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.governance.verify import StewardDocument
@@ -52,8 +60,7 @@ DEFAULT_DELEGATED_ROLES = ("roster", "order", "approval")
 @click.argument("dir")
 @click.option("--name", required=True, metavar="NAME", help="Your name as a steward")
 @click.option("--root", metavar="FP", help="Root fingerprint, from an existing steward")
-@click.option("--no-passphrase", is_flag=True, help="Store the key unencrypted")
-@passphrase_option
+@new_passphrase_options
 def create_steward_key(
     invocation: Invocation,
     *,
@@ -71,21 +78,23 @@ def create_steward_key(
     """
     share = parse_shared_folder(dir)
     name = parse_name(name)
-    passphrase = obtain_new_passphrase(name, no_passphrase=no_passphrase, file=passphrase_file)
+    secret = obtain_new_secret(
+        invocation.home, name, no_passphrase=no_passphrase, file=passphrase_file
+    )
     steward = create_steward(
-        invocation.home, share, name, root, passphrase, SystemClock(), SystemEntropy()
+        invocation.home, share, name, root, secret, SystemClock(), SystemEntropy()
     )
     value = {
         "name": name,
         "key": steward.identity.key,
         "network": steward.identity.network,
         "pinned": steward.pinned,
-        "encrypted": passphrase is not None,
+        "encrypted": secret is not None,
         "folder": steward.folder,
     }
     lines = [
         f"{name}:{steward.identity.key}",
-        f"the key is in {steward.folder}" + ("" if passphrase else " (unencrypted)"),
+        f"the key is in {steward.folder}" + ("" if secret else " (unencrypted)"),
         f"next, a steward runs: peer steward rotate --add {name}:{steward.identity.key}",
     ]
     if not steward.pinned:
@@ -97,22 +106,80 @@ def create_steward_key(
 
 
 @group.command(
+    "protect",
+    short_help="Protect your key, or change its passphrase.",
+    examples=["peer steward protect", "peer steward protect --no-keychain"],
+)
+@click.option("--no-keychain", is_flag=True, help="Ask for a new passphrase, and use only that")
+@click.option(
+    "--new-passphrase-file",
+    metavar="F",
+    type=expand_user_path,
+    help="File with the new passphrase; implies --no-keychain",
+)
+@passphrase_option
+def protect_key(
+    invocation: Invocation,
+    no_keychain: bool,
+    new_passphrase_file: str | None,
+    passphrase_file: str | None,
+) -> None:
+    """Protect your steward key with the system's keychain, or else with a new passphrase.
+
+    The key itself does not change. Backups and an offline root key keep their former protection.
+    """
+    folder, identity = invocation.steward()
+    option = "--new-passphrase-file"
+    if is_passphrase_given(passphrase_file) and not keys.read_protection(folder).has_passphrase:
+        raise UsageError(f"the key has no passphrase yet; set one with {option} F")
+    hold_signing_lock(folder, identity.name)
+    ring = open_key_ring(invocation, passphrase_file)
+    ring.unlock()
+    entropy = SystemEntropy()
+    if new_passphrase_file is not None:
+        ring.protect(read_passphrase(new_passphrase_file), entropy)
+    elif no_keychain:
+        ring.protect(ask_new_passphrase(identity.name, "you gave --no-keychain", option), entropy)
+    elif not ring.is_unlocked_by_keychain():
+        ring.protect(obtain_default_secret(invocation.home, identity.name, option), entropy)
+    protection = keys.read_protection(folder)
+    lines = [f"the key of {identity.name} is {protection.describe()}"]
+    if keys.has_backup(folder, identity.key):
+        lines.append("backups are unchanged; replace them with `peer steward backup DIR`")
+    value = {"steward": identity.name, "protection": protection.kind}
+    output.print_committed(invocation, value, lambda: lines)
+
+
+@group.command(
     "backup",
     short_help="Back up your steward key.",
     examples=["peer steward backup /media/usb", "peer steward backup --done"],
 )
 @click.argument("dir", required=False)
 @click.option("--done", is_flag=True, help="Only record that you already have a backup")
-def back_up_key(invocation: Invocation, dir: str | None, done: bool) -> None:
+@passphrase_option
+def back_up_key(
+    invocation: Invocation, dir: str | None, done: bool, passphrase_file: str | None
+) -> None:
     """Copy your steward key and the documents that you signed into DIR.
 
-    A key with a passphrase stays encrypted. DIR must be private, such as a removable drive.
-    `peer doctor` reminds you until you have a backup.
+    An encrypted key stays encrypted. If the keychain protects it, you choose a passphrase for the
+    copy, which also unlocks the key here when the keychain is unavailable. DIR must be private,
+    such as a removable drive. `peer doctor` reminds you until you have a backup.
     """
     if done == (dir is not None):
         raise UsageError("specify either a backup folder, or --done if you already have a backup")
     folder, identity = invocation.steward()
-    copy = back_up_steward(folder, identity, None if dir is None else parse_directory(dir))
+    destination = None if dir is None else parse_directory(dir)
+    if destination is not None:
+        ring = open_key_ring(invocation, passphrase_file)
+        if is_passphrase_given(passphrase_file):
+            if not keys.is_key_encrypted(folder):
+                raise UsageError("the key is not encrypted; run `peer steward protect` first")
+            ring.unlock()  # The user expects this passphrase to open the copy.
+        hold_signing_lock(folder, identity.name)
+        make_key_portable(ring, identity.name, passphrase_file)
+    copy = back_up_steward(folder, identity, destination)
     lines = [f"recorded that the key of {identity.name} has a backup"]
     if copy is not None:
         lines = [
@@ -134,7 +201,8 @@ def back_up_key(invocation: Invocation, dir: str | None, done: bool) -> None:
 def restore_key(invocation: Invocation, dir: str) -> None:
     """Install the steward key that `peer steward backup` copied into DIR.
 
-    Use --network if the shared folder has another path on this machine.
+    Use --network if the shared folder has another path on this machine. The key needs the
+    backup's passphrase until you run `peer steward protect`.
     """
     identity = restore_steward(invocation.home, parse_directory(dir), invocation.network)
     share = output.sanitize_line(quote_argument(identity.share))

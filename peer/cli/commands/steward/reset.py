@@ -13,6 +13,7 @@ from peer.cli.arguments import parse_age_ms, parse_directory, parse_timestamp_ms
 from peer.cli.commands.steward import group
 from peer.cli.invocation import Invocation
 from peer.cli.signing import (
+    make_key_portable,
     open_key_ring,
     open_signing_with_ring,
     parse_threshold,
@@ -27,11 +28,11 @@ from peer.governance.pinning import format_root_fingerprint
 from peer.platform.shell import quote_argument
 from peer.platform.terminal import is_terminal
 from peer.stewards.delegation import RootChange
-from peer.stewards.keyring import adopt_next_key, move_root_key_offline
 from peer.stewards.reset import ResetPlan, resolve_steward_keys, select_changes, sign_reset
 from peer.stewards.reset_changes import Change
 from peer.stewards.reset_evidence import collect_evidence
 from peer.stewards.signing import SigningSession
+from peer.stewards.steward_keys import adopt_next_key, move_root_key_offline
 from peer.storage.paths import list_identities
 from soma_protocol.errors import HumanNeededError, UsageError
 
@@ -221,12 +222,14 @@ def move_key_offline(invocation: Invocation, dir: str, passphrase_file: str | No
 
     The root delegates every role to the daily key except changing the stewards, moving the network
     and signing a reset. Pass --root-key DIR to those commands. If this machine is stolen, `peer
-    steward reset` can then undo the thief's work. Both keys have your current passphrase.
+    steward reset` can then undo the thief's work. Both keys have your current passphrase. If the
+    keychain protects your key, you choose one now.
     """
     destination = parse_directory(dir)
     folder, identity = invocation.steward()
     ring = open_key_ring(invocation, passphrase_file)
     signing = open_signing_with_ring(invocation, ring)
+    make_key_portable(ring, identity.name, passphrase_file)
     copy = move_root_key_offline(signing, ring, folder, destination)
     lines = [
         f"the root key is now in {copy}",

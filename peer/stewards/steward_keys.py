@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from peer.core import keys
+from peer.core import keychain, keys
 from peer.core.clock import Clock, Entropy
 from peer.core.shared_folder import open_share
 from peer.governance.pinning import check_pinned_root
@@ -70,7 +71,7 @@ def create_steward(
     share_path: str,
     name: str,
     root: str | None,
-    passphrase: bytes | None,
+    secret: keys.KeySecret,
     clock: Clock,
     entropy: Entropy,
 ) -> CreatedSteward:
@@ -81,7 +82,7 @@ def create_steward(
         share_path: The network's shared folder.
         name: The steward's name.
         root: The expected root fingerprint, or None to trust the folder on first use.
-        passphrase: The passphrase for the key, or None to store it unencrypted.
+        secret: The keychain secret or passphrase that encrypts the steward's key, if any.
         clock: The source of time.
         entropy: The source of randomness for the key.
 
@@ -104,7 +105,7 @@ def create_steward(
     seed = entropy.random_bytes(limits.seed_bytes)
     folder = get_identity_dir(home, "stewards", f"{name}@{cluster}", first_root.hash)
     make_private_folder(folder)
-    signer = store_steward_key(folder, seed, passphrase, entropy)
+    signer = keys.store_steward_key(folder, seed, secret, entropy)
     identity = Identity(
         name=name, cluster=cluster, network=first_root.hash, share=path, key=signer.key
     )
@@ -116,21 +117,31 @@ def create_steward(
     return CreatedSteward(identity, folder, root is not None)
 
 
-def store_steward_key(
-    folder: str, seed: bytes, passphrase: bytes | None, entropy: Entropy, name: str = keys.KEY_FILE
-) -> Signer:
-    """Write a steward's key to disk and return its signer.
+def list_keychain_entries(home: str) -> set[str]:
+    """Return the keychain entries that the readable steward keys of a home depend on."""
+    entries = set()
+    for folder, _ in list_identities(home, "stewards", errors=[]):
+        for name in keys.list_key_files(folder):
+            with suppress(HomeError):
+                entries.add(keys.read_protection(folder, name).keychain_entry)
+    return entries - {""}
 
-    Args:
-        folder: The steward's directory.
-        seed: The private key seed.
-        passphrase: The passphrase to encrypt it with, or None to store it unencrypted.
-        entropy: The source of randomness for the encryption.
-        name: The name of the key file.
+
+def delete_keychain_entries(home: str) -> None:
+    """Delete the keychain entries of a home that is about to be deleted. Backups stay usable.
+
+    Raises:
+        KeychainError: The keychain is unavailable.
     """
-    if passphrase is None:
-        return keys.store_key(folder, seed, name)
-    return keys.store_encrypted_key(folder, seed, passphrase, entropy, name)
+    for entry in list_keychain_entries(home):
+        keychain.delete_secret(entry)
+
+
+def discard_unused_entry(home: str, entry: str) -> None:
+    """Delete a keychain entry if no key of the home depends on it and the keychain answers."""
+    if entry and entry not in list_keychain_entries(home):
+        with suppress(keychain.KeychainError):
+            keychain.delete_secret(entry)
 
 
 def back_up_steward(folder: str, identity: Identity, destination: str | None) -> str | None:
@@ -147,9 +158,15 @@ def back_up_steward(folder: str, identity: Identity, destination: str | None) ->
         The path of the copy, or None if nothing was copied.
 
     Raises:
-        UsageError: The destination is in the shared folder.
+        UsageError: The destination is in the shared folder, or only the keychain unlocks the key.
         HomeError: The copy cannot be written.
     """
+    protection = keys.read_protection(folder)
+    if protection.keychain_entry and not protection.has_passphrase:
+        raise UsageError(
+            "a copy of this key would be useless without this machine's keychain",
+            "run `peer steward backup DIR`, which asks for a passphrase",
+        )
     copy = None
     if destination is not None:
         copy = os.path.join(os.path.abspath(destination), os.path.basename(folder))
@@ -231,26 +248,78 @@ def _copy_private_folder(source: str, target: str) -> None:
                 write_private(os.path.join(target_dir, name), data)
 
 
-class KeyRing:
-    """A steward's current and next signing keys, unlocked with at most one passphrase prompt."""
+class StewardKeys:
+    """A steward's current and next signing keys, unlocked on first use."""
 
     def __init__(
-        self, home: str, folder: str, identity: Identity, ask_passphrase: Callable[[], bytes]
+        self,
+        home: str,
+        folder: str,
+        identity: Identity,
+        ask_passphrase: Callable[[str], bytes],
+        *,
+        prefers_passphrase: bool = False,
     ):
+        """Prepare to unlock the keys in a steward's directory.
+
+        Args:
+            home: The `PEER_HOME` directory.
+            folder: The steward's directory.
+            identity: The steward.
+            ask_passphrase: Returns a passphrase, given a description such as "the key of kay".
+            prefers_passphrase: Do not wait for the keychain if a passphrase also unlocks a key.
+        """
         self._home = home
         self._folder = folder
         self._identity = identity
         self._ask_passphrase = ask_passphrase
-        self._cached_passphrase: bytes | None = None
+        self._prefers_passphrase = prefers_passphrase
+        self._passphrase: bytes | None = None
+        self._secret: keys.KeySecret = None  # That of the current key, once it is unlocked.
         self._loaded: dict[str, Signer] = {}
 
     def unlock(self) -> Signer:
-        """Return the steward's current signing key, asking for the passphrase if necessary.
+        """Return the steward's current signing key, using the keychain or a passphrase.
 
         Raises:
-            HumanNeededError: The passphrase is wrong.
+            HumanNeededError: The passphrase is wrong, or the keychain is unavailable.
         """
         return self._load(keys.KEY_FILE)
+
+    def protect(self, secret: keys.KeySecret, entropy: Entropy) -> None:
+        """Encrypt all key files with a new secret. A passphrase survives a move to the keychain.
+
+        Raises:
+            HumanNeededError: A key cannot be unlocked. Nothing was changed.
+        """
+        former_entry = keys.read_protection(self._folder).keychain_entry
+        names = keys.list_key_files(self._folder)
+        seeds = {name: self._open(self._folder, name)[0] for name in names}
+        if isinstance(secret, keys.KeychainSecret) and self._passphrase and not secret.fallback:
+            secret = keys.add_fallback(secret, self._passphrase, entropy)
+        # The current key goes last, so that an interrupted change does not look complete.
+        for name in reversed(names):
+            keys.store_steward_key(self._folder, seeds[name], secret, entropy, name)
+        self._secret = secret
+        discard_unused_entry(self._home, former_entry)
+
+    def make_portable(self, choose_passphrase: Callable[[], bytes], entropy: Entropy) -> None:
+        """Let a passphrase unlock a key that the keychain protects, so that a copy works elsewhere.
+
+        An earlier passphrase is replaced unless it has just been entered, because the user rarely
+        needs it and may have forgotten it.
+        """
+        if not keys.read_protection(self._folder).keychain_entry:
+            return
+        self.unlock()
+        if isinstance(self._secret, keys.KeychainSecret) and self._passphrase is None:
+            self._passphrase = choose_passphrase()
+            self.protect(keys.add_fallback(self._secret, self._passphrase, entropy), entropy)
+
+    def is_unlocked_by_keychain(self) -> bool:
+        """Unlock the current key, and return whether the keychain did that."""
+        self.unlock()
+        return self._secret is not None and self._passphrase is None
 
     def ensure_next_key(self, entropy: Entropy) -> Signer:
         """Return the key that will replace the current one, generating it if there is none yet."""
@@ -274,9 +343,9 @@ class KeyRing:
         return signer
 
     def _generate_next_key(self, entropy: Entropy) -> Signer:
-        self.unlock()  # This verifies the passphrase, which also encrypts the new key.
+        self.unlock()  # This verifies the secret, which also encrypts the new key.
         seed = entropy.random_bytes(limits.seed_bytes)
-        store_steward_key(self._folder, seed, self._get_passphrase(), entropy, keys.NEXT_KEY_FILE)
+        keys.store_steward_key(self._folder, seed, self._secret, entropy, keys.NEXT_KEY_FILE)
         self._loaded.pop(keys.NEXT_KEY_FILE, None)
         return self._load(keys.NEXT_KEY_FILE)
 
@@ -308,11 +377,7 @@ class KeyRing:
             directory,
         ):
             if os.path.exists(os.path.join(folder, keys.KEY_FILE)):
-                if not keys.is_key_encrypted(folder):
-                    return keys.load_key(folder)
-                return keys.load_encrypted_key(
-                    folder, self._get_passphrase() or self._ask_passphrase()
-                )
+                return Signer(self._open(folder, keys.KEY_FILE)[0])
         raise NotFoundError(
             f"{directory} has no root key of {self._identity.name}",
             "pass the folder that you gave to `peer steward offline`",
@@ -321,29 +386,53 @@ class KeyRing:
     def _load(self, name: str) -> Signer:
         """Load and cache a key file, decrypting it if necessary."""
         if name not in self._loaded:
-            passphrase = self._get_passphrase()
-            self._loaded[name] = (
-                keys.load_key(self._folder, name)
-                if passphrase is None
-                else keys.load_encrypted_key(self._folder, passphrase, name)
-            )
+            seed, secret = self._open(self._folder, name)
+            self._loaded[name] = Signer(seed)
+            if name == keys.KEY_FILE:
+                self._secret = secret
         return self._loaded[name]
 
-    def _get_passphrase(self) -> bytes | None:
-        """Return the passphrase, asking for it once, or None if the key is not encrypted."""
-        if self._cached_passphrase is None and keys.is_key_encrypted(self._folder):
-            self._cached_passphrase = self._ask_passphrase()
-        return self._cached_passphrase
+    def _open(self, folder: str, name: str) -> tuple[bytes, keys.KeySecret]:
+        """Return the seed in a key file, and the secret that encrypts it."""
+        protection = keys.read_protection(folder, name)
+        if protection.kind == "none":
+            return keys.load_seed(folder, name), None
+        label = f"the {'key' if folder == self._folder else 'root key'} of {self._identity.name}"
+
+        def open_with(secret: keys.KeySecret) -> tuple[bytes, keys.KeySecret]:
+            return keys.load_steward_seed(folder, secret, name), secret
+
+        if protection.has_passphrase and self._passphrase is not None:
+            with suppress(HumanNeededError):  # An offline key may have an earlier passphrase.
+                return open_with(keys.recover_secret(folder, name, self._passphrase))
+        skips_keychain = (
+            protection.has_passphrase and self._prefers_passphrase and self._passphrase is None
+        )
+        if protection.keychain_entry and not skips_keychain:
+            try:
+                return open_with(keys.load_keychain_secret(folder, name, keychain.read_secret))
+            except keychain.KeychainError as error:
+                if not protection.has_passphrase:
+                    raise keychain.KeychainError(
+                        f"cannot unlock {label}: {error.problem}",
+                        "run this in your desktop session, or unlock the keychain (macOS: `security"
+                        " unlock-keychain`). `peer steward backup DIR` then sets a passphrase that "
+                        "works without it, such as over SSH",
+                    ) from error
+        passphrase = self._ask_passphrase(label)
+        opened = open_with(keys.recover_secret(folder, name, passphrase))
+        self._passphrase = passphrase
+        return opened
 
 
 def rotate_root(
-    signing: SigningSession, keyring: KeyRing, change: RootChange, *, new_key: bool
+    signing: SigningSession, ring: StewardKeys, change: RootChange, *, new_key: bool
 ) -> Root:
     """Sign the next version of the root, optionally replacing this steward's key.
 
     Args:
         signing: The steward's session.
-        keyring: The steward's keys.
+        ring: The steward's keys.
         change: The changes to stewards, thresholds and expiry.
         new_key: Whether to replace this steward's own key.
 
@@ -361,27 +450,27 @@ def rotate_root(
                 "you are not a steward of the root; the steward who delegated to you must "
                 "delegate to your new key"
             )
-        new_signer = keyring.ensure_next_key(signing.entropy)
+        new_signer = ring.ensure_next_key(signing.entropy)
         change = replace(change, add={**change.add, signing.identity.name: new_signer.key})
     body = sign_next_root(signing, change, new_signer)
-    adopt_next_key(signing, keyring, body)
+    adopt_next_key(signing, ring, body)
     return body
 
 
-def adopt_next_key(signing: SigningSession, keyring: KeyRing, root: Root) -> None:
+def adopt_next_key(signing: SigningSession, ring: StewardKeys, root: Root) -> None:
     """Switch to this steward's next key if the root lists it.
 
     Args:
         signing: The steward's session.
-        keyring: The steward's keys.
+        ring: The steward's keys.
         root: The effective root.
     """
-    identity = keyring.promote_next_key([steward.key for steward in root.stewards])
+    identity = ring.promote_next_key([steward.key for steward in root.stewards])
     signing.identity = replace(signing.identity, key=identity.key)
 
 
 def move_root_key_offline(
-    signing: SigningSession, keyring: KeyRing, folder: str, destination: str
+    signing: SigningSession, ring: StewardKeys, folder: str, destination: str
 ) -> str:
     """Move this steward's root key out of the home, and give its other roles to a new daily key.
 
@@ -389,7 +478,7 @@ def move_root_key_offline(
 
     Args:
         signing: The steward's session.
-        keyring: The steward's keys.
+        ring: The steward's keys.
         folder: The steward's directory.
         destination: The folder that receives the key, typically on a removable drive.
 
@@ -420,7 +509,7 @@ def move_root_key_offline(
         )
     copy = back_up_steward(folder, identity, os.path.join(destination, _OFFLINE_FOLDER))
     assert copy is not None
-    signing.root_signer = keyring.unlock_offline_key(destination)
+    signing.root_signer = ring.unlock_offline_key(destination)
     change = RootChange(add={get_offline_name(identity.name): identity.key})
-    rotate_root(signing, keyring, change, new_key=True)
+    rotate_root(signing, ring, change, new_key=True)
     return copy
