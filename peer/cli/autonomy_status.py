@@ -23,7 +23,7 @@ def format_autonomy_status(status: AutonomyStatus) -> Iterator[str]:
     yield f"  goals   {', '.join(status.goals) or 'none'}"
     no_repository = "none; add one with `peer autonomy on --repo DIR`"
     yield f"  repo    {output.sanitize_line(status.repository or no_repository)}"
-    yield f"  squads  {', '.join(status.squads) or 'none, so its tasks run on this machine'}"
+    yield f"  runs on {', '.join(status.runs_on) or 'this machine'}"
     yield f"  votes   {', '.join(status.votable) or 'none; the charter has no votable key'}"
     for requirement in status.missing:
         yield f"  ! {output.sanitize_line(requirement.text)}"

@@ -23,6 +23,7 @@ from peer.core.text import one_line
 from peer.formatting import output
 from peer.formatting.live_tasks import LiveTask, format_live_table
 from peer.formatting.tasks import describe_task_state
+from peer.governance.squads import describe_squad
 from peer.platform.screen import open_screen
 from peer.platform.terminal import is_output_closed, is_terminal
 from peer.tasks.transfer.attempt_logs import read_log_tail
@@ -105,7 +106,7 @@ class TaskWatch:
         options = self.peer.home.tasks.get(task.id).options
         if options.on:
             return self.peer.local.short_name(options.on)
-        return f"squad {options.squad}" if options.squad else self.peer.name
+        return describe_squad(self.peer.local, options.squad) if options.squad else self.peer.name
 
     def _find_activity(self, task: TaskSummary) -> str:
         if task.state == "running" and not task.pending_action and not task.is_claimed_by_user:

@@ -201,5 +201,6 @@ def _load_capacity(peer: LocalPeer) -> Capacity | None:
         version=fields.pop("version", 1),
         answers_questions=fields.pop("answers_questions", None),
         epoch=peer.home.state.get(state_keys.INVITATION_EPOCH),
+        worker=fields.pop("worker", None),
         **{name: tuple(values) for name, values in fields.items()},
     )

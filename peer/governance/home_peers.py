@@ -40,3 +40,9 @@ def open_home_peer(peer: LocalPeer, address: str) -> Iterator[LocalPeer | None]:
                 if member.get_key_state(opened.identity.key) == "active":
                     home_peer = opened
         yield home_peer
+
+
+def is_in_this_home(peer: LocalPeer, address: str) -> bool:
+    """Return whether the member with a full address, or "" for the local peer, is in this home."""
+    with open_home_peer(peer, address) as other:
+        return other is not None

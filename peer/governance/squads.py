@@ -54,3 +54,26 @@ def find_squad_coordinator(peer: LocalPeer, squad: str) -> str:
     roster = get_authorization(peer).roster
     name = None if roster is None else roster.get_squad_coordinator(squad)
     return "" if name is None else peer.full_address(name)
+
+
+def is_owner_squad(peer: LocalPeer, squad: str) -> bool:
+    """Return whether a squad consists of one user's machines. Output never calls that a squad."""
+    roster = get_authorization(peer).roster
+    return roster is not None and roster.is_owner(squad)
+
+
+def find_owner_squad(peer: LocalPeer) -> str:
+    """Return the squad of the local user's machines, which is named after that user, or ""."""
+    return next((squad for squad in list_own_squads(peer) if is_owner_squad(peer, squad)), "")
+
+
+def list_own_machines(peer: LocalPeer) -> list[str]:
+    """Return the short names of the local user's other machines."""
+    return [name for name in list_squad_members(peer, find_owner_squad(peer)) if name != peer.name]
+
+
+def describe_squad(peer: LocalPeer, squad: str) -> str:
+    """Return a squad's label for the user, such as "squad dev" or "your machines"."""
+    if not is_owner_squad(peer, squad):
+        return f"squad {squad}"
+    return "your machines" if squad == find_owner_squad(peer) else f"{squad}'s machines"

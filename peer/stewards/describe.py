@@ -25,6 +25,8 @@ from soma_protocol.governance.documents import (
     COORDINATOR_ROLE_PREFIX,
     INVITED_ROLE,
     LINK_ROLE_PREFIX,
+    OWNER_ROLE,
+    SQUAD_ROLE_PREFIX,
     STEWARD_ROLE,
     Budget,
     Charter,
@@ -79,6 +81,7 @@ _STATES: Final[dict[KeyState, str]] = {
 }
 _MEMBER_ROLE_NOTES: Final = {
     STEWARD_ROLE: ", so it is exempt from the charter",
+    OWNER_ROLE: ", so it can have machines of its own",
     INVITED_ROLE: ": its first key comes from an invitation code",
 }
 _KEY_STATES_BY_PRIVILEGE: Final[tuple[KeyState, ...]] = ("compromised", "retired", "active")
@@ -324,7 +327,7 @@ def _iter_statements(body: StewardBody) -> Iterator[Statement]:
         case Roster(members=members, share=share):
             if share is not None:
                 yield Statement(("share",), "the shared folder", share)
-            yield from chain.from_iterable(map(_iter_member_statements, members))
+            yield from chain.from_iterable(_iter_member_statements(each, body) for each in members)
             for link in body.linked or ():
                 label = f"root of the stewards who define the members of {link.cluster}"
                 yield Statement(("linked", link.cluster), label, format_fingerprint(link.root))
@@ -385,7 +388,7 @@ def _list_delegated_roles(body: Delegation) -> list[Role]:
     return [Role(role=role, keys=keys, threshold=body.threshold) for role in body.roles]
 
 
-def _iter_member_statements(member: Member) -> Iterator[Statement]:
+def _iter_member_statements(member: Member, roster: Roster) -> Iterator[Statement]:
     """Yield the keys, roles and ownership changes of one member."""
     name = member.name
     if not member.keys:
@@ -413,7 +416,13 @@ def _iter_member_statements(member: Member) -> Iterator[Statement]:
         elif role.startswith(COORDINATOR_ROLE_PREFIX):
             note = ", so it assigns and merges that squad's tasks"
         permission = frozenset((role,)) & {STEWARD_ROLE}
-        yield Statement((name, role), f"{name} has the role {role}{note}", allows=permission)
+        label = f"{name} has the role {role}{note}"
+        owner = role.partition("/")[2]
+        if role.startswith(SQUAD_ROLE_PREFIX) and roster.is_owner(owner):
+            label = f"{name} is one of {owner}'s machines, which trust each other"
+        elif role.startswith(COORDINATOR_ROLE_PREFIX) and roster.is_owner(owner):
+            label = f"{name} coordinates {owner}'s tasks"
+        yield Statement((name, role), label, allows=permission)
     if member.reuse_count:
         label = f"number of times the name {name} changed owner"
         yield Statement((name, "reuse_count"), label, f"{member.reuse_count}")

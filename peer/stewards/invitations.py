@@ -39,7 +39,12 @@ from peer.stewards.admission import (
 )
 from peer.stewards.describe import format_key_fingerprint
 from peer.stewards.signing import SigningSession, get_roster_and_draft
-from peer.stewards.squads import check_squad_name, enrol_invited_member
+from peer.stewards.squads import (
+    check_not_reserved,
+    check_squad_name,
+    enrol_invited_member,
+    enrol_own_machine,
+)
 from peer.storage import open_home_in
 from peer.storage.paths import Identity, get_home_root, list_identities, read_private, write_private
 from soma_protocol import canonical, names
@@ -225,6 +230,8 @@ def create_invitation(
     ttl_ms: int,
     link: str | None = None,
     squad: str | None = None,
+    *,
+    mine: bool = False,
 ) -> tuple[InvitationCode, WaitingError | None]:
     """Add a member with a new key to the roster, and return the invitation code for that key.
 
@@ -236,6 +243,7 @@ def create_invitation(
         link: A cluster from which the new member may forward knowledge.
         squad: A squad for the new member and the steward's mailbox. If it has no coordinator, the
             new member becomes its coordinator.
+        mine: Whether the new member is one of the steward's own machines, instead of `squad`.
 
     Returns:
         The code, and a WaitingError if it becomes valid only once other stewards have signed.
@@ -289,8 +297,11 @@ def create_invitation(
         invited = add_role(invited, invited.get_invited_role(len(invited.keys) - 1))
         invited = invited if role is None else add_role(invited, role)
         changed = {name: invited}
-        if squad is not None:
-            roster = apply_revocations(catalog.trust, draft)
+        roster = apply_revocations(catalog.trust, draft)
+        if mine:
+            changed = enrol_own_machine(draft, roster, invited, signing.identity.name)
+        elif squad is not None:
+            check_not_reserved(roster, squad)
             changed = enrol_invited_member(draft, roster, invited, squad, signing.identity.name)
         sign_member_changes(signing, current, draft, changed)
         return None, True

@@ -3,6 +3,9 @@
 A squad exists only as roles in the roster: `squad/NAME` for each member, and `coordinator/NAME` for
 one of them. The coordinator role counts only for an active member of the squad, so a revocation
 ends it without a new roster. Whenever the role is given, it is taken from every other entry.
+
+A user's own machines are the squad that is named after the user's mailbox, which then has the role
+`owner`. Without that role, a squad and a member with the same name are unrelated.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from soma_protocol import names
 from soma_protocol.errors import NotFoundError, RuleError, UsageError
 from soma_protocol.governance.documents import (
     COORDINATOR_ROLE_PREFIX,
+    OWNER_ROLE,
     SQUAD_ROLE_PREFIX,
     STEWARD_ROLE,
     Member,
@@ -78,7 +82,10 @@ def update_squad(
         NotFoundError: A peer to add is not an active member.
     """
     check_squad_name(squad)
-    active_names = {member.name for member in load_draft_roster(signing).members if member.active}
+    roster = load_draft_roster(signing)
+    if add:
+        check_not_reserved(roster, squad)
+    active_names = {member.name for member in roster.members if member.active}
     if add and (unknown := sorted({*member_names} - active_names)):
         raise NotFoundError(
             f"{unknown[0]} is not a member of this cluster; list the members with `peer network "
@@ -147,6 +154,65 @@ def enrol_invited_member(
         if updated != member:
             changed[member.name] = updated
     return changed
+
+
+def check_not_reserved(roster: Roster, squad: str) -> None:
+    """Raise UsageError if a squad's name stands for a steward's own machines, now or later."""
+    member = roster.get_member(squad)
+    is_steward = member is not None and STEWARD_ROLE in member.roles
+    if roster.is_owner(squad) or (is_steward and squad not in describe_squads(roster)):
+        raise UsageError(
+            f"the name {squad} is reserved for {squad}'s own machines; choose another, or add a "
+            "machine of yours with `peer member invite NAME --mine`"
+        )
+
+
+def enrol_own_machine(
+    draft: Roster, valid_roster: Roster, machine: Member, owner: str
+) -> dict[str, Member]:
+    """Return the roster entries that change when a steward adds one of their own machines.
+
+    Args:
+        draft: The roster being edited.
+        valid_roster: The same roster with revocations applied.
+        machine: The machine's entry.
+        owner: The name of the steward and of the steward's mailbox.
+
+    Raises:
+        UsageError: The steward has no mailbox, an ordinary squad has the steward's name, or the
+            machine is another user's.
+    """
+    mailbox = draft.get_member(owner)
+    if mailbox is None or STEWARD_ROLE not in mailbox.roles:
+        raise UsageError(
+            f"this machine is not a member yet; run `peer join DIR --name {owner}` and `peer "
+            f"member admit {owner} --steward`"
+        )
+    if not draft.is_owner(owner) and (squad := describe_squads(valid_roster).get(owner)):
+        raise UsageError(
+            f"the members of the squad {owner} would count as your machines; first run `peer squad "
+            f"remove {owner} {' '.join(squad['members'])}`"
+        )
+    if STEWARD_ROLE in machine.roles or any(map(draft.is_owner, {*machine.squads} - {owner})):
+        raise UsageError(f"{machine.name} already has an owner; name another member")
+    changed = enrol_invited_member(draft, valid_roster, machine, owner, owner)
+    return changed | {owner: add_role(changed.get(owner, mailbox), OWNER_ROLE)}
+
+
+def add_own_machine(signing: SigningSession, name: str) -> tuple[list[str], bool]:
+    """Sign a roster in which an admitted member is one of the steward's own machines.
+
+    Returns:
+        The names of the members whose roles changed, and whether there were any.
+
+    Raises:
+        UsageError: As for `enrol_own_machine`.
+    """
+    _, draft = get_roster_and_draft(signing, signing.load_catalog())
+    machine = draft.get_member(name)
+    assert machine is not None
+    changed = enrol_own_machine(draft, load_draft_roster(signing), machine, signing.identity.name)
+    return change_roles(signing, lambda member: changed.get(member.name, member))
 
 
 def describe_unsuitable_coordinator(signing: SigningSession, name: str) -> str | None:

@@ -408,7 +408,8 @@ def _sync_tasks(tick: _Tick) -> None:
     in_squad = member is not None and any(
         role.startswith(SQUAD_ROLE_PREFIX) for role in member.roles
     )
-    if in_squad or has_answering_agent(peer) or statistics.has_any_task(peer.home.db):
+    has_offer = peer.settings.work.worker != "auto" or has_answering_agent(peer)
+    if in_squad or has_offer or statistics.has_any_task(peer.home.db):
         from peer.tasks.dispatch import announcements, assign, assignee, claims
         from peer.tasks.lifecycle import leases
         from peer.tasks.replication import takeover

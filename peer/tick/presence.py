@@ -7,14 +7,12 @@ session edits files. Every access to the shared folder has a deadline.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
 
-from peer.core import lock
-from peer.core.clock import sleep_ms
 from peer.core.local_peer import LocalPeer, load_announced_interval_ms
 from peer.delivery import key_state
 from peer.delivery.announced_tasks import has_unpublished_tasks
+from peer.delivery.between_ticks import SHARE_TIMEOUT_MS, run_with_tick_lock
 from peer.delivery.spending import has_unpublished_spending
 from peer.delivery.write_heartbeat import (
     publish_current_heartbeat,
@@ -27,12 +25,10 @@ from peer.tick.phases import receive_only, receive_while_locked
 from soma_protocol.errors import HomeError, HumanNeededError, ShareError
 from soma_registry.batch import get_batching
 
-SHARE_TIMEOUT_MS = 2_000
 MIN_EXCHANGE_INTERVAL_MS = 2_000
 IDLE_CHECK_INTERVAL_MS = 30_000
 # Each millisecond of an exchange delays the next by this much, to spare a slow or hung drive.
 _WAIT_PER_EXCHANGE_MS = 20
-_LOCK_RETRY_MS = 50
 _BUSY_STATE_TIMEOUT_MS = 15 * 60_000  # Some programs do not report that a turn was interrupted.
 
 
@@ -92,7 +88,7 @@ def publish_presence(peer: LocalPeer) -> bool:
     ):
         return True
     try:
-        return _run_with_tick_lock(peer, _publish_if_permitted)
+        return run_with_tick_lock(peer, _publish_if_permitted)
     except (HumanNeededError, ShareError):
         return False  # The next tick reports the error.
 
@@ -117,7 +113,7 @@ def fetch_presence(peer: LocalPeer) -> bool:
 
     Waiting messages are received too, because a heartbeat may announce them.
     """
-    return _run_with_tick_lock(peer, receive_while_locked)
+    return run_with_tick_lock(peer, receive_while_locked)
 
 
 def fetch_spending(peer: LocalPeer) -> None:
@@ -125,14 +121,3 @@ def fetch_spending(peer: LocalPeer) -> None:
     if get_authorization(peer).policy.list_cluster_budgets():
         with suppress(HomeError):  # An agent's sandbox can read the home, but not write to it.
             fetch_presence(peer)
-
-
-def _run_with_tick_lock(peer: LocalPeer, action: Callable[[LocalPeer], bool]) -> bool:
-    """Wait for a running tick and run an action, all within `SHARE_TIMEOUT_MS`."""
-    bounded_peer = peer.with_deadline(peer.clock.monotonic_ms() + SHARE_TIMEOUT_MS)
-    for _ in range(SHARE_TIMEOUT_MS // _LOCK_RETRY_MS):
-        with lock.try_acquire_briefly(peer.folder) as acquired:
-            if acquired:
-                return action(bounded_peer)
-        sleep_ms(_LOCK_RETRY_MS)
-    return False

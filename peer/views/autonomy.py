@@ -15,7 +15,7 @@ from peer.core.text import JsonModel, format_timestamp, one_line
 from peer.git.user_repository import UserRepository
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import evaluate_run_policy
-from peer.governance.squads import list_own_squads
+from peer.governance.squads import describe_squad, list_own_squads
 from peer.sandbox.probe import SANDBOX_REMEDY
 from peer.scheduling.install import find_tick_runner
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
@@ -81,6 +81,7 @@ class AutonomyStatus(JsonModel):
         spent: The cost of the last 24 hours.
         reserved: The amount that running attempts may still spend.
         repository: The repository in which tasks for goals work, if any.
+        runs_on: The labels of `squads` for the user.
         squads: The squads to whose members the peer can give tasks.
         votable: The keys on which the stewards allow votes.
         missing: The unmet requirements.
@@ -94,6 +95,7 @@ class AutonomyStatus(JsonModel):
     reserved: float
     repository: str | None
     goals: tuple[str, ...]
+    runs_on: tuple[str, ...]
     squads: tuple[str, ...]
     votable: tuple[str, ...]
     missing: tuple[MissingRequirement, ...]
@@ -111,6 +113,7 @@ def describe_autonomy(peer: LocalPeer, period_ms: int = DAY_MS) -> AutonomyStatu
         reserved=spending.reserved / _MICRO_USD_PER_DOLLAR,
         repository=get_autonomy_repository(peer) or None,
         goals=tuple(brain.load_goals(peer)),
+        runs_on=tuple(describe_squad(peer, squad) for squad in list_own_squads(peer)),
         squads=list_own_squads(peer),
         votable=tuple(get_votable_keys(peer)),
         missing=(*_list_missing_permissions(peer), *_list_missing_resources(peer)),

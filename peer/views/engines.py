@@ -17,7 +17,7 @@ from peer.agents.selection.usage_windows import list_windows, release_reserves
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_timestamp
 from peer.governance.authorization import get_authorization
-from peer.governance.squads import find_squad_coordinator
+from peer.governance.squads import find_owner_squad, find_squad_coordinator
 from peer.sandbox.probe import find_sandbox_problem
 from peer.storage import state_keys
 from peer.storage.tasks.options import TaskOptions
@@ -106,14 +106,16 @@ def describe_squad_readiness(peer: LocalPeer) -> dict[str, Any] | None:
     """Describe whether this machine can run its squads' tasks, or return None without a squad.
 
     Returns:
-        A JSON object with the peer's `squads`, those that it `coordinates`, the installed `engines`
-        and the `sandbox_problem`, which is None if the sandbox works or is turned off.
+        A JSON object with the peer's `owner`, its `squads`, those that it `coordinates`, the
+        installed `engines` and the `sandbox_problem`, which is None if the sandbox works or is
+        turned off.
     """
     member = get_authorization(peer).member
     if member is None or not member.squads:
         return None
     problem = find_sandbox_problem(peer) if peer.settings.work.sandbox == "on" else None
     return {
+        "owner": find_owner_squad(peer) or None,
         "squads": list(member.squads),
         "coordinates": [
             squad for squad in member.squads if find_squad_coordinator(peer, squad) == peer.address

@@ -14,6 +14,7 @@ from peer.core.task_environment import slot_lock_name
 from peer.core.task_paths import get_task_dir
 from peer.core.text import Row, format_timestamp, one_line
 from peer.git.user_repository import name_integration_branch
+from peer.governance.squads import describe_squad
 from peer.storage import statistics
 from peer.storage.tasks.rows import LOCAL_WORKERS, UNASSIGNED, AgentRun, Task
 from peer.tasks.budgets.cluster import find_exhausted_reason
@@ -195,7 +196,7 @@ def _describe_runner(peer: LocalPeer, task: Task) -> str:
     attempts = peer.home.tasks.list_attempts(task)
     is_pending = not attempts or task.state in ("submitted", "waiting", "open")
     if is_pending and not task.runs_here and (options.on or options.squad):
-        return peer.short_name(options.on) or f"squad {options.squad}"
+        return peer.short_name(options.on) or describe_squad(peer, options.squad)
     if attempts and attempts[-1].worker not in ("", peer.address):
         return peer.short_name(attempts[-1].worker)
     runs = peer.home.tasks.list_runs(task)

@@ -10,6 +10,7 @@ from peer.api.peer import Peer
 from peer.core.text import Row, format_count
 from peer.formatting.spending import describe_budget, describe_member, format_cost
 from peer.governance.authorization import get_authorization
+from peer.governance.squads import is_owner_squad, list_own_machines
 from peer.storage.paths import expand_user_path
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.dispatch.assignee import holds_attempt
@@ -23,7 +24,6 @@ from peer.web import charts, filters, merging, review
 from peer.web.models import Form, FormResult, Page, PageRequest, require_form_text
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
-from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
 from soma_protocol.tasks import SETTLED_STATES, Level
 
 MAX_LISTED_TASKS = 60
@@ -114,17 +114,17 @@ def _summarize_tasks(peer: Peer, tasks: Sequence[TaskSummary]) -> str:
 
 
 def list_targets(peer: Peer, neighbours: Sequence[Neighbour]) -> list[tuple[str, str]]:
-    """Return the value and label of each squad and given neighbour, for the task form."""
+    """Return the value and label of the default, each squad and each given neighbour."""
     roster = get_authorization(peer.local).roster
     members = [member for member in (roster.members if roster else ()) if member.active]
-    squads = {
-        role.removeprefix(SQUAD_ROLE_PREFIX)
-        for member in members
-        for role in member.roles
-        if role.startswith(SQUAD_ROLE_PREFIX)
-    }
+    squads = {squad for member in members for squad in member.squads}
+    squads = {squad for squad in squads if not is_owner_squad(peer.local, squad)}
+    defaults = [("", "This machine")]
+    if list_own_machines(peer.local):
+        defaults = [("", "Your machines"), (f"peer:{peer.name}", "This machine")]
     names = {neighbour.name for neighbour in neighbours if not neighbour.left} - {peer.name}
     return [
+        *defaults,
         *((f"squad:{squad}", f"Squad {squad}") for squad in sorted(squads)),
         *((f"peer:{name}", name) for name in sorted(names)),
     ]

@@ -242,6 +242,8 @@ class Capacity:
         results: The recent outcomes of the tasks that its planner has proposed.
         engines: The engines that can start another peer's task now, most preferred first.
         epoch: An ended epoch whose tasks it still has, because only its invitation key changed.
+        worker: Whether it runs other machines' tasks. If absent, it does unless it is a steward's
+            mailbox.
     """
 
     free_slots: Count
@@ -253,6 +255,7 @@ class Capacity:
     results: Annotated[tuple[ResultTally, ...], AtMost(limits.tallies_max)] | None = None
     engines: Annotated[tuple[EngineName, ...], AtMost(limits.engines_max)] | None = None
     epoch: Epoch | None = None
+    worker: bool | None = None
 
 
 @record(kw_only=True)

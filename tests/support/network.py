@@ -309,7 +309,7 @@ class Network:
                     MemberKey(key=key, state=state, encryption=self.encryption.get(key))
                     for key, state in key_states.items()
                 ),
-                roles=(STEWARD_ROLE,) if name in self.mailboxes else self.roles.get(name, ()),
+                roles=(STEWARD_ROLE,) * (name in self.mailboxes) + self.roles.get(name, ()),
                 reuse_count=self.holders.get(name, 0),
             )
             for name, key_states in sorted(members.items())

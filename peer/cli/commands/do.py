@@ -59,7 +59,9 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS
     metavar="SECONDS",
     help="Time limit for waiting  [default: 3600]",
 )
-@click.option("--on", default="", metavar="PEER", help="Run the task on this peer")
+@click.option(
+    "--on", default="", metavar="PEER", help="Run the task on this peer, which may be this one"
+)
 @click.option(
     "--squad", default="", metavar="S", help="Run the task on a free member of this squad"
 )
@@ -145,8 +147,9 @@ def command(
     The command returns at once and prints the task's ID. The task survives crashes and reboots.
     `sleep 5 seconds`, `echo TEXT` and `noop` need no agent.
 
-    Agents, checks and shell tasks run in a sandbox that hides your files. A local agent works on
-    a copy of the current git repository. Give a task other input with --repo or --attach.
+    Agents, checks and shell tasks run in a sandbox that hides your files. An agent works on a copy
+    of the current git repository, on your other machines if you have any, and otherwise here. Give
+    a task other input with --repo or --attach.
 
     A plan has a [[task]] table for each task, with the keys name, text and optionally
     after = ["NAME"]. --on, --squad and --check set its defaults.
@@ -189,7 +192,7 @@ def _run_task(
     assignee = prepared.runners[""]
     if waiting.for_result:
         task = _wait_with_progress(peer, task, assignee, waiting.timeout_s)
-        _report_remote_sandbox(peer, task, request.options)
+        _report_remote_sandbox(peer, task, prepared.tasks[""].options)
         _print_result(invocation, peer, task)
     elif waiting.for_start:
         with report_start(peer, [task], waiting.timeout_s) as (task,):

@@ -205,7 +205,11 @@ def _format_join(
 def _format_readiness(readiness: dict[str, Any]) -> Iterator[str]:
     """Yield the peer's squads and anything that it still needs in order to run their tasks."""
     for squad in readiness["squads"]:
-        if squad in readiness["coordinates"]:
+        if squad == readiness["owner"] and squad in readiness["coordinates"]:
+            yield f"it runs and coordinates {squad}'s tasks, so leave this machine on"
+        elif squad == readiness["owner"]:
+            yield f"it runs {squad}'s tasks"
+        elif squad in readiness["coordinates"]:
             yield f"it coordinates the squad {squad}, so leave this machine on"
         else:
             yield f"it is in the squad {squad}"

@@ -291,6 +291,11 @@ class MentorSettings:
 class WorkSettings:
     """The `[work]` settings, which determine how workers run tasks."""
 
+    worker: str = define_setting(
+        "auto",
+        "whether this machine runs other machines' tasks; auto means yes, except for a steward",
+        one_of("auto", "yes", "no"),
+    )
     slots: int = define_setting(2, "maximum number of tasks that run at a time", in_range(1, 64))
     light: str = define_setting(
         format_default_engines("light"), "agents for light tasks, cheapest first", check_engine_list

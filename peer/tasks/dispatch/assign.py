@@ -38,6 +38,10 @@ from peer.tasks.lifecycle import leases, merge_state, reviews, updates
 from peer.tasks.lifecycle.leases import get_advertised_capacity
 from peer.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.tasks.policy import permissions
+from peer.tasks.policy.workers import (
+    accepts_tasks,
+    describe_non_worker,
+)
 from peer.tasks.transfer import publish, submissions
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
@@ -67,7 +71,7 @@ def select_coordinator(peer: LocalPeer, options: TaskOptions) -> str:
         address = find_squad_coordinator(peer, options.squad)
     else:
         address = peer.full_address(options.on) if options.on else ""
-    is_usable = address not in ("", peer.address)
+    is_usable = address not in ("", peer.address) and accepts_tasks(peer, address)
     is_usable = is_usable and engine_offers.can_coordinate(peer, address, options)
     return address if is_usable and can_assign_to(peer, address) else ""
 
@@ -88,7 +92,8 @@ def validate_remote_task(
         UsageError: The options conflict, the text is too long, the method is unknown or local-only,
             or a check was requested but there is no sandbox.
         NotFoundError: The target peer does not exist or the squad is empty.
-        HumanNeededError: Policy forbids sending tasks to a candidate or requires approval.
+        HumanNeededError: Policy forbids sending tasks to a candidate or requires approval, or no
+            candidate is a worker.
     """
     if options.on == ALL:
         raise UsageError("a task runs on one peer; use --on NAME or --squad SQUAD")
@@ -107,11 +112,7 @@ def validate_remote_task(
         raise UsageError(
             f"{options.on} is not in squad {options.squad}; name a member, or remove the squad"
         )
-    for name in candidates:
-        if peer.full_address(name) != peer.address:
-            decision = evaluate_policy(peer, [TaskSubmission.kind], _resolve_worker(peer, name))
-            if decision.verdict in ("approve", "forbidden"):
-                raise HumanNeededError(f"{decision.rule}; only a steward can change that")
+    _check_candidates(peer, candidates)
     engine_offers.validate_remote_engine(peer, options)
     neighbours = peer.home.neighbours.all()
     known_methods = set(list_methods(peer))
@@ -127,6 +128,17 @@ def validate_remote_task(
         if confinement.select_sandbox_mode(peer, options, origin, trusted=False) == "no-shell":
             need = "checking another peer's work"
             raise UsageError(confinement.describe_missing_sandbox(peer, need))
+
+
+def _check_candidates(peer: LocalPeer, candidates: Sequence[str]) -> None:
+    """Raise HumanNeededError unless all of these peers may be sent tasks, and one takes them."""
+    for name in candidates:
+        if peer.full_address(name) != peer.address:
+            decision = evaluate_policy(peer, [TaskSubmission.kind], _resolve_worker(peer, name))
+            if decision.verdict in ("approve", "forbidden"):
+                raise HumanNeededError(f"{decision.rule}; only a steward can change that")
+    if not any(accepts_tasks(peer, name) for name in candidates):
+        raise HumanNeededError(describe_non_worker(candidates[0]))
 
 
 def _resolve_worker(peer: LocalPeer, name: str) -> str:
@@ -287,6 +299,7 @@ def _find_available_members(peer: LocalPeer, task: Task) -> dict[str, int]:
             not is_alive
             or _is_halted(peer, name)
             or not can_assign_to(peer, name)
+            or not accepts_tasks(peer, name, task.submitter)
             or (peer.full_address(name) == task.submitter and not options.on_submitter)
         ):
             continue

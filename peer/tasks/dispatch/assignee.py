@@ -21,6 +21,11 @@ from peer.tasks.lifecycle.leases import is_lost_epoch
 from peer.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.tasks.lifecycle.updates import flush_outbox, report_to_coordinator, send_update
 from peer.tasks.policy import permissions, stolen_keys
+from peer.tasks.policy.workers import (
+    accepts_tasks,
+    describe_non_worker,
+    get_worker_setting,
+)
 from peer.tasks.workspace import network_access
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HumanNeededError, UsageError
@@ -61,6 +66,10 @@ def start_assignment(
         home.tasks.start_run(task, peer.address, "", None, now_ms)
         for text in assignment.context_files.values():  # A person reads these among the notes.
             home.tasks.add_note(task, task.coordinator, text, now_ms)
+        return None
+    if not task.options.on and not accepts_tasks(peer, peer.name, task.submitter):
+        # The coordinator has an outdated heartbeat, and can choose another member.
+        transitions.end_assignment(peer, task, "decline", describe_non_worker(peer.name))
         return None
     try:
         if rule := permissions.admit_foreign_task(peer, task):
@@ -206,6 +215,7 @@ def record_capacity(peer: LocalPeer, *, may_act: bool) -> None:
     capacity = Capacity(free_slots=0, version=WORK_VERSION)
     if may_act:
         capacity = replace(get_local_capacity(peer), results=tally_results(peer))
+    capacity = replace(capacity, worker=get_worker_setting(peer))
     encoded = canonical.encode(wire.dump(capacity))
     if peer.home.state.get(state_keys.CAPACITY) != encoded:
         with peer.home.transaction(durable=False):

@@ -23,6 +23,9 @@ from peer.storage.tasks.rows import Task, TaskAttempt
 from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle import transitions, updates
 from peer.tasks.policy import permissions
+from peer.tasks.policy.workers import (
+    accepts_tasks,
+)
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.messages import ItemHead, Note, build_item
@@ -194,6 +197,7 @@ def advertise_tasks(peer: LocalPeer) -> None:
             address
             for address in map(peer.full_address, members)
             if address not in subscribers and assign.can_assign_to(peer, address)
+            if accepts_tasks(peer, address, task.submitter)
         ]
         # A busy member will be free soon.
         if (

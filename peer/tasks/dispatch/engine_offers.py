@@ -16,6 +16,9 @@ from peer.governance.home_peers import open_home_peer
 from peer.governance.squads import list_squad_members
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.tasks.lifecycle.leases import get_advertised_capacity
+from peer.tasks.policy.workers import (
+    accepts_tasks,
+)
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import WORK_VERSION
@@ -85,7 +88,7 @@ def list_offering_peers(peer: LocalPeer, options: TaskOptions) -> list[str]:
     if not (options.engine or options.model):
         return []
     options = split_engine_option(options)
-    names = sorted(peer.home.neighbours.all())
+    names = sorted(name for name in peer.home.neighbours.all() if accepts_tasks(peer, name))
     return [name for name in names if offers_engine(peer, name, options, USER_ORIGIN, "")]
 
 
@@ -116,6 +119,7 @@ def _list_eligible_workers(peer: LocalPeer, options: TaskOptions, submitter: str
         name
         for name in list_possible_workers(peer, options)
         if options.on or options.on_submitter or peer.full_address(name) != submitter
+        if options.on or accepts_tasks(peer, name, submitter)
     ]
 
 

@@ -18,6 +18,7 @@ import hashlib
 
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
+from peer.governance.squads import is_owner_squad
 from peer.knowledge.trust import filter_trustworthy, list_writers
 from peer.mail.publication import flush_feed, queue_publication, withdraw_insight
 from peer.reputation.scores import ReputationScorer
@@ -104,7 +105,7 @@ def _retract_lesson(peer: LocalPeer, lesson: Lesson, insight_id: str) -> None:
 def _find_squad(peer: LocalPeer, task: Task) -> str | None:
     """Return the squad to which a task, or the nearest task that added it, was submitted."""
     squads = (ancestor.options.squad for ancestor in peer.home.tasks.list_ancestry(task))
-    return next(filter(None, squads), None)
+    return next((squad for squad in squads if squad and not is_owner_squad(peer, squad)), None)
 
 
 def _list_source_tasks(peer: LocalPeer, task: Task) -> list[Task]:

@@ -33,6 +33,10 @@ from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, USER_ORIGIN, TaskOp
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.methods import list_methods, uses_agent
+from peer.tasks.policy.workers import (
+    accepts_tasks,
+    describe_non_worker,
+)
 from soma_protocol import limits
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.governance.effective import RUN_EFFECT
@@ -96,7 +100,7 @@ def authorize_task(
     if options.no_sandbox and origin.by_agent:
         raise HumanNeededError("an agent's tasks always run in the sandbox; remove --no-sandbox")
     if options.no_sandbox and options.is_remote:
-        raise UsageError("--no-sandbox applies only to local tasks; remove it, or --on and --squad")
+        raise UsageError("--no-sandbox applies only to local tasks; remove it or the destination")
     if parent is not None:
         if get_access_level(peer, parent) != "own":
             raise HumanNeededError("a task that involves another peer cannot add subtasks")
@@ -246,6 +250,7 @@ def admit_foreign_task(peer: LocalPeer, task: Task) -> str:
         UsageError: The task is refused without asking a steward.
         HumanNeededError: Policy forbids the task.
     """
+    _require_worker(peer, task)
     options = task.options
     runs_here = task.is_replica or peer.full_address(options.on or "") == peer.address
     # The command could run untrusted code from the repository.
@@ -272,6 +277,18 @@ def admit_foreign_task(peer: LocalPeer, task: Task) -> str:
         raise UsageError("too many requests are waiting for a steward's approval")
     request_run_approval(peer, task, decision)
     return decision.rule
+
+
+def _is_refused_as_non_worker(peer: LocalPeer, task: Task) -> bool:
+    # A coordinator can name any submitter, so both have to qualify.
+    parties = (task.submitter, task.coordinator) if task.is_foreign else ()
+    return not all(accepts_tasks(peer, peer.name, address) for address in parties)
+
+
+def _require_worker(peer: LocalPeer, task: Task) -> None:
+    """Raise UsageError if a task is another machine's and this machine is not a worker."""
+    if _is_refused_as_non_worker(peer, task):
+        raise UsageError(describe_non_worker(peer.name))
 
 
 def _evaluate_task(peer: LocalPeer, task: Task, *, is_remote: bool = False) -> PolicyDecision:
@@ -341,6 +358,8 @@ def find_missing_approval(peer: LocalPeer, task: Task) -> PolicyDecision | None:
 
     A coordinator calls this before a baseline or a check, because a rebase can change them.
     """
+    if _is_refused_as_non_worker(peer, task):
+        return PolicyDecision("forbidden", RUN_EFFECT, task.method, describe_non_worker(peer.name))
     decision = _evaluate_task(peer, task, is_remote=True)
     is_blocked = decision.verdict == "forbidden" or (
         decision.verdict == "approve" and not is_approved(peer, task)
@@ -451,6 +470,7 @@ def authorize_start(peer: LocalPeer, task: Task) -> bool:
     home = peer.home
     now_ms = peer.clock.wall_ms()
     try:
+        _require_worker(peer, task)
         decision = _evaluate_task(peer, task)
         _reject_if_forbidden(peer, decision)
         if decision.verdict == "notice" and task.attempt == 1:

@@ -19,6 +19,10 @@ from peer.storage.tasks.rows import LOCAL_PEER, UNASSIGNED, Task, TaskChanges
 from peer.tasks.dispatch import assignee
 from peer.tasks.lifecycle import merge_state, reviews, updates
 from peer.tasks.policy import permissions
+from peer.tasks.policy.workers import (
+    accepts_tasks,
+    describe_non_worker,
+)
 from peer.tasks.submission import commands
 from peer.tasks.transfer import artifacts, records, submissions, usage
 from soma_protocol.messages import Item
@@ -122,7 +126,14 @@ def _find_record_problem(
     term, coordinator = _load_early_terms(peer, record.submitter).get(record.id, (0, ""))
     if record.term < term or (record.term == term and author != coordinator):
         return f"{author} is not its coordinator in term {record.term}"
-    if not is_assigned and not permissions.list_shared_squads(peer, author):
+    return None if is_assigned else _find_offer_problem(peer, author)
+
+
+def _find_offer_problem(peer: LocalPeer, author: str) -> str | None:
+    """Return the reason why a coordinator may not offer its open tasks here, or None."""
+    if not accepts_tasks(peer, peer.name, author):
+        return describe_non_worker(peer.name)
+    if not permissions.list_shared_squads(peer, author):
         return f"{author} shares no squad with {peer.name}"
     return None
 

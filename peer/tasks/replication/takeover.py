@@ -20,6 +20,10 @@ from peer.tasks.budgets.portions import set_local_portion
 from peer.tasks.dispatch import assign
 from peer.tasks.dispatch.engine_offers import can_coordinate
 from peer.tasks.lifecycle import leases, merge_state, reviews, updates
+from peer.tasks.policy.workers import (
+    accepts_tasks,
+    describe_non_worker,
+)
 from peer.tasks.replication import coordinator, replica
 from peer.tasks.transfer import artifacts, submissions
 from peer.tasks.workspace.repositories import name_queue
@@ -64,6 +68,8 @@ def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
         raise UsageError("--from and --to name the same peer; choose another coordinator")
     if new != peer.address and not assign.can_assign_to(peer, new):
         raise UsageError(f"{destination} cannot be sent tasks; check the charter")
+    if not accepts_tasks(peer, new):
+        raise UsageError(describe_non_worker(destination))
     check_own_epoch(peer)
     if peer.folder is not None:
         artifacts.unpack_all(peer)  # A result of the old term is dropped unless it is unpacked.

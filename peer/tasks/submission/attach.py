@@ -24,6 +24,7 @@ from peer.core.task_environment import is_called_by_agent
 from peer.core.task_paths import get_task_dir
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import read_local_documents
+from peer.governance.squads import describe_squad
 from peer.platform.pseudo_terminal import HAS_PSEUDO_TERMINALS
 from peer.platform.terminal import is_terminal
 from peer.storage.paths import make_private_folder
@@ -150,7 +151,7 @@ def _check_ownership(peer: LocalPeer, task: Task) -> None:
             "while it runs on this machine"
         )
     if task.options.is_remote:
-        place = peer.short_name(task.options.on) or f"a member of squad {task.options.squad}"
+        place = peer.short_name(task.options.on) or describe_squad(peer, task.options.squad)
         raise UsageError(f"task {short_id} is for {place}; attach there while it runs")
 
 

@@ -122,6 +122,29 @@ def list_checkout_warnings(repository: str, check: str, *, is_remote: bool) -> l
     return [f"{problem}: {_format_paths(paths)}" for problem, paths in paths_by_problem.items()]
 
 
+def list_local_only_paths(repository: str, *, send_copies: bool) -> list[str]:
+    """Return the submodules, LFS files and copied files that a task gets only on this machine.
+
+    Args:
+        repository: A directory in the user's repository.
+        send_copies: Whether the files that `.peer.toml` copies may go to other peers.
+    """
+    try:
+        top = Git.with_user_config(repository).run("rev-parse", "--show-toplevel")
+        git = Git.with_user_config(top)
+        commit = git.run("rev-parse", "--verify", "HEAD")
+        config = read_repository_config(git, commit)
+        gaps = _find_remote_gaps(git, commit)
+    except SomaError:
+        return []  # Submitting the task reports an unusable repository.
+    copies = () if send_copies else config.copy
+    return [
+        path
+        for problem, path in gaps
+        if problem not in _FETCH_COMMANDS or _FETCH_COMMANDS[problem] not in config.setup
+    ] + [path for path in copies if os.path.lexists(os.path.join(top, path))]
+
+
 def list_missing_dependencies(repository: str, check: str, config: RepositoryConfig) -> list[str]:
     """Return the user's ignored dependency directories that a check uses but does not install.
 

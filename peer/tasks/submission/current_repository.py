@@ -26,8 +26,8 @@ def select_repository(peer: LocalPeer, root: str | None, *, is_remote: bool) -> 
     Args:
         peer: The submitting peer.
         root: The top of the working tree that contains the current directory, if there is one.
-        is_remote: Whether the task is for another peer. The history then goes into the shared
-            folder, which a repository permits by having `.peer.toml` in its last commit.
+        is_remote: Whether the task is for another user's peer. The history then goes into the
+            shared folder, which a repository permits by having `.peer.toml` in its last commit.
 
     Returns:
         The repository's path or "", and a note for the user or "".

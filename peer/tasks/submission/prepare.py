@@ -22,9 +22,14 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.core.validation import check_utf8
 from peer.git.user_repository import UserRepository
-from peer.governance.home_peers import open_home_peer
+from peer.governance.home_peers import is_in_this_home
 from peer.governance.refresh import read_local_documents
-from peer.governance.squads import find_squad_coordinator, list_squad_members
+from peer.governance.squads import (
+    find_owner_squad,
+    find_squad_coordinator,
+    list_own_machines,
+    list_squad_members,
+)
 from peer.sessions.repository import find_repository
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
@@ -42,6 +47,7 @@ from peer.tasks.submission.checkout_warnings import (
     list_config_warnings,
 )
 from peer.tasks.submission.current_repository import describe_uncommitted_files, select_repository
+from peer.tasks.submission.destination import choose_destinations, list_ready_machines
 from peer.tasks.submission.eligibility import describe_blocker, describe_reviewer_problem
 from peer.tasks.submission.plan_file import Plan
 from peer.tasks.submission.request import SHELL_CHANNELS, Channel, NewTask
@@ -140,6 +146,8 @@ def prepare_tasks(
     if plan is not None:
         prepared.key = _compute_plan_id(plan._replace(tasks=tasks), key or "", parent)
     if channel != "internal":
+        if parent is None:  # This follows the plan's ID, which must not depend on who is online.
+            notes += choose_destinations(peer, tasks, origin)
         prepared.may_warn = not (parent and (parent.origin.is_reply or list_readers(peer, parent)))
         _predict_tasks(peer, prepared, notes)
     return prepared
@@ -170,9 +178,9 @@ def _validate_terminal(peer: LocalPeer, method: str, options: TaskOptions) -> No
         UsageError: The task has no local agent with an interface.
         HumanNeededError: tmux is not installed.
     """
-    if options.is_remote:
+    if _runs_elsewhere(peer, options):
         raise UsageError(
-            "a terminal opens only on this machine; remove --terminal, --on or --squad"
+            "a terminal opens only on this machine; remove --terminal or the destination"
         )
     if method == THINK or not uses_agent(peer, method):
         raise UsageError(f"method {method} has no agent to watch; remove --terminal")
@@ -195,8 +203,10 @@ def _add_current_repository(peer: LocalPeer, tasks: dict[str, NewTask]) -> list[
     notes = []
     for name, task in tasks.items():
         if uses_agent(peer, task.method) and not task.options.repo:
-            reviewer = peer.full_address(task.options.reviewer or peer.name)
-            is_shared = _runs_elsewhere(peer, task.options) or reviewer != peer.address
+            named = {peer.short_name(other) for other in (task.options.on, task.options.reviewer)}
+            is_shared = bool(
+                task.options.squad or named - {"", peer.name, *list_own_machines(peer)}
+            )
             repo, note = select_once(is_remote=is_shared)
             tasks[name] = replace(task, options=replace(task.options, repo=repo))
             notes.append(note)
@@ -244,6 +254,8 @@ def _predict_runner(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> 
         return None  # Submitting the task reports the error.
     if _runs_elsewhere(peer, options) or (options.on and not options.engine):
         worker = options.on or f"a free member of {options.squad}"
+        if not options.on and options.squad == find_owner_squad(peer):
+            worker = " or ".join(list_ready_machines(peer, task, prepared.origin)) or worker
         engine = options.engine.partition(":")[0]
         return worker if engine in ("", worker) else f"{engine} on {worker}"
     try:
@@ -287,9 +299,14 @@ def describe_limits(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
     is_reviewer = any(task.options.reviewer == peer.address for task in remote)
     is_unfunded = any(lacks_allowance(peer, task) for task in remote)
     if coordinators:
-        may_sleep = not is_reviewer and all(task.coordinator or task.is_finished for task in tasks)
+        may_sleep = not is_reviewer and all(
+            task.is_finished or (task.coordinator and peer.short_name(task.options.on) != peer.name)
+            for task in tasks
+        )
         suffix = ", so this machine may sleep" if may_sleep and not is_unfunded else ""
-        if local := [name for name in coordinators if _is_in_this_home(peer, name)]:
+        if local := [
+            name for name in coordinators if is_in_this_home(peer, peer.full_address(name))
+        ]:
             suffix = f" on this machine, so keep it awake; next: `peer tick --as {local[0]}`"
         if any(_has_unsent_messages_for(peer, name) for name in coordinators):
             suffix = ", but not sent yet; run `peer tick` before this machine sleeps"
@@ -314,11 +331,6 @@ def describe_unconfirmed_start(tasks: Sequence[Task]) -> str:
     return (
         "not accepted by the coordinator yet; see `peer task list`, or use --wait-start next time"
     )
-
-
-def _is_in_this_home(peer: LocalPeer, name: str) -> bool:
-    with open_home_peer(peer, peer.full_address(name)) as other:
-        return other is not None
 
 
 def _has_unsent_messages_for(peer: LocalPeer, name: str) -> bool:

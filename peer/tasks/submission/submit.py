@@ -38,6 +38,9 @@ from peer.tasks.lifecycle.methods import find_skill, list_methods, uses_agent
 from peer.tasks.lifecycle.transitions import check_dependencies, next_occurrence_ms
 from peer.tasks.lifecycle.updates import flush_outbox
 from peer.tasks.policy import permissions
+from peer.tasks.policy.workers import (
+    is_worker,
+)
 from peer.tasks.submission.plan_file import unknown_dependency_error
 from peer.tasks.submission.prepare import PreparedTasks, describe_limits, prepare_tasks
 from peer.tasks.submission.request import SHELL_CHANNELS, NewTask
@@ -257,7 +260,7 @@ def _choose_coordinator(
             name = peer.short_name(other.coordinator or peer.address)
             raise UsageError(
                 f"the task depends on one that {name} coordinates, and would not get its commits; "
-                "give both the same --squad or --on, or merge the first one before"
+                "give both the same destination, or merge the first one before"
             )
     return task._replace(coordinator=coordinator)
 
@@ -280,7 +283,7 @@ def _authorize_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> 
     text = _validate_task(peer, task, options, origin)
     if parent is not None and parent.method == THINK and options.squad:
         # A peer that plans work is awake, and may be the best member for it.
-        options = replace(options, on_submitter=True)
+        options = replace(options, on_submitter=is_worker(peer, peer.name))
     if options.private or (parent is not None and parent.origin.no_lesson):
         origin = replace(origin, no_lesson=True)
     if uses_agent(peer, method) and not may_announce_new_task(peer, parent):

@@ -329,6 +329,7 @@ STEWARD_ROLE: Final = "steward"  # Marks a member as a steward's mailbox.
 LINK_ROLE_PREFIX: Final = "link/"  # `link/CLUSTER` lets a member forward items from that cluster.
 SQUAD_ROLE_PREFIX: Final = "squad/"  # `squad/NAME` marks the members of a squad.
 COORDINATOR_ROLE_PREFIX: Final = "coordinator/"  # `coordinator/NAME` coordinates that squad.
+OWNER_ROLE: Final = "owner"  # The squad with this member's name consists of its user's machines.
 INVITED_ROLE: Final = "invited"  # Marks a member whose first key came in an invitation code.
 KeyState = Literal["active", "retired", "compromised"]
 
@@ -443,6 +444,11 @@ class Roster:
         roles = {SQUAD_ROLE_PREFIX + squad, COORDINATOR_ROLE_PREFIX + squad}
         holders = (member for member in self.members if roles.issubset(member.roles))
         return next((member.name for member in holders if member.active), None)
+
+    def is_owner(self, name: str) -> bool:
+        """Return whether the squad with this name consists of one user's machines (SQUAD-8)."""
+        member = self.get_member(name)
+        return member is not None and OWNER_ROLE in member.roles
 
     def get_member(self, name: str) -> Member | None:
         """Return the member with this short name, or None."""

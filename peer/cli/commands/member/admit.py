@@ -20,6 +20,7 @@ from peer.stewards.admission import admit_peer
 from peer.stewards.applicants import list_applicants
 from peer.stewards.describe import format_key_fingerprint
 from peer.stewards.signing import load_current_roster
+from peer.stewards.squads import add_own_machine, load_draft_roster
 from peer.storage.paths import get_identity_dir
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Roster
@@ -50,6 +51,7 @@ from soma_protocol.governance.documents import Roster
 @click.option(
     "--steward", is_flag=True, help="Admit the peer that receives the messages of steward NAME"
 )
+@click.option("--mine", is_flag=True, help="NAME is your own machine: trust it and give it tasks")
 @link_option
 @click.option("--root", metavar="FP", help="Root fingerprint of the linked cluster")
 @passphrase_option
@@ -62,6 +64,7 @@ def command(
     compromised: bool,
     reuse: bool,
     steward: bool,
+    mine: bool,
     link: str | None,
     root: str | None,
     passphrase_file: str | None,
@@ -80,7 +83,7 @@ def command(
             "--reuse admits a different peer and cannot be combined with --rekey or --compromised"
         )
     if name is None:
-        if fingerprint or rekey or compromised or reuse or steward or link or root:
+        if fingerprint or rekey or compromised or reuse or steward or mine or link or root:
             raise UsageError(
                 "these options need a peer name; run `peer member admit` alone to list applicants"
             )
@@ -119,6 +122,10 @@ def command(
     }
     outcome = "is now a member" if changed else "is already a member"
     lines = [f"{output.bold(name)} {outcome}  {key_fingerprint}"]
+    if mine:
+        _, is_new = signing.retry_on_conflict(lambda: add_own_machine(signing, name))
+        value |= {"changed": changed or is_new, "roster": load_draft_roster(signing).version}
+        lines.append("it is one of your machines: it runs your tasks and can wake your sessions")
     signer = signing.identity
     folder = get_identity_dir(invocation.home, "peers", f"{name}@{signer.cluster}", signer.network)
     # Suggest a tick only if the peer is in this home.

@@ -1,0 +1,48 @@
+"""Use the shared folder between two ticks, under the tick lock and with a deadline."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from peer.core import lock
+from peer.core.clock import sleep_ms
+from peer.core.local_peer import LocalPeer
+from peer.core.tick_report import TickReport
+from peer.delivery import key_state
+from peer.delivery.read_heartbeats import read_member_heartbeats
+from peer.delivery.receive import receive_pages
+from peer.governance import refresh
+from peer.governance.authorization import get_authorization
+from soma_protocol.errors import HomeError, HumanNeededError, ShareError
+
+SHARE_TIMEOUT_MS = 2_000
+_LOCK_RETRY_MS = 50
+
+
+def run_with_tick_lock(peer: LocalPeer, action: Callable[[LocalPeer], bool]) -> bool:
+    """Wait for a running tick and run an action, all within `SHARE_TIMEOUT_MS`."""
+    bounded_peer = peer.with_deadline(peer.clock.monotonic_ms() + SHARE_TIMEOUT_MS)
+    for _ in range(SHARE_TIMEOUT_MS // _LOCK_RETRY_MS):
+        with lock.try_acquire_briefly(peer.folder) as acquired:
+            if acquired:
+                return action(bounded_peer)
+        sleep_ms(_LOCK_RETRY_MS)
+    return False
+
+
+def refresh_heartbeats(peer: LocalPeer) -> None:
+    """Store the latest heartbeats and the pages that they announce. A tick reports any failure."""
+    with suppress(HomeError, HumanNeededError, ShareError):
+        run_with_tick_lock(peer, _read_heartbeats)
+
+
+def _read_heartbeats(peer: LocalPeer) -> bool:
+    key_state.require_not_paused(peer)
+    refresh.refresh_documents(peer)
+    if get_authorization(peer).member is None:
+        return False
+    report = TickReport(peer.name)
+    if updated_peers := read_member_heartbeats(peer, get_authorization(peer), report):
+        receive_pages(peer, get_authorization(peer), report, updated_peers, None)
+    return True

@@ -1,0 +1,53 @@
+"""Decide which machines run the tasks of other machines (SQUAD-9).
+
+By default every member is a worker except a steward's mailbox, whose machine holds the steward key.
+The setting `work.worker` overrides that, and heartbeats announce it. Any other machine takes only
+the tasks of its own home, as their worker, reviewer or coordinator. No approval changes that.
+"""
+
+from __future__ import annotations
+
+from peer.core.local_peer import LocalPeer
+from peer.governance.authorization import get_authorization
+from peer.governance.home_peers import is_in_this_home
+from peer.tasks.lifecycle.leases import get_advertised_capacity
+from soma_protocol.governance.documents import STEWARD_ROLE
+
+
+def get_worker_setting(peer: LocalPeer) -> bool | None:
+    """Return the local user's choice of whether this machine is a worker, or None for `auto`."""
+    return {"yes": True, "no": False}.get(peer.settings.work.worker)
+
+
+def is_worker(peer: LocalPeer, name: str) -> bool:
+    """Return whether the peer with a short name runs other machines' tasks, as far as is known."""
+    if name == peer.name:
+        choice = get_worker_setting(peer)
+    else:
+        choice = get_advertised_capacity(peer.home.neighbours.all().get(name)).worker
+    if choice is not None:
+        return choice
+    member = get_authorization(peer).find_member(name)
+    return member is None or STEWARD_ROLE not in member.roles
+
+
+def accepts_tasks(peer: LocalPeer, name: str, submitter: str = "") -> bool:
+    """Return whether a peer is a worker, or else is on the same machine as a task's submitter.
+
+    Args:
+        peer: The local peer.
+        name: The short name or full address of any peer.
+        submitter: The submitter's full address, or "" for the local peer.
+    """
+    address = peer.full_address(name)
+    if address == (submitter or peer.address) or is_worker(peer, peer.short_name(address)):
+        return True
+    return is_in_this_home(peer, address) and is_in_this_home(peer, submitter)
+
+
+def describe_non_worker(name: str) -> str:
+    """Explain that a peer takes no tasks from other machines, and how to change that."""
+    return (
+        f"{name} is not a worker, so it runs only its own tasks; to change that, run `peer config "
+        "set work.worker yes` there"
+    )

@@ -1,0 +1,192 @@
+"""Choose the destination of the agent tasks that name none (SQUAD-10).
+
+They go to the user's other machines if one of those is a running worker that can do all that the
+task could do here. Otherwise they stay, and the submitter is told why. A task gets its
+predecessors' commits only from the same coordinator, so linked tasks leave or stay together.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+
+from peer.core.clock import read_clock
+from peer.core.labels import accepts_labels
+from peer.core.local_peer import LocalPeer
+from peer.core.text import one_line
+from peer.delivery.between_ticks import refresh_heartbeats
+from peer.governance.authorization import get_authorization
+from peer.governance.squads import find_owner_squad, find_squad_coordinator, list_own_machines
+from peer.health.liveness import evaluate_liveness
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
+from peer.tasks.dispatch.assign import select_coordinator, validate_remote_task
+from peer.tasks.dispatch.engine_offers import offers_engine, split_engine_option
+from peer.tasks.lifecycle.leases import get_advertised_capacity
+from peer.tasks.lifecycle.merge_state import has_unmerged_commits
+from peer.tasks.lifecycle.methods import uses_agent
+from peer.tasks.policy.workers import is_worker
+from peer.tasks.submission.checkout_warnings import list_local_only_paths
+from peer.tasks.submission.request import NewTask
+from soma_protocol.errors import SomaError
+from soma_protocol.failure_detector import classify_liveness
+from soma_protocol.records import replace
+from soma_protocol.tasks import LOCAL_ONLY_METHODS
+
+_LINKED = "it is linked to a task that runs elsewhere or needs this machine"
+
+
+def choose_destinations(
+    peer: LocalPeer, tasks: dict[str, NewTask], origin: TaskOrigin
+) -> list[str]:
+    """Set the default destination of new tasks, and make those for this machine local tasks.
+
+    Args:
+        peer: The submitting peer.
+        tasks: The tasks by name, with their methods and repositories. They are replaced in place.
+        origin: The facts about their creation.
+
+    Returns:
+        For the submitter, the reasons why tasks stay here although the user has other machines.
+    """
+    machines = list_own_machines(peer)
+    groups = _group_linked_tasks(peer, tasks) if machines else []
+    named = {peer.short_name(task.options.on) for task in tasks.values()} - {"", peer.name}
+    if groups or not all(is_worker(peer, name) for name in named):
+        refresh_heartbeats(peer)  # The last tick may have been before this machine slept.
+    repositories = {(task.options.repo, task.options.send_copies) for task in tasks.values()}
+    local_paths = [
+        path
+        for repo, send_copies in sorted(repositories)
+        if repo and groups
+        for path in list_local_only_paths(repo, send_copies=send_copies)
+    ]
+    notes = []
+    for group in groups:
+        if local_paths:
+            reason = f"other machines would not get {one_line(local_paths[0], 100)}"
+        else:
+            reason = _send_group(peer, group, machines, origin)
+        tasks.update(group)
+        if reason:
+            names = ", ".join(name for name in group if _lacks_destination(peer, group[name]))
+            notes.append(f"running {names or 'it'} on this machine: {reason}")
+    for name, task in tasks.items():
+        if peer.short_name(task.options.on) == peer.name and not task.options.squad:
+            tasks[name] = replace(task, options=replace(task.options, on=""))
+    return notes
+
+
+def list_ready_machines(peer: LocalPeer, task: NewTask, origin: TaskOrigin) -> list[str]:
+    """Return the user's other machines that could run a task, by their last heartbeats."""
+    return [
+        name
+        for name in list_own_machines(peer)
+        if not (_describe_absence(peer, name) or _describe_unsuitability(peer, name, task, origin))
+    ]
+
+
+def _lacks_destination(peer: LocalPeer, task: NewTask) -> bool:
+    is_movable = uses_agent(peer, task.method) and task.method not in LOCAL_ONLY_METHODS
+    return is_movable and not task.options.is_remote
+
+
+def _group_linked_tasks(peer: LocalPeer, tasks: Mapping[str, NewTask]) -> list[dict[str, NewTask]]:
+    """Group each agent task with its predecessors; return the groups that need a destination."""
+    groups: list[set[str]] = []
+    for name, task in tasks.items():
+        if uses_agent(peer, task.method):
+            linked = {name, *task.after}
+            merged = linked.union(*(group for group in groups if group & linked))
+            groups = [*(group for group in groups if not group & linked), merged]
+    members = [{name: tasks[name] for name in tasks if name in group} for group in groups]
+    return [
+        group for group in members if any(_lacks_destination(peer, task) for task in group.values())
+    ]
+
+
+def _send_group(
+    peer: LocalPeer, group: dict[str, NewTask], machines: list[str], origin: TaskOrigin
+) -> str:
+    """Address linked tasks to the user's machines, or else return the reason why they stay."""
+    squad = find_owner_squad(peer)
+    coordinator = peer.short_name(find_squad_coordinator(peer, squad))
+    has_coordinator = coordinator in machines and not _describe_absence(peer, coordinator)
+    addressed = {}
+    for name, task in group.items():
+        options = task.options
+        if _lacks_destination(peer, task):
+            if reason := _describe_local_option(options):
+                return reason
+            if not (ready := list_ready_machines(peer, task, origin)):
+                return "; ".join(
+                    _describe_absence(peer, other)
+                    or _describe_unsuitability(peer, other, task, origin)
+                    for other in machines
+                )
+            # The peer of `on` coordinates its own task.
+            options = options if has_coordinator else replace(options, on=ready[0])
+        elif options.squad or peer.short_name(options.on) not in machines:
+            return _LINKED
+        options = replace(options, squad=squad if has_coordinator else "")
+        try:
+            validate_remote_task(peer, task.text, task.method, split_engine_option(options), origin)
+        except SomaError as error:
+            return str(error)
+        addressed[name] = replace(task, options=options)
+    coordinators = {select_coordinator(peer, task.options) for task in addressed.values()}
+    earlier_ids = {prefix for task in group.values() for prefix in task.after} - group.keys()
+    if len(coordinators | _list_coordinators(peer, earlier_ids)) > 1:
+        return _LINKED
+    group.update(addressed)
+    return ""
+
+
+def _list_coordinators(peer: LocalPeer, prefixes: Iterable[str]) -> set[str]:
+    """Return the coordinators of those tasks with these IDs that are unfinished or unmerged."""
+    coordinators = set()
+    for prefix in prefixes:
+        with suppress(SomaError):  # Submitting the task reports an unknown dependency.
+            task = peer.home.tasks.get(prefix)
+            if task.state != "done" or has_unmerged_commits(task):
+                coordinators.add(task.coordinator)
+    return coordinators
+
+
+def _describe_local_option(options: TaskOptions) -> str:
+    """Name an option that keeps a task on this machine, or return ""."""
+    # The text of a private task would be readable in the shared folder.
+    for name in ("terminal", "no_sandbox", "every", "private"):
+        if getattr(options, name):
+            return f"--{name.replace('_', '-')} keeps a task here"
+    return ""
+
+
+def _describe_absence(peer: LocalPeer, name: str) -> str:
+    """Explain why a machine takes no tasks at all now, or return ""."""
+    neighbour = peer.home.neighbours.all().get(name)
+    if neighbour is None:
+        return f"{name} has not joined yet"
+    if not is_worker(peer, name):
+        return f"{name} is not a worker"
+    state = evaluate_liveness(peer, get_authorization(peer), neighbour, read_clock(peer.clock))
+    if state == "halted":
+        return f"{name} is halted"
+    # A heartbeat that is new here may have been written long ago, while this machine slept.
+    age_ms = max(peer.clock.wall_ms() - neighbour.at, 0)
+    is_old = classify_liveness(age_ms, neighbour.next_tick_ms, neighbour.mean_interval_ms) == "dead"
+    return f"{name} is offline" if is_old or state not in ("alive", "late") else ""
+
+
+def _describe_unsuitability(peer: LocalPeer, name: str, task: NewTask, origin: TaskOrigin) -> str:
+    """Explain which engine, method or label of a task a machine lacks, or return ""."""
+    capacity = get_advertised_capacity(peer.home.neighbours.all().get(name))
+    options = split_engine_option(task.options)
+    if not capacity.engines:
+        return f"{name} has no agent available"
+    if not offers_engine(peer, name, options, origin, ""):
+        return f"{name} does not offer {options.engine or options.model}"
+    if task.method not in capacity.methods:
+        return f"{name} does not have the method {task.method}"
+    if not accepts_labels(capacity.labels, options.labels):
+        return f"{name} does not accept its labels"
+    return ""
