@@ -162,6 +162,7 @@ TEXTLESS_METHODS: Final = ("noop", "aggregate", "report")
 AGENT = "agent"
 SHELL = "shell"
 THINK = "think"
+PLAN = "plan"  # An agent drafts a plan, which the user can accept.
 # These methods reveal the home's private data, so they never run for other peers.
 LOCAL_ONLY_METHODS: Final = ("aggregate", "report", THINK)
 WORK_VERSION = 3  # The version of the task protocol that heartbeats announce.

@@ -131,7 +131,16 @@ def read_plan(path: str, options: TaskOptions = DEFAULT_TASK_OPTIONS) -> Plan:
     Raises:
         UsageError: The file cannot be read or is invalid.
     """
-    source = _read_source(path)
+    return parse_plan(path, _read_source(path), options)
+
+
+def parse_plan(
+    path: str, source: str, options: TaskOptions, *, is_self_contained: bool = False
+) -> Plan:
+    """Validate the text of a plan. Other arguments and errors are those of `read_plan`.
+
+    A plan that `is_self_contained` may refer neither to files nor to tasks outside itself.
+    """
     values = parse_toml(path, source)
     document = _validate_document(path, source, values)
     if not document.task:
@@ -154,6 +163,8 @@ def read_plan(path: str, options: TaskOptions = DEFAULT_TASK_OPTIONS) -> Plan:
         merged = _TaskTable(**vars(table) | defaults)
         plan.tasks[table.name] = _build_request(merged, options, os.path.dirname(path))
     for name in plan.tasks:
+        if is_self_contained:
+            _check_self_contained(plan, name)
         _check_values(plan, name)
     plan.sort_by_dependencies()
     return plan
@@ -198,6 +209,17 @@ def _build_request(table: _TaskTable, options: TaskOptions, directory: str) -> N
         os.path.abspath(os.path.join(directory, os.path.expanduser(path))) for path in table.attach
     )
     return NewTask(table.text, table.method, options, table.priority, table.after, files)
+
+
+def _check_self_contained(plan: Plan, name: str) -> None:
+    task = plan.tasks[name]
+    with plan.locate_errors(name, "attach"):
+        if task.files:
+            raise UsageError("every task gets the request's files and no others; remove `attach`")
+    with plan.locate_errors(name, "after"):
+        for other in task.after:
+            if other not in plan.tasks:
+                raise UsageError(f"unknown dependency {other[:40]!r}; use a name from this plan")
 
 
 def _check_values(plan: Plan, name: str) -> None:

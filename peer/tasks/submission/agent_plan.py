@@ -1,0 +1,108 @@
+"""Validate a plan that an agent wrote, so that its tasks get no more rights than its request.
+
+Such a plan has the format of `plan_file`, with these limits (PLAN-1):
+
+- It attaches no file and depends on no task outside itself, since either would reveal private data.
+- Its tasks run agents, and none of them drafts another plan.
+- Its budgets are within the request's, and it names only peers of the submitter's squads.
+- It has no invisible characters, so that the user can read all that they accept.
+
+The caller must submit the tasks as an agent's, which keeps them and their checks in the sandbox.
+"""
+
+from __future__ import annotations
+
+import unicodedata
+
+from peer.core.local_peer import LocalPeer
+from peer.governance.squads import list_squads_of
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.budgets.limits import format_dollars
+from peer.tasks.lifecycle.methods import list_automatic_skills
+from peer.tasks.submission.plan_file import Plan, parse_plan
+from peer.tasks.submission.request import NewTask
+from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
+from soma_protocol.tasks import AGENT, PLAN
+
+MAX_AGENT_PLAN_TASKS = 30
+_PERMITTED_CONTROLS = "\n\t\u200c\u200d"  # Some scripts and emoji need the two joiners.
+
+
+def parse_agent_plan(
+    peer: LocalPeer, source: str, request: NewTask, *, submitter: str = ""
+) -> Plan:
+    """Parse an agent's plan, apply the trust rules, and give its tasks the request's settings.
+
+    Args:
+        peer: The local peer.
+        source: The plan as TOML, which is untrusted.
+        request: Every task gets its files, repository and labels, and by default its destination
+            and engine. Its budget limits the whole plan. Its text and method are ignored.
+        submitter: The full address of the peer that will submit the plan, or "" for the local one.
+
+    Raises:
+        UsageError: The plan is invalid or breaks a rule. The message names the line and the fix.
+    """
+    limits = request.options
+    plan = parse_plan("plan", source, limits, is_self_contained=True)
+    if len(plan.tasks) > MAX_AGENT_PLAN_TASKS:
+        raise UsageError(f"the plan has more than {MAX_AGENT_PLAN_TASKS} tasks; combine some")
+    for name, task in plan.tasks.items():
+        options = task.options
+        with plan.locate_errors(name, "method"):
+            _check_method(peer, task.method)
+        with plan.locate_errors(name, "budget"):
+            if 0 < limits.budget < max(options.budget, options.plan_budget):
+                limit = format_dollars(limits.budget)
+                raise UsageError(f"the budget is above the request's {limit}; lower or remove it")
+        for key in ("on", "squad", "reviewer"):
+            with plan.locate_errors(name, key):
+                _check_destination(peer, key, getattr(options, key), limits, submitter)
+        for key, text in (("text", task.text), ("check", options.check)):
+            with plan.locate_errors(name, key):
+                _check_visible(text)
+        options = replace(
+            options,
+            engine=options.engine or limits.engine,
+            model=options.model or ("" if options.engine else limits.model),
+            labels=tuple(dict.fromkeys((*options.labels, *limits.labels))),
+            plan_budget=options.plan_budget or limits.budget,
+        )
+        method = task.method or AGENT
+        plan.tasks[name] = replace(task, method=method, options=options, files=request.files)
+    return plan
+
+
+def _check_method(peer: LocalPeer, method: str) -> None:
+    if method == PLAN:
+        raise UsageError("a planned task cannot plan again; list its steps as tasks of this plan")
+    if method not in ("", AGENT) and all(
+        method != skill.name for skill in list_automatic_skills(peer)
+    ):
+        raise UsageError(f"an agent's plan cannot use the method {method[:40]!r}; remove `method`")
+
+
+def _check_destination(
+    peer: LocalPeer, key: str, name: str, limits: TaskOptions, submitter: str
+) -> None:
+    """Raise UsageError unless the request or the submitter's squads cover a peer or a squad."""
+    submitter = submitter or peer.address
+    if name in ("", getattr(limits, key)):
+        return
+    if key != "squad" and peer.full_address(name) == submitter:
+        return
+    if limits.private:
+        raise UsageError(f"a private request cannot involve further peers; remove `{key}`")
+    squads = {name} if key == "squad" else {*list_squads_of(peer, peer.full_address(name))}
+    if squads.isdisjoint(list_squads_of(peer, submitter)):
+        raise UsageError(f"{name[:40]!r} is outside the user's machines and team; remove `{key}`")
+
+
+def _check_visible(text: str) -> None:
+    for character in sorted({*text} - {*_PERMITTED_CONTROLS}):
+        if unicodedata.category(character) in ("Cc", "Cf", "Zl", "Zp"):
+            raise UsageError(
+                f"the character U+{ord(character):04X} is invisible; remove it, and put text with "
+                "backslashes in single quotes"
+            )
