@@ -3,6 +3,7 @@
 `Locator` selects the identity from an optional home, shared folder and name:
 
 - If only one identity matches, it does not have to be named.
+- Among several peers, the default is that of the steward whose key is in the home.
 - If a name exists in several clusters, `name@cluster` or the shared folder selects one.
 - A steward's key signs for every cluster of its network, and defaults to its own cluster.
 - A shared folder is recognised by its path or, after a move, by the network and cluster in its
@@ -37,7 +38,6 @@ class Locator:
         network: str | None = None,
         name: str | None = None,
         environment: Mapping[str, str],
-        prefer_mailbox: bool = False,
     ) -> None:
         """Combine explicit arguments with the environment; arguments take precedence.
 
@@ -47,8 +47,6 @@ class Locator:
             name: The peer's name or address. Defaults to PEER_AGENT, which `peer connect` sets for
                 an agent, and then to PEER_NAME.
             environment: The environment variables.
-            prefer_mailbox: If several peers match, select a steward's mailbox instead of an agent.
-                Set this for commands that a human types.
         """
         self._home = home or environment.get("PEER_HOME")
         self.network = (
@@ -56,7 +54,6 @@ class Locator:
         )
         self.name = name or environment.get("PEER_AGENT") or environment.get("PEER_NAME") or None
         self.is_name_explicit = name is not None
-        self._prefer_mailbox = prefer_mailbox
 
     @cached_property
     def home(self) -> str:
@@ -73,8 +70,6 @@ class Locator:
 
     def identity(self) -> tuple[str, Identity]:
         """Return the directory and identity of the single matching peer.
-
-        If no name was given, `prefer_mailbox` decides between a steward's mailbox and other peers.
 
         Raises:
             NotFoundError: No peer matches.
@@ -109,17 +104,6 @@ class Locator:
         return next(
             (entry for entry in peers if (entry[1].address, entry[1].network) == steward_id), None
         )
-
-    def find_approval_identity(self) -> tuple[str, Identity]:
-        """Return the peer whose approval requests a command should use.
-
-        That is the named peer, or else a steward's mailbox, or else the single matching peer.
-        """
-        if self.name is None and paths.list_identities(self.home, "stewards"):
-            mailbox = self.steward_mailbox()
-            if mailbox is not None:
-                return mailbox
-        return self.identity()
 
     def find_network_identity(self) -> tuple[IdentityRole, str, Identity]:
         """Return any identity of the single matching network, preferring a steward.
@@ -168,7 +152,7 @@ class Locator:
         matches = candidates = self._find_matches(role, name)
         if role == "peers" and name is None and len(matches) > 1:
             candidates = [entry for entry in matches if not entry[1].for_link] or matches
-            matches = self._filter_preferred(candidates) or candidates
+            matches = self._filter_steward_peers(candidates) or candidates
         if (
             len(matches) > 1
             and len({(identity.name, identity.share) for _, identity in matches}) == 1
@@ -185,7 +169,6 @@ class Locator:
                 subject += f" for {self.network}"
             raise NotFoundError(f"no {subject} in {self.home}; {self._suggest_remedy(role, name)}")
         if len(names := sorted({identity.name for _, identity in matches})) > 1:
-            # Also offer the stewards' mailboxes.
             names = sorted({identity.name for _, identity in candidates})
             raise UsageError(f"several {noun}s match; select one with --as: {', '.join(names)}")
         if len(addresses := sorted({identity.address for _, identity in matches})) > 1:
@@ -212,16 +195,13 @@ class Locator:
             )
         return "create a network with `peer init DIR`, or join one with `peer join DIR --code CODE`"
 
-    def _filter_preferred(self, candidates: Identities) -> Identities:
-        """Keep only the local stewards' mailboxes if `prefer_mailbox` is set, else exclude them."""
-        stewards = [identity for _, identity in paths.list_identities(self.home, "stewards")]
-        if self._prefer_mailbox:
-            mailboxes = {(identity.address, identity.network) for identity in stewards}
-            return [
-                entry for entry in candidates if (entry[1].address, entry[1].network) in mailboxes
-            ]
-        names = {(identity.name, identity.network) for identity in stewards}
-        return [entry for entry in candidates if (entry[1].name, entry[1].network) not in names]
+    def _filter_steward_peers(self, candidates: Identities) -> Identities:
+        """Keep the peers of the stewards whose keys are in this home."""
+        stewards = {
+            (identity.address, identity.network)
+            for _, identity in paths.list_identities(self.home, "stewards")
+        }
+        return [entry for entry in candidates if (entry[1].address, entry[1].network) in stewards]
 
     def _find_matches(
         self, role: IdentityRole, name: str | None, errors: list[HomeError] | None = None

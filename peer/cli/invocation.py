@@ -7,14 +7,12 @@ load only the parts that they use.
 from __future__ import annotations
 
 import os
-import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
 from peer.catalog import find_marked_program
 from peer.core.caller import Caller
 from peer.locator import Locator
-from peer.platform.terminal import is_terminal
 from soma_protocol.errors import HomeError
 
 if TYPE_CHECKING:
@@ -47,15 +45,7 @@ class Invocation(Locator):
         json: bool,
         allows_secrets: bool = False,
     ) -> None:
-        # Check stderr too, because a user at a terminal may pipe text into stdin.
-        is_interactive = any(is_terminal(stream) for stream in (sys.stdin, sys.stderr))
-        super().__init__(
-            home=home,
-            network=network,
-            name=name,
-            environment=os.environ,
-            prefer_mailbox=is_interactive,
-        )
+        super().__init__(home=home, network=network, name=name, environment=os.environ)
         self.json = json
         self._allows_secrets = allows_secrets
 

@@ -34,6 +34,7 @@ HUMAN_ONLY_COMMANDS = (
     "knowledge unfollow",
     "charter publish",
     "config",
+    "connect",
     "member export",
     "steward",
     "web",

@@ -370,27 +370,6 @@ def _check_code_unused(
         )
 
 
-def find_name_conflict(
-    home: str, path: str, name: str, clock: Clock, entropy: Entropy
-) -> str | None:
-    """Check whether a key from another home holds or has applied for a peer name.
-
-    Args:
-        home: The `PEER_HOME` directory, whose own keys are no conflict.
-        path: The location of the shared folder.
-        name: The short name to check.
-        clock: The source of time.
-        entropy: The source of randomness for the opened folder.
-
-    Returns:
-        A phrase such as "is already a member", or None if the name is available.
-    """
-    share = open_share(path, name, entropy, home=home)
-    cluster, first_root = verify_network_marker(steward_documents.fetch_marker(share), None)
-    roster = _load_verified_roster(share, [first_root], cluster, clock)
-    return _find_name_conflict(home, share, roster, name, first_root.hash)
-
-
 def _find_name_conflict(
     home: str, share: Share, roster: Roster, name: str, network: str
 ) -> str | None:

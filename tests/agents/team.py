@@ -59,7 +59,6 @@ def set_up_team(
         desktop("join", share, "--code", code)
         laptop("connect")
         desktop("connect")
-        laptop.env["PEER_NAME"] = "kay"  # On a terminal, commands select the steward by themselves.
         yield laptop, desktop
 
 

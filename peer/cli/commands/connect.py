@@ -3,39 +3,34 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing
-from functools import cache
 from typing import Any
 
 import click
 
 from peer.agents.connect.connector import Connector, list_connectors, load_connector
 from peer.api.autonomy import AutonomyApi
-from peer.cli.arguments import parse_peer
 from peer.cli.autonomy_status import format_autonomy_status
 from peer.cli.invocation import Invocation
 from peer.cli.options import PeerCommand
 from peer.cli.scheduling import EVERY_OPTION, NEVER, schedule_and_tick
-from peer.cli.signing import open_signing, passphrase_option
 from peer.core import keys
 from peer.core.autonomy import get_daily_budget, is_autonomous
 from peer.core.task_environment import is_called_by_agent
 from peer.formatting import output
-from peer.integrations.agents.connect import ConnectResult, connect_agent, disconnect_agent
-from peer.integrations.agents.connections import list_installed_agents
-from peer.integrations.agents.identity import (
-    choose_peer_name,
-    ensure_member,
+from peer.integrations.agents.connect import (
+    ConnectResult,
+    connect_agent,
+    disconnect_agent,
     get_display_name,
     get_peer_folder,
-    select_identity,
 )
+from peer.integrations.agents.connections import list_installed_agents
 from peer.integrations.agents.install import build_placeholders
 from peer.platform.shell import join_command
 from peer.platform.terminal import is_terminal
 from peer.scheduling.install import describe_cron, install_default_schedule, remove_schedule
-from peer.stewards.signing import SigningSession
 from peer.storage import paths
 from peer.storage.paths import Identity
 from peer.tasks.budgets.limits import format_dollars
@@ -50,7 +45,7 @@ _SCHEDULER = "cron"  # This choice connects no program. It only schedules the sy
     examples=[
         "peer connect",
         "peer connect claude",
-        "peer connect codex --as reviewer --dry-run",
+        "peer connect codex --dry-run",
         "peer connect claude --remove",
         "peer connect --print",
     ],
@@ -68,7 +63,6 @@ _SCHEDULER = "cron"  # This choice connects no program. It only schedules the sy
 @click.option(
     "--print", "print_config", is_flag=True, help="Print the configuration for any other MCP client"
 )
-@passphrase_option
 def command(
     invocation: Invocation,
     *,
@@ -77,37 +71,28 @@ def command(
     dry_run: bool,
     remove: bool,
     print_config: bool,
-    passphrase_file: str | None,
 ) -> None:
     """Connect AGENT to the network; without AGENT, connect every installed agent.
 
     This installs a plugin with tools, hooks and instructions, and schedules a sync every five
-    minutes. In a home with a steward's key each agent gets its own peer; after `peer join`, all
-    agents share the machine's peer. A connected agent cannot run steward commands. Use `cron` for a
-    peer without an agent CLI. At a terminal, it also asks whether to turn autonomy on.
+    minutes. An agent acts for you, through this machine's peer: it shares your tasks and trust, but
+    cannot review, merge, change settings or act as a steward. `cron` only schedules the syncs. At a
+    terminal, the command also asks whether to turn autonomy on.
     """
     if print_config:
         _print_mcp_config(invocation)
         return
-    # All agents share one signing session, because it holds the signing lock.
-    get_signing = cache(lambda: open_signing(_without_name(invocation), passphrase_file))
     offer = AutonomyOffer(invocation)
     results = list[Json]()
     errors = list[SomaError]()
     if agent == _SCHEDULER:
-        results.append(
-            _connect_scheduler(
-                invocation, every, get_signing, offer, remove=remove, dry_run=dry_run
-            )
-        )
+        results.append(_connect_scheduler(invocation, every, offer, remove=remove, dry_run=dry_run))
     for program in _select_programs(agent, remove=remove):
         try:
             results.append(
                 _disconnect_program(invocation, program, dry_run=dry_run)
                 if remove
-                else _connect_program(
-                    invocation, program, every, get_signing, offer, dry_run=dry_run
-                )
+                else _connect_program(invocation, program, every, offer, dry_run=dry_run)
             )
         except SomaError as error:  # One program's broken settings do not hold up the others.
             errors.append(error)
@@ -140,21 +125,18 @@ def _connect_program(
     invocation: Invocation,
     agent: Connector,
     every: str | None,
-    get_signing: Callable[[], SigningSession],
     offer: AutonomyOffer,
     *,
     dry_run: bool,
 ) -> Json:
     """Connect one agent, schedule its peer's syncs, and return a JSON summary."""
-    name = parse_peer(choose_peer_name(invocation, agent))
-    result = connect_agent(invocation, agent, name, get_signing, dry_run=dry_run)
+    result = connect_agent(invocation, agent, dry_run=dry_run)
     cron = None if dry_run else schedule_and_tick(invocation, result.identity, every)
     summary = _summarize_result(agent, result, dry_run=dry_run)
     if not dry_run:
         summary["notes"] += offer.add_peer(result.identity)
     return summary | {
         "every": cron,
-        "created": result.is_created,
         "replaced": result.replaced,
     }
 
@@ -168,15 +150,14 @@ def _disconnect_program(invocation: Invocation, agent: Connector, *, dry_run: bo
 def _connect_scheduler(
     invocation: Invocation,
     every: str | None,
-    get_signing: Callable[[], SigningSession],
     offer: AutonomyOffer,
     *,
     remove: bool,
     dry_run: bool,
 ) -> Json:
     """Install or remove the schedule of a peer that has no agent CLI, and return a JSON summary."""
+    folder, identity = invocation.identity()
     if remove:
-        folder, identity = invocation.identity()
         remove_schedule(invocation.home, folder, identity, dry_run=dry_run)
         name = get_display_name(invocation, identity)
         notes = [f"{name} is still a member; to remove it, run `peer member leave --as {name}`"]
@@ -187,13 +168,10 @@ def _connect_scheduler(
             "cron --remove`"
         )
     else:
-        name = parse_peer(invocation.name or invocation.identity()[1].name)
-        identity, exists = select_identity(invocation, _SCHEDULER, name)
-        fields = {"every": None, "created": not exists, "notes": []}
+        fields = {"every": None, "notes": []}
         if not dry_run:
-            ensure_member(invocation, identity, get_signing, exists=exists)
             fields["every"], fields["notes"] = install_default_schedule(
-                invocation.home, get_peer_folder(invocation, identity), identity, every
+                invocation.home, folder, identity, every
             )
             fields["notes"] = [*fields["notes"], *offer.add_peer(identity)]
     name = get_display_name(invocation, identity)
@@ -208,13 +186,6 @@ def _warn_about_unencrypted_keys(invocation: Invocation) -> None:
                 f"peer: the key of {steward.name} in {folder} is not encrypted; "
                 "run `peer steward protect`"
             )
-
-
-def _without_name(invocation: Invocation) -> Invocation:
-    """Return the invocation without `--as`, which names the peer and not the steward."""
-    return Invocation(
-        home=invocation.home, network=invocation.network, name=None, json=invocation.json
-    )
 
 
 def _summarize_result(agent: Connector, result: ConnectResult, *, dry_run: bool) -> Json:
@@ -247,7 +218,8 @@ def _format_results(results: list[Json]) -> Iterator[str]:
         verb = "would be" if result["dry_run"] else "is"
         state = "no longer connected" if result.get("removed") else "connected"
         schedule = f", and syncs {describe_cron(result['every'])}" if result.get("every") else ""
-        yield f"{title} {verb} {state} as {output.bold(result['peer'])}{schedule}"
+        address = result["peer"] if is_scheduler else f"{result['peer']}/{result['agent']}"
+        yield f"{title} {verb} {state} as {output.bold(address)}{schedule}"
         if is_unchanged:
             yield "  the agent's configuration is already up to date"
         elif not is_scheduler:
@@ -327,7 +299,7 @@ class AutonomyOffer:
                 output.print_line("", err=True)
                 return
             if not is_accepted:
-                output.print_note(f"to turn it on later, run `peer autonomy on --as {name}`")
+                output.print_note("to turn it on later, run `peer autonomy on`")
                 continue
             with closing(self._open_peer(identity)) as peer:
                 lines = list(format_autonomy_status(peer.enable_autonomy()))
@@ -338,8 +310,7 @@ class AutonomyOffer:
         return AutonomyApi(get_peer_folder(self._invocation, identity), identity)
 
     def _describe_command(self, identity: Identity) -> str:
-        name = get_display_name(self._invocation, identity)
         return (
             "to let it answer, pursue goals and vote on its own, for up to "
-            f"{self._budgets[identity]} a day: `peer autonomy on --as {name}`"
+            f"{self._budgets[identity]} a day: `peer autonomy on`"
         )

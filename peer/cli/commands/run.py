@@ -93,7 +93,7 @@ def command(
         )
         _install_signal_handlers(supervisor)
         if web:
-            _, mailbox = invocation.find_approval_identity()
+            _, mailbox = invocation.identity()
             locks.enter_context(
                 run_dashboard_in_background(
                     ["--home", invocation.home, "--network", mailbox.share, "--as", mailbox.address]

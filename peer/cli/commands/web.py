@@ -88,7 +88,7 @@ def command(
     if any(a2a_options):
         raise UsageError("--public-url, --expose and --keep-token are for A2A clients; add --a2a")
     port = port or DEFAULT_PORT
-    folder, identity = invocation.find_approval_identity()
+    folder, identity = invocation.identity()
     with lock.try_acquire(folder, lock.WEB_LOCK) as is_server:
         with Peer(folder, identity) as peer:
             if not kept:
@@ -126,7 +126,7 @@ def _serve_a2a(invocation: Invocation, port: int, options: A2aOptions) -> None:
     from peer.web import a2a_server, server
 
     public_url = options.public_url and a2a_server.validate_public_url(options.public_url)
-    folder, identity = invocation.find_approval_identity()
+    folder, identity = invocation.identity()
     address = f"{server.ADDRESS}:{port}"
     with lock.try_acquire(folder, lock.A2A_LOCK) as is_server:
         if not is_server and any(options):

@@ -1,13 +1,12 @@
 """Connect an agent program to a peer, or disconnect it: the workflow of `peer connect`.
 
-`connect_agent` chooses the peer, rehearses the installation, creates and admits the peer if needed,
-and only then installs. A configuration file that cannot be edited therefore adds no member.
+A connected program is a caller of its owner's peer, so connecting changes no membership.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import closing, suppress
 
 from peer.agents.connect.connector import Connector
@@ -17,19 +16,10 @@ from peer.integrations.agents import install
 from peer.integrations.agents.connections import (
     Connection,
     find_connection,
-    list_connected_addresses,
-)
-from peer.integrations.agents.identity import (
-    ensure_member,
-    find_peers,
-    get_display_name,
-    select_identity,
 )
 from peer.integrations.agents.manual_steps import check_search_path, list_manual_steps
 from peer.locator import Locator
-from peer.scheduling.install import remove_schedule
 from peer.sessions.registry import list_live_sessions
-from peer.stewards.signing import SigningSession
 from peer.storage import open_home_in, paths
 from peer.storage.paths import Identity
 from soma_protocol.errors import SomaError
@@ -44,7 +34,6 @@ class ConnectResult:
         identity: The peer.
         name: The peer's name, or its address if the name is ambiguous in this home.
         installation: The changes to the program's configuration.
-        is_created: Whether the peer is new.
         replaced: The address of the peer that the program was connected as before, if it differs.
         steps: The manual steps without which the change does not fully take effect.
         notes: Further advice for the user.
@@ -53,41 +42,57 @@ class ConnectResult:
     identity: Identity
     name: str
     installation: install.Installation
-    is_created: bool = False
     replaced: str | None = None
     steps: Sequence[str] = ()
     notes: Sequence[str] = ()
 
 
-def connect_agent(
-    locator: Locator,
-    agent: Connector,
-    name: str,
-    get_signing: Callable[[], SigningSession],
-    *,
-    dry_run: bool,
-) -> ConnectResult:
-    """Connect an agent program as a peer, which is created if this home has a steward's key.
+def find_peers(locator: Locator, name: str) -> list[tuple[str, Identity]]:
+    """Return the directory and identity of each local peer with this name or address."""
+    candidates = paths.list_identities(locator.home, "peers", name.partition("@")[0], errors=[])
+    return [
+        candidate for candidate in candidates if name in (candidate[1].name, candidate[1].address)
+    ]
+
+
+def get_display_name(locator: Locator, identity: Identity) -> str:
+    """Return a peer's short name, or its full address if the name is ambiguous in this home."""
+    return identity.address if len(find_peers(locator, identity.name)) > 1 else identity.name
+
+
+def get_peer_folder(locator: Locator, identity: Identity) -> str:
+    """Return the directory of a peer in this home."""
+    return paths.get_identity_dir(locator.home, "peers", identity.address, identity.network)
+
+
+def _select_peer(locator: Locator, previous: Connection | None) -> Identity:
+    """Return the peer that `--as` names, or else the program's current one, or the machine's."""
+    if previous is not None and not locator.is_name_explicit and locator.network is None:
+        peers = find_peers(locator, previous.address)
+        if len(peers) == 1:
+            return peers[0][1]
+    return locator.identity()[1]
+
+
+def connect_agent(locator: Locator, agent: Connector, *, dry_run: bool) -> ConnectResult:
+    """Connect an agent program to an existing peer.
 
     Args:
-        locator: Selects the home and the network.
+        locator: Selects the peer.
         agent: The program.
-        name: The peer's name or address.
-        get_signing: Opens the steward's signing session. Called only if needed.
         dry_run: Whether only to report the changes.
 
     Raises:
         ConfigFileError: The program's configuration cannot be edited, and is unchanged.
-        NotFoundError: The peer does not exist and this home cannot create it.
-        UsageError: The name is taken elsewhere or is ambiguous.
+        NotFoundError: No peer matches.
+        UsageError: Several peers match.
     """
-    identity, exists = select_identity(locator, agent.name, name)
     previous = find_connection(agent)
+    identity = _select_peer(locator, previous)
     placeholders = install.build_placeholders(agent.name, locator.home, identity)
     obstacle = install.find_plugin_obstacle(agent)
     installation = install.install_connection(agent, placeholders, obstacle, dry_run=True)
     if not dry_run:
-        ensure_member(locator, identity, get_signing, exists=exists)
         installation = install.install_connection(agent, placeholders, obstacle, dry_run=False)
         if previous is not None and paths.is_same_path(previous.home or locator.home, locator.home):
             _record_connection(locator, previous.address, agent, is_connected=False)
@@ -103,7 +108,6 @@ def connect_agent(
         identity=identity,
         name=get_display_name(locator, identity),
         installation=installation,
-        is_created=not exists,
         replaced=replaced,
         steps=[f"{step.text}; {step.remedy}" for step in steps],
         notes=notes,
@@ -111,7 +115,7 @@ def connect_agent(
 
 
 def disconnect_agent(locator: Locator, agent: Connector, *, dry_run: bool) -> ConnectResult:
-    """Restore a program's configuration, and stop the syncs of a peer that served only it.
+    """Restore a program's configuration. The peer and its schedule are unchanged.
 
     Args:
         locator: Selects the home.
@@ -136,29 +140,14 @@ def disconnect_agent(locator: Locator, agent: Connector, *, dry_run: bool) -> Co
     if connection is not None and not dry_run:
         _record_connection(locator, name, agent, is_connected=False)
 
-    notes = []
-    if connection is not None and not peers:
-        notes.append(
-            f"{name} is not in {locator.home}; pass its home with --home to remove its schedule too"
-        )
-    elif connection is not None:
+    if peers:
         name = get_display_name(locator, identity)
-        if _has_other_uses(locator, agent, identity):
-            notes.append(f"{name} is still a member, and its schedule is unchanged")
-        else:
-            notes.append(
-                f"{name} is still a member; to remove it, run `peer member leave --as {name}`"
-            )
-            for folder, peer_identity in peers:
-                remove_schedule(locator.home, folder, peer_identity, dry_run=dry_run)
     steps = [
         f"close the session {peer_identity.name}/{session}; until then, messages can still reach it"
         for folder, peer_identity in peers
         for session in _list_session_names(folder, agent)
     ]
-    return ConnectResult(
-        identity=identity, name=name, installation=installation, steps=steps, notes=notes
-    )
+    return ConnectResult(identity=identity, name=name, installation=installation, steps=steps)
 
 
 def _record_connection(
@@ -186,15 +175,3 @@ def _list_session_names(folder: str, agent: Connector) -> list[str]:
 def _is_same_peer(connection: Connection, home: str, identity: Identity) -> bool:
     is_same_name = connection.address in (identity.name, identity.address)
     return is_same_name and paths.is_same_path(connection.home or home, home)
-
-
-def _has_other_uses(locator: Locator, agent: Connector, identity: Identity) -> bool:
-    """Return whether a peer also serves another program, a steward or the machine as a whole."""
-    stewards = {steward.name for _, steward in paths.list_identities(locator.home, "stewards")}
-    return (
-        not stewards
-        or identity.name in stewards
-        or not list_connected_addresses(excluded=agent).isdisjoint(
-            {identity.name, identity.address}
-        )
-    )

@@ -10,9 +10,8 @@ import json
 import os
 import re
 from collections.abc import Iterator
-from contextlib import suppress
 
-from peer.agents.connect.config_documents import ConfigFileError, Json
+from peer.agents.connect.config_documents import Json
 from peer.agents.connect.config_files import (
     VariablesEntry,
     is_our_server,
@@ -59,16 +58,6 @@ def find_connection(agent: Connector) -> Connection | None:
         if isinstance(variables, dict) and isinstance(variables.get("PEER_AGENT"), str):
             return Connection(variables["PEER_AGENT"], str(variables.get("PEER_HOME", "")))
     return None
-
-
-def list_connected_addresses(*, excluded: Connector) -> set[str]:
-    """Return the addresses of all other agent programs whose settings can be read."""
-    addresses = set()
-    for agent in list_connectors():
-        with suppress(ConfigFileError):
-            if agent.name != excluded.name and (connection := find_connection(agent)):
-                addresses.add(connection.address)
-    return addresses
 
 
 def export_identity(agent_name: str) -> None:

@@ -32,7 +32,7 @@ def command(invocation: Invocation, include_all: bool) -> None:
     A steward sees the requests received by the last tick of the steward's mailbox. A peer sees its
     own requests.
     """
-    peer = Peer(*invocation.find_approval_identity(), exit_on_hang=True)
+    peer = Peer(*invocation.identity(), exit_on_hang=True)
     approvals = [
         approval
         for approval in peer.approvals()
