@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from peer.api.runtime import RuntimeApi
+from peer.core.caller import Caller
 from peer.core.clock import sleep_ms
 from soma_protocol.errors import ShareError, SomaError, TimedOutError
 from soma_protocol.tasks import SETTLED_STATES
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from peer.views.models import TaskSummary
 
 _POLL_INTERVAL_MS = 250
+_RUNNING_TICK_WAIT_MS = 8_000
 _MAIL_CHECK_INTERVAL_MS = 2_000
 _WORKER_CHECK_INTERVAL_MS = 10_000
 
@@ -303,7 +305,7 @@ class TasksApi(RuntimeApi):
     def sync_tasks(self) -> None:
         """Tick if other peers have this peer's tasks and something has arrived since the last tick.
 
-        If the shared folder cannot be read, `self.warning` says that the tasks may be out of date.
+        If that fails, `self.warning` says that the tasks may be out of date.
         """
         from peer.mail.mailbox import poll_for_changes
 
@@ -314,9 +316,28 @@ class TasksApi(RuntimeApi):
             poll = poll_for_changes(self.home, self.identity)
             self.warning = poll.warning
             if not poll.warning and (poll.changes or self.home.received.count_ready_items()):
-                self.tick()
+                self._complete_tick()
         except SomaError as error:
             self.warning = f"tasks on other machines may be out of date: {error}"
+
+    def _complete_tick(self) -> None:
+        """Tick after any running tick, which is likely on a machine that has just woken.
+
+        Raises:
+            SomaError: The other tick takes too long, or this one could not process its input.
+        """
+        clock = self.local.clock
+        deadline_ms = clock.monotonic_ms() + _RUNNING_TICK_WAIT_MS
+        caller, self.caller = self.caller, Caller()  # Items that a tick sends are no session's.
+        try:
+            while (state := self.tick().state) == "busy":
+                if clock.monotonic_ms() >= deadline_ms:
+                    raise TimedOutError("a tick is still running; try again in a moment")
+                sleep_ms(_POLL_INTERVAL_MS)
+        finally:
+            self.caller = caller
+        if state == "paused":
+            raise SomaError("this peer is paused; see `peer status`")
 
     def fetch(self, task: str, into: str | None = None, branch: str | None = None) -> FetchResult:
         """Copy a task's result: its git branch to a repository, or its files to a directory.

@@ -19,14 +19,8 @@ def format_diff(diff: TaskDiff, *, with_patches: bool) -> Iterator[str]:
     if not diff.files:
         yield "no file was changed" if diff.tasks else "nothing is waiting to be merged"
         return
-    for file in diff.files if with_patches else ():
-        yield output.Verbatim(output.bold(_format_heading(file)))
-        for line in file.patch.split("\n")[:-1]:
-            style = _LINE_STYLES.get(line[:1], str)
-            yield output.Verbatim(style(line[:1] + output.sanitize_text(line[1:])))
-        if file.is_omitted:
-            yield "not shown, because the change is too large"
-        yield ""
+    if with_patches:
+        yield from format_patches(diff)
     for file in diff.files:
         counts = f"{f'+{file.added}':>6} {f'-{file.removed}':>6}"
         yield output.Verbatim(f"{counts}  {_format_heading(file)}")
@@ -34,6 +28,18 @@ def format_diff(diff: TaskDiff, *, with_patches: bool) -> Iterator[str]:
     if paths := [escape_path(file.path) for file in diff.files if file.affects_check]:
         yield "changed tests and build files, which can affect a check:"
         yield from (output.Verbatim(f"  {path}") for path in paths)
+
+
+def format_patches(diff: TaskDiff) -> Iterator[str]:
+    """Yield each file's name and patch, followed by an empty line."""
+    for file in diff.files:
+        yield output.Verbatim(output.bold(_format_heading(file)))
+        for line in file.patch.split("\n")[:-1]:
+            style = _LINE_STYLES.get(line[:1], str)
+            yield output.Verbatim(style(line[:1] + output.sanitize_text(line[1:])))
+        if file.is_omitted:
+            yield "not shown, because the change is too large"
+        yield ""
 
 
 def summarize_diff(diff: TaskDiff) -> str:

@@ -294,13 +294,18 @@ def format_task_outcome(task: TaskSummary, start: int, max_chars: int) -> list[s
     if len(outcome) > end:
         lines.append(f"{len(outcome) - end} more characters: call read_result with start {end}")
     if task.state == "review":
-        lines.append(f"ask your user to review it: `peer task show {short_id}`")
+        lines.append(
+            f"your user reviews it with `peer task show {short_id}`, then runs "
+            f"`peer task accept {short_id}`"
+        )
     elif task.state == "needs_input" and task.question is None:
         lines.append(f"its setup or check fails before any change; see `peer task show {short_id}`")
     elif task.is_unmerged:
-        lines.append(f"ask your user to merge it: `peer task merge {short_id}`")
+        lines.append(
+            f"read_tasks shows its diff; your user merges it: `peer task merge {short_id}`"
+        )
     elif task.state == "needs_input":
-        lines.append(f"ask your user to answer it: `peer task answer {short_id} TEXT`")
+        lines.append("answer it with update_task; ask your user unless you know their decision")
     if task.state == "done" and metadata.get("files"):
         lines.append(f"copy its files with `peer task fetch {short_id}`")
     return lines

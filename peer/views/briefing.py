@@ -19,6 +19,7 @@ from peer.core.text import JsonModel, Row, one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.gossip.review import select_insights_to_review
 from peer.governance.authorization import get_authorization
+from peer.governance.squads import list_own_machines
 from peer.governance.trusted_peers import is_asked_for_untrusted_peer, is_trusted_name
 from peer.knowledge import models
 from peer.knowledge.cursor import decode_cursor, encode_cursor, is_cursor
@@ -37,6 +38,7 @@ from peer.storage import state_keys
 from peer.storage.knowledge.graph import KnowledgeNode
 from peer.tasks.dispatch.claims import release_orphaned_tasks
 from peer.views.action_items import list_action_items
+from peer.views.session_tasks import list_session_tasks
 from peer.voting import proposals
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
@@ -49,6 +51,8 @@ FIRST_PASS_ENTRIES = 3  # Every section gets this many before any gets more.
 MAX_NEW_ITEMS = 5_000  # Taken from the newest items of each author.
 _MAX_OWN_ITEMS = 500
 _RECENT_ITEMS = 5
+MAX_TASKS = 10
+_MAX_TASK_CHARS = 50
 BYTES_PER_TOKEN = 3  # A conservative estimate for UTF-8 text in any language.
 _SEPARATOR_BYTES = 2  # At most a comma and a space separate two entries.
 _SENT_SECTIONS = ("own_questions", "outbox", "sent")
@@ -61,6 +65,7 @@ SectionSpec = tuple[str, str, str]
 SECTIONS: tuple[SectionSpec, ...] = (
     ("identity", "You are", "peer status"),
     ("action_items", "Needs attention", "peer status attention"),
+    ("tasks", "Your tasks, as of the last sync", "peer task list --all"),
     ("unread", "Unread", "peer inbox"),
     ("questions", "Questions to you that you have not answered", "peer inbox --all"),
     ("starter", "Starter digest for newcomers", "peer knowledge mentor"),
@@ -226,6 +231,7 @@ def build_briefing(
         entries_by_section = _withhold_insights(peer, entries_by_section, quotes_any=with_insights)
     counts = {name: len(entries) for name, entries in entries_by_section.items()}
     counts["new_insights"] = collector.count_new_insights()
+    del entries_by_section["tasks"][MAX_TASKS:]
     empty_sections = [
         BriefingSection(name, title, (), counts[name], command.replace("NAME", peer.name))
         for name, title, command in SECTIONS
@@ -362,6 +368,7 @@ class _EntryCollector:
         return {
             "identity": self._describe_identity(),
             "action_items": self._list_action_items(),
+            "tasks": self._list_tasks(),
             "unread": self._list_unread(),
             "questions": self._list_incoming_questions(),
             "starter": self._list_starter_digest(),
@@ -393,6 +400,8 @@ class _EntryCollector:
         )
         if session := self._home.agent_sessions.get(peer.caller.session_id or UNREGISTERED):
             yield BriefingEntry(f"this session's address is {peer.name}/{session.name}")
+        if machines := list_own_machines(peer):
+            yield BriefingEntry(f"your user's other machines: {', '.join(machines)}")
         if (paused := self._home.state.get(state_keys.PAUSE_REASON)) is not None:
             yield BriefingEntry(
                 "you are paused and cannot send anything", quote=_to_single_line(paused)
@@ -419,6 +428,11 @@ class _EntryCollector:
             quote = "" if item.task_id else _to_single_line(item.text)
             text = f"{label}: {urgency}, since {item.since[:16]}"
             yield BriefingEntry(text, "", item.sender, quote)
+
+    def _list_tasks(self) -> Iterator[BriefingEntry]:
+        for task, state in list_session_tasks(self._peer):
+            title = one_line(task.text or task.method, _MAX_TASK_CHARS)
+            yield BriefingEntry(f"{task.id[:8]} {state}", task.id, quote=title)
 
     def _list_unread(self) -> Iterator[BriefingEntry]:
         unread = self._mailbox.to_messages(self._home.messages.list_inbox(include_read=False))

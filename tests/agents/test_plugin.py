@@ -168,6 +168,6 @@ def test_task_agent_gets_only_its_own_tools_and_not_those_of_the_plugin(
     with open_core_peer(account, script) as peer:
         assert run_task(peer, "Work.", engine=agent, **options).state == "done"
     assert any(tool.startswith("mcp__peer__") for tool in requests[0].tools)
-    assert not any("plugin_peer" in tool or "claim_task" in tool for tool in requests[0].tools)
+    assert not any("plugin_peer" in tool or "update_task" in tool for tool in requests[0].tools)
     has_skill = SKILL_MARKERS[agent] in requests[0].system + requests[0].user
     assert not has_skill or options, "only an unconfined task of the user loads their settings"

@@ -6,6 +6,7 @@ import re
 
 import pytest
 
+from peer.sessions.instructions import SESSION_INSTRUCTIONS
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall, serve_model
 from tests.agents.programs.account import AgentAccount
 from tests.agents.programs.claude import open_claude
@@ -99,3 +100,43 @@ def test_task_of_a_killed_session_is_released_and_the_next_session_is_told(team:
             wait_for_tool_result(successor, task_id[:8])
     finally:
         desktop("task", "cancel", blocker)
+
+
+@pytest.mark.parametrize("extra_programs", [{"gemini", "opencode"}], ids=["all"])
+@pytest.mark.parametrize("program", ["claude", "codex", "gemini", "opencode"])
+def test_model_gets_the_whole_instructions(team: Machines, program: str) -> None:
+    _, desktop = team
+    with open_agent(program, desktop, create_project(desktop, "shop")) as agent:
+        agent.submit("hello")
+        agent.wait_for_turns(1)
+    context = "".join(f"{r.system}{r.history}{r.user}" for r in agent.model.requests)
+    assert all(line in context for line in SESSION_INSTRUCTIONS.splitlines())
+
+
+def test_claude_is_reminded_of_its_task_after_compaction_clear_and_restart(team: Machines) -> None:
+    """MCP-8."""
+    _, desktop = team
+    project = create_project(desktop, "shop")
+
+    def assert_reminded(agent: OpenAgent, prompt: str) -> None:
+        agent.submit(prompt)
+        request = next(r for r in reversed(agent.model.requests) if r.tools and prompt in r.user)
+        context = request.system + request.history + request.user
+        assert re.search(rf"- {task_id} (open|running|waiting)\n\| sleep 1 hour", context)
+        agent.wait_for_turns(len(agent.script.prompts))
+
+    with open_agent("claude", desktop, project, MANUAL_MODE, f"--allowedTools={ADD_TASK}") as agent:
+        wait_for_sessions(agent.terminal, desktop, "desktop/shop")
+        agent.script.calls_by_prompt["delegate it"] = (ADD_TASK, {"text": "sleep 1 hour"})
+        agent.submit("delegate it")
+        agent.wait_for_turns(1)
+        agent.script.calls_by_prompt.clear()
+        task_id = agent.script.tool_results[0][:8]
+        agent.terminal.submit("/compact")
+        agent.terminal.wait_for_text("Compacted")
+        assert_reminded(agent, "after compaction")
+        agent.terminal.submit("/clear")
+        assert_reminded(agent, "after clearing")
+    with open_agent("claude", desktop, project) as agent:
+        assert_reminded(agent, "after the restart")
+    desktop("task", "cancel", task_id)

@@ -37,12 +37,12 @@ def test_agent_can_take_and_finish_task_in_own_session(peer: PeerCli) -> None:
 
     async def scenario() -> None:
         async with connect_mcp(peer, "core") as core:
-            details = await core("claim_task")
+            details = await core("update_task", action="claim")
             assert "you are working on this task" in details
             assert "  | count the copper" in details
-            assert "`peer task list`" in await core("claim_task", fails=True)
-            assert "done" in await core("finish_task", id=task.id, text="two tons")
-            assert "done" in await core("claim_task", fails=True, id=task.id)
+            assert "`peer task list`" in await core("update_task", action="claim", fails=True)
+            assert "done" in await core("update_task", action="done", id=task.id, text="two tons")
+            assert "done" in await core("update_task", action="claim", fails=True, id=task.id)
 
     run_async(scenario)
     assert peer("task", "show", task.id, "--as", "core", "--json").json["result"] == "two tons"
@@ -50,7 +50,7 @@ def test_agent_can_take_and_finish_task_in_own_session(peer: PeerCli) -> None:
 
 @pytest.mark.integration
 def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: PeerCli) -> None:
-    """MCP-1: every order is shown with its signer. Tool arguments are all scalars."""
+    """MCP-1: every order is shown with its signer. Only a plan is not a scalar argument."""
     peer("charter", "goal", "add", "clean", "Clean up.")
     peer.tick_all()
 
@@ -59,7 +59,7 @@ def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: P
             tools = (await core.client.list_tools()).tools
             assert {tool.name for tool in tools} == {
                 "send_message",
-                "ask",
+                "read_tasks",
                 "read_inbox",
                 "read_message",
                 "reply",
@@ -69,14 +69,16 @@ def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: P
                 "recall",
                 "status",
                 "add_task",
-                "claim_task",
-                "finish_task",
-                "propose",
-                "vote",
+                "submit_plan",
+                "update_task",
             }
             for tool in tools:
                 assert tool.description
-                kinds = {field["type"] for field in tool.input_schema["properties"].values()}
+                kinds = {
+                    field["type"]
+                    for name, field in tool.input_schema["properties"].items()
+                    if name != "tasks"
+                }
                 assert kinds <= {"string", "integer", "number", "boolean"}, tool.name
             sent = await core("send_message", to="scout", text="How much copper?", kind="question")
             assert "delivered to scout" in sent
@@ -93,7 +95,9 @@ def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: P
             )
             asked = await core("send_message", to="all", text="What melts?", topics="metal")
             assert "published" in asked
-            assert "  | Copper conducts" in await core("ask", text="Does copper conduct?")
+            assert "  | Copper conducts" in await core(
+                "send_message", to="all", text="Does copper conduct?"
+            )
             hits = await core("recall", query="which metal conducts")
             assert "  | Copper conducts" in hits
             added = await core("add_task", text="echo hello", on="scout")

@@ -280,7 +280,7 @@ def test_check_is_refused_without_a_sandbox_even_if_the_user_turned_it_off(
 
 
 @pytest.mark.integration
-def test_results_of_the_user_and_of_other_sessions_are_out_of_reach(
+def test_results_of_the_user_and_of_other_sessions_are_out_of_reach_in_a_woken_turn(
     peer: PeerCli, shop: Path, blog: Path
 ) -> None:
     """SESS-46."""
@@ -293,12 +293,20 @@ def test_results_of_the_user_and_of_other_sessions_are_out_of_reach(
             connect_session(peer, "core", shop) as owner,
             connect_session(peer, "core", shop) as neighbour,
             connect_session(peer, "core", blog) as stranger,
-            connect_mcp(peer, "core") as script,
         ):
             task_id = (await owner("add_task", text="noop")).split()[0]
-            for client in (neighbour, stranger, script):
+            for client in (neighbour, stranger):
+                assert "  | Dear diary" in await client("read_result", id=private.id)
+                with client.peer.home.transaction():
+                    client.peer.home.agent_sessions.update(
+                        client.lock.session_id, {"wake_depth": 1}
+                    )
+                for view in ("report", "list"):
+                    assert "diary" not in await client("read_tasks", view=view)
                 for id_ in (private.id, task_id):
                     await client("read_result", id=id_, wait_s=0, fails=True)
+                    await client("read_tasks", view="log", id=id_, fails=True)
+                    await client("update_task", action="cancel", id=id_, fails=True)
                     await client("add_task", text="Sum up.", on="scout", after=id_, fails=True)
 
     run_async(scenario)
@@ -413,8 +421,8 @@ def test_tick_releases_the_task_of_a_killed_session_and_its_successor_is_told_on
     async def scenario() -> None:
         async with connect_session(peer, "core", blog) as other:
             async with connect_session(peer, "core", shop) as holder:
-                await holder("claim_task")
-                await other("claim_task", id=task.id, fails=True)
+                await holder("update_task", action="claim")
+                await other("update_task", action="claim", id=task.id, fails=True)
                 peer.tick_all()
                 assert show_task(peer, task.id)["state"] == "running"
             peer.tick_all()
@@ -459,7 +467,7 @@ def test_task_that_the_user_took_over_survives_the_end_of_the_session(
 
     async def scenario() -> None:
         async with connect_session(peer, "core", shop) as holder:
-            await holder("claim_task")
+            await holder("update_task", action="claim")
             peer("task", "claim", task.id, "--as", "core")
 
     run_async(scenario)

@@ -112,15 +112,13 @@ def test_plugin_adds_its_settings_and_lets_the_users_settings_win(cli: PeerCli) 
     assert config["mcp"]["peer"]["enabled"] is False
     assert list(config["permission"].items()) == [
         ("peer_add_task", "ask"),
-        ("peer_claim_task", "ask"),
-        ("peer_finish_task", "ask"),
+        ("peer_submit_plan", "ask"),
+        ("peer_update_task", "ask"),
         ("peer_propose", "ask"),
         ("peer_vote", "ask"),
         ("peer_*", "deny"),
     ]
-    users_file, our_file = config["instructions"]
-    assert users_file == "mine.md"
-    assert Path(our_file).is_file()
+    assert config["instructions"] == ["mine.md"]
     assert shell_variables == {
         "PEER_AGENT": "core@lab",
         "PEER_HOME": str(cli.home),

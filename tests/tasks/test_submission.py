@@ -14,8 +14,9 @@ from peer.cli.commands import do
 from peer.cli.invocation import Invocation
 from peer.integrations.a2a import rpc
 from peer.integrations.a2a.requests import Submission
+from peer.integrations.mcp.task_access import TaskAccess
 from peer.integrations.mcp.task_tools import AttemptTools
-from peer.integrations.mcp.team_tools import TaskSubmitter
+from peer.integrations.mcp.team_tools import TaskController
 from peer.integrations.notifications import telegram
 from peer.storage.tasks.options import TaskOrigin
 from peer.tasks.submission import prepare, submit
@@ -80,7 +81,7 @@ def use_dashboard(api: Peer, text: str, on: str = "", engine: str = "") -> str:
 
 
 def use_session_tool(api: Peer, text: str, **options: str) -> str:
-    return "\n".join(TaskSubmitter().add_task(api, text, **options))
+    return "\n".join(TaskController(TaskAccess()).add_task(api, text, **options))
 
 
 def use_task_tool(api: Peer, text: str, **options: str) -> str:

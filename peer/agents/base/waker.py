@@ -63,11 +63,17 @@ class Waker:
             hooks. If not, only the program's session id identifies a session.
         prefers_waking: Whether the program displays an extended turn as an error, or cannot extend
             one. A turn is then extended only if no mechanism works.
+        shows_server_instructions: Whether the model reliably gets the MCP server's instructions.
+            If not, they come with the briefing.
+        reports_lost_context: Whether a hook can brief the model after its context is cleared or
+            compacted. If not, the briefing comes with the next prompt.
     """
 
     name = ""
     has_own_process = True
     prefers_waking = False
+    shows_server_instructions = True
+    reports_lost_context = True
 
     def __init__(self, folder: str) -> None:
         """Create a waker for the peer in the directory `folder`."""

@@ -1,7 +1,8 @@
 """Decide what a connected agent may do without a permission prompt.
 
 Any peer can write to a connected agent, so a model may be talked into using every ability that is
-pre-approved. Only the MCP tools that exchange text are pre-approved, each by name. No shell command
+pre-approved. Only the MCP tools that read or exchange text are pre-approved, each by name. No shell
+command
 is: a prefix rule such as `Bash(peer send:*)` also allows `--attach`, `--file` and `--home`. No
 directory is made writable: the peer's settings name commands that run outside any sandbox.
 """
@@ -10,14 +11,13 @@ PRE_APPROVED_TOOLS = (
     "read_inbox",
     "read_message",
     "read_result",
+    "read_tasks",
     "reply",
     "send_message",
-    "ask",
     "share_insight",
     "rate_insight",
     "recall",
     "status",
 )
-# Finishing a task also makes work run: it starts the tasks that depend on it. A proposal starts
-# other peers' agents, and a ballot is final.
-PROMPTED_TOOLS = ("add_task", "claim_task", "finish_task", "propose", "vote")
+# These start or redirect work. A proposal starts other peers' agents, and a ballot is final.
+PROMPTED_TOOLS = ("add_task", "submit_plan", "update_task", "propose", "vote")

@@ -25,6 +25,8 @@ class GeminiWaker(Waker):
     """The waker for Gemini CLI."""
 
     name = "gemini"
+    shows_server_instructions = False  # An interactive session lacks them (seen with 0.72).
+    reports_lost_context = False
 
     @cached_property
     def _host_pid(self) -> int:

@@ -8,7 +8,6 @@ from fnmatch import fnmatchcase
 
 from peer.agents.connect.config_documents import Json
 from peer.agents.connect.config_files import (
-    INSTRUCTIONS_PATH,
     GeneratedFile,
     Placeholders,
     ServerEntry,
@@ -71,7 +70,6 @@ def _build_plugin(placeholders: Placeholders) -> str:
         "command": PEER_COMMAND,
         "identity": ["--home", home, "--as", address],
         "variables": {"PEER_AGENT": address, "PEER_HOME": home, "PEER_PROGRAM": "opencode"},
-        "instructions": INSTRUCTIONS_PATH,
         "promptedTools": [f"peer_{tool}" for tool in PROMPTED_TOOLS],
         # The advice is part of the plugin because it must outlive an uninstalled package.
         "advice": (

@@ -1,8 +1,8 @@
 // This plugin connects opencode to a peer. `peer connect opencode --remove` deletes it.
 //
-// The plugin decides nothing about messages. It adds the MCP server and the instructions to the
-// configuration in memory, translates opencode's events into calls of `peer hook`, and starts a
-// turn when the MCP server asks for one.
+// The plugin decides nothing about messages. It adds the MCP server to the configuration in memory,
+// translates opencode's events into calls of `peer hook`, and starts a turn when the MCP server
+// asks for one.
 //
 // One opencode window is one session of the peer. What opencode itself calls a session is called a
 // conversation here.
@@ -296,7 +296,7 @@ async function serveRequests(window) {
   return { server, address: `${server.address().port} ${token}` }
 }
 
-/** Add the MCP server, the instructions and the permission prompts to opencode's configuration. */
+/** Add the MCP server and the permission prompts to opencode's configuration. */
 function configure(config, variables) {
   // An entry in opencode.json holds the user's own settings, such as `timeout` or `enabled`.
   const entry = config.mcp?.peer
@@ -305,7 +305,6 @@ function configure(config, variables) {
   const environment = { ...entry?.environment, ...SETTINGS.variables, ...variables }
   const command = [...SETTINGS.command, "mcp"]
   config.mcp = { ...config.mcp, peer: { ...entry, type: "local", command, environment } }
-  config.instructions = [...new Set([...(config.instructions ?? []), SETTINGS.instructions])]
   // Without a rule, opencode runs any MCP tool. The last matching rule wins, so the user's win.
   const prompts = SETTINGS.promptedTools
     .filter((tool) => config.permission?.[tool] === undefined)

@@ -33,12 +33,13 @@ from peer.platform.process_trees import (
 from peer.platform.processes import find_host_pid
 from peer.sessions import registry, waking
 from peer.sessions.inbox import mark_shown_as_read
+from peer.sessions.instructions import SESSION_INSTRUCTIONS
 from peer.sessions.withheld import take_user_notice
 from peer.storage import state_keys
 from peer.storage.paths import get_home_root
 from peer.storage.sessions.agent_sessions import AgentSession, SessionState
 from soma_protocol.errors import HomeError
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 
 if TYPE_CHECKING:
     from peer.api.inbox import InboxApi
@@ -157,13 +158,11 @@ def _record_state(call: HookCall, state: SessionState | None) -> None:
 
 def _handle_session_start(call: HookCall) -> HookResponse:
     """Receive new mail and return a briefing for a session that is new or has lost its context."""
-    from peer.views.briefing import build_briefing
-
     peer = call.peer
     _record_state(call, None)
     peer.inbox()
     _process_new_knowledge(peer)
-    text = build_briefing(peer.local, with_insights=False).as_text()
+    text = "" if call.waker.discards_hook_context(call.payload) else _take_briefing(call)
     if peer.warning is not None:
         # The warning can name files in the shared folder, which anyone can create.
         text = f"{text}\nWarning from the last sync:\n{quote_untrusted(peer.warning)}"
@@ -171,6 +170,31 @@ def _handle_session_start(call: HookCall) -> HookResponse:
         with _best_effort(peer, "reset the shown insights"), peer.home.transaction(durable=False):
             peer.home.shown_insights.forget(call.waker.identify_hook_conversation(call.payload))
     return HookResponse(_build_context_output(call, text, _take_insights(call, None)))
+
+
+def _take_briefing(call: HookCall) -> str:
+    """Return the briefing and any instructions, and record that the conversation has them."""
+    from peer.views.briefing import build_briefing
+
+    peer = call.peer
+    directory = call.payload.get("cwd")
+    if isinstance(directory, str) and "\0" not in directory:
+        peer.caller = replace(peer.caller, directory=directory)
+    text = build_briefing(peer.local, with_insights=False).as_text()
+    if key := _identify_briefing(call):
+        with _best_effort(peer, "record the briefing"), peer.home.transaction(durable=False):
+            peer.home.shown_insights.add(key, ["briefing"], peer.local.clock.wall_ms())
+    if call.waker.shows_server_instructions or "PEER_TASK" in os.environ:
+        return text
+    return f"{SESSION_INSTRUCTIONS}\n\n{text}"
+
+
+def _identify_briefing(call: HookCall) -> str:
+    """Return the key that records a conversation's briefing, or "" if none is needed."""
+    if call.waker.reports_lost_context:
+        return ""
+    conversation = call.waker.identify_hook_conversation(call.payload)
+    return conversation and f"briefing {conversation}"
 
 
 def _process_new_knowledge(peer: InboxApi) -> None:
@@ -192,12 +216,16 @@ def _handle_prompt(call: HookCall) -> HookResponse:
     if waking.contains_wake_notice(prompt):
         return _handle_wake_notice(call)
     _record_state(call, "busy")
-    insights = ""
+    briefing = insights = ""
     if not call.waker.is_automatic_prompt(prompt):
         waking.record_user_prompt(peer, call.session_id)
+        key = _identify_briefing(call) if call.session else ""
+        if key and not peer.home.shown_insights.list_digests(key):
+            briefing = _take_briefing(call)
         insights = _take_insights(call, prompt)
     notice = waking.build_inbox_notice(peer, call.session_id) or ""
-    return HookResponse(_add_user_notice(call, _build_context_output(call, notice, insights)))
+    output = _build_context_output(call, briefing, notice, insights)
+    return HookResponse(_add_user_notice(call, output))
 
 
 def _take_insights(call: HookCall, prompt: str | None) -> str:

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 from peer.api.peer import Peer
 from peer.formatting.output import ID_CHARS
+from peer.integrations.mcp.task_access import is_woken
 from peer.knowledge.feedback import find_insight, send_feedback
 from peer.mail.send import Sent
 from soma_protocol.errors import UsageError
@@ -38,8 +39,7 @@ def rate_insight(peer: Peer, id: str, verdict: str, reason: str = "") -> Iterato
 
 def check_may_withdraw(peer: Peer) -> None:
     """Raise `UsageError` if a message woke the calling session, so that no user is watching."""
-    session = peer.home.agent_sessions.get(peer.caller.session_id or 0)
-    if session is not None and session.wake_depth:
+    if is_woken(peer.local):
         raise UsageError(
             "insights cannot be retracted or superseded in a turn that a message started; ask "
             "your user first"

@@ -15,7 +15,7 @@ from peer.api.peer import Peer
 from peer.core.caller import UNREGISTERED
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.formatting import output
-from peer.formatting.messages import format_message, is_urgent
+from peer.formatting.messages import format_message, format_quoted_text, is_urgent
 from peer.formatting.tasks import format_task_outcome
 from peer.integrations.mcp.runner import MAX_ITEMS, ToolRunner, check_range
 from peer.mail.message import Message
@@ -45,11 +45,7 @@ class InboxReader:
         self._reported_halts: set[str] = set()
 
     async def read_inbox(self, cursor: str = "", wait_s: int = 0, limit: int = 20) -> str:
-        """List this session's unread messages, urgent ones first, and the outcomes of its tasks.
-
-        cursor: from the previous result; marks its messages as read and lists only new ones.
-        wait_s: wait this long, at most 45, for anything new.
-        """
+        """List unread messages and task outcomes. `cursor` marks the last list as read."""
         warning = None
 
         def has_news(peer: Peer) -> bool:
@@ -128,6 +124,13 @@ def format_outcome(peer: Peer, task_id: str, start: int, max_chars: int) -> list
     return lines
 
 
+def format_sync_warning(warning: str | None) -> Iterator[str]:
+    """Yield the warning of `Peer.sync_tasks`, quoted because it can name files of any member."""
+    if warning:
+        yield "Tell your user that this may be out of date, because syncing failed:"
+        yield from format_quoted_text(warning)
+
+
 def format_halts(peer: Peer) -> Iterator[str]:
     """Yield a line for each halt that covers the peer, with its signers."""
     for halt in list_signed_halts(peer.local):
@@ -143,26 +146,24 @@ def send_message(
     urgent: bool = False,
     topics: str = "",
 ) -> Iterator[str]:
-    """Send a message or ask a question. Replies return to you.
+    """Tell or ask another machine, agent or person.
 
-    to: PEER, PEER/SESSION, squad:NAME, several of these separated by commas, or `all`.
-    kind: use `question` if you need an answer; `auto` does so if the text has a question mark.
-    topics: space-separated; they direct a question to `all` to the likeliest experts.
+    to: NAME, NAME/AGENT or NAME/SESSION (see status), squad:NAME or all.
     """
     names = [name.strip() for name in to.split(",")]
     if kind == "auto":
         kind = "question" if topics or _QUESTION_MARK.search(text) else "note"
     if names == [ALL] and kind == "question" and not urgent:
-        yield from ask(peer, text, topics)
+        yield from _ask_team(peer, text, topics)
         return
     priority = 1 if urgent else 2
     sent = peer.send(names, text, kind=kind, topics=topics.split(), priority=priority)
     yield from format_sent(sent)
 
 
-def ask(peer: Peer, text: str, topics: str = "", squad: str = "") -> Iterator[str]:
-    """Ask the team. Shows a known answer at once; `read_result` waits for a peer's agent."""
-    sent = peer.ask(text, topics=topics.split(), squad=squad)
+def _ask_team(peer: Peer, text: str, topics: str) -> Iterator[str]:
+    """Publish a question for the likeliest experts, and show a known answer at once."""
+    sent = peer.ask(text, topics=topics.split())
     yield from format_sent(sent)
     if sent.answer is not None:
         answers = [message for message in peer.inbox(offline=True) if message.re == sent.ids[0]]
@@ -171,7 +172,7 @@ def ask(peer: Peer, text: str, topics: str = "", squad: str = "") -> Iterator[st
 
 
 def read_message(peer: Peer, id: str, start: int = 0) -> Iterator[str]:
-    """Show a message in full and mark it as read. Use `start` to page through a long one."""
+    """Show a message in full."""
     message = _get_own_message(peer, id)
     yield UNTRUSTED_NOTICE
     yield from format_message_part(
@@ -181,7 +182,7 @@ def read_message(peer: Peer, id: str, start: int = 0) -> Iterator[str]:
 
 
 def reply(peer: Peer, id: str, text: str) -> Iterator[str]:
-    """Answer a message and mark it as read. The reply goes to the session that sent it."""
+    """Answer a message."""
     yield from format_sent(peer.reply(_get_own_message(peer, id).id, text))
 
 

@@ -16,7 +16,7 @@ class OverlapGuard:
 
     def warn_once(self, peer: LocalPeer, prepared: PreparedTasks) -> list[str]:
         """Return the tool's output if a task must not be added yet, or else an empty list."""
-        text = prepared.tasks[""].text
+        text = "\0".join(task.text for task in prepared.tasks.values())
         if text in self._warned_texts:
             return []
         overlaps = find_overlaps_before_submission(peer, prepared)
@@ -27,5 +27,5 @@ class OverlapGuard:
             "No task was added, because it may overlap other work. To add it anyway, repeat this"
             " call.",
             UNTRUSTED_NOTICE,
-            *describe_overlaps(overlaps[""]),
+            *dict.fromkeys(line for work in overlaps.values() for line in describe_overlaps(work)),
         ]

@@ -1,6 +1,7 @@
 """The `read_result` tool, which waits for the answer to a message or for the end of a task.
 
-The tool is pre-approved, so it shows only the session's own messages and tasks (SESS-46). Waiting
+The tool is pre-approved, so it shows only the session's own messages, and the tasks that
+`TaskAccess` allows. Waiting
 consumes nothing. An answer is marked as read, or an outcome as seen, by the step that formats it,
 and then does not wake the session (SESS-47).
 """
@@ -11,7 +12,6 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from peer.api.peer import Peer
-from peer.core.caller import Caller
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.formatting.output import ID_CHARS
 from peer.integrations.mcp.mail_tools import (
@@ -20,13 +20,14 @@ from peer.integrations.mcp.mail_tools import (
     format_halts,
     format_message_part,
     format_outcome,
+    format_sync_warning,
 )
 from peer.integrations.mcp.runner import MAX_ITEMS, ToolRunner
-from peer.integrations.mcp.team_tools import TaskSubmitter
+from peer.integrations.mcp.task_access import TaskAccess
 from peer.mail.message import Message
 from peer.stewards.verify import list_signed_halts
 from peer.storage.mail.messages import StoredMessage
-from soma_protocol.errors import NotFoundError, ShareError, UsageError
+from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.page import ALL
 from soma_protocol.tasks import SETTLED_STATES
 
@@ -34,21 +35,21 @@ from soma_protocol.tasks import SETTLED_STATES
 class ResultReader:
     """The `read_result` tool of one session."""
 
-    def __init__(self, runner: ToolRunner, submitter: TaskSubmitter) -> None:
+    def __init__(self, runner: ToolRunner, access: TaskAccess) -> None:
         self._runner = runner
-        self._submitter = submitter
+        self._access = access
 
     async def read_result(self, id: str, wait_s: int = 45, start: int = 0) -> str:
-        """Wait for and show new answers to a message that you sent, or the outcome of your task.
-
-        id: from send_message or add_task. wait_s: at most 45; 0 only looks. If the time runs out,
-        call it again or do something else. start: an offset into a long outcome.
-        """
+        """Wait for the answer to your message, or for a task's result. Repeat if time runs out."""
+        warning: str | None = None
 
         def is_ready(peer: Peer) -> bool:
+            nonlocal warning
             target = self._resolve_id(peer, id)
             if isinstance(target, str):
-                _receive_task_updates(peer, target)
+                peer.inbox()  # Receives halts.
+                peer.sync_tasks()
+                warning = peer.warning
                 has_result = _has_ended(peer, target)
             else:
                 has_result = bool(_select_answers(peer, target, peer.inbox()))
@@ -58,6 +59,7 @@ class ResultReader:
             target = self._resolve_id(peer, id)
             yield from format_halts(peer)
             if isinstance(target, str):
+                yield from format_sync_warning(warning)
                 yield UNTRUSTED_NOTICE
                 yield from format_outcome(peer, target, max(start, 0), MAX_PART_CHARS)
             else:
@@ -67,9 +69,9 @@ class ResultReader:
         return await self._runner.run_handler(format_result)
 
     def _resolve_id(self, peer: Peer, prefix: str) -> str | StoredMessage:
-        """Return the full ID of the session's task, or else the sent message, with an ID prefix."""
+        """Return the full ID of a readable task, or else the sent message, with an ID prefix."""
         with suppress(NotFoundError):
-            return self._submitter.resolve_own_task(peer, prefix)
+            return self._access.get_task(peer.local, prefix).id
         try:
             message = peer.home.messages.get(prefix)
         except NotFoundError as error:
@@ -83,19 +85,9 @@ class ResultReader:
 
 
 def _has_ended(peer: Peer, task_id: str) -> bool:
-    return peer.home.tasks.get(task_id).state in SETTLED_STATES
-
-
-def _receive_task_updates(peer: Peer, task_id: str) -> None:
-    """Receive halts and the updates of a remote task, even if nothing else runs ticks."""
-    if _has_ended(peer, task_id):
-        return
-    peer.inbox()
-    is_remote = peer.home.tasks.get(task_id).coordinator or peer.home.tasks.list_dispatched()
-    if is_remote and peer.home.received.count_ready_items():
-        peer.caller = Caller()  # Items that a tick sends are not the session's.
-        with suppress(ShareError):  # The shared folder may return before the wait is over.
-            peer.tick()
+    """Return whether a task is settled, and no command that changes this is on its way."""
+    task = peer.home.tasks.get(task_id)
+    return task.state in SETTLED_STATES and task.pending_action in (None, "tell", "merged")
 
 
 def _select_answers(peer: Peer, sent: StoredMessage, unread: list[Message]) -> list[Message]:

@@ -42,6 +42,7 @@ MAX_WAIT_S = 45
 POLL_INTERVAL_S = 0.5
 _LAST_POLL_TIMEOUT_S = 10
 MAX_ITEMS = 50
+_OMITTED_KEYS = ("title", "description", "$defs")
 
 
 def make_strict_tool(handler: Callable[..., Awaitable[str]]) -> Tool:
@@ -52,8 +53,24 @@ def make_strict_tool(handler: Callable[..., Awaitable[str]]) -> Tool:
     arguments = tool.fn_metadata.arg_model
     arguments.model_config["extra"] = "forbid"
     arguments.model_rebuild(force=True)
-    tool.parameters["additionalProperties"] = False
+    tool.description = " ".join(tool.description.split())
+    tool.parameters = _compact_schema(tool.parameters, tool.parameters.get("$defs", {}))
     return tool
+
+
+def _compact_schema(schema: dict[str, Any], definitions: dict[str, Any]) -> dict[str, Any]:
+    """Inline a JSON schema's references, and drop what costs tokens but tells a model nothing."""
+    if "$ref" in schema:
+        schema = definitions[schema["$ref"].rpartition("/")[2]]
+    compact = {key: value for key, value in schema.items() if value and key not in _OMITTED_KEYS}
+    if "items" in schema:
+        compact["items"] = _compact_schema(schema["items"], definitions)
+    if "properties" in schema:
+        compact["properties"] = {
+            name: _compact_schema(value, definitions)
+            for name, value in schema["properties"].items()
+        }
+    return compact
 
 
 class ToolRunner:
@@ -92,7 +109,7 @@ class ToolRunner:
         except TimeoutError as error:
             raise ToolError(
                 f"the call timed out after {CALL_TIMEOUT_S} s; the shared folder may be "
-                "unresponsive. Check `peer message outbox` before sending again"
+                "unresponsive. Check `peer message outbox` or `peer task list` before repeating it"
             ) from error
 
     async def wait_until(self, condition: Callable[[Peer], bool], wait_s: int) -> None:

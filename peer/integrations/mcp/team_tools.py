@@ -1,53 +1,64 @@
-"""The MCP tools with which a session submits tasks and takes them.
+"""The MCP tools with which a session submits, steers and takes tasks. None is pre-approved.
 
 A model can be talked into any call, and a user may have allowed `add_task` permanently. Its
 arguments therefore reach nothing that is beyond the session's reach anyway (SESS-45, SESS-46):
 
 - The only repository is the one in which the session started. Any other could be private, or could
   have been written by the agent with a git configuration that runs commands.
-- The repository leaves this machine only on request, and only for peers in a common squad.
+- The repository leaves the user's machines only on request, and only for peers in a common squad.
 - A check is accepted only if the task's agent could run the same command in the same sandbox.
-- A task receives the results of its dependencies, so these must be the session's own tasks.
+- A task receives the results of its dependencies, so the session must be able to read those.
 """
 
 from __future__ import annotations
 
+import json
 import os
-from collections.abc import Iterator
-from pathlib import Path
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict, dataclass
+from typing import ClassVar, Literal
 
 from peer.api.peer import Peer
-from peer.core.caller import UNREGISTERED
 from peer.core.local_peer import LocalPeer
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.formatting.output import ID_CHARS, sanitize_line
 from peer.formatting.tasks import describe_task_state, format_task_details
-from peer.git.user_repository import UserRepository
 from peer.governance.refresh import read_local_documents
-from peer.governance.squads import list_squad_members
+from peer.governance.squads import list_own_machines, list_squad_members
 from peer.integrations.mcp.overlap import OverlapGuard
-from peer.sessions.registry import find_successor, list_live_sessions
-from peer.sessions.repository import find_repository
+from peer.integrations.mcp.task_access import NO_REPOSITORY, TaskAccess
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.tasks.policy import confinement
 from peer.tasks.policy.permissions import list_shared_squads
-from peer.tasks.submission.prepare import prepare_tasks
+from peer.tasks.submission.agent_plan import parse_agent_plan
+from peer.tasks.submission.checkout_warnings import list_config_warnings, list_missing_file_warnings
+from peer.tasks.submission.plan_file import Plan
+from peer.tasks.submission.prepare import has_unsent_messages_for, prepare_tasks
 from peer.tasks.submission.request import NewTask
+from peer.views.models import TaskSummary
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.tasks import AGENT, infer_method
-
-NO_REPOSITORY = "none"
+from soma_protocol.tasks import AGENT, PLAN, infer_method
 
 
-class TaskSubmitter:
-    """The `add_task` tool, which knows the tasks that belong to its session."""
+@dataclass(frozen=True)
+class PlannedTask:
+    """One task in the arguments of `submit_plan`."""
 
-    def __init__(self) -> None:
-        # An agent that is not a registered session has these instead of rows in the home.
-        repository = find_repository(os.curdir)
-        self._start_root = repository.root if repository else ""
-        self._added_ids: set[str] = set()
+    __pydantic_config__: ClassVar = {"extra": "forbid"}
+
+    name: str
+    text: str
+    after: tuple[str, ...] = ()
+    check: str = ""
+    engine: str = ""
+
+
+class TaskController:
+    """The tools `add_task`, `submit_plan` and `update_task` of one session."""
+
+    def __init__(self, access: TaskAccess) -> None:
+        self._access = access
         self._overlap_guard = OverlapGuard()
 
     def add_task(
@@ -57,93 +68,167 @@ class TaskSubmitter:
         *,
         on: str = "",
         squad: str = "",
+        engine: str = "",
+        model: str = "",
+        uncommitted: bool = False,
         repo: str = "",
         check: str = "",
         after: str = "",
-        engine: str = "",
-        model: str = "",
+        plan: bool = False,
     ) -> Iterator[str]:
-        """Submit a background task to another agent, which does not see your conversation.
+        """Give work to a background agent, which sees only `text` and your last commit.
 
-        on, squad: run it on that peer, or on a free member of that squad, instead of this machine.
-        repo: "." gives it your repository at the last commit, and your user merges it; "none" gives
-        it no repository. The default is "." on this machine and "none" on another peer.
-        check: a shell command that must succeed on the result, such as "make test".
-        after: comma-separated IDs of your earlier tasks; it gets their results and their code.
-        engine, model: a program, such as codex, and its model.
+        on: a machine; default: your user's workers, else here. engine: claude, codex, etc.
+        uncommitted: include the working tree. repo: "none", or "." to send it to a teammate.
+        check: a test command. after: task IDs. plan: only draft a plan for your user to accept.
         """
-        local = peer.local
-        read_local_documents(local)  # A squad or a halt may be newer than the last tick.
-        method = infer_method(text)
-        options = TaskOptions(on=on, squad=squad, check=check, engine=engine, model=model)
-        dependencies = [self.resolve_own_task(peer, id) for id in after.replace(",", " ").split()]
-        if check:
-            _require_sandboxed_shell(local, options)
-        notes = []
-        if repo not in ("", NO_REPOSITORY):
-            options = replace(options, repo=self._resolve_repository(local, repo))
-            _require_common_squad(local, options)
-        elif not repo and method == AGENT and not options.is_remote:
+        method = PLAN if plan else infer_method(text)
+        options = TaskOptions(
+            on=on, squad=squad, check=check, engine=engine, model=model, uncommitted=uncommitted
+        )
+        options, notes = self._complete_options(
+            peer.local, options, repo, runs_agent=plan or method == AGENT
+        )
+        dependencies = tuple(after.lower().replace(",", " ").split())
+        return self._submit(peer, NewTask(text, method, options, after=dependencies), notes)
+
+    def submit_plan(
+        self,
+        peer: Peer,
+        tasks: list[PlannedTask],
+        *,
+        on: str = "",
+        squad: str = "",
+        uncommitted: bool = False,
+    ) -> Iterator[str]:
+        """Start several tasks in this repository now, as for a night's work. See add_task.
+
+        Each text must stand alone, with acceptance criteria. after: names of tasks that it builds
+        on or shares files with. Set uncommitted if the spec file is.
+        """
+        options = TaskOptions(on=on, squad=squad, uncommitted=uncommitted)
+        options, notes = self._complete_options(peer.local, options, os.curdir, runs_agent=True)
+        return self._submit(peer, _build_plan(peer.local, tasks, options), notes)
+
+    def update_task(
+        self,
+        peer: Peer,
+        action: Literal["tell", "answer", "cancel", "cancel_plan", "claim", "done", "fail"],
+        id: str = "",
+        text: str = "",
+    ) -> Iterator[str]:
+        """Steer (tell), answer or cancel a task; or claim one to do yourself, then done or fail."""
+        if action == "claim":
+            yield UNTRUSTED_NOTICE
+            yield from format_task_details(peer.task(peer.claim_task(id).id))
+            return
+        if action in ("done", "fail"):
+            task = peer.fail_task(id, text) if action == "fail" else peer.finish_task(id, text)
+            state = "reported as failed" if action == "fail" else task.state
+            yield f"{task.id[:ID_CHARS]}  {state}"
+            return
+        peer.sync_tasks()
+        # A task can be told to put its repository's files into its result.
+        task_id = self._access.get_task(peer.local, id, with_code=action in ("tell", "answer")).id
+        if action == "cancel_plan":
+            tasks = peer.cancel_plan(task_id, text)
+        else:
+            change = {
+                "tell": peer.tell_task,
+                "answer": peer.answer_task,
+                "cancel": peer.cancel_task,
+            }
+            tasks = [change[action](task_id, text)]
+        yield from map(_format_state, tasks)
+        if action == "tell":
+            is_asking = tasks[0].question is not None
+            yield "the note is queued for its agent" + ", but only `answer` resumes it" * is_asking
+        if has_unsent_messages_for(peer.local, tasks[0].coordinator):
+            yield "not sent yet; keep this machine awake until `peer tick` succeeds"
+
+    def _complete_options(
+        self, peer: LocalPeer, options: TaskOptions, repo: str, *, runs_agent: bool
+    ) -> tuple[TaskOptions, list[str]]:
+        """Return the options with their repository, and a note if an agent gets none."""
+        read_local_documents(peer)  # A squad or a halt may be newer than the last tick.
+        machine, _, agent = options.on.partition("/")
+        if agent:
+            raise UsageError(f'`on` takes only a machine; use "{machine}", and set `engine`')
+        if repo == NO_REPOSITORY:
+            if options.uncommitted:
+                raise UsageError("uncommitted changes need the repository; omit `repo`")
+            return options, []
+        if repo or options.uncommitted:
+            root = self._access.resolve_repository(peer, repo or os.curdir)
+            _require_common_squad(peer, options)
+            return replace(options, repo=root), []
+        if not runs_agent:
+            return options, []
+        reason = 'repo "." sends it to a teammate'
+        own_names = ("", peer.name, *list_own_machines(peer))
+        if not options.squad and peer.short_name(machine) in own_names:
             try:
-                options = replace(options, repo=self._resolve_repository(local, os.curdir))
+                return replace(options, repo=self._access.resolve_repository(peer)), []
             except UsageError as error:
-                notes.append(str(error))
-        request = NewTask(text, options=options, after=tuple(dependencies))
+                reason = str(error)
+        return options, [f"it has no repository and sees only your text: {reason}"]
+
+    def _submit(self, peer: Peer, request: NewTask | Plan, notes: list[str]) -> Iterator[str]:
+        """Submit a task or a plan, and yield the tasks' states, the warnings and the next step."""
+        local = peer.local
+        requests = request.tasks if isinstance(request, Plan) else {"": request}
+        for task in requests.values():
+            if task.options.check:
+                _require_sandboxed_shell(local, task.options)
+            for prefix in set(task.after) - requests.keys():
+                self._access.get_task(local, prefix, with_code=True)
         prepared = prepare_tasks(local, request, "agent")
         if warning := self._overlap_guard.warn_once(local, prepared):
             yield from warning
             return
-        [task], _ = peer.submit_prepared(prepared, notes.append)
-        self._added_ids.add(task.id)
-        yield f"{task.id[:ID_CHARS]}  {describe_task_state(replace(task, reason=None))}"
+        options = next(iter(prepared.tasks.values())).options
         if options.repo:
+            texts = "\n".join(task.text for task in requests.values())
+            notes += [*list_missing_file_warnings(options, texts), *list_config_warnings(options)]
+        tasks, is_new = peer.submit_prepared(prepared, notes.append)
+        yield from map(_format_state, tasks)
+        if not is_new:
             yield (
-                f"it works on the last commit of {sanitize_line(options.repo)} and on unmerged"
-                " tasks, without uncommitted changes; the user merges it with `peer task merge`"
+                "Nothing was added, because this plan was submitted before. Your user can restart "
+                f"it with `peer task retry --plan {tasks[0].id[:ID_CHARS]}`"
             )
-        elif method == AGENT:
-            yield "it has no repository and sees only your text and its dependencies' results"
-        yield from map(sanitize_line, "\n".join(notes).splitlines())
-        if peer.caller.session_id:
-            yield "its outcome will appear in read_inbox; call read_result to wait for it now"
-        else:
-            yield "call read_result to wait for its outcome"
+            return
+        self._access.added_ids.update(task.id for task in tasks)
+        if any(not task.options.is_remote for task in prepared.tasks.values()):
+            notes.append("keep this machine awake: the work runs here")
+        if any(task.state == "submitted" for task in tasks):
+            notes.append("the other machine has not confirmed yet; check with read_tasks")
+        yield "Tell your user:"
+        if runners := dict.fromkeys(filter(None, prepared.runners.values())):
+            yield f"- to be run by {sanitize_line(', '.join(runners))}"
+        yield from (f"- {sanitize_line(note)}" for note in dict.fromkeys(notes))
+        later = "; it also appears in read_inbox" if peer.caller.session_id else ""
+        yield f"read_result waits for a task's outcome{later}"
 
-    def resolve_own_task(self, peer: Peer, prefix: str) -> str:
-        """Return the full ID of a task that this session or its predecessor submitted.
 
-        Raises:
-            NotFoundError: No task's ID starts with the prefix.
-            HumanNeededError: The task belongs to the user, another session or another peer.
-        """
-        task_id = peer.home.tasks.get(prefix.lower()).id
-        sessions = peer.home.agent_sessions
-        submitter = sessions.get(sessions.get_submitter_id(task_id) or UNREGISTERED)
-        owner = submitter and find_successor(submitter, list_live_sessions(peer.home))
-        if task_id in self._added_ids or (owner and owner.id == peer.caller.session_id):
-            return task_id
-        raise HumanNeededError(
-            f"this session did not submit task {task_id[:ID_CHARS]}, so the tools cannot use its "
-            f"result; your user can see it with `peer task show {task_id[:ID_CHARS]}`"
+def _build_plan(peer: LocalPeer, tasks: Sequence[PlannedTask], options: TaskOptions) -> Plan:
+    """Write the tasks as a plan file, so that they pass the same rules as a drafted plan."""
+    if not tasks:
+        raise UsageError("the plan is empty; give `tasks` at least one entry")
+    lines = []
+    for task in tasks:
+        lines.append("[[task]]")
+        lines += (
+            f"{key} = {json.dumps(value, ensure_ascii=False)}"
+            for key, value in asdict(task).items()
+            if value
         )
+    return parse_agent_plan(peer, "\n".join(lines), NewTask("", options=options))
 
-    def _resolve_repository(self, peer: LocalPeer, path: str) -> str:
-        """Return the top directory of the session's repository, given a path that names it.
 
-        Raises:
-            UsageError: The path names something else, or tasks cannot run in that repository.
-        """
-        root = self._start_root
-        if session := peer.home.agent_sessions.get(peer.caller.session_id or UNREGISTERED):
-            root = session.root if session.repository else ""
-        remedy = "your user can choose a repository with `peer do --repo DIR TEXT`"
-        if not root:
-            raise UsageError(f"this session did not start in a git repository; {remedy}")
-        if Path.home().resolve().is_relative_to(root):
-            raise UsageError(f"the repository {root} contains the home directory; {remedy}")
-        if "\0" in path or os.path.realpath(os.path.join(root, os.path.expanduser(path))) != root:
-            raise UsageError(f'repo must be "." ({root}) or "{NO_REPOSITORY}"; {remedy}')
-        return UserRepository(root).path
+def _format_state(task: TaskSummary) -> str:
+    name = f"{task.name}: " if task.name else ""
+    return f"{task.id[:ID_CHARS]}  {name}{describe_task_state(replace(task, reason=None))}"
 
 
 def _require_sandboxed_shell(peer: LocalPeer, options: TaskOptions) -> None:
@@ -166,23 +251,6 @@ def _require_common_squad(peer: LocalPeer, options: TaskOptions) -> None:
     for address in map(peer.full_address, names):
         if address != peer.address and not list_shared_squads(peer, address):
             raise HumanNeededError(
-                f"{peer.short_name(address)} shares no squad with {peer.name}, so this tool does "
-                "not send it the repository; omit `repo`, or ask your user to run `peer do`"
+                f"{peer.short_name(address)} is neither your user's machine nor a teammate, so "
+                "this tool does not send it the repository; ask your user to run `peer do`"
             )
-
-
-def claim_task(peer: Peer, id: str = "") -> Iterator[str]:
-    """Claim an unassigned task to do yourself; without `id`, the most urgent one.
-
-    Another peer's task is only requested; call this again later to see whether you got it. End the
-    task with finish_task. It is released if your session ends first.
-    """
-    task = peer.claim_task(id)
-    yield UNTRUSTED_NOTICE
-    yield from format_task_details(peer.task(task.id))
-
-
-def finish_task(peer: Peer, id: str, text: str, failed: bool = False) -> Iterator[str]:
-    """Submit the result of a task that you took. If it `failed`, give the reason instead."""
-    task = peer.fail_task(id, text) if failed else peer.finish_task(id, text)
-    yield f"{task.id[:ID_CHARS]}  {'reported as failed' if failed else task.state}"

@@ -359,6 +359,14 @@ class AgentSessionStore(Store):
         row = self._db.read_one("SELECT session_id FROM agent_task WHERE task_id = ?", task_id)
         return None if row is None else int(row[0])
 
+    def list_submitter_ids(self) -> dict[str, int]:
+        """Return the session of every task that one submitted, by task id, newest task first."""
+        rows = self._db.read(
+            "SELECT task.id, agent_task.session_id FROM agent_task"
+            " CROSS JOIN task ON task.id = agent_task.task_id ORDER BY task.row_id DESC"
+        )
+        return {row[0]: row[1] for row in rows}
+
     def get_task_depth(self, task_id: str) -> int:
         """Return the wake depth of the turn in which a session submitted a task, or else 0."""
         row = self._db.read_one("SELECT wake_depth FROM agent_task WHERE task_id = ?", task_id)

@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from peer.core.local_peer import LocalPeer
+from peer.core.text import format_count
 from peer.git.command import Git, GitError, join_paths, split_paths
 from peer.git.external_content import MAX_LFS_BYTES, list_external_content, locate_content
 from peer.git.read_only import format_paths
@@ -74,6 +75,7 @@ _DEPENDENCY_DIRECTORY = re.compile(
 )
 _INSTALL_COMMAND = re.compile(r"\b(?:install|npm ci|uv (?:run|sync)|go mod vendor)\b")
 _COMMAND_WORD = re.compile(r"[^\s;&|()'\"]+")
+_PATH_WORD = re.compile(r"[\w~./-]+")
 _SITE_DIRECTORIES = ("lib/python*/site-packages", "lib/python*/dist-packages", "Lib/site-packages")
 # The files in which an editable install records the location of its source code.
 _LINK_FILES = ("*.pth", "*.egg-link", "__editable__*.py", "_editable_impl_*.py")
@@ -306,6 +308,42 @@ def list_config_warnings(options: TaskOptions) -> list[str]:
         warnings.append(
             f"the files that {CONFIG_FILE} copies stay on this machine; --send-copies sends them"
             " encrypted"
+        )
+    return warnings
+
+
+def list_missing_file_warnings(options: TaskOptions, text: str) -> list[str]:
+    """Warn a session about the files that its tasks will not see, naming those that they mention.
+
+    Args:
+        options: The tasks' options, whose `repo` is the top of a working tree.
+        text: The texts of all the tasks.
+    """
+    git = Git.with_user_config(options.repo)
+    arguments = ("-z", "--porcelain", "--no-renames", "-uall", "--ignored=matching")
+    entries = split_paths(git.run("status", *arguments, "--ignore-submodules=dirty"))
+    ignored = [entry[3:] for entry in entries if entry.startswith("!!")]
+    changed = [entry[3:] for entry in entries if not entry.startswith("!!")]
+    words = {word.rstrip(".") for word in _PATH_WORD.findall(text)}
+    basenames = set(map(os.path.basename, words))
+    warnings = []
+    if changed and not options.uncommitted:
+        warning = f"uncommitted changes in {format_count(len(changed), 'file')} are left out"
+        if named := [path for path in changed if os.path.basename(path) in basenames]:
+            warning += f", including {_format_paths(named)}, which the text mentions"
+        warnings.append(f"{warning}; if they are needed, cancel and resubmit with `uncommitted`")
+    unavailable = []
+    for word in sorted(words):
+        path = Path(os.path.normpath(Path(options.repo, os.path.expanduser(word))))
+        if os.path.isfile(path) and (
+            not path.is_relative_to(options.repo)
+            or any(path.is_relative_to(Path(options.repo, name)) for name in ignored)
+        ):
+            unavailable.append(word)
+    if unavailable:
+        warnings.append(
+            "these files are ignored or outside the repository, so a task may not see them; put"
+            f" their content into its text: {_format_paths(unavailable)}"
         )
     return warnings
 

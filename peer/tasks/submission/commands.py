@@ -263,7 +263,7 @@ def _identify_sender(peer: LocalPeer, task: Task) -> str:
     """
     if parent := permissions.get_calling_task(peer):
         return parent.id[:8]
-    if not is_called_by_agent():
+    if not is_called_by_agent() and peer.caller.session_id is None:
         return ""
 
     from peer.tasks.policy import confinement  # Deferred: idle ticks load this module.

@@ -308,7 +308,7 @@ def describe_limits(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
             name for name in coordinators if is_in_this_home(peer, peer.full_address(name))
         ]:
             suffix = f" on this machine, so keep it awake; next: `peer tick --as {local[0]}`"
-        if any(_has_unsent_messages_for(peer, name) for name in coordinators):
+        if any(has_unsent_messages_for(peer, name) for name in coordinators):
             suffix = ", but not sent yet; run `peer tick` before this machine sleeps"
         notes.append(f"coordinated by {' and '.join(coordinators)}{suffix}")
     if is_unfunded:
@@ -333,7 +333,7 @@ def describe_unconfirmed_start(tasks: Sequence[Task]) -> str:
     )
 
 
-def _has_unsent_messages_for(peer: LocalPeer, name: str) -> bool:
+def has_unsent_messages_for(peer: LocalPeer, name: str) -> bool:
     """Return whether a submission or another message for a peer is not in the shared folder yet."""
     address = peer.full_address(name)
     return bool(

@@ -75,12 +75,13 @@ def append_attempt_logs(task_folder: str, members: Mapping[str, bytes]) -> None:
             append_transcript(task_folder, parse_entries(transcript.splitlines()))
 
 
-def read_log_tail(task_folder: str, max_bytes: int) -> str:
-    """Return the end of a task's log, or "" if the task has not started."""
+def read_log_tail(task_folder: str, max_bytes: int, *, skip_bytes: int = 0) -> str:
+    """Return the end of a task's log without its last `skip_bytes`, or "" if there is none."""
     try:
         with open(os.path.join(task_folder, LOG), "rb") as file:
-            file.seek(max(os.fstat(file.fileno()).st_size - max_bytes, 0))
-            return file.read(max_bytes).decode(errors="replace")
+            end = max(os.fstat(file.fileno()).st_size - skip_bytes, 0)
+            file.seek(max(end - max_bytes, 0))
+            return file.read(min(max_bytes, end)).decode(errors="replace")
     except OSError:
         return ""
 
