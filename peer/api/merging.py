@@ -50,6 +50,8 @@ class MergingApi(TasksApi):
     ) -> MergeOutcome:
         """Replay done tasks onto the user's branch, as commits of the user, after checking them.
 
+        A task that continues changes that are still uncommitted changes only the working tree.
+
         Args:
             ids: The ids of tasks, or prefixes. Their predecessors are merged too. By default, all
                 done tasks are merged.
@@ -77,11 +79,15 @@ class MergingApi(TasksApi):
         self._start_worker_for_all(())
         return outcome
 
-    def rebase_tasks(self, id: str = "") -> list[TaskSummary]:
+    def rebase_tasks(
+        self, id: str = "", *, log: Callable[[str], None] = lambda line: None
+    ) -> list[TaskSummary]:
         """Rebuild unmerged tasks on the user's latest commit; their agents resolve any conflict.
 
         Args:
-            id: The id of a task, to rebuild only the tasks of its branch and coordinator.
+            id: The id of a task, to rebuild only the tasks of its branch and coordinator. A task
+                that started from uncommitted changes must be named, and gets the working tree.
+            log: Receives notes about such tasks.
 
         Returns:
             One task of each merge queue that is being rebuilt.
@@ -89,9 +95,9 @@ class MergingApi(TasksApi):
         Raises:
             UsageError: The branch is not checked out, or its repository is unusable.
         """
-        from peer.tasks.merging.merge import rebase_queues
+        from peer.tasks.merging.rebase import rebase_queues
 
-        return self._start_worker_for_all(rebase_queues(self.local, id))
+        return self._start_worker_for_all(rebase_queues(self.local, id, log))
 
     def refresh_merges(self) -> None:
         """Notice tasks that were merged by hand, and update the `peer/` branches. This runs git."""

@@ -51,7 +51,8 @@ class TasksApi(RuntimeApi):
         Args:
             text: The task description.
             method: The method that runs the task. Inferred from the text by default.
-            options: Where, when and how the task runs.
+            options: Where, when and how the task runs. For example, `TaskOptions(repo=".",
+                uncommitted=True)` starts it from the working tree.
             origin: The facts about its creation, if the user is not its author.
             key: An idempotency key. Submitting the same key again does not create a second task.
             priority: From 0 (most urgent) to 4.
@@ -118,6 +119,8 @@ class TasksApi(RuntimeApi):
         """
         from peer.tasks.submission.submit import submit_tasks
 
+        for line in prepared.describe_snapshots(self.local):
+            on_warning(line)
         submitted = submit_tasks(self.local, prepared)
         tasks = self._start_worker_for_all(submitted.tasks)
         for warning in submitted.warnings:

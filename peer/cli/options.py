@@ -142,7 +142,7 @@ allow_secret_option = context_option(
     "--allow-secret",
     _ALLOW_SECRET_KEY,
     is_flag=True,
-    help="Send the text even if it seems to contain a key or token",
+    help="Send it even if it seems to contain a key or token",
 )
 
 

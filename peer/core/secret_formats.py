@@ -152,6 +152,11 @@ def find_secret(text: str) -> str | None:
     return next((description for description, _, _ in _locate_secrets(text)), None)
 
 
+def list_secrets(text: str) -> list[tuple[str, str]]:
+    """Return the description and the text of each secret in a text."""
+    return [(description, text[start:end]) for description, start, end in _locate_secrets(text)]
+
+
 def mask_secrets(text: str) -> str:
     """Return a text in which each secret is replaced by `MASK`."""
     parts = []

@@ -378,7 +378,7 @@ def format_merge(outcome: MergeOutcome, tasks: Sequence[TaskSummary]) -> Iterato
         yield f"opened a pull request with {count}; pull your branch after it is merged"
         yield from map(sanitize_line, outcome.pull_requests)
     elif tasks:
-        yield f"merged {count} into {sanitize_line(' and '.join(outcome.branches))}"
+        yield f"merged {count} into {sanitize_line(outcome.describe_targets())}"
     else:
         yield "nothing to merge"
     for name in outcome.checked_by:

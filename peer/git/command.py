@@ -302,6 +302,11 @@ def join_paths(paths: Sequence[str]) -> str:
     return "".join(f"{path}\0" for path in paths)
 
 
+def quote_path(path: str) -> str:
+    """Quote a path as in C, so that git does not split a list of directories at its colons."""
+    return '"' + path.replace("\\", "\\\\").replace('"', '\\"') + '"'
+
+
 @cache
 def _read_version(path: str) -> tuple[int, ...]:
     output = subprocess.run(

@@ -1,7 +1,7 @@
 """Read the user's repository, and deliver the commits of tasks to it.
 
-Only `fast_forward`, which `peer task merge` calls, changes the working tree, the index or a branch
-that is checked out. No hook runs, because a result can change the files that hooks start.
+Here, only `fast_forward`, which `peer task merge` calls, changes the working tree, the index or a
+branch that is checked out. No hook runs, because a result can change the files that hooks start.
 """
 
 from __future__ import annotations
@@ -133,11 +133,7 @@ class UserRepository:
             is_checked_out: Whether the merge changes this working tree. If not, only ignored files
                 count, because a later `git switch` protects all others.
         """
-        uncommitted: set[str] = set()
-        if is_checked_out:
-            options = ("--porcelain", "-z", "--no-renames", "--untracked-files=all")
-            status = self.git.run("status", *options, "--ignore-submodules=dirty")
-            uncommitted = {entry[3:] for entry in split_paths(status)}
+        uncommitted = set(read_status(self.git) if is_checked_out else ())
         return sorted({*uncommitted.intersection(paths), *self.list_paths_replacing_ignored(paths)})
 
     def list_filtered_paths(self, paths: Sequence[str]) -> set[str]:
@@ -244,6 +240,13 @@ class UserRepository:
             raise UsageError(
                 f"cannot create {branch} in {self.path} ({error}); try --branch NAME"
             ) from error
+
+
+def read_status(git: Git, *pathspecs: str) -> dict[str, str]:
+    """Return git's two-letter status of each path that is untracked or differs from HEAD."""
+    options = ("-z", "--porcelain", "--no-renames", "--untracked-files=all")
+    status = git.run("status", *options, "--ignore-submodules=dirty", "--", *pathspecs)
+    return {entry[3:]: entry[:2] for entry in split_paths(status)}
 
 
 def count_uncommitted_files(path: str, *, excluded_file: str = "") -> int:

@@ -127,7 +127,7 @@ def _submit_plan(world: World, peer: LocalPeer, rng: SeededRng) -> None:
         peer,
         PreparedTasks(requests, "internal"),
         in_transaction=record_task,
-        prepare_queue=lambda path, coordinator: _describe_head(world, peer, coordinator),
+        prepare_queue=lambda path, coordinator, snapshot: _describe_head(world, peer, coordinator),
     )
 
 
@@ -194,7 +194,7 @@ def _fix_branch(world: World) -> None:
 
 
 def _rebase_queues(world: World, peer: LocalPeer, rng: SeededRng) -> None:
-    """Do what `merge.rebase_queues` does."""
+    """Do what `rebase.rebase_queues` does."""
     _refresh_queues(world, peer)
     for queue in unmerged.list_user_queues(peer):
         tasks = [

@@ -224,7 +224,7 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
     # Only the submitter has the branch, and the field `commit` replaces the one in the metadata.
     shared = project(SharedMetadata, task.result_metadata, branch=None, commit=None)
     metadata = dict(sorted(wire.dump_changed(shared).items()))
-    if queue is not None and task.is_own and not task.is_merged:
+    if queue is not None and task.is_own and not (task.is_merged or queue.state.snapshot):
         coordinator = _name_peer(peer, queue.coordinator)
         metadata["branch"] = name_integration_branch(coordinator, queue.state.target)
     return {

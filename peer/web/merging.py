@@ -182,7 +182,7 @@ def _describe_outcome(outcome: MergeOutcome) -> str:
     if not outcome.merged:
         return "your branch already had these changes"
     count = format_count(len(outcome.merged), "task")
-    message = f"merged {count} into {' and '.join(outcome.branches)}"
+    message = f"merged {count} into {outcome.describe_targets()}"
     if outcome.checked_by:
         message += f", without repeating the checks of {' and '.join(outcome.checked_by)} here"
     return message
@@ -194,11 +194,17 @@ def rebase_tasks(peer: Peer, form: Form) -> FormResult:
     The optional field `task` limits this to the branch of one task.
     """
     task_id = peer.home.tasks.get(form["task"]).id if form.get("task") else ""
-    tasks = peer.rebase_tasks(task_id)
-    message = "The tasks are already based on your latest commit."
+    notes: list[str] = []
+    tasks = peer.rebase_tasks(task_id, log=notes.append)
+    base = "latest commit"
+    if task_id and peer.home.tasks.get(task_id).options.uncommitted:
+        base = "working tree"
+    message = "No task was rebased." if notes else f"The tasks are already based on your {base}."
     if any(task.pending_action for task in tasks):
-        message = "Your latest commit was sent to the coordinator."
+        message = f"Your {base} was sent to the coordinator."
     elif tasks:
-        message = "The tasks will be checked again on your latest commit."
+        message = f"The tasks will be checked again on your {base}."
+    if notes:
+        message += f" Note: {'; '.join(map(str.strip, notes))}."
     path = f"/tasks/{task_id}" if task_id else "/tasks"
     return FormResult(path, message, f"peer task rebase {task_id[:8]}".rstrip())

@@ -45,6 +45,7 @@ from peer.tasks.workspace.repositories import (
     join_merge_queue,
     lacks_merge_queue,
     open_mirror,
+    release_unused_commits,
     require_mirror,
 )
 from peer.tasks.workspace.runner import AccessNeededError, CheckBlockedError, CheckStoppedError
@@ -146,9 +147,7 @@ def _delete_merged_workspaces(peer: LocalPeer, queue: MergeQueue) -> None:
     for task in merged:
         delete_workspace(get_task_dir(peer, task.id))
     if merged:
-        open_mirror(peer, queue).collect_garbage(
-            lambda owner_id: home.tasks.exists(owner_id) or bool(home.merge_queues.find(owner_id))
-        )
+        release_unused_commits(peer, open_mirror(peer, queue))
 
 
 class _Step:
@@ -296,6 +295,11 @@ class _Step:
             message = saved_work.format_commit_message(task)
             commit = mirror.git.create_commit(tree, [tip], author, message)
             mirror.keep_commits(queue.id, commit)
+        if queue.state.snapshot and commit is None:
+            # A task that changes nothing, such as a review, is not to blame for unfinished work.
+            setup = queue.state.config.setup if task.options.check else ""
+            config = replace(queue.state.config, setup=setup, check="")
+            queue = queue._replace(state=replace(queue.state, config=config))
         result = self._run_checks(queue, commit or tip, task)
         commits = [*task.code.landed, commit] if commit else task.code.landed
         summary = saved_work.summarize_changes(mirror, commits)

@@ -46,6 +46,7 @@ from soma_protocol.tasks import THINK
 
 PROMPT_FILE = "brief.md"
 REVIEWED_DIFF = "reviewed-change.diff"  # In the inputs directory of a review.
+UNCOMMITTED_DIFF = "uncommitted-change.diff"
 _MAX_INSTRUCTION_BYTES = 32 * 1024
 INTERRUPTED = "You were interrupted. Check what your last step did before you repeat it."
 _REPOSITORY = (
@@ -53,6 +54,12 @@ _REPOSITORY = (
     " you leave in it are committed for you, except those that git ignores; your own commits are"
     " not kept. Submodules and files with a git filter (git-crypt, LFS) are read-only, and"
     " their content may be missing or encrypted; say so if the task needs it."
+)
+_UNCOMMITTED = (
+    "Your files include the submitter's uncommitted change. In this clone it is a commit, so `git"
+    " status` and `git diff` do not show it. Read it with `git show {commit}` or in {path} (empty"
+    " if nothing was uncommitted). It may be unfinished and fail its tests. If asked only to"
+    " review or explain it, change no file and give your findings as the result."
 )
 _FRESH_CHECKOUT = (
     "Checks run in a fresh checkout of your result. It has the ignored files that .peer.toml copies"
@@ -305,9 +312,13 @@ def _describe_input_files(attempt: Attempt) -> Iterator[str]:
 
 
 def _describe_commands(attempt: Attempt) -> Iterator[str]:
-    """Describe the repository's setup, the approved hosts and ports, and the checks."""
+    """Describe any uncommitted change, the setup, the approved hosts and ports, and the checks."""
     queue = attempt.peer.home.merge_queues.find(attempt.task.code.queue)
     config = queue.state.config if queue else RepositoryConfig()
+    is_uncommitted = queue is not None and queue.state.snapshot
+    if queue and is_uncommitted:
+        path = os.path.join(attempt.inputs_directory, UNCOMMITTED_DIFF)
+        yield _UNCOMMITTED.format(commit=queue.state.root[:12], path=path)
     if config.setup:
         heading = "This setup command has run in your working directory:"
         yield f"{heading}\n{quote_untrusted(config.setup)}"
@@ -320,7 +331,10 @@ def _describe_commands(attempt: Attempt) -> Iterator[str]:
     if checks and queue:
         yield _FRESH_CHECKOUT
     for command in checks:
-        yield f"Your work is complete only when this command succeeds:\n{quote_untrusted(command)}"
+        heading = "Your work is complete only when this command succeeds:"
+        if is_uncommitted and command != attempt.task.options.check:
+            heading = "If you change any file, this command must succeed afterwards:"
+        yield f"{heading}\n{quote_untrusted(command)}"
 
 
 def _describe_skill(attempt: Attempt, skill: Skill) -> str:

@@ -27,7 +27,7 @@ from peer.tasks.workspace.repositories import join_merge_queue, lacks_merge_queu
 from peer.tasks.workspace.setup import list_modified_paths
 from peer.terminal.state import is_attached
 from peer.worker.attempt import Attempt
-from peer.worker.prompt import REVIEWED_DIFF, describe_refusal, describe_workspace
+from peer.worker.prompt import REVIEWED_DIFF, UNCOMMITTED_DIFF, describe_refusal, describe_workspace
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
@@ -122,13 +122,26 @@ def _prepare_directory(attempt: Attempt, refusal: str) -> AttemptOutcome | None:
             is_finished = False
             _store_result(attempt, None, NO_METADATA)
     attempt.prepare_inputs()
-    if task.origin.review_of and task.code.base:
-        mirror = open_mirror(attempt.peer, attempt.peer.home.merge_queues.get(task.code.queue))
-        patch = read_commit_patch(mirror, task.code.base)
-        write_private(os.path.join(attempt.inputs_directory, REVIEWED_DIFF), patch.encode())
+    _write_diff(attempt)
     if is_finished:
         return AttemptOutcome(result=task.result or "", metadata=task.result_metadata)
     return None
+
+
+def _write_diff(attempt: Attempt) -> None:
+    """Add the change that a task is about to its inputs, for an agent that cannot run git."""
+    task = attempt.task
+    queue = attempt.peer.home.merge_queues.find(task.code.queue)
+    if queue is None:
+        return
+    if task.origin.review_of and task.code.base:
+        name, commit = REVIEWED_DIFF, task.code.base
+    elif queue.state.snapshot:
+        name, commit = UNCOMMITTED_DIFF, queue.state.root
+    else:
+        return
+    patch = read_commit_patch(open_mirror(attempt.peer, queue), commit)
+    write_private(os.path.join(attempt.inputs_directory, name), patch.encode())
 
 
 def _save_work(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:

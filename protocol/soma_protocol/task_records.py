@@ -58,6 +58,8 @@ class MergeQueueState:
         config: The `.peer.toml` of `root`.
         scope: The repository as `Insight.repository` names it, or None if it has no identifier.
         project: The name under which the cost of its tasks is reported.
+        snapshot: The first `root`, if the queue belongs to one submission of uncommitted changes.
+            Each `root` is then a child of the user's commit, and `config` is that of its parent.
     """
 
     id: ItemId
@@ -70,6 +72,12 @@ class MergeQueueState:
     config: RepositoryConfig = RepositoryConfig()
     scope: Line | None = None
     project: Line | None = None
+    snapshot: Commit | None = None
+
+    @property
+    def initial_baseline(self) -> Baseline:
+        """The baseline of a new `root`. Unfinished work often fails its tests, so it has none."""
+        return "skipped" if self.snapshot else "pending"
 
 
 @record(kw_only=True)

@@ -16,6 +16,7 @@ from peer.git.rules import GitRules
 from peer.mail.encryption import find_encryption_key
 from peer.tasks.dispatch import assign
 from peer.tasks.merging import merge
+from peer.tasks.merging.rebase import rebase_queues
 from peer.tasks.merging.results import fetch_result
 from peer.tasks.replication import takeover
 from peer.tasks.submission import commands
@@ -140,7 +141,7 @@ def test_rebase_sends_the_users_new_commit_before_the_submitter_sleeps(squad: Re
     task = squad.submit("echo a > a")
     squad.run_night(task)
     squad.shop.commit_files({"mine": "new"})
-    merge.rebase_queues(squad.submitter)
+    rebase_queues(squad.submitter)
     squad.run_night(task)
     tip = unpack_received(squad.submitter, task).code.landed[-1]
     assert run_git(squad.shop.get_mirror(task), "show", f"{tip}:mine") == "new"

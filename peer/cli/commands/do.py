@@ -9,6 +9,7 @@ import click
 from peer.api.peer import Peer
 from peer.cli.arguments import TextCommand, number_option, text_options
 from peer.cli.invocation import Invocation
+from peer.cli.options import allow_secret_option
 from peer.cli.plans import reject_task_options, run_plan
 from peer.cli.progress import Progress
 from peer.cli.submission import Waiting, confirm_and_submit, report_start, require_baseline
@@ -34,6 +35,7 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS
         'peer do "audit all plans for stale version numbers"',
         "peer do --plan plan.toml --squad dev --wait-start",
         'peer do --wait --attach page.py "which inputs does this module reject?"',
+        'peer do --wait --uncommitted --engine codex "review my change"',
         'peer do "sleep 5 seconds"',
         'peer do --repo ./shop --check "make test" "fix the failing tests"',
         'peer do --after k3vab2c7,q7rmz2ab --method aggregate "one report of both"',
@@ -94,6 +96,10 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS
     type=expand_user_path,
     help="Work on a copy of this git repository",
 )
+@click.option(
+    "--uncommitted", is_flag=True, help="Start from your working tree, not your last commit"
+)
+@allow_secret_option
 @click.option("--no-repo", is_flag=True, help="Do not use the current git repository")
 @click.option(
     "--check", default="", metavar="COMMAND", help="Command that must succeed on the result"
@@ -159,8 +165,9 @@ def command(
     timeout_s = validate_timeout(timeout)
     # Each remaining option is named after the field that it sets.
     options = TaskOptions(budget=to_micro_usd(budget), **fields)
-    if options.repo and no_repo:
-        raise UsageError("--repo and --no-repo contradict each other; remove one")
+    if no_repo and (options.repo or options.uncommitted):
+        option = "--repo" if options.repo else "--uncommitted"
+        raise UsageError(f"{option} and --no-repo contradict each other; remove one")
     waiting = Waiting(timeout_s, for_start=wait_start, for_result=wait)
     if plan_path is not None:
         reject_task_options(text)

@@ -51,7 +51,7 @@ def accept_submission(peer: LocalPeer, submitter: str, state: MergeQueueState, p
     """
     queue = peer.home.merge_queues.find(state.id)
     if queue is None:
-        initial = replace(state, tip=state.root, revision=0, baseline="pending")
+        initial = replace(state, tip=state.root, revision=0, baseline=state.initial_baseline)
         peer.home.merge_queues.put(MergeQueue(submitter, "", path, initial))
     else:
         current = replace(queue.state, scope=state.scope, project=state.project)
@@ -82,6 +82,7 @@ def admit_task(peer: LocalPeer, task: Task, *, skip_baseline: bool = False) -> N
             task = _update_code(peer, task, needs_baseline=True)
             _apply_event(peer, task, "baseline pending")
         return
+    skip_baseline = skip_baseline or bool(queue.state.snapshot)
     if queue.state.baseline == "failed" or (skip_baseline and queue.state.baseline == "pending"):
         queue = _update_queue(peer, queue, baseline="skipped" if skip_baseline else "pending")
         _resume_paused_tasks(peer, queue)
@@ -196,7 +197,12 @@ def rebase_queue(peer: LocalPeer, state: MergeQueueState) -> None:
         if not is_idle or queue.state.tip == state.root:
             return
     queue = _update_queue(
-        peer, queue, root=state.root, tip=state.root, config=state.config, baseline="pending"
+        peer,
+        queue,
+        root=state.root,
+        tip=state.root,
+        config=state.config,
+        baseline=queue.state.initial_baseline,
     )
     for task in members:
         if task.code.merged:

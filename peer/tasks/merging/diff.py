@@ -29,7 +29,7 @@ from peer.tasks.merging.unmerged import (
 from peer.tasks.policy.user_review import list_shown_commits, record_diff
 from peer.tasks.transfer.artifacts import unpack_received
 from peer.tasks.workspace.repositories import open_mirror
-from soma_protocol.errors import NotFoundError
+from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import record, replace
 
 MAX_DIFF_BYTES = 4 << 20  # For the patches of all files together, and for the list of files.
@@ -155,8 +155,8 @@ def read_unmerged_diff(
         branch = group[0][0]
         missing = [step for view, members in group for step in view.list_missing_commits(members)]
         try:
-            ranges = [(branch.head, last.commit) for last in branch.replay_commits(missing)[-1:]]
-        except ReplayConflictError:
+            ranges = [(branch.base, last.commit) for last in branch.replay_commits(missing)[-1:]]
+        except (ReplayConflictError, UsageError):  # The working tree may be in a git merge.
             ranges = _list_ranges(peer, branch.mirror, missing)
         commits += missing
         files += _read_files(peer, branch.mirror, missing, ranges, with_patches=True)

@@ -9,6 +9,9 @@
 
 The fast-forward is the point of no return. The trailers that it adds tell any later command what
 was merged, so an interrupted merge is completed by `refresh_queues`, like a merge by hand.
+
+Tasks that continue uncommitted changes are replayed onto the working tree instead, and only its
+files change. Repeating such a merge after an interruption changes them no further.
 """
 
 from __future__ import annotations
@@ -22,17 +25,17 @@ from typing import NamedTuple
 from peer.core import lock
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
-from peer.core.text import JsonModel, Row, one_line
+from peer.core.text import JsonModel, one_line
 from peer.git.mirror import StagingRepository, open_staging_repository
 from peer.git.read_only import ChangeRefusedError, check_read_only_paths, format_paths
 from peer.git.rules import read_rules
 from peer.git.saved_work import TRAILER
 from peer.git.user_repository import name_integration_branch
+from peer.git.working_tree import update_working_tree
 from peer.platform.temporary import open_temporary_directory
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.assign import sync_tasks
-from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.tasks.merging.pull_requests import open_pull_request
 from peer.tasks.merging.unmerged import (
     BranchGroup,
@@ -51,12 +54,10 @@ from peer.tasks.policy.user_review import (
     find_missing_review,
     load_reviewed_commits,
 )
-from peer.tasks.submission.commands import stage_command, submit_command
+from peer.tasks.submission.commands import stage_command
 from peer.tasks.transfer.artifacts import unpack_queue
-from peer.tasks.transfer.submissions import is_unaccepted
 from peer.tasks.workspace.checks import CheckResult, run_checks
 from peer.tasks.workspace.repo_config import read_repository_config
-from peer.tasks.workspace.repositories import prepare_submission
 from peer.tasks.workspace.runner import CheckBlockedError
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
@@ -101,6 +102,8 @@ class MergeOutcome(JsonModel):
         skipped: The IDs of the done tasks that were left out, because they depend on a task that
             is being worked on again.
         checked_by: The other coordinators whose reports of passed checks were not verified here.
+        working_trees: The directories whose files were changed without a commit.
+        is_failing: Whether a check fails in one of them, as it did without the tasks.
     """
 
     merged: tuple[str, ...]
@@ -109,6 +112,14 @@ class MergeOutcome(JsonModel):
     pull_requests: tuple[str, ...]
     skipped: tuple[str, ...]
     checked_by: tuple[str, ...]
+    working_trees: tuple[str, ...] = ()
+    is_failing: bool = False
+
+    def describe_targets(self) -> str:
+        """Name the branches and the working trees that were changed."""
+        trees = [f"your uncommitted changes in {path}" for path in self.working_trees]
+        warning = "; the check fails there, as it did before" if self.is_failing else ""
+        return " and ".join([*self.branches, *trees]) + warning
 
 
 class _Replay(NamedTuple):
@@ -117,6 +128,7 @@ class _Replay(NamedTuple):
     branch: UserBranch
     commits: list[TaskCommit]
     checked_by: frozenset[str] = frozenset()
+    is_failing: bool = False
 
 
 def merge_tasks(
@@ -144,7 +156,7 @@ def merge_tasks(
         UsageError: A task is not ready, or its repository is unusable.
         HumanNeededError: The caller is a task's agent, or the checks cannot run on this machine.
     """
-    _require_user(peer)
+    require_user(peer)
     assert peer.folder is not None
     with lock.wait_for_lock(peer.folder, _MERGE_LOCK, lambda: log("waiting for another merge")):
         refresh_queues(peer)
@@ -156,36 +168,96 @@ def merge_tasks(
             reviewed = load_reviewed_commits(peer)
         elif reviewed.keys() != {task.id for task in landed}:
             raise _build_review_error("the tasks have changed since you reviewed them")
+        groups = group_by_branch(peer, landed)
+        for group in groups:
+            _check_snapshots(group, pull_request=pull_request)
         replays = [
             replay
-            for group in group_by_branch(peer, landed)
+            for group in groups
             if (replay := _replay_tasks(peer, group, reviewed, log, recheck=recheck)).commits
         ]
-        heads = [_create_user_commits(replay) for replay in replays]
-        urls = []
-        for (branch, commits, _), head in zip(replays, heads, strict=True):
-            if pull_request:
-                urls.append(open_pull_request(branch, head, commits[-1].task.id))
-            else:
-                _fast_forward(branch, head)
+        heads, urls = _deliver_replays(replays, pull_request=pull_request)
         for queue_id in () if pull_request else dict.fromkeys(task.code.queue for task in tasks):
             queue = peer.home.merge_queues.get(queue_id)
             with suppress(SomaError):  # The merge is in effect, and the next refresh records it.
                 _record_merged(peer, queue, [task for task in tasks if task.code.queue == queue_id])
             update_user_branch(peer, queue)
-    branches = [f"{branch.name} in {branch.repository.path}" for branch, _, _ in replays]
+    targets = [replay.branch for replay in replays]
+    moved = [branch for branch in targets if not (pull_request or branch.is_uncommitted)]
     coordinators = {address for replay in replays for address in replay.checked_by}
     return MergeOutcome(
         merged=tuple(dict.fromkeys(step.task.id for replay in replays for step in replay.commits)),
         commit=heads[-1] if heads else None,
-        branches=() if pull_request else tuple(branches),
+        branches=tuple(f"{branch.name} in {branch.repository.path}" for branch in moved),
         pull_requests=tuple(urls),
         skipped=tuple(task.id for task in skipped),
         checked_by=tuple(sorted(map(peer.short_name, coordinators))),
+        working_trees=tuple(branch.repository.path for branch in targets if branch.is_uncommitted),
+        is_failing=any(replay.is_failing for replay in replays),
     )
 
 
-def _require_user(peer: LocalPeer) -> None:
+def _check_snapshots(group: BranchGroup, *, pull_request: bool) -> None:
+    """Raise MergeError if tasks would be merged without the changes from which they started."""
+    for branch, tasks in group:
+        short_id = tasks[0].id[:8]
+        if pull_request and branch.is_uncommitted:
+            raise MergeError(
+                f"task {short_id} builds on your uncommitted changes, so nothing was pushed; "
+                "commit them first, or merge without --pr"
+            )
+        if branch.has_lost_snapshot():
+            raise MergeError(
+                f"task {short_id} builds on uncommitted changes that {branch.name} no longer has, "
+                f"so nothing was merged; restore them, or run `peer task rebase {short_id}`"
+            )
+
+
+def _deliver_replays(
+    replays: Sequence[_Replay], *, pull_request: bool
+) -> tuple[list[str], list[str]]:
+    """Change the user's branches and files; return the new heads and the pull requests' URLs."""
+    committed = [replay for replay in replays if not replay.branch.is_uncommitted]
+    uncommitted = [replay for replay in replays if replay.branch.is_uncommitted]
+    heads = [_create_user_commits(replay) for replay in committed]
+    for replay in uncommitted:
+        _check_working_tree(replay, committed)
+    urls = []
+    for replay, head in zip(committed, heads, strict=True):
+        if pull_request:
+            urls.append(open_pull_request(replay.branch, head, replay.commits[-1].task.id))
+        else:
+            _fast_forward(replay.branch, head)
+    for branch, commits, *_ in uncommitted:
+        update_working_tree(branch.repository, branch.mirror, branch.base, commits[-1].commit)
+    return heads, urls
+
+
+def _check_working_tree(replay: _Replay, committed: Sequence[_Replay]) -> None:
+    """Raise MergeError unless files can be updated after the `committed` tasks were merged."""
+    branch = replay.branch
+    task, _, last = replay.commits[-1]
+    changed = set(branch.mirror.list_changed_files(branch.base, last))
+    for other in committed:
+        paths = other.branch.mirror.list_changed_files(other.branch.base, other.commits[-1].commit)
+        if other.branch.worktree == branch.worktree and (shared := changed.intersection(paths)):
+            ids = " ".join(dict.fromkeys(step.task.id[:8] for step in other.commits))
+            raise MergeError(
+                f"task {task.id[:8]} stays uncommitted, but others change {format_paths(shared)} "
+                f"too, so nothing was merged; run `peer task merge {ids}` first"
+            )
+    _require_unmoved(branch)
+    try:
+        update_working_tree(branch.repository, branch.mirror, branch.base, last, dry_run=True)
+    except SomaError as error:
+        raise MergeError(
+            f"your files cannot be updated ({error}), so nothing was merged; check them, then "
+            "run `peer task merge` again"
+        ) from error
+
+
+def require_user(peer: LocalPeer) -> None:
+    """Raise HumanNeededError unless the caller may merge and rebase tasks."""
     if permissions.get_calling_task(peer) is not None:
         raise HumanNeededError("the agent of a task cannot merge or rebase; leave it to your user")
 
@@ -254,20 +326,20 @@ def _replay_tasks(
         commits = branch.replay_commits(originals)
     except ReplayConflictError as error:
         conflict = MergeError(_describe_conflict(branch, error.task, error.paths, len(group)))
-        conflict.can_rebase = True
+        conflict.can_rebase = not error.task.options.uncommitted
         raise conflict from error
     if not commits:
         return _Replay(branch, commits)
-    branch.repository.require_identity()  # The checks can take minutes.
+    if not branch.is_uncommitted:
+        branch.repository.require_identity()  # The checks can take minutes.
     _check_reviewed(branch, commits[-1].commit, originals, reviewed)
     _check_paths(peer, branch, commits)
     try:
         if recheck:
             checked_here = [step for step in originals if not step.task.coordinator]
             with suppress(CheckBlockedError):
-                _check_results(peer, branch, commits, checked_here, log)
-                return _Replay(branch, commits)
-        return _Replay(branch, commits, _check_results(peer, branch, commits, originals, log))
+                return _check_results(peer, branch, commits, checked_here, log)
+        return _check_results(peer, branch, commits, originals, log)
     except (MergeError, CheckBlockedError) as error:
         if not any(step.task.coordinator for step in originals):
             raise
@@ -345,6 +417,13 @@ def _build_review_error(problem: str) -> MergeError:
 
 
 def _describe_conflict(branch: UserBranch, task: Task, paths: Sequence[str], queues: int) -> str:
+    if task.options.uncommitted:
+        others = " or other tasks" if queues > 1 else ""
+        return (
+            f"task {task.id[:8]} conflicts with your later changes{others} in "
+            f"{format_paths(paths)}, so nothing was merged; to have its agent resolve that, "
+            f"{'merge the others and ' if others else ''}run `peer task rebase {task.id[:8]}`"
+        )
     if queues > 1:  # A rebase does not show an agent the commits of another coordinator.
         return (
             f"task {task.id[:8]} conflicts with {branch.name} or another coordinator's tasks in "
@@ -359,9 +438,9 @@ def _describe_conflict(branch: UserBranch, task: Task, paths: Sequence[str], que
 
 def _check_paths(peer: LocalPeer, branch: UserBranch, commits: Sequence[TaskCommit]) -> None:
     """Raise MergeError if the commits would overwrite the user's files or bypass a git filter."""
-    changed = branch.mirror.list_changed_files(branch.head, commits[-1].commit)
+    changed = branch.mirror.list_changed_files(branch.base, commits[-1].commit)
     endangered = branch.repository.list_endangered_paths(
-        changed, is_checked_out=branch.worktree is not None
+        changed, is_checked_out=branch.worktree is not None and not branch.is_uncommitted
     )
     if endangered:
         raise MergeError(
@@ -399,14 +478,15 @@ def _check_results(
     commits: Sequence[TaskCommit],
     checked: Sequence[TaskCommit],
     log: Log,
-) -> frozenset[str]:
+) -> _Replay:
     """Run the repository's check on the last commit, and each task's own check on that task's.
 
     A check that several tasks share runs once, for the last of them. A tree that has passed the
-    same commands in a merge queue, as one of the `checked` commits, is not checked again.
+    same commands in a merge queue, as one of the `checked` commits, is not checked again. A
+    working tree that the user has edited further may fail a check that it fails without the tasks.
 
     Returns:
-        The addresses of the other coordinators whose reports have replaced a check.
+        The commits, with the other coordinators whose reports have replaced a check.
 
     Raises:
         MergeError: A check failed.
@@ -431,16 +511,24 @@ def _check_results(
         coordinators.add(coordinator)
         return coordinator is not None
 
+    def is_broken(commit: str, task: Task | None = None) -> bool:
+        if not check(commit, task).status:
+            return False
+        root = queue.state.root
+        is_edited = branch.is_uncommitted and branch.mirror.list_changed_files(root, branch.base)
+        return not (is_edited and check(branch.base, task).status)
+
     last = commits[-1].commit
-    if config.check and not has_passed(last) and check(last).status:
-        history = [branch.head, *(step.commit for step in commits)]
+    if config.check and not has_passed(last) and is_broken(last):
+        history = [branch.base, *(step.commit for step in commits)]
         index = bisect_left(history, True, key=lambda commit: check(commit).status != 0)
         culprit = commits[index - 1].task if index else None
         raise _build_check_error(branch, culprit, check(history[index]))
     for command, (task, _, commit) in {step.task.options.check: step for step in commits}.items():
-        if command and not has_passed(commit, command) and check(commit, task).status:
+        if command and not has_passed(commit, command) and is_broken(commit, task):
             raise _build_check_error(branch, task, check(commit, task))
-    return frozenset(filter(None, coordinators))
+    is_failing = any(result.status for result in results.values())
+    return _Replay(branch, list(commits), frozenset(filter(None, coordinators)), is_failing)
 
 
 def _collect_passes(
@@ -452,7 +540,8 @@ def _collect_passes(
     for task, _, commit in checked:
         state = peer.home.merge_queues.get(task.code.queue).state
         # A replica has the user's latest commands, which its coordinator may not have run.
-        former = read_repository_config(git, state.root) if task.is_replica else state.config
+        source = git.resolve_commit(f"{state.root}^") if state.snapshot else state.root
+        former = read_repository_config(git, source) if task.is_replica else state.config
         if (former.setup, former.check) == (config.setup, config.check):
             tree = git.resolve_tree(commit)
             passes[tree, ""] = passes[tree, task.options.check] = task.coordinator
@@ -461,27 +550,37 @@ def _collect_passes(
 
 def _build_check_error(branch: UserBranch, task: Task | None, result: CheckResult) -> MergeError:
     step = "setup" if result.is_setup else "check"
-    is_behind = branch.head != branch.queue.state.root
+    state = branch.queue.state
+    is_behind = branch.head != state.root
+    if state.snapshot:
+        is_behind = bool(branch.mirror.list_changed_files(state.root, branch.base))
+    target = "your working tree" if branch.is_uncommitted else branch.name
+    # Work on uncommitted changes is rebuilt only if it is named.
+    argument = f" {task.id[:8]}" if task and task.options.uncommitted else ""
     if task is None:
         message = (
-            f"the {step} fails on {branch.name} even without the tasks, so nothing was merged; "
+            f"the {step} fails on {target} even without the tasks, so nothing was merged; "
             "commit a fix, then merge again or run `peer task rebase`"
         )
     else:
-        remedy = "`peer task rebase`" if is_behind else f"`peer task reject {task.id[:8]} REASON`"
+        remedy = (
+            f"`peer task rebase{argument}`"
+            if is_behind
+            else f"`peer task reject {task.id[:8]} REASON`"
+        )
         message = (
-            f"the {step} fails with task {task.id[:8]} on top of {branch.name}, so nothing was "
+            f"the {step} fails with task {task.id[:8]} on top of {target}, so nothing was "
             f"merged; to have its agent fix that, run {remedy}"
         )
     error = MergeError(message)
     error.check_output = result.output
-    error.can_rebase = task is None or is_behind
+    error.can_rebase = (task is None or is_behind) and not (argument or branch.is_uncommitted)
     return error
 
 
 def _create_user_commits(replay: _Replay) -> str:
     """Recreate replayed commits in the user's repository, on no branch, and return the last."""
-    branch, commits, _ = replay
+    branch, commits, *_ = replay
     branch.repository.git.fetch(branch.mirror.path, commits[-1].commit)
     changes = [(f"{commit}^{{tree}}", _write_message(task)) for task, _, commit in commits]
     return branch.repository.create_user_commits(branch.head, changes)
@@ -496,13 +595,18 @@ def _write_message(task: Task) -> str:
     return "\n\n".join(filter(None, (subject, body, f"{TRAILER}: {task.id}\n")))
 
 
-def _fast_forward(branch: UserBranch, commit: str) -> None:
+def _require_unmoved(branch: UserBranch) -> None:
     repository = branch.repository
     is_elsewhere = (
         branch.name != "HEAD" and repository.find_checkout(branch.name) != branch.worktree
     )
     if is_elsewhere or branch.read_head() != branch.head:
         raise MergeError(f"{branch.name} changed during the merge; run `peer task merge` again")
+
+
+def _fast_forward(branch: UserBranch, commit: str) -> None:
+    _require_unmoved(branch)
+    repository = branch.repository
     if branch.worktree is None:
         # Unlike `update-ref`, a fetch refuses a branch that is being rebased or bisected.
         repository.git.fetch(repository.git_directory, f"{commit}:refs/heads/{branch.name}")
@@ -525,6 +629,8 @@ def _record_merged(peer: LocalPeer, queue: MergeQueue, tasks: Sequence[Task]) ->
 
 def _describe_head(peer: LocalPeer, queue: MergeQueue) -> MergeQueueState:
     """Return a queue that starts at the user's latest commit, from which a takeover continues."""
+    if queue.state.snapshot:  # The working tree is sent again only on request.
+        return peer.home.merge_queues.find_submitted_state(queue.id) or queue.state
     branch = UserBranch(peer, queue)
     branch.copy_head_to_mirror()
     branch.mirror.keep_commits(queue.id, branch.head)
@@ -573,6 +679,8 @@ def update_user_branch(peer: LocalPeer, queue: MergeQueue) -> None:
 
 
 def _publish_branch(peer: LocalPeer, branch: UserBranch) -> None:
+    if branch.queue.state.snapshot:  # Its history has changes that the user has not committed.
+        return
     assert peer.folder is not None
     with lock.wait_for_lock(peer.folder, _BRANCH_LOCK, lambda: None):
         queue = unpack_queue(peer, peer.home.merge_queues.get(branch.queue.id))
@@ -617,45 +725,3 @@ def _check_trailers(peer: LocalPeer, branch: UserBranch, queue: MergeQueue) -> N
         claimed = [task_id for task_id in parse_trailers(message) if task_id in unmerged_ids]
         if commit not in landed or claimed != owners.get(commit, []):
             raise SomaError(f"commit {commit[:12]} does not match the records of the tasks")
-
-
-def rebase_queues(peer: LocalPeer, task_id: str = "") -> list[Task]:
-    """Send the latest commits of the user's branches to the coordinators of their unmerged tasks.
-
-    Args:
-        peer: The local peer.
-        task_id: Limits this to the merge queue of one task.
-
-    Returns:
-        One task of each queue that is being rebuilt. A queue that is up to date is left alone,
-        unless its baseline has failed.
-
-    Raises:
-        UsageError: A branch is not checked out, or its repository is unusable.
-        HumanNeededError: The caller is a task's agent.
-    """
-    _require_user(peer)
-    refresh_queues(peer)
-    only_queue = peer.home.tasks.get(task_id).code.queue if task_id else None
-    updates: list[tuple[Task, str, Row]] = []
-    for queue in list_user_queues(peer):
-        tasks = [
-            task
-            for task in list_unmerged_tasks(peer, queue)
-            if task.state != "cancelled" and (task.state != "done" or task.code.landed)
-            if not is_unaccepted(task)
-        ]
-        if not tasks or (task_id and queue.id != only_queue):
-            continue
-        branch = UserBranch(peer, queue)
-        if branch.head == queue.state.root:
-            # The cause of a failed baseline may have been outside the repository.
-            updates += [(task, "retry", {}) for task in tasks if is_paused_by_baseline(task)][:1]
-            continue
-        state = prepare_submission(peer, branch.repository.path, queue.coordinator)
-        if state.id != queue.id:
-            raise UsageError(
-                f"the tasks belong to the branch {branch.name}; check it out in {queue.path} first"
-            )
-        updates.append((tasks[0], "rebase", {"queue": wire.dump(state)}))
-    return [submit_command(peer, task, action, data=data) for task, action, data in updates]

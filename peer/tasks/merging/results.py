@@ -62,6 +62,13 @@ def fetch_result(peer: LocalPeer, prefix: str, into: str | None, branch: str | N
         raise NotFoundError(f"task {task.id[:8]} has not produced any files or commits yet")
     if not names and (commit is None or metadata.changed == ()):
         raise NotFoundError(f"task {task.id[:8]} changed nothing in its repository")
+    if task.options.uncommitted and not branch:
+        if commit is not None and metadata.changed != ():
+            raise UsageError(
+                f"a branch of task {task.id[:8]} would have your uncommitted changes as a commit; "
+                f"use `peer task merge {task.id[:8]}`, or create it anyway with --branch NAME"
+            )
+        commit = None
     results = os.path.join(get_task_dir(peer, task.id), RESULT_DIR)
     copies = [(os.path.join(results, name), os.path.join(folder, name)) for name in names]
     for _, target in copies:

@@ -17,7 +17,7 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.launcher import name_merge_lock
 from peer.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.tasks.workspace import worktree
-from peer.tasks.workspace.repositories import open_mirror
+from peer.tasks.workspace.repositories import open_mirror, release_unused_commits
 from peer.tasks.workspace.repository_data import prune_repository_data
 from soma_protocol.errors import SomaError
 
@@ -109,6 +109,8 @@ def _delete_unused_mirrors(peer: LocalPeer, folder: str, deleted_queue_ids: list
         with suppress(OSError, SomaError):
             if mirror.name not in names:
                 mirror.delete()
+            elif deleted_queue_ids:
+                release_unused_commits(peer, mirror)
     for queue_id in deleted_queue_ids:
         with suppress(OSError):
             os.unlink(os.path.join(folder, name_merge_lock(queue_id)))

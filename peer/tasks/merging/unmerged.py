@@ -4,6 +4,9 @@ The task records say which commit belongs to which task. The messages, authors a
 commits come from other peers and decide nothing. Only the trailers on the user's own branch count:
 each `Peer-Task: ID` there stands for one merged commit of that task (MORN-2). A rebuild combines
 a task's commits into one, so after that the branch must have their content as well.
+
+Tasks that started from uncommitted changes follow those changes: into the working tree while they
+are uncommitted, and onto the branch once the user has committed them (MORN-6).
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Sequence
+from functools import cached_property
 from typing import NamedTuple
 
 from peer.core.local_peer import LocalPeer
@@ -18,7 +22,8 @@ from peer.git.command import GitCrashError, GitError
 from peer.git.merge_trees import merge_trees
 from peer.git.mirror import TaskMirror
 from peer.git.saved_work import TRAILER, count_landings, has_merged_change
-from peer.git.user_repository import UserRepository
+from peer.git.user_repository import UserRepository, read_status
+from peer.git.working_tree import snapshot_working_tree
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.transfer.artifacts import unpack_queue, unpack_received
@@ -66,6 +71,8 @@ class UserBranch:
         self.name = queue.state.target
         self.mirror = open_mirror(peer, queue)
         self.repository = UserRepository(queue.path)
+        if queue.state.snapshot:
+            self.name = self._follow_snapshot()
         if self.name == "HEAD":
             self.worktree = self.repository.find_working_tree()
         else:
@@ -78,6 +85,59 @@ class UserBranch:
                 f"{queue.path} no longer has the branch {self.name}; create it where the tasks "
                 "should be merged"
             )
+
+    def _follow_snapshot(self) -> str:
+        """Return the current branch if the uncommitted changes have moved there, or the target."""
+        repository = self.repository
+        current = repository.git.query("symbolic-ref", "HEAD").removeprefix("refs/heads/") or "HEAD"
+        if current == self.name or self._contains_snapshot(self.read_head()):
+            return self.name
+        is_carried = not self._snapshot_paths.isdisjoint(read_status(repository.git))
+        return current if is_carried or self._contains_snapshot(repository.head) else self.name
+
+    @cached_property
+    def _snapshot_paths(self) -> set[str]:
+        """The paths of the uncommitted changes from which the tasks started."""
+        root = self.queue.state.root
+        return set(self.mirror.list_changed_files(f"{root}^", root))
+
+    def _contains_snapshot(self, commit: str) -> bool:
+        """Return whether a commit of the user, or "" for none, has all of those changes."""
+        if not commit:
+            return False
+        root = self.queue.state.root
+        self.mirror.fetch_from_user(self.repository, commit)
+        merged = merge_trees(self.mirror, f"{root}^", commit, root)
+        return not merged.conflicts and merged.tree == self.mirror.git.resolve_tree(commit)
+
+    @cached_property
+    def is_uncommitted(self) -> bool:
+        """Whether the tasks continue work that is still uncommitted, so that they stay so too."""
+        state = self.queue.state
+        if not state.snapshot or self.worktree is None:
+            return False
+        edited = set(read_status(self.repository.git))
+        if edited.intersection(self.mirror.list_changed_files(state.root, state.tip)):
+            return True
+        return bool(edited & self._snapshot_paths) and not self._contains_snapshot(self.head)
+
+    @cached_property
+    def base(self) -> str:
+        """The commit in the mirror to which the tasks are applied: `head` or the working tree."""
+        self.copy_head_to_mirror()
+        if not self.is_uncommitted:
+            return self.head
+        snapshot = snapshot_working_tree(self.repository, "Uncommitted changes")
+        snapshot.store(self.mirror)
+        return snapshot.commit
+
+    def has_lost_snapshot(self) -> bool:
+        """Return whether the changes on which the tasks build were stashed or discarded."""
+        state = self.queue.state
+        if not state.snapshot or not self._snapshot_paths:
+            return False
+        changed = self.mirror.list_changed_files(f"{state.root}^", self.base)
+        return self._snapshot_paths.isdisjoint(changed)
 
     def read_head(self) -> str:
         """Return the branch's current commit, or "" if the branch does not exist."""
@@ -142,15 +202,14 @@ class UserBranch:
         return missing
 
     def replay_commits(self, originals: Sequence[TaskCommit]) -> list[TaskCommit]:
-        """Apply commits to `head` in the mirror, and return the new ones that change anything.
+        """Apply commits to `base` in the mirror, and return the new ones that change anything.
 
         Raises:
             ReplayConflictError: A commit conflicts, or another coordinator's commit would change a
                 file that its own diff does not show (MORN-5).
         """
-        self.copy_head_to_mirror()
         mirror = self.mirror
-        tip = self.head
+        tip = self.base
         commits = []
         for task, parent, commit in originals:
             merged = merge_trees(mirror, parent, tip, commit, attributes_from=self.head)
@@ -174,14 +233,13 @@ class UserBranch:
         root = self.queue.state.root
         if not commits or self.head == root:
             return []
-        self.copy_head_to_mirror()
         # A comparison from the root also blames the task for earlier tasks' changes, and one from
         # the parent mistakes their absence for the user's change. A real conflict shows in both.
-        since_root = merge_trees(self.mirror, root, self.head, commits[-1]).conflicts
+        since_root = merge_trees(self.mirror, root, self.base, commits[-1]).conflicts
         since_parent = {
             path
             for commit in (commits if since_root else ())
-            for path in merge_trees(self.mirror, f"{commit}^", self.head, commit).conflicts
+            for path in merge_trees(self.mirror, f"{commit}^", self.base, commit).conflicts
         }
         return [path for path in since_root if path in since_parent]
 
@@ -191,12 +249,14 @@ BranchGroup = list[tuple[UserBranch, list[Task]]]  # The queues of one branch, w
 
 def group_by_branch(peer: LocalPeer, tasks: Sequence[Task]) -> list[BranchGroup]:
     """Group tasks by merge queue, and the queues of several coordinators by the user's branch."""
-    groups: dict[tuple[str, str], BranchGroup] = {}
+    groups: dict[tuple[str, str, str | None], BranchGroup] = {}
     for queue_id in dict.fromkeys(task.code.queue for task in tasks):
         queue = peer.home.merge_queues.get(queue_id)
         members = [task for task in tasks if task.code.queue == queue_id]
-        key = (queue.state.repository, queue.state.target)
-        groups.setdefault(key, []).append((UserBranch(peer, queue), members))
+        branch = UserBranch(peer, queue)
+        working_tree = branch.worktree if branch.is_uncommitted else None
+        key = (queue.state.repository, branch.name, working_tree)
+        groups.setdefault(key, []).append((branch, members))
     return list(groups.values())
 
 

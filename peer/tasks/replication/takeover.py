@@ -256,7 +256,7 @@ def _open_queue(peer: LocalPeer, task: Task, new: str, opened: set[str]) -> str:
     """Return the ID of a task's merge queue at its new coordinator, creating that if necessary."""
     old_queue = peer.home.merge_queues.get(task.code.queue)
     state = peer.home.merge_queues.find_submitted_state(old_queue.id) or old_queue.state
-    queue_id = name_queue(peer.address, new, state.repository, state.target)
+    queue_id = name_queue(peer.address, new, state.repository, state.target, state.snapshot)
     if queue_id not in opened:
         opened.add(queue_id)
         if old_queue.coordinator:  # This removes its branch from the user's repository.

@@ -18,6 +18,7 @@ from peer.core.text import format_count
 from peer.git.command import Git, GitError, join_paths, split_paths
 from peer.git.external_content import MAX_LFS_BYTES, list_external_content, locate_content
 from peer.git.read_only import format_paths
+from peer.git.user_repository import read_status
 from peer.platform.encoding import decode_losslessly
 from peer.platform.programs import find_program
 from peer.storage.tasks.options import TaskOptions
@@ -195,7 +196,7 @@ def _find_local_gaps(git: Git, commit: str, top: str) -> list[_Problem]:
                 filtered = _find_filtered_files(submodule)
                 problems += [(problem, f"{path}/{name}") for problem, name in filtered]
                 # Git cannot compare a filtered file without running its filter.
-                if _list_uncommitted(submodule, ":(attr:!filter)"):
+                if read_status(submodule, ":(attr:!filter)"):
                     problems.append((_EDITED_SUBMODULES, path))
     return problems
 
@@ -203,19 +204,12 @@ def _find_local_gaps(git: Git, commit: str, top: str) -> list[_Problem]:
 def _find_remote_gaps(git: Git, commit: str) -> list[_Problem]:
     """Return the content and the filter rules that do not travel with a commit."""
     content = list_external_content(git, commit)
-    attribute_files = _list_uncommitted(git, ":(glob,attr:!filter)**/.gitattributes")
+    attribute_files = read_status(git, ":(glob,attr:!filter)**/.gitattributes")
     return [
         *((_REMOTE_SUBMODULES, entry.path) for entry in content.submodules),
         *((_REMOTE_LFS_FILES, file.entry.path) for file in content.lfs_files),
         *((_UNCOMMITTED_ATTRIBUTES, path) for path in attribute_files),
     ]
-
-
-def _list_uncommitted(git: Git, pathspec: str) -> list[str]:
-    """Return the matching paths that are untracked or differ from the last commit."""
-    options = ("-z", "--porcelain", "--no-renames", "--untracked-files=all")
-    status = git.run("status", *options, "--ignore-submodules=dirty", "--", pathspec)
-    return [line[3:] for line in split_paths(status)]
 
 
 def _list_nested(git: Git) -> list[str]:

@@ -22,6 +22,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.core.validation import check_utf8
 from peer.git.user_repository import UserRepository
+from peer.git.working_tree import TreeSnapshot
 from peer.governance.home_peers import is_in_this_home
 from peer.governance.refresh import read_local_documents
 from peer.governance.squads import (
@@ -52,6 +53,7 @@ from peer.tasks.submission.eligibility import describe_blocker, describe_reviewe
 from peer.tasks.submission.plan_file import Plan
 from peer.tasks.submission.request import SHELL_CHANNELS, Channel, NewTask
 from peer.tasks.transfer.allowances import lacks_allowance
+from peer.tasks.workspace.uncommitted import capture_uncommitted, describe_snapshot
 from peer.terminal.tmux import require_tmux
 from soma_protocol import canonical, wire
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
@@ -72,6 +74,7 @@ class PreparedTasks:
         runners: By task, the local engine or the other peer that is expected to run it.
         warnings: The ways in which the tasks may not run as the submitter expects.
         blockers: The reasons why they will have to wait.
+        snapshots: The uncommitted changes from which tasks start, by absolute repository path.
     """
 
     tasks: dict[str, NewTask]
@@ -84,6 +87,20 @@ class PreparedTasks:
     runners: dict[str, str | None] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
     blockers: list[str] = field(default_factory=list)
+    snapshots: dict[str, TreeSnapshot] = field(default_factory=dict)
+
+    def describe_snapshots(self, peer: LocalPeer) -> list[str]:
+        """Return the lines to show before uncommitted changes are sent, if any will be."""
+        if not self.snapshots or self.list_existing(peer):
+            return []
+        readers = {
+            reader
+            for name, task in self.tasks.items()
+            if task.options.uncommitted
+            for reader in (self.runners.get(name) or "the task's agent", task.options.reviewer)
+        }
+        names = " and ".join(sorted(readers - {""}))
+        return [line for tree in self.snapshots.values() for line in describe_snapshot(tree, names)]
 
     def locate_errors(self, name: str, key: str = "") -> AbstractContextManager[None]:
         """Add the line in the plan file, if there is one, to the errors that the block raises."""
@@ -143,8 +160,11 @@ def prepare_tasks(
         with prepared.locate_errors(name):
             tasks[name] = _complete_task(peer, task, prepared)
     notes = _add_current_repository(peer, tasks) if use_current_repository else []
+    if plan is not None or not prepared.list_existing(peer):
+        _add_snapshots(peer, prepared)
     if plan is not None:
-        prepared.key = _compute_plan_id(plan._replace(tasks=tasks), key or "", parent)
+        trees = "".join(snapshot.tree for snapshot in prepared.snapshots.values())
+        prepared.key = _compute_plan_id(plan._replace(tasks=tasks), (key or "") + trees, parent)
     if channel != "internal":
         if parent is None:  # This follows the plan's ID, which must not depend on who is online.
             notes += choose_destinations(peer, tasks, origin)
@@ -164,7 +184,7 @@ def _complete_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> N
     if options.terminal:
         _validate_terminal(peer, method, options)
     if prepared.plan and not uses_agent(peer, method):
-        options = replace(options, repo="")
+        options = replace(options, repo="", uncommitted=False)
     if prepared.parent and not (options.engine or options.is_remote) and uses_agent(peer, method):
         # Another engine could have more permissions than the parent's.
         options = replace(options, engine=prepared.parent.options.engine)
@@ -207,10 +227,29 @@ def _add_current_repository(peer: LocalPeer, tasks: dict[str, NewTask]) -> list[
             is_shared = bool(
                 task.options.squad or named - {"", peer.name, *list_own_machines(peer)}
             )
-            repo, note = select_once(is_remote=is_shared)
+            # Asking for the uncommitted changes is as explicit as naming the repository.
+            repo, note = select_once(is_remote=is_shared and not task.options.uncommitted)
             tasks[name] = replace(task, options=replace(task.options, repo=repo))
-            notes.append(note)
+            notes.append("" if task.options.uncommitted else note)
     return notes
+
+
+def _add_snapshots(peer: LocalPeer, prepared: PreparedTasks) -> None:
+    """Record each working tree from which tasks start, or raise UsageError or SecretError."""
+    for task in prepared.tasks.values():
+        options = task.options
+        if not options.uncommitted:
+            continue
+        if not uses_agent(peer, task.method):
+            raise UsageError(f"method {task.method} does not use an agent; remove --uncommitted")
+        if prepared.parent or options.every:
+            kind = "a subtask" if prepared.parent else "a recurring task"
+            raise UsageError(f"{kind} cannot start from the working tree; remove --uncommitted")
+        if not options.repo:
+            raise UsageError("--uncommitted needs a git repository; name one with --repo DIR")
+        path = os.path.abspath(options.repo)
+        if path not in prepared.snapshots:
+            prepared.snapshots[path] = capture_uncommitted(peer, path)
 
 
 def _compute_plan_id(plan: Plan, key: str, parent: Task | None) -> str:
@@ -279,7 +318,10 @@ def _list_warnings(
         warnings += list_config_warnings(options)
         plan_path = prepared.plan.path if prepared.plan else ""
         with suppress(SomaError):  # Submitting the task reports an unusable repository.
-            warnings.append(describe_uncommitted_files(options.repo, plan_path=plan_path))
+            omitted = describe_uncommitted_files(options.repo, plan_path=plan_path)
+            if omitted and not options.uncommitted:
+                hint = "" if options.every or prepared.parent else "; --uncommitted includes them"
+                warnings.append(omitted + hint)
     runs_agent = uses_agent(peer, task.method)
     if (runs_agent or task.method == SHELL or options.check) and _may_run_here(peer, options):
         warnings.append(describe_missing_confinement(peer, options, prepared.origin))

@@ -23,6 +23,7 @@ from peer.core.task_environment import is_called_by_agent
 from peer.core.task_paths import FILES, get_task_dir
 from peer.core.validation import validate_text, validate_topics
 from peer.delivery.key_state import require_not_exported
+from peer.git.working_tree import TreeSnapshot
 from peer.governance.policy import PolicyDecision
 from peer.sessions.inbox import record_submitted_task
 from peer.storage.paths import make_private_folder
@@ -51,6 +52,8 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_records import MergeQueueState, TaskCode
 from soma_protocol.tasks import BUILTIN_METHODS, THINK
+
+PrepareQueue = Callable[[str, str, TreeSnapshot | None], MergeQueueState]
 
 
 class SubmittedTasks(NamedTuple):
@@ -88,7 +91,7 @@ def submit_tasks(
     prepared: PreparedTasks,
     *,
     in_transaction: Callable[[Task], object] = lambda task: None,
-    prepare_queue: Callable[[str, str], MergeQueueState] | None = None,
+    prepare_queue: PrepareQueue | None = None,
 ) -> SubmittedTasks:
     """Validate and authorize the tasks of a request, and add all of them or none.
 
@@ -96,8 +99,8 @@ def submit_tasks(
         peer: The local peer.
         prepared: The result of `prepare_tasks`.
         in_transaction: Called with each new task in the transaction that adds it.
-        prepare_queue: Returns the merge queue for a repository's path and a coordinator. The
-            default runs git.
+        prepare_queue: Returns the merge queue for a repository's path, a coordinator and any
+            uncommitted changes. The default runs git.
 
     Raises:
         UsageError: A task is invalid, or tasks cannot run in its repository.
@@ -109,7 +112,7 @@ def submit_tasks(
     if existing := prepared.list_existing(peer):
         return _build_result(peer, prepared, existing, is_new=False)
     prepare_queue = prepare_queue or partial(repositories.prepare_submission, peer)
-    authorized = _authorize_tasks(peer, prepared, cache(prepare_queue))
+    authorized = _authorize_tasks(peer, prepared, prepare_queue)
     added: dict[str, Task] = {}
     with ExitStack() as stack:
         for name, task in authorized.items():
@@ -128,6 +131,7 @@ def submit_tasks(
                 if task.parent is not None:
                     permissions.check_predecessors(peer, task.parent, after)
                 check_dependencies(task.method, after)
+                _check_same_start(task, after)
             with prepared.locate_errors(name):
                 added[name] = _insert_task(peer, task, after, prepared, name)
             in_transaction(added[name])
@@ -165,7 +169,7 @@ def _build_result(
 
 
 def _authorize_tasks(
-    peer: LocalPeer, prepared: PreparedTasks, prepare_queue: Callable[[str, str], MergeQueueState]
+    peer: LocalPeer, prepared: PreparedTasks, prepare_queue: PrepareQueue
 ) -> dict[str, _AuthorizedTask]:
     """Return the tasks in the order of their dependencies, with coordinators and merge queues."""
     authorized = {}
@@ -177,10 +181,15 @@ def _authorize_tasks(
     if has_budget and len({task.coordinator for task in placed.values()}) > 1:
         # One peer must count the cost.
         placed = _choose_coordinators(peer, prepared, authorized, stays_here=True)
+
+    @cache
+    def prepare_once(path: str, coordinator: str, uncommitted: bool) -> MergeQueueState:
+        return prepare_queue(path, coordinator, prepared.snapshots[path] if uncommitted else None)
+
     for name, task in placed.items():
         if task.options.repo:
             with prepared.locate_errors(name):
-                queue = prepare_queue(task.options.repo, task.coordinator)
+                queue = prepare_once(task.options.repo, task.coordinator, task.options.uncommitted)
             placed[name] = task._replace(queue=queue)
     return placed
 
@@ -210,6 +219,23 @@ def _get_dependency(peer: LocalPeer, prepared: PreparedTasks, prefix: str) -> Ta
         if prepared.plan:  # It may be a misspelt name.
             raise unknown_dependency_error(prefix) from error
         raise
+
+
+def _check_same_start(task: _AuthorizedTask, predecessors: Sequence[Task]) -> None:
+    """Raise UsageError if uncommitted changes separate a task from a predecessor's code."""
+    for other in predecessors:
+        is_separate = task.queue is not None and other.code.queue not in (None, task.queue.id)
+        may_have_code = other.state != "done" or (other.code.landed and not other.is_merged)
+        if (
+            is_separate
+            and may_have_code
+            and (task.options.uncommitted or other.options.uncommitted)
+        ):
+            raise UsageError(
+                f"the task would not get the code of {other.id[:8]}, because one of them starts "
+                "from uncommitted changes; submit both in one plan, or wait for that task and "
+                "merge it first"
+            )
 
 
 def _send_new_tasks(peer: LocalPeer, added: Sequence[Task]) -> list[Task]:

@@ -274,7 +274,9 @@ def find_inconsistency(record: TaskRecord, coordinator: str) -> str | None:
         if code.queue or has_commits or code.needs_baseline:
             return "it lacks its merge queue"
         return None
-    expected = name_queue(record.submitter, coordinator, queue.repository, queue.target)
+    expected = name_queue(
+        record.submitter, coordinator, queue.repository, queue.target, queue.snapshot
+    )
     return None if code.queue == queue.id == expected else "it names another peer's merge queue"
 
 

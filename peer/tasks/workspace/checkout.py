@@ -18,7 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from peer.core.local_peer import LocalPeer
-from peer.git.command import Git, infer_object_format, join_paths
+from peer.git.command import Git, infer_object_format, join_paths, quote_path
 from peer.git.external_content import LfsFile, LocalContent, locate_content
 from peer.git.mirror import TaskMirror
 from peer.git.read_only import format_paths
@@ -182,7 +182,7 @@ def _expand_checkout(peer: LocalPeer, queue: MergeQueue, commit: str, directory:
     if not os.path.isdir(queue.path):
         return
     top = Git.with_user_config(queue.path).query("rev-parse", "--show-toplevel") or queue.path
-    objects = _quote_path(open_mirror(peer, queue).objects)
+    objects = quote_path(open_mirror(peer, queue).objects)
     git = Git.with_user_config(top, GIT_ALTERNATE_OBJECT_DIRECTORIES=objects)
     if git.resolve_commit(commit):  # The user may have deleted the repository.
         _write_content(locate_content(git, commit, top), os.path.realpath(directory))
@@ -221,7 +221,7 @@ def _check_out_submodule(source: str, commit: str, directory: str) -> None:
         "--window=0",
         os.path.join(git_directory, "objects", "pack", "pack"),
         stdin=f"{commit}\n",
-        GIT_ALTERNATE_OBJECT_DIRECTORIES=_quote_path(os.path.join(source, "objects")),
+        GIT_ALTERNATE_OBJECT_DIRECTORIES=quote_path(os.path.join(source, "objects")),
     )
     git.run("update-ref", "--no-deref", "HEAD", commit)
     git.run("read-tree", "--reset", "-u", "HEAD")
@@ -242,11 +242,6 @@ def _replace_pointer(file: LfsFile, source: str, path: str) -> bool:
             " repository; run `git lfs fsck` and `git lfs pull` there"
         )
     return True
-
-
-def _quote_path(path: str) -> str:
-    """Quote a path as in C, so that git does not split a list of directories at its colons."""
-    return '"' + path.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
 def _is_free_of_links(path: str) -> bool:

@@ -282,7 +282,7 @@ def _run_in_checkout(
             cache = PackageCache(peer, queue)
             inputs.append(cache.directory)
             steps[0] = replace(steps[0], before=cache.build_restore_script())
-            if commit == queue.state.root and not cache.is_current():
+            if commit == queue.state.root and not (queue.state.snapshot or cache.is_current()):
                 staging = os.path.join(parent, "packages")
                 save_script = stack.enter_context(cache.save_generation(staging))
                 steps[0] = replace(steps[0], after=save_script)

@@ -14,6 +14,7 @@ from peer.git.command import infer_object_format
 from peer.git.mirror import TaskMirror
 from peer.git.rules import read_rules
 from peer.git.user_repository import UserRepository
+from peer.git.working_tree import TreeSnapshot
 from peer.sessions.repository import identify_repository
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
@@ -26,13 +27,16 @@ from soma_protocol.records import replace
 from soma_protocol.task_records import MergeQueueState
 
 
-def prepare_submission(peer: LocalPeer, path: str, coordinator: str) -> MergeQueueState:
+def prepare_submission(
+    peer: LocalPeer, path: str, coordinator: str, snapshot: TreeSnapshot | None = None
+) -> MergeQueueState:
     """Copy the user's current commit into the mirror, and return a merge queue that starts there.
 
     Args:
         peer: The local peer, which is the submitter.
         path: A directory in the user's repository.
         coordinator: The coordinator's full address, or "" for the local peer.
+        snapshot: The uncommitted changes from which a separate queue starts instead.
 
     Raises:
         UsageError: Tasks cannot run in that repository.
@@ -46,15 +50,20 @@ def prepare_submission(peer: LocalPeer, path: str, coordinator: str) -> MergeQue
         infer_object_format(repository.head),
     )
     scope = identify_repository(path)
+    head = snapshot.parent if snapshot else repository.head
+    snapshot_commit = snapshot.commit if snapshot else None
     state = MergeQueueState(
-        id=name_queue(peer.address, coordinator or peer.address, repository_id, target),
+        id=name_queue(
+            peer.address, coordinator or peer.address, repository_id, target, snapshot_commit
+        ),
         repository=repository_id,
         target=target,
-        root=repository.head,
-        tip=repository.head,
-        config=read_repository_config(repository.git, repository.head),
+        root=head,
+        tip=head,
+        config=read_repository_config(repository.git, head),
         scope=scope,
         project=_name_project(repository, scope),
+        snapshot=snapshot_commit,
     )
     list_copied_files(path, state.config)  # Report a mistake in `copy` before any task waits.
     mirror = open_mirror(peer, MergeQueue("", coordinator, path, state))
@@ -64,7 +73,11 @@ def prepare_submission(peer: LocalPeer, path: str, coordinator: str) -> MergeQue
             f"{path} is a shallow or partial clone, and other peers need its whole history; run"
             " `git fetch --unshallow` there, or use a full clone"
         )
-    return state
+    if snapshot is None:
+        return state
+    snapshot.store(mirror)
+    mirror.keep_commits(state.id, snapshot.commit)
+    return replace(state, root=snapshot.commit, tip=snapshot.commit)
 
 
 def open_mirror(peer: LocalPeer, queue: MergeQueue) -> TaskMirror:
@@ -82,10 +95,18 @@ def require_mirror(peer: LocalPeer, queue: MergeQueue) -> TaskMirror:
     """
     mirror = open_mirror(peer, queue)
     if not mirror.exists:
-        if not queue.path:
+        if not queue.path or queue.state.snapshot:
             raise UsageError(f"{peer.name} no longer has the task's commits; submit it again")
         _fill_mirror(mirror, UserRepository(queue.path), queue.state)
     return mirror
+
+
+def release_unused_commits(peer: LocalPeer, mirror: TaskMirror) -> None:
+    """Delete a mirror's refs for the tasks and merge queues that no longer exist."""
+    home = peer.home
+    mirror.collect_garbage(
+        lambda owner_id: home.tasks.exists(owner_id) or bool(home.merge_queues.find(owner_id))
+    )
 
 
 def find_user_repository(queue: MergeQueue) -> UserRepository | None:
@@ -106,9 +127,11 @@ def identify_task_repository(peer: LocalPeer, task: Task) -> str | None:
     return None
 
 
-def name_queue(submitter: str, coordinator: str, repository_id: str, target: str) -> str:
+def name_queue(
+    submitter: str, coordinator: str, repository_id: str, target: str, snapshot: str | None = None
+) -> str:
     """Return the id of a merge queue. Both peers are given by their full addresses."""
-    return _hash_names(submitter, coordinator, repository_id, target)
+    return _hash_names(submitter, coordinator, repository_id, target, *filter(None, [snapshot]))
 
 
 def _name_project(repository: UserRepository, scope: str | None) -> str | None:

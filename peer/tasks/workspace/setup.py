@@ -96,7 +96,9 @@ def run_setup(runner: CommandRunner, queue: MergeQueue, task: Task) -> CheckResu
     inputs = []
     if runner.sandbox_mode == "on" and not os.path.lexists(workspace.home):
         cache = PackageCache(peer, queue)
-        if not cache.is_current() and open_mirror(peer, queue).git.resolve_commit(queue.state.root):
+        # Uncommitted changes must not affect the packages of the repository's other tasks.
+        needs_packages = not (queue.state.snapshot or cache.is_current())
+        if needs_packages and open_mirror(peer, queue).git.resolve_commit(queue.state.root):
             runner.log("--- filling the package cache")
             fill_package_cache(runner, queue, task)
         inputs.append(cache.directory)

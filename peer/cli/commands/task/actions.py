@@ -10,6 +10,7 @@ from peer.api.peer import Peer
 from peer.cli.arguments import id_argument, require_text, text_options
 from peer.cli.commands.task import group
 from peer.cli.invocation import Invocation
+from peer.cli.options import allow_secret_option
 from peer.cli.progress import Progress
 from peer.cli.task_log import follow_task, get_log_path, read_last_lines
 from peer.core.text import format_count
@@ -74,6 +75,8 @@ def merge_tasks(invocation: Invocation, ids: tuple[str, ...], pr: bool, no_reche
     Without ID, all done tasks are merged; otherwise these and their predecessors. Their commits are
     replayed with your identity and checked. Nothing is merged after a conflict or a failed check,
     or if the tasks have changed since `peer task diff` showed them.
+
+    A task from `peer do --uncommitted` changes only your files, unless you have since committed.
     """
     peer = invocation.open_peer()
     try:
@@ -92,22 +95,26 @@ def merge_tasks(invocation: Invocation, ids: tuple[str, ...], pr: bool, no_reche
 
 @group.command("rebase", examples=["peer task rebase"])
 @click.argument("id", default="")
+@allow_secret_option
 def rebase_tasks(invocation: Invocation, id: str) -> None:
     """Rebuild unmerged tasks on your latest commit.
 
     A task that conflicts with it, or fails its check, goes back to its agent. With ID, only the
-    tasks with the same branch and coordinator are rebuilt.
+    tasks with the same branch and coordinator are rebuilt. A task from `peer do --uncommitted`
+    needs its ID, and gets your current working tree.
     """
     peer = invocation.open_peer()
-    tasks = peer.rebase_tasks(id.lower())
-    for repository in sorted({peer.home.tasks.get(task.id).options.repo for task in tasks}):
+    tasks = peer.rebase_tasks(id.lower(), log=output.print_note)
+    options = [peer.home.tasks.get(task.id).options for task in tasks]
+    base = "working tree" if any(option.uncommitted for option in options) else "latest commit"
+    for repository in sorted({option.repo for option in options if not option.uncommitted}):
         if warning := describe_uncommitted_files(repository):
             output.print_note(warning)
     lines = []
     for task in tasks:
         condition = " once it receives this request" if task.pending_action else ""
         coordinator = output.sanitize_line(task.coordinator)
-        lines.append(f"{coordinator} rebuilds the tasks on your latest commit{condition}")
+        lines.append(f"{coordinator} rebuilds the tasks on your {base}{condition}")
     lines.append("follow them with `peer task list`" if tasks else "no task is behind your branch")
     coordinators = [task.coordinator for task in tasks]
     output.print_committed(invocation, {"coordinators": coordinators}, lambda: lines)
