@@ -188,10 +188,11 @@ class OutboxApi(PeerBase):
             UsageError: The scope is invalid.
         """
         from peer.knowledge.scope import resolve_repository, resolve_squad
+        from peer.mail.publication import extend_superseded
         from peer.mail.replies import resolve_id_prefixes
         from peer.mail.send import build_insight
 
-        superseded_ids = resolve_id_prefixes(self.local, supersedes)
+        superseded_ids = extend_superseded(self.local, resolve_id_prefixes(self.local, supersedes))
         source_ids = resolve_id_prefixes(self.local, derived_from)
         body = build_insight(
             text,

@@ -202,5 +202,6 @@ def _load_capacity(peer: LocalPeer) -> Capacity | None:
         answers_questions=fields.pop("answers_questions", None),
         epoch=peer.home.state.get(state_keys.INVITATION_EPOCH),
         worker=fields.pop("worker", None),
+        revision=fields.pop("revision", None),
         **{name: tuple(values) for name, values in fields.items()},
     )

@@ -2,14 +2,16 @@
 
 An item is fully composed before approval is requested, so its bytes, its id and the hash that a
 decision must name are fixed. While it is held, it has a state that page building skips. Only an
-approval signed for exactly this hash and this peer releases it. Release, denial, expiry and
-rejection by a newer charter each happen in one transaction.
+approval signed for exactly this hash and this peer, or a charter that no longer requires one,
+releases it. Release, denial, expiry and rejection by a newer charter each happen in one
+transaction.
 
 Items that have not been written to a page yet are re-evaluated whenever a charter or a decision
-changes. Re-evaluation never relaxes a verdict.
+changes. A denial is final. If a request ends for any reason other than a decision or its deadline,
+the stewards are told that it is withdrawn.
 
 A request to run a task locally (`peer.tasks.policy.permissions`) is held in the same way but is
-never sent. Approval lets the task start; any other outcome ends it.
+never sent. `peer.tasks.dispatch.holds` re-evaluates it.
 """
 
 from __future__ import annotations
@@ -34,6 +36,8 @@ from soma_protocol.messages import (
     Attachment,
     Body,
     Encrypted,
+    Escalation,
+    Insight,
     Item,
     ItemHead,
     Request,
@@ -50,6 +54,7 @@ if TYPE_CHECKING:
 
 REQUEST_TTL_DAYS = 7
 MAX_OPEN_REQUESTS = 100
+NO_LONGER_NEEDED = "approval is no longer required"
 
 
 def find_refusal_reason(peer: LocalPeer, items: list[Item]) -> str | None:
@@ -169,6 +174,22 @@ def send_approval_requests(peer: LocalPeer) -> set[str]:
     return recipients
 
 
+def send_withdrawals(peer: LocalPeer) -> None:
+    """Tell the stewards which requests no longer need a decision. Call inside a transaction."""
+    for item_id, audience, mailbox in peer.home.approvals.list_unreported_withdrawals():
+        if peer.short_name(mailbox) in get_authorization(peer).mailboxes:
+            if not is_within_auto_send_limit(peer, mailbox):
+                continue
+            body = Escalation(
+                key=f"request:{audience}:{item_id}",
+                text=f"the approval request {item_id[:8]} is withdrawn and needs no decision",
+                severity="info",
+                resolved=True,
+            )
+            peer.home.sent.add([compose_automatic(peer, body)], mailbox, peer.clock.wall_ms())
+        peer.home.approvals.clear_notified(item_id, mailbox)
+
+
 def _compose_request(peer: LocalPeer, request: ApprovalRecord) -> Item:
     """Build the message that asks a steward to approve a held item."""
     stored = peer.home.messages.get(request.item)
@@ -248,34 +269,74 @@ def _apply_decision(peer: LocalPeer, auth: Authorization, request: ApprovalRecor
         suffix = f": {decision.reason}" if decision.reason else ""
         _report_rejection(peer, request, f"denied by a steward{suffix}")
         return
+    if request.state == "open" and _close_if_obsolete(peer, request):
+        return
     is_approved = decision is not None and (decision.until is None or now < decision.until)
     if request.effect == RUN_EFFECT:  # Policy is checked again when the task starts.
         if is_approved:
             peer.home.approvals.drop_item(request.item, "approved", "", now)
-            peer.home.tasks.approve(_get_task_id(peer, request), now)
+            peer.home.tasks.approve(get_task_id(peer, request), now)
         return
     evaluation = evaluate_policy(
         peer, _get_policy_kinds(peer, peer.home.messages.get(request.item).data), request.audience
     )
     if evaluation.verdict == "forbidden":
-        peer.home.approvals.drop_item(request.item, "forbidden", evaluation.rule, now)
-        peer.home.approvals.count_action("forbidden", evaluation.effect, evaluation.kind)
-        _report_rejection(peer, request, evaluation.rule)
-    elif request.state == "open" and is_approved and peer.home.approvals.approve(request.item, now):
-        _store_published_knowledge(peer, request)
+        forbid_request(peer, request, evaluation.rule)
+    elif request.state == "open" and is_approved:
+        _release_item(peer, request, "approved", "")
+    elif (
+        request.state == "open" and evaluation.verdict != "approve" and peer.age_ms < request.due_ms
+    ):
+        if evaluation.verdict == "notice":
+            peer.home.approvals.count_action("notice", evaluation.effect, evaluation.kind)
+        _release_item(peer, request, "withdrawn", NO_LONGER_NEEDED)
 
 
-def _get_task_id(peer: LocalPeer, request: ApprovalRecord) -> str:
+def forbid_request(peer: LocalPeer, request: ApprovalRecord, rule: str) -> None:
+    """Drop the item or fail the task of a request that `rule` now forbids, in a transaction."""
+    peer.home.approvals.drop_item(request.item, "forbidden", rule, peer.clock.wall_ms())
+    peer.home.approvals.count_action("forbidden", request.effect, request.kind)
+    _report_rejection(peer, request, rule)
+
+
+def _close_if_obsolete(peer: LocalPeer, request: ApprovalRecord) -> bool:
+    """Withdraw an open request whose task, insight or recipient is gone; return whether it is."""
+    now = peer.clock.wall_ms()
+    if request.effect == RUN_EFFECT:
+        task_id = get_task_id(peer, request)
+        if peer.home.tasks.is_awaiting_approval(task_id):
+            return False
+        reason = "the task has ended or moved"
+        peer.home.tasks.approve(task_id, now)  # Retrying the task creates a new request.
+    elif request.kind == Insight.kind and peer.home.approvals.is_superseded(request.item):
+        reason = "the insight was superseded"
+    elif request.audience != ALL and is_former_member(peer, request.audience):
+        reason = "its recipient is no longer a member"
+        _report_rejection(peer, request, reason)
+    else:
+        return False
+    peer.home.approvals.drop_item(request.item, "withdrawn", reason, now)
+    return True
+
+
+def is_former_member(peer: LocalPeer, address: str) -> bool:
+    """Return whether a full address is in the local cluster but has no active key."""
+    return "@" not in peer.short_name(address) and not get_authorization(peer).admits(address)
+
+
+def get_task_id(peer: LocalPeer, request: ApprovalRecord) -> str:
     """Return the id of the task that a request asks to run."""
     body = load_stored_item(peer.home.messages.get(request.item).data, understood=True).body
     assert isinstance(body, TaskRequest)
     return body.task
 
 
-def _store_published_knowledge(peer: LocalPeer, request: ApprovalRecord) -> None:
-    """Add a released item to the local knowledge graph, so that it can answer questions."""
+def _release_item(peer: LocalPeer, request: ApprovalRecord, state: str, reason: str) -> None:
+    """Queue a held item, and add it to the knowledge graph so that it can answer questions."""
     from peer.core import ingest
 
+    if not peer.home.approvals.release_item(request.item, state, reason, peer.clock.wall_ms()):
+        return
     item = load_stored_item(peer.home.messages.get(request.item).data, understood=True)
     ingest.ingest_knowledge(peer, item, request.audience)
 
@@ -302,8 +363,7 @@ def _reevaluate_queued_item(peer: LocalPeer, item: UnpagedItem) -> None:
         request = _create_request(
             peer, item.id, item.data, item.audience, evaluation, item.due_ms, None
         )
-        if _is_denied(peer, item):
-            _apply_decision(peer, get_authorization(peer), request)
+        _apply_decision(peer, get_authorization(peer), request)
 
 
 def _is_denied(peer: LocalPeer, item: UnpagedItem) -> bool:
@@ -333,18 +393,13 @@ def _get_policy_kinds(peer: LocalPeer, data: bytes) -> list[str]:
 
 
 def expire_requests(peer: LocalPeer) -> None:
-    """Drop approval requests that have timed out or whose task was cancelled.
+    """Drop approval requests that have timed out or have become obsolete.
 
     Must be called inside a transaction.
     """
     for request in peer.home.approvals.list_open():
         now = peer.clock.wall_ms()
-        if request.effect == RUN_EFFECT and not peer.home.tasks.is_awaiting_approval(
-            task_id := _get_task_id(peer, request)
-        ):
-            peer.home.approvals.drop_item(request.item, "withdrawn", "", now)
-            peer.home.tasks.approve(task_id, now)  # Retrying the task creates a new request.
-        elif request.due_ms <= peer.age_ms:
+        if not _close_if_obsolete(peer, request) and request.due_ms <= peer.age_ms:
             peer.home.approvals.drop_item(request.item, "lapsed", "", now)
             _report_rejection(peer, request, "the approval request expired without a decision")
 
@@ -380,7 +435,7 @@ def _report_rejection(peer: LocalPeer, request: ApprovalRecord, reason: str) -> 
     """Fail the task, or open a problem for the item, of a request that was not approved."""
     short_id = request.item[:8]
     if request.effect == RUN_EFFECT:  # The reason is shown in the list of failed tasks.
-        peer.home.tasks.deny(_get_task_id(peer, request), reason, peer.clock.wall_ms())
+        peer.home.tasks.deny(get_task_id(peer, request), reason, peer.clock.wall_ms())
         return
     peer.home.problems.open(
         "denied_item",

@@ -41,6 +41,7 @@ def send_escalations(peer: LocalPeer) -> None:
         approval_requests.apply_decisions(peer)
         approval_requests.expire_requests(peer)
         approval_requests.send_approval_requests(peer)
+        approval_requests.send_withdrawals(peer)
         for mailbox, body, report in due:
             _send_escalation(peer, mailbox, body, report)
         _send_digest(peer)

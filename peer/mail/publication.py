@@ -7,6 +7,7 @@ writes the items to the shared folder.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 
 from peer.core import ingest
@@ -17,7 +18,7 @@ from peer.governance import approval_requests, policy
 from peer.governance.secret_screening import screen_body
 from peer.mail.send import ItemOptions, compose_item
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError
-from soma_protocol.messages import Insight, Retraction
+from soma_protocol.messages import Insight, Retraction, load_stored_item
 from soma_protocol.page import ALL
 from soma_registry.batch import get_batching
 
@@ -55,6 +56,21 @@ def queue_publication(
     peer.home.sent.add([item], ALL, peer.clock.wall_ms())
     ingest.ingest_knowledge(peer, item, ALL)
     return item.id
+
+
+def extend_superseded(peer: LocalPeer, ids: Sequence[str]) -> tuple[str, ...]:
+    """Return the ids of insights to supersede, and of those that the held ones would supersede.
+
+    A held insight is never published once it is superseded, so its successor takes its place.
+    """
+    messages = peer.home.messages
+    extended = list(ids)
+    for request in peer.home.approvals.list_open() if ids else ():
+        if request.item in ids:
+            body = load_stored_item(messages.get(request.item).data, understood=True).body
+            if isinstance(body, Insight):
+                extended += sorted(set(body.supersedes) - messages.find_withheld(body.supersedes))
+    return tuple(dict.fromkeys(extended))
 
 
 def withdraw_insight(peer: LocalPeer, insight_id: str, reason: str, *, is_automatic: bool) -> None:

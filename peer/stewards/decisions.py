@@ -11,6 +11,7 @@ from operator import itemgetter
 
 from peer.core.local_peer import LocalPeer
 from peer.core.text import Row, format_timestamp
+from peer.governance.approval_requests import is_former_member
 from peer.governance.authorization import get_authorization
 from peer.stewards.signing import SigningSession
 from peer.stewards.verify import describe_decision_signers
@@ -46,6 +47,7 @@ class DecisionSubject:
         quoted: The requester's own text, which is untrusted.
         message_row_id: The database row of the message that carried the request, if any.
         is_proposal: Whether this is a proposal for a vote, which a steward can only deny.
+        is_withdrawn: Whether the request no longer awaits a decision, although it has none.
     """
 
     id: str
@@ -55,6 +57,7 @@ class DecisionSubject:
     quoted: tuple[str, ...]
     message_row_id: int | None = None
     is_proposal: bool = False
+    is_withdrawn: bool = False
 
 
 @record
@@ -133,7 +136,7 @@ def _format_incoming_request(
         return {"id": message.id, "state": "invalid", "reason": str(request), "hash": None} | (
             {"signed": None} | row | empty_content
         )
-    state, reason = _get_request_state(peer, request, body)
+    state, reason = _get_request_state(peer, message, request, body)
     return {
         "id": request.item.id,
         "state": state,
@@ -167,14 +170,20 @@ def _describe_missing_content(kind: str, item: object) -> Row:
     return {"kind": kind, "text": "", "encrypted": False, "attachments": [], "item": item}
 
 
-def _get_request_state(peer: LocalPeer, request: ParsedRequest, body: Request) -> tuple[str, str]:
+def _get_request_state(
+    peer: LocalPeer, message: Item, request: ParsedRequest, body: Request
+) -> tuple[str, str]:
     """Return a received request's state and the steward's reason, if any."""
     decision = get_authorization(peer).get_decision(request.hash, request.author)
     now = peer.clock.wall_ms()
     if decision is not None and decision.decision == "deny":
         return "denied", decision.reason
+    if peer.home.escalations.is_request_withdrawn(message.id):
+        return "withdrawn", ""
     if decision is not None and (decision.until is None or now < decision.until):
         return "approved", decision.reason
+    if is_former_member(peer, request.author):
+        return "withdrawn", "its author is no longer a member"
     return ("open" if now < body.until else "expired"), ""
 
 
@@ -249,6 +258,7 @@ def find_request(peer: LocalPeer, prefix: str) -> DecisionSubject | None:
         _describe_request(peer, body, request),
         _quote_item(request.item),
         peer.home.messages.get(message.id).row_id,
+        is_withdrawn=_get_request_state(peer, message, request, body)[0] == "withdrawn",
     )
 
 
@@ -359,13 +369,18 @@ def sign_decision(
 
     Raises:
         UsageError: The subject is a proposal, which cannot be approved.
-        SomaError: The request was already denied, which is final.
+        SomaError: The request was withdrawn, or already denied, which is final.
         WaitingError: Other stewards must also sign.
     """
     if approve and subject.is_proposal:
         raise UsageError(
             "proposals are decided by the peers' votes; a steward can only veto one with `peer "
             "steward deny`"
+        )
+    if subject.is_withdrawn:
+        raise SomaError(
+            "this request was withdrawn, so a decision would have no effect; list the open ones "
+            "with `peer steward approvals`"
         )
     verdict = "approve" if approve else "deny"
     existing = _find_existing_decisions(signing, subject)

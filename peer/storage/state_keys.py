@@ -192,6 +192,8 @@ MENTOR_DECLINED = IntKey("mentor_declined")  # A flag.
 
 # Owned by peer.tasks.
 CAPACITY = BytesKey("capacity")  # The `Capacity` that heartbeats advertise.
+WORK_CONDITIONS = TextKey("work_conditions")  # As last seen, by peer; see `dispatch.holds`.
+WORK_REVISION = IntKey("work_revision")  # The value of `Capacity.revision`.
 TASK_EPOCH = TextKey("task_epoch")  # The epoch in which this peer last handled tasks.
 WORKER_LEASE_AGES = BytesKey("worker_lease_ages")
 COORDINATOR_LEASE_AGES = BytesKey("coordinator_lease_ages")

@@ -410,13 +410,15 @@ def _sync_tasks(tick: _Tick) -> None:
     )
     has_offer = peer.settings.work.worker != "auto" or has_answering_agent(peer)
     if in_squad or has_offer or statistics.has_any_task(peer.home.db):
-        from peer.tasks.dispatch import announcements, assign, assignee, claims
+        from peer.tasks.dispatch import announcements, assign, assignee, claims, holds
         from peer.tasks.lifecycle import leases
         from peer.tasks.replication import takeover
         from peer.tasks.transfer import allowances
 
         takeover.check_own_epoch(peer)
         claims.release_orphaned_tasks(peer)
+        if authorization.may_act:
+            holds.review_waiting_tasks(peer)
         assignee.record_capacity(peer, may_act=authorization.may_act)
         if authorization.may_act:
             assignee.cancel_unauthorized_tasks(peer)

@@ -239,6 +239,7 @@ class Capacity:
         leases: The attempts whose leases it renews, as `TASK:TERM:ATTEMPT`.
         version: The version of the task protocol. Peers with an earlier one get no tasks.
         answers_questions: True if it lets an agent research the questions that are assigned to it.
+        revision: Changes with the settings and other conditions that can make it decline a task.
         results: The recent outcomes of the tasks that its planner has proposed.
         engines: The engines that can start another peer's task now, most preferred first.
         epoch: An ended epoch whose tasks it still has, because only its invitation key changed.
@@ -252,6 +253,7 @@ class Capacity:
     leases: Annotated[tuple[Line, ...], AtMost(limits.held_tasks_max)] = ()
     version: Count = 1
     answers_questions: bool | None = None
+    revision: Count | None = None
     results: Annotated[tuple[ResultTally, ...], AtMost(limits.tallies_max)] | None = None
     engines: Annotated[tuple[EngineName, ...], AtMost(limits.engines_max)] | None = None
     epoch: Epoch | None = None

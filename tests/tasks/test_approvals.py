@@ -87,8 +87,9 @@ def test_cancelling_a_task_withdraws_its_approval_request() -> None:
     network = make_governed_network()
     core = network.peers["core"]
     task = submit.add_task(core, "make clean", method="shell", parent=start_task(core))
-    commands.cancel_task(core, task.id)
     network.run_rounds()
+    commands.cancel_task(core, task.id)
+    network.tick("core")  # The steward approves before the withdrawal arrives.
     assert homes.list_approvals(core)[0].state == "withdrawn"
     decide_request(network, list_approval_requests(network.peers["kay"])[0]["id"])
     network.run_rounds()
@@ -130,7 +131,7 @@ def test_strictest_charter_rule_applies_when_task_is_added_and_started() -> None
     assert format_digest_lines(core)[0].endswith("run echo, blocked by policy")
     assert "1 × run agent" in format_digest_lines(core)
     commands.retry_task(core, commands.cancel_task(core, submit.add_task(core, "look again").id).id)
-    network.sign_charter(make_run_rule("agent", "forbidden"))
+    network.sign_charter(make_run_rule("agent", "forbidden"), make_run_rule("sleep", "approve"))
     network.run_rounds()
     assert run_ready_tasks(core) == []
     assert early.id != homes.list_tasks(core, "failed")[0].id

@@ -316,7 +316,7 @@ def repository_task(night: Night, monkeypatch: pytest.MonkeyPatch) -> Task:
     monkeypatch.setattr(
         repositories,
         "prepare_submission",
-        lambda peer, path, coordinator: describe_commit(peer, coordinator, "1" * 40),
+        lambda peer, path, coordinator, snapshot: describe_commit(peer, coordinator, "1" * 40),
     )
     task = night.submit("paint it", options=replace(SQUAD, repo="/repository"))
     night.tick("scout", "core")

@@ -26,7 +26,7 @@ from peer.core.validation import convert_to_topic
 from peer.knowledge.markdown import files
 from peer.knowledge.markdown.exporting import GENERATOR, abbreviate_network, read_exported_text
 from peer.knowledge.markdown.sections import Document, Section, parse_document, split_section
-from peer.mail.publication import queue_publication, withdraw_insight
+from peer.mail.publication import extend_superseded, queue_publication, withdraw_insight
 from peer.mail.send import build_insight
 from peer.sessions.repository import find_repository, identify_repository
 from peer.storage.knowledge.imports import ImportedPart, ImportOptions
@@ -269,7 +269,7 @@ class PathImport:
 
     def _publish(self, body: Insight, previous: ImportedPart | None) -> str:
         if previous is not None:
-            body = replace(body, supersedes=(previous.insight_id,))
+            body = replace(body, supersedes=extend_superseded(self._peer, [previous.insight_id]))
         insight_id = queue_publication(self._peer, body, is_automatic=self._is_automatic)
         if previous is not None:
             self._peer.home.imports.delete_insight(previous.insight_id)

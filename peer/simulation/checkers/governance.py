@@ -388,10 +388,9 @@ class ApprovalChecker(Checker):
         return compute_request_hash(network, address, item.audience, item.hash), address
 
     def _needs_approval(self, instance: Instance, item: _PagedItem) -> bool:
-        if (
-            instance.home.db.read_one("SELECT 1 FROM approval_request WHERE item = ?", item.id)
-            is not None
-        ):
+        # A withdrawn request leaves the decision to the current charters.
+        sql = "SELECT 1 FROM approval_request WHERE item = ? AND state <> 'withdrawn'"
+        if instance.home.db.read_one(sql, item.id) is not None:
             return True
         effect = "publish" if item.audience == "all" else "send"
         # Policy applies to both the encrypted wrapper and its content.

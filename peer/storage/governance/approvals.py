@@ -1,7 +1,7 @@
 """Store approval requests for outgoing items, and the action counts for the stewards' digest.
 
 An item that awaits approval has the state `held` and is never put into a page. It becomes
-`waiting` only in the transaction that records the approval.
+`waiting` only in the transaction that closes its request.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class ApprovalRecord(NamedTuple):
         deadline_ms: The wall-clock deadline shown to stewards.
         due_ms: The home's age at which the request lapses.
         state: `open`, `approved`, `denied`, `lapsed`, `forbidden` or `withdrawn`.
-        reason: The reason for a denial.
+        reason: The reason why the request was closed.
         ended_at: The wall-clock time at which the request was closed.
     """
 
@@ -67,10 +67,12 @@ class ApprovalStore(Store):
     """
 
     def add(self, request: ApprovalRecord, cause: str | None) -> None:
-        """Store a new approval request. `cause` identifies its trigger, to prevent duplicates."""
+        """Store or reopen a request. `cause` identifies its trigger, to prevent duplicates."""
         self._db.write(
             "INSERT INTO approval_request (item, hash, effect, audience, kind, rule, requested_at,"
-            " deadline_ms, due_ms, cause) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+            " deadline_ms, due_ms, cause) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
+            " ON CONFLICT (item) DO UPDATE SET state = 'open', reason = '', ended_at = NULL,"
+            " rule = excluded.rule",
             *request[:9],
             cause,
         )
@@ -141,9 +143,9 @@ class ApprovalStore(Store):
         if self._db.write(sql, item_id):
             remove_node(self._db, item_id)
 
-    def approve(self, item_id: str, now_ms: int) -> bool:
-        """Record an approval and queue the item. Return False if the item was no longer held."""
-        self._close_request(item_id, "approved", "", now_ms)
+    def release_item(self, item_id: str, state: str, reason: str, now_ms: int) -> bool:
+        """Close a request as `drop_item` does, but queue its item; return whether it was held."""
+        self._close_request(item_id, state, reason, now_ms)
         changed = self._db.write(
             "UPDATE item SET state = 'waiting' WHERE id = ? AND state = 'held'", item_id
         )
@@ -195,6 +197,28 @@ class ApprovalStore(Store):
     def mark_notified(self, item_id: str, mailbox: str) -> None:
         """Record that an item's approval request was sent to a steward's mailbox."""
         self._db.write("INSERT OR IGNORE INTO approval_recipient VALUES (?, ?)", item_id, mailbox)
+
+    def list_unreported_withdrawals(self) -> list[tuple[str, str, str]]:
+        """Return (item id, audience, mailbox) for each closed request that a steward sees open."""
+        rows = self._db.read_cached(
+            "SELECT item, audience, mailbox FROM approval_recipient JOIN approval_request"
+            " USING (item) WHERE state IN ('withdrawn', 'forbidden') ORDER BY item, mailbox"
+        )
+        return [(row[0], row[1], row[2]) for row in rows]
+
+    def clear_notified(self, item_id: str, mailbox: str) -> None:
+        """Record that a steward's mailbox no longer has an open request for an item."""
+        sql = "DELETE FROM approval_recipient WHERE item = ? AND mailbox = ?"
+        self._db.write(sql, item_id, mailbox)
+
+    def is_superseded(self, item_id: str) -> bool:
+        """Return whether the local peer has written an insight that replaces one of its own."""
+        sql = (
+            "SELECT 1 FROM item WHERE row_id > (SELECT row_id FROM item WHERE id = ?1)"
+            " AND is_local = 1 AND kind = 'insight' AND audience = 'all' AND EXISTS (SELECT 1"
+            " FROM json_each(CAST(data AS TEXT), '$.body.supersedes') WHERE value = ?1)"
+        )
+        return self._db.read_one(sql, item_id) is not None
 
     def count_action(self, verdict: str, effect: str, kind: str) -> None:
         """Count a reportable or forbidden action for the next activity summary to stewards.

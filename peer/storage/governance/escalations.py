@@ -116,12 +116,13 @@ class EscalationStore(Store):
             now_ms: The wall-clock time.
         """
         self._db.write(
-            "UPDATE item SET read_at = ? WHERE read_at IS NULL AND id <> ? AND id ="
-            " (SELECT item FROM received_escalation WHERE author = ? AND topic = ?)",
+            "UPDATE item SET read_at = ? WHERE read_at IS NULL AND id <> ? AND id IN"
+            " (SELECT item FROM received_escalation WHERE author = ? AND topic IN (?, ?))",
             now_ms,
             item_id,
             author,
             topic,
+            topic.removeprefix("escalation:"),  # The request that the item withdraws, if any.
         )
         self._db.write(
             "INSERT OR REPLACE INTO received_escalation VALUES (?, ?, ?, ?)",
@@ -130,6 +131,18 @@ class EscalationStore(Store):
             item_id,
             resolved,
         )
+
+    def is_request_withdrawn(self, message_id: str) -> bool:
+        """Return whether the author of a received `request` has withdrawn it since (ASK-18)."""
+        sql = (
+            "SELECT 1 FROM item AS message JOIN received_escalation AS request"
+            " ON request.author = message.author AND request.item = message.id"
+            " JOIN received_escalation AS report"
+            " ON report.author = request.author AND report.topic = 'escalation:' || request.topic"
+            " WHERE message.id = ? AND report.resolved"
+            " AND message.row_id < (SELECT row_id FROM item WHERE id = report.item)"
+        )
+        return self._db.read_one(sql, message_id) is not None
 
     def list_topics(self, kind: str) -> list[EscalationTopic]:
         """Return the latest report on each problem (`escalation`) or `request`, oldest first."""

@@ -630,10 +630,10 @@ class TaskStore(TaskHistory):
         self.promote_due(now_ms)
 
     def is_awaiting_approval(self, task_id: str) -> bool:
-        """Return whether a task is waiting for a steward's approval."""
+        """Return whether this peer, and no other, holds a task for a steward's approval."""
         sql = (
             "SELECT 1 FROM task WHERE id = ? AND state IN ('waiting', 'merging')"
-            " AND awaiting_approval = 1"
+            f" AND awaiting_approval = 1 AND {_CHANGES_LOCALLY}"
         )
         return self._db.read_one(sql, task_id) is not None
 

@@ -83,6 +83,16 @@ def start_assignment(
     return None
 
 
+def release_held_task(peer: LocalPeer, task: Task) -> None:
+    """Let a task continue that no longer needs a steward's approval. Call inside a transaction."""
+    if task.is_replica and (blocker := network_access.find_attempt_blocker(peer, task)):
+        _wait_for_access(peer, task, blocker)
+        return
+    peer.home.tasks.approve(task.id, peer.clock.wall_ms())
+    if task.is_replica:
+        report_to_coordinator(peer, task, "start")
+
+
 def _wait_for_access(peer: LocalPeer, task: Task, blocker: network_access.AccessBlocker) -> None:
     """Hold an attempt until its hosts and ports are approved, or decline it if they cannot be."""
     reason, reason_code = blocker
@@ -249,6 +259,7 @@ def get_local_capacity(peer: LocalPeer, *, is_own_task: bool = False) -> Capacit
         labels=validate_topics(work.labels.split()),
         leases=tuple(lease_ids[: limits.held_tasks_max]),
         version=WORK_VERSION,
+        revision=peer.home.state.get(state_keys.WORK_REVISION) or None,
         answers_questions=has_answering_agent(peer) or None,
         engines=tuple(engines[: limits.engines_max]) or None,
     )

@@ -353,14 +353,24 @@ def is_approved(peer: LocalPeer, task: Task) -> bool:
     return any(decision and decision.decision == "approve" for decision in decisions)
 
 
-def find_missing_approval(peer: LocalPeer, task: Task) -> PolicyDecision | None:
+def is_approval_requested(peer: LocalPeer, task: Task) -> bool:
+    """Return whether an open request covers a task with its present setup and checks."""
+    return peer.home.approvals.is_task_requested(_name_approval(peer, task))
+
+
+def find_missing_approval(
+    peer: LocalPeer, task: Task, *, runs_here: bool = False
+) -> PolicyDecision | None:
     """Return the decision that keeps a task's commands from running here, or None if they may.
 
     A coordinator calls this before a baseline or a check, because a rebase can change them.
+
+    Raises:
+        UsageError: The task itself would run here (`runs_here`), and shell tasks are disabled.
     """
     if _is_refused_as_non_worker(peer, task):
         return PolicyDecision("forbidden", RUN_EFFECT, task.method, describe_non_worker(peer.name))
-    decision = _evaluate_task(peer, task, is_remote=True)
+    decision = _evaluate_task(peer, task, is_remote=not runs_here)
     is_blocked = decision.verdict == "forbidden" or (
         decision.verdict == "approve" and not is_approved(peer, task)
     )

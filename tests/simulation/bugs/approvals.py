@@ -19,12 +19,12 @@ BUGS = (
     ),
     Bug(
         "charter-change-releases-held-items",
-        "Releases items that await approval as soon as the charter stops requiring it.",
+        "Releases held items after any change, even if the charter still requires it.",
         (
             Edit(
                 "peer.governance.approval_requests:_apply_decision",
-                '== "open" and is_approved and',
-                '== "open" and (is_approved or evaluation.verdict == "allowed") and',
+                'evaluation.verdict != "approve"',
+                "True",
             ),
         ),
         scenario="approvals",
