@@ -20,7 +20,7 @@ import pytest
 from huggingface_hub.constants import HF_HUB_CACHE
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 
-from peer.core.config.settings import AGENT_MARKERS
+from peer.core.caller import AGENT_MARKERS
 from peer.tasks.dispatch import launcher
 from soma_protocol.cache import enable_cache
 from tests.support import fork_server

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from peer.core.caller import Caller
+from peer.core.caller import Caller, get_agent_name
 from peer.storage import open_home_in
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
@@ -67,10 +67,8 @@ class PeerBase:
         Without this, sending such an item unencrypted raises `SecretError`. It has no effect if the
         caller is an agent.
         """
-        from peer.core.task_environment import is_called_by_agent
-
         original = self.caller
-        self.caller = replace(original, allows_secrets=not is_called_by_agent())
+        self.caller = replace(original, allows_secrets=not get_agent_name(original))
         try:
             yield
         finally:

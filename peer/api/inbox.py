@@ -9,7 +9,14 @@ from typing import TYPE_CHECKING
 
 from peer.api.base import PeerBase
 from peer.storage import state_keys
-from soma_protocol.errors import HomeError, ShareError, SomaError, UsageError, WrongShareError
+from soma_protocol.errors import (
+    HomeError,
+    HumanNeededError,
+    ShareError,
+    SomaError,
+    UsageError,
+    WrongShareError,
+)
 
 if TYPE_CHECKING:
     from peer.knowledge.digest import Digest
@@ -126,7 +133,11 @@ class InboxApi(PeerBase):
                 route_messages(self.local)
             return None
         row_ids = [message.row_id for message in list_unread_messages(self.local, session_id)]
-        return row_ids if unread else row_ids + self.home.agent_sessions.list_read(session_id)
+        if unread:
+            return row_ids
+        read = self.home.messages.get_by_row_ids(self.home.agent_sessions.list_read(session_id))
+        readable_ids = {message.id for message in self._select_readable(self._to_messages(read))}
+        return row_ids + [message.row_id for message in read if message.id in readable_ids]
 
     def _receive_new(self) -> None:
         """Receive new messages from the shared folder, for at most `RECEIVE_TIMEOUT_MS`."""
@@ -161,7 +172,12 @@ class InboxApi(PeerBase):
             NotFoundError: No item matches.
             UsageError: Several items match.
         """
-        return self._to_messages([self.home.messages.get(id)])[0]
+        [message] = self._to_messages([self.home.messages.get(id)])
+        if not self._select_readable([message]):
+            raise HumanNeededError(
+                f"message {message.id[:8]} belongs to another session or waits for your user"
+            )
+        return message
 
     def read(self, id: str) -> Message:
         """Return the item whose id starts with `id`, and mark it as read.
@@ -202,7 +218,7 @@ class InboxApi(PeerBase):
         from peer.mail.save_attachments import save_attachments
 
         return save_attachments(
-            self.local, self.home.messages.get(id), os.path.abspath(folder), name
+            self.local, self.home.messages.get(self.message(id).id), os.path.abspath(folder), name
         )
 
     def search(self, query: str, *, author: str | None = None, limit: int = 20) -> list[Message]:
@@ -215,7 +231,9 @@ class InboxApi(PeerBase):
             author: Search only this peer's items.
             limit: The maximum number of results.
         """
-        return self._mailbox().search(query, author, 0, limit, lambda done, total, label: None)
+        return self._select_readable(
+            self._mailbox().search(query, author, 0, limit, lambda done, total, label: None)
+        )
 
     def thread(self, id: str) -> list[Message]:
         """Return all messages in the conversation that contains item `id`, oldest first.
@@ -223,7 +241,7 @@ class InboxApi(PeerBase):
         Raises:
             NotFoundError: No item's id starts with `id`.
         """
-        return self._mailbox().list_thread(self.home.messages.get(id))
+        return self._select_readable(self._mailbox().list_thread(self.home.messages.get(id)))
 
     def conversations(self, *, limit: int = 40, before: str | None = None) -> list[Message]:
         """Return the last message of each conversation, newest first.
@@ -236,7 +254,7 @@ class InboxApi(PeerBase):
             before: For pagination, consider only messages older than the item with this id prefix.
         """
         before_row_id = None if before is None else self.home.messages.get(before).row_id
-        return self._mailbox().list_conversations(before_row_id, limit)
+        return self._select_readable(self._mailbox().list_conversations(before_row_id, limit))
 
     def feed(self, author: str | None = None, *, limit: int = 50) -> list[Message]:
         """Return the items published by all peers, or only by `author`, newest first."""
@@ -287,7 +305,7 @@ class InboxApi(PeerBase):
             return []  # Skips a slow import.
         from peer.mail.pending import list_pending_messages
 
-        return list_pending_messages(self.local, check_folder=True)
+        return self._select_readable(list_pending_messages(self.local, check_folder=True))
 
     def trace(self, id: str, *, check_share: bool = False) -> Trace:
         """Return an item's delivery state and history, as known to the identities in this home.
@@ -309,6 +327,17 @@ class InboxApi(PeerBase):
 
     def _to_messages(self, stored: list[StoredMessage]) -> list[Message]:
         return self._mailbox().to_messages(stored)
+
+    def _select_readable(self, messages: list[Message]) -> list[Message]:
+        """Leave out the messages that a calling agent may not read."""
+        if self.caller.session_id is None:
+            return messages
+        from peer.sessions.inbox import may_read
+
+        load = self.home.messages.get
+        return [
+            message for message in messages if may_read(self.local, load(message.id), message.re)
+        ]
 
     def _mailbox(self) -> Mailbox:
         from peer.mail.mailbox import Mailbox

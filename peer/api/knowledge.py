@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 from peer.api.base import PeerBase
+from peer.core.caller import require_user
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.records import replace
 
@@ -260,6 +261,7 @@ class KnowledgeApi(PeerBase):
         Raises:
             UsageError: The target is not a valid topic, peer or cluster name.
         """
+        require_user(self.caller, "mute or unmute a peer or topic")
         from peer.core.validation import validate_topics
         from peer.governance.authorization import get_authorization
         from peer.governance.muting import set_muted

@@ -8,6 +8,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from peer.api.base import PeerBase
+from peer.core.caller import get_agent_name, require_user
+from soma_protocol import canonical
 from soma_protocol.errors import ShareError, UsageError
 from soma_protocol.records import replace
 
@@ -89,6 +91,8 @@ class OutboxApi(PeerBase):
             else validate_body(content)
             for content in texts
         ]
+        if not all(isinstance(content, str) for content in texts):
+            require_user(self.caller, "send a prepared body instead of a text")
         parent = self.home.messages.get(reply_to) if reply_to else None
         sent = send_items(
             self.local,
@@ -193,6 +197,8 @@ class OutboxApi(PeerBase):
         from peer.mail.send import build_insight
 
         superseded_ids = extend_superseded(self.local, resolve_id_prefixes(self.local, supersedes))
+        for item_id in superseded_ids:
+            self._check_may_withdraw(item_id, "supersede")
         source_ids = resolve_id_prefixes(self.local, derived_from)
         body = build_insight(
             text,
@@ -281,6 +287,7 @@ class OutboxApi(PeerBase):
         """
         from peer.mail.replies import resolve_alert
 
+        self._check_may_withdraw(id, "resolve")
         return resolve_alert(self.local, id, text)
 
     def endorse(self, id: str) -> Sent:
@@ -325,6 +332,7 @@ class OutboxApi(PeerBase):
         """
         from peer.mail.replies import retract_item
 
+        self._check_may_withdraw(id, "retract")
         return retract_item(self.local, id, reason)
 
     def propose(self, key: str, value: str, *, reason: str = "") -> Sent:
@@ -367,6 +375,7 @@ class OutboxApi(PeerBase):
         from peer.core.clock import SystemClock
         from peer.mail.cancel import cancel_message
 
+        self._check_may_withdraw(id, "cancel")
         return cancel_message(self.home, id, SystemClock().wall_ms())
 
     def erase(self, id: str) -> Erased:
@@ -378,7 +387,16 @@ class OutboxApi(PeerBase):
         """
         from peer.mail.erase import erase_item
 
+        self._check_may_withdraw(id, "erase")
         return erase_item(self.local, id)
+
+    def _check_may_withdraw(self, id: str, verb: str) -> None:
+        """Refuse an agent that wants to withdraw an item of its user. Lessons are agents' work."""
+        message = self.home.messages.get(id)
+        if message.is_local and message.has_content and not message.agent:
+            body = canonical.decode(message.data).get("body") or {}
+            if not (message.kind == "insight" and body.get("task")):
+                require_user(self.caller, f"{verb} {message.id[:8]}, which no agent wrote")
 
     def _publish(self, body: Body) -> Sent:
         from peer.mail.send import send_items
@@ -386,14 +404,13 @@ class OutboxApi(PeerBase):
         return send_items(self.local, ["all"], [body])
 
     def _send_opinion(self, id: str, body: Body) -> Sent:
-        from peer.core.task_environment import is_called_by_agent
         from peer.knowledge.feedback import send_feedback, withdraw_feedback
         from peer.mail.replies import resolve_opinion_target
         from peer.mail.send import send_items
         from soma_protocol.messages import Dispute
 
         peer = self.local
-        if peer.caller.session_id is not None or is_called_by_agent():
+        if get_agent_name(peer.caller):
             if isinstance(body, Dispute):
                 return send_feedback(peer, id, "wrong", body.reason)
             return send_feedback(peer, id, "helped")

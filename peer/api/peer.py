@@ -29,6 +29,7 @@ from peer.api.knowledge import KnowledgeApi
 from peer.api.merging import MergingApi
 from peer.api.outbox import OutboxApi
 from peer.api.reputation import ReputationApi
+from peer.core.caller import UNREGISTERED, Caller, get_agent_name
 from peer.locator import Locator
 
 
@@ -67,6 +68,8 @@ class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, MergingApi, Autonom
         locator = Locator(home=home, network=network, name=name, environment=os.environ)
         peer = cls(*locator.identity(), exit_on_hang=exit_on_hang)
         peer.local  # noqa: B018 - Fail now if the home or the key is unusable.
+        if get_agent_name(peer.caller):
+            peer.caller = Caller(UNREGISTERED)
         return peer
 
     def __enter__(self) -> Self:

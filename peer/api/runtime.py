@@ -7,6 +7,7 @@ from threading import Event
 from typing import TYPE_CHECKING, TypeVar
 
 from peer.api.base import PeerBase
+from peer.core.caller import get_agent_name
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError, ShareUnavailableError, UsageError
 
@@ -248,7 +249,10 @@ class RuntimeApi(PeerBase):
         from peer.stewards.decisions import list_approval_requests
         from peer.views.models import Approval
 
-        return [Approval.from_row(row) for row in list_approval_requests(self.local)]
+        rows = list_approval_requests(self.local)
+        if get_agent_name(self.caller):  # Other peers' requests are the steward's mail.
+            rows = [row for row in rows if row["from"] == self.name]
+        return [Approval.from_row(row) for row in rows]
 
     def briefing(
         self,

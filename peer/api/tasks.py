@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from peer.api.runtime import RuntimeApi
-from peer.core.caller import Caller
+from peer.core.caller import Caller, get_agent_name, require_user
 from peer.core.clock import sleep_ms
 from soma_protocol.errors import ShareError, SomaError, TimedOutError
 from soma_protocol.tasks import SETTLED_STATES
@@ -486,10 +486,9 @@ class TasksApi(RuntimeApi):
             UsageError: The destination cannot take the tasks.
             HumanNeededError: The caller is an agent.
         """
-        from peer.core.task_environment import is_called_by_agent
         from peer.tasks.replication import takeover
 
-        if not is_called_by_agent():
+        if not get_agent_name(self.caller):
             with suppress(ShareError):
                 self.tick()  # The shared folder may hold later records of the old coordinator.
         return self._start_worker_for_all(takeover.move_tasks(self.local, source, destination))
@@ -551,6 +550,7 @@ class TasksApi(RuntimeApi):
             NotFoundError: The task is unknown.
             UsageError: The task is not awaiting review.
         """
+        require_user(self.caller, "accept a result")
         task = self._submit_command(id, "accept")
         return self._start_worker_for(self._mark_seen(task))
 
@@ -568,6 +568,7 @@ class TasksApi(RuntimeApi):
             NotFoundError: The task is unknown.
             UsageError: The task has no such result.
         """
+        require_user(self.caller, "reject a result")
         if self.home.tasks.get(id).code.landed:
             from peer.tasks.merging.merge import refresh_queues
 

@@ -12,11 +12,11 @@ import re
 from peer.autonomy.brain import LABEL, find_by_prefix, hash_value, load_goals
 from peer.autonomy.brain_schema import Proposal, parse_proposal
 from peer.core.autonomy import get_autonomy_repository, is_autonomous
+from peer.core.caller import Caller
 from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
 from peer.core.validation import convert_to_topic, validate_text
-from peer.governance.authorization import get_authorization
 from peer.governance.squads import list_own_squads
 from peer.knowledge.overlap import measure_overlap
 from peer.knowledge.questions.asking import ask_question
@@ -35,6 +35,7 @@ from peer.tasks.workspace.repositories import identify_task_repository
 from peer.voting.proposals import find_round_blocker, list_proposals, publish_proposal
 from soma_protocol import DAY_MS, limits
 from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.records import replace
 from soma_protocol.tasks import AGENT, FINISHED_STATES, THINK
 
 REFUSED = "Refused"
@@ -65,8 +66,7 @@ def apply_proposal(peer: LocalPeer, task: Task, answer: str) -> AttemptOutcome:
         return AttemptOutcome(result=f"{REFUSED}, {proposal}: {one_line(answer, 100)}")
     if task.is_autonomous and not is_autonomous(peer):
         return AttemptOutcome(result=f"{REFUSED}, autonomy was turned off")
-    is_mailbox = get_authorization(peer).is_mailbox
-    if (proposal["helped"] or proposal["wrong"]) and not is_mailbox:
+    if proposal["helped"] or proposal["wrong"]:
         store_verdicts(peer, task, " ".join(proposal["helped"]), " ".join(proposal["wrong"]))
         publish_verdicts(peer, task)
     progress = one_line(proposal["progress"], 200)
@@ -81,8 +81,6 @@ def apply_proposal(peer: LocalPeer, task: Task, answer: str) -> AttemptOutcome:
         _validate_causes(peer, task, proposal["causes"])
         if action == "do":
             summary = describe_added_task(_add_task(peer, task, proposal))
-        elif is_mailbox:
-            raise UsageError(f"an agent may not {action} in the name of the steward {peer.name}")
         else:
             summary = (
                 _ask_team(peer, proposal) if action == "ask" else _propose_value(peer, proposal)
@@ -128,7 +126,7 @@ def _list_topics(proposal: Proposal) -> list[str]:
 def _ask_team(peer: LocalPeer, proposal: Proposal) -> str:
     """Publish the proposed question and return a summary, or raise SomaError."""
     text = mask_secrets(validate_text(proposal["details"]))
-    ask_question(peer, text, topics=_list_topics(proposal))
+    ask_question(replace(peer, caller=Caller(program="brain")), text, topics=_list_topics(proposal))
     return f"Asked: {one_line(text, 150)}"
 
 

@@ -12,8 +12,8 @@ from typing import Any
 
 from peer.agents.base.accounts import record_user_environment
 from peer.autonomy import votes
+from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
-from peer.core.task_environment import is_called_by_agent
 from peer.git.user_repository import UserRepository
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
@@ -22,7 +22,7 @@ from peer.tasks.budgets.portions import set_local_portion
 from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.methods import uses_agent
-from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.errors import UsageError
 
 _TURNED_OFF = "autonomy was turned off"
 
@@ -42,10 +42,7 @@ def enable_autonomy(
         HumanNeededError: The caller is an agent.
         UsageError: The budget or the repository is invalid.
     """
-    if is_called_by_agent() or peer.caller.session_id is not None:
-        raise HumanNeededError(
-            "only the user can turn autonomy on or change its budget; ask the user to do it"
-        )
+    require_user(peer.caller, "turn autonomy on or change its budget")
     now_ms = peer.clock.wall_ms()
     values: dict[state_keys.Key[Any], str | int] = {state_keys.AUTONOMY_ENABLED_AT: max(now_ms, 1)}
     if budget is not None:
@@ -75,6 +72,7 @@ def disable_autonomy(peer: LocalPeer) -> list[Task]:
     Returns:
         The tasks that were stopped.
     """
+    require_user(peer.caller, "turn autonomy off")
     store = peer.home.tasks
     with peer.home.transaction():
         peer.home.state.delete(state_keys.AUTONOMY_ENABLED_AT)

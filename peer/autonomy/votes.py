@@ -52,8 +52,7 @@ def advance_votes(peer: LocalPeer) -> list[str]:
         The problems, such as a charter that forbids agents or votes.
     """
     authorization = get_authorization(peer)
-    # An agent never votes in the name of a person.
-    if not is_autonomous(peer) or authorization.is_mailbox or not authorization.may_act:
+    if not is_autonomous(peer) or not authorization.may_act:
         return []
     problems = []
     busy_keys = set()

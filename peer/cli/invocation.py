@@ -10,8 +10,7 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
-from peer.catalog import find_marked_program
-from peer.core.caller import Caller
+from peer.core.caller import Caller, get_agent_name
 from peer.locator import Locator
 from soma_protocol.errors import HomeError
 
@@ -73,14 +72,11 @@ class Invocation(Locator):
         with suppress(OSError):  # The working directory may have been deleted.
             directory = os.getcwd()
         session_id = None
-        if os.environ.get("PEER_AGENT") or find_marked_program(os.environ):
+        if get_agent_name(peer.caller):
             from peer.integrations.agents.current_session import find_shell_session_id
 
             session_id = find_shell_session_id(peer.home, os.environ)
-        includes_steward = session_id is None and not self.is_name_explicit
-        peer.caller = Caller(
-            session_id, directory, self._allows_secrets, includes_steward=includes_steward
-        )
+        peer.caller = Caller(session_id, directory, self._allows_secrets)
         return peer
 
     def open_context(self) -> LocalPeer:

@@ -19,7 +19,7 @@ import click
 
 from peer.formatting.hints import GIVEN_OPTIONS_KEY, complete_hints, matches_command
 from peer.formatting.output import format_examples
-from soma_protocol.errors import HumanNeededError, SomaError
+from soma_protocol.errors import HomeError, HumanNeededError, SomaError
 
 if TYPE_CHECKING:
     from peer.cli.invocation import Invocation
@@ -28,32 +28,34 @@ if TYPE_CHECKING:
 C = TypeVar("C", bound=Callable[..., Any])
 R = TypeVar("R")
 _ALLOW_SECRET_KEY = "peer.cli.allow_secret"
-# Agents may not run these commands or groups, nor any command that takes a steward's passphrase.
-HUMAN_ONLY_COMMANDS = (
-    "knowledge import",
-    "knowledge unfollow",
-    "charter publish",
-    "config",
-    "connect",
-    "member export",
-    "steward",
-    "web",
-)
-# These are exempt from the rule for their group.
-_OPEN_SUBCOMMANDS = (
-    "config completion",
-    "config schedule",
-    "config test-notification",
-    "steward approvals",
-    "steward audit",
-    "steward verify",
-)
-# An agent that runs a task may not run these either: they outlast the task or create an identity.
-FORBIDDEN_IN_TASKS = ("connect", "member import", "join", "config schedule")
-# Inside a task, these commands act as the peer that owns the task, so that the agent can summarize
-# that peer's activity. None of them marks a message as read. `task announce` is excluded, because
-# it would publish in the name of that peer.
-TASK_OWNER_COMMANDS = ("do", "inbox", "knowledge feed", "message search", "message thread", "task")
+# The commands that an agent may run, by group. Every other command needs the user.
+_AGENT_COMMANDS = {
+    "": "demo do doctor help hook inbox mcp send tick work",
+    "agent": "briefing list sessions skills",
+    "autonomy": "show",
+    "charter": "diff goal pending show",
+    "charter goal": "list",
+    "charter vote": "cast list propose",
+    "config": "completion",
+    "config schedule": "print show",
+    "knowledge": "add ask digest dispute endorse experts export feed graph imports index list"
+    " mentor retract search show",
+    "knowledge mentor": "ask decline end",
+    "member": "list reputation show",
+    "message": "alert cancel erase outbox reply save search show thread trace",
+    "network": "clusters link show",
+    "network link": "list",
+    "simulate": "hierarchy levels run",
+    "squad": "list skill",
+    "squad skill": "list show",
+    "status": "attention metrics report show spend",
+    "steward": "approvals verify",
+    "task": "announce answer cancel claim diff done drain fail fetch list log plan retry show tell",
+}
+# The flags of those commands that also need the user.
+_USER_FLAGS = {"agent list": "retry", "doctor": "fix"}
+# For these commands, `--as NAME` never means an agent.
+_NAMING_COMMANDS = ("connect", "init", "join", "network create", "setup")
 
 
 def make_common_options() -> list[click.Parameter]:
@@ -118,7 +120,8 @@ class PeerCommand(click.Command):
 def _run_command(function: Callable[..., R], /, **arguments: object) -> R:
     try:
         _detect_agent_shell()
-        _check_agent_access(os.environ.get("PEER_AGENT"), os.environ.get("PEER_TASK", ""))
+        _select_named_agent()
+        _check_agent_access(os.environ.get("PEER_AGENT", ""), os.environ.get("PEER_TASK", ""))
         return function(_build_invocation(), **arguments)
     except SomaError as error:
         error.args = tuple(
@@ -174,7 +177,30 @@ def _detect_agent_shell() -> None:
         export_identity(program)
 
 
-def _check_agent_access(agent: str | None, task: str) -> None:
+def _select_named_agent() -> None:
+    """Let `--as PROGRAM` select the machine's peer as that agent, unless a peer has that name."""
+    from peer.catalog import PROGRAM_NAMES
+
+    context = click.get_current_context()
+    given = context.meta.get(GIVEN_OPTIONS_KEY, {})
+    connected = os.environ.get("PEER_AGENT")
+    program = given.get("as_option") or connected or os.environ.get("PEER_NAME")
+    command_path = context.command_path.partition(" ")[2]
+    if program not in PROGRAM_NAMES or matches_command(command_path, _NAMING_COMMANDS):
+        return
+    from peer.storage.paths import list_identities
+
+    invocation = _build_invocation()
+    is_other_agent = connected and os.environ.get("PEER_PROGRAM", program) != program
+    damaged = list[HomeError]()
+    if is_other_agent or list_identities(invocation.home, "peers", program, damaged) or damaged:
+        return
+    invocation.name = None if connected == program else connected or None
+    os.environ.update(PEER_AGENT=invocation.identity()[1].address, PEER_PROGRAM=program)
+    given.pop("as_option", None)
+
+
+def _check_agent_access(agent: str, task: str) -> None:
     """Raise `HumanNeededError` if an agent runs a command for humans or acts as another peer."""
     if not agent and not task:
         return
@@ -184,52 +210,40 @@ def _check_agent_access(agent: str | None, task: str) -> None:
         # An agent that another agent or a task started inherits that one's name. The hook then
         # only checks for a halt, and refusing it would block every tool.
         return
-    if is_human_only(command_path, context.command) or (
-        task and matches_command(command_path, FORBIDDEN_IN_TASKS)
-    ):
+    if is_human_only(command_path):
         raise HumanNeededError(
-            f"{agent or 'the caller'} is an agent and may not run `peer {command_path}`; ask your "
-            "user to run it"
+            f"the caller is an agent and may not run `peer {command_path}`; ask your user to run it"
         )
+    if context.params.get(flag := _USER_FLAGS.get(command_path, "")):
+        raise HumanNeededError(f"an agent may not use --{flag}; ask your user to run the command")
     if context.meta.get(_ALLOW_SECRET_KEY):
         raise HumanNeededError(
             "an agent may not use --allow-secret; remove the secret, or ask your user to send it"
         )
     given = context.meta.setdefault(GIVEN_OPTIONS_KEY, {})
     attempt_id = ""
-    if (
-        task
-        and matches_command(command_path, TASK_OWNER_COMMANDS)
-        and command_path != "task announce"
-    ):
-        caller = agent
+    if task:
         agent, _, attempt_id = task.partition("/")
-        if context.params.get("mark_read") and caller != agent:
+        if command_path == "mcp":  # The server identifies the task itself.
+            return
+        if context.params.get("mark_read"):
             raise HumanNeededError(
                 f"a task's agent may not mark {agent}'s messages as read; remove --mark-read"
             )
         given.setdefault("as_option", agent)
-    elif not agent:
-        if command_path == "mcp":  # The server identifies the task itself.
-            return
-        raise HumanNeededError(
-            "this agent is not connected as a peer, so it can only finish its task"
-        )
     name = given.get("as_option", agent)
     if name == agent.partition("@")[0]:
         given["as_option"] = agent  # The same short name in another cluster is a different peer.
     elif agent not in (name, name.partition("@")[0]):
-        raise HumanNeededError(f"{agent} is an agent and cannot act as another peer; remove --as")
+        raise HumanNeededError("the caller is an agent and cannot act as another peer; remove --as")
     if attempt_id:
         _check_task_access(attempt_id.partition(":")[0])
 
 
-def is_human_only(command_path: str, command: click.Command) -> bool:
-    """Return whether agents are barred from a command because it signs or reveals secrets."""
-    if any("--passphrase-file" in option.opts for option in command.params):
-        return True
-    is_exempt = matches_command(command_path, _OPEN_SUBCOMMANDS)
-    return matches_command(command_path, HUMAN_ONLY_COMMANDS) and not is_exempt
+def is_human_only(command_path: str) -> bool:
+    """Return whether agents are barred from a command, such as `task merge`."""
+    group, _, name = command_path.rpartition(" ")
+    return name not in _AGENT_COMMANDS.get(group, "").split()
 
 
 def _check_task_access(task_id: str) -> None:

@@ -14,8 +14,8 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import TYPE_CHECKING, TypeVar
 
+from peer.core.caller import AGENT_MARKERS
 from peer.core.clock import Entropy
-from peer.core.config.settings import AGENT_MARKERS
 from peer.core.keys import KeychainSecret, encode_secret
 from peer.core.text import one_line
 from peer.platform.system import get_user_id

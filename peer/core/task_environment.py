@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from peer.core.config.settings import AGENT_MARKERS
+from peer.core.caller import AGENT_MARKERS
 from peer.core.local_peer import LocalPeer
 
 WAITING_LOCK = "waiting.lock"  # Held by the one worker that waits for a future task.

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from peer.core.caller import UNNAMED_AGENT
 from peer.core.text import format_minute
 from peer.formatting.output import (
     ID_CHARS,
@@ -50,6 +51,9 @@ def format_message(message: Message, max_lines: int | None = None, indent: str =
     tags = "".join(f", {tag}" for tag in _list_message_tags(message))
     via = message.details.get("via", ())
     author = _format_sender(message.sender_address, via)
+    agent = message.details.get("agent", UNNAMED_AGENT)
+    if agent != UNNAMED_AGENT and message.sender_address != message.sender_label:
+        author += f" ({sanitize_line(agent)})"
     author += " (steward)" if message.steward else ""
     kind = "needs you" if message.kind == "escalation" else message.kind
     header = f"{bold(short_id)}  {author} → {_format_recipient(message)}  {kind}  "
@@ -186,7 +190,7 @@ def format_insight(insight: RatedInsight, max_lines: int | None = None) -> list[
     tags += ["a message to you"] if insight.private else []
     tags += ["about " + " ".join(insight.topics)] if insight.topics else []
     tags += [f"until {format_minute(insight.valid_until)}"] if insight.valid_until else []
-    author = _format_sender(insight.sender, insight.via)
+    author = _format_sender(insight.sender_label, insight.via)
     header = f"{bold(short_id)}  {insight.certainty:.2f}  {author}  "
     tag_text = f"  ({', '.join(tags)})" if tags else ""
     header += dim(f"{insight.kind}  {format_minute(insight.at)}{tag_text}")
@@ -213,7 +217,7 @@ def format_search_hit(hit: RecallHit) -> list[str]:
     matches = [", ".join(hit.words)] if hit.words else []
     matches += [f"similarity {hit.similarity:g}"] if hit.similarity is not None else []
     match_text = f"  [{sanitize_line('; '.join(matches))}]" if matches else ""
-    author = _format_sender(hit.sender, hit.via)
+    author = _format_sender(hit.sender_label, hit.via)
     header = f"{bold(hit.id[:ID_CHARS])}  {author}  {hit.kind}  "
     lines = [f"{header}{dim('(' + sanitize_line(', '.join(tags)) + ')' + match_text)}"]
     scope = [f"repository {hit.repository}"] if hit.repository else []

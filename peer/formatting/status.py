@@ -100,10 +100,10 @@ def _format_facts(status: Status, max_columns: int | None, unscheduled: bool) ->
         yield f"  approvals  {count} for a steward: `peer steward approvals`"
     if status.approval_requests:
         count = format_count(status.approval_requests, "request waits", "requests wait")
-        yield f"  approvals  {count} for you: `peer steward approvals --as {status.peer}`"
+        yield f"  approvals  {count} for you: `peer steward approvals`"
     if status.pending_votes:
         count = format_count(status.pending_votes, "open proposal")
-        yield f"  votes      {count}: `peer charter vote list --as {status.peer}`"
+        yield f"  votes      {count}: `peer charter vote list`"
     if mentoring := _format_mentoring(status):
         yield f"  mentoring  {_fit_line(mentoring, max_columns)}"
     if status.steward_summary:

@@ -205,8 +205,8 @@ def format_task_details(task: TaskSummary) -> Iterator[str]:
     settings += [f"priority {task.priority}"] if task.priority != 2 else []
     yield f"  method     {sanitize_line(', '.join(settings))}"
     yield f"  added      {format_minute(task.added_at)} UTC"
-    if not task.is_own:
-        yield f"  for        {sanitize_line(task.submitter)}"
+    if not task.is_own or task.submitted_by != task.submitter:
+        yield f"  for        {sanitize_line(task.submitted_by)}"
     if task.coordinator != task.submitter:
         yield f"  through    {sanitize_line(task.coordinator)} (coordinator)"
     if task.labels:

@@ -7,6 +7,7 @@ from collections import defaultdict
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.knowledge.beliefs import Beliefs
+from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol.knowledge import IncomingEdge
 from soma_protocol.relay import (
     NO_SUPPORT,
@@ -27,34 +28,36 @@ class Appraiser:
         self._knowledge = peer.home.knowledge
         self._beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
         stewards = map(peer.full_address, get_authorization(peer).mailboxes)
-        self._fully_trusted = {peer.address, *stewards}
+        self._address = peer.address
+        self._stewards = set(stewards)
         self._weights: dict[str, float] = {}
 
     def decide_insight(
-        self, author: str, edges: list[IncomingEdge], bridges: list[str]
+        self, insight: KnowledgeNode, edges: list[IncomingEdge], bridges: list[str]
     ) -> ForwardingDecision:
         """Decide how soon an insight may be forwarded.
 
         Args:
-            author: The insight's author.
+            insight: The insight.
             edges: The opinions on it.
             bridges: The bridges that brought it from a third cluster, if any.
         """
+        author = insight.author
         evidence = self._beliefs.evidence
         expectation = evidence.get_author_reputation(author).expectation
         if bridges:
             best = max(evidence.get_author_reputation(bridge).expectation for bridge in bridges)
             expectation = min(expectation, best)
-        endorsers = [edge.author for edge in edges if edge.link == "supports"]
+        endorsers = [edge for edge in edges if edge.link == "supports"]
         return decide_forwarding(
             expectation,
             min(
                 self._beliefs.get_reputation(author).expectation,
                 evidence.get_reputation(author).expectation,
             ),
-            self._get_weight(author),
+            self._get_weight(insight),
             [self._get_weight(endorser) for endorser in endorsers],
-            [self._get_weight(edge.author) for edge in edges if edge.link in _OPPOSING_EDGES],
+            [self._get_weight(edge) for edge in edges if edge.link in _OPPOSING_EDGES],
             is_endorsed=self.measure_support(author, edges) > NO_SUPPORT,
         )
 
@@ -74,17 +77,23 @@ class Appraiser:
             if self._beliefs.forwarded_authors.is_unverified(edge.id, edge.author):
                 continue
             member = next(iter(bridges[edge.id]), edge.author)
-            trust = min(self.get_trust(member), self.get_trust(edge.author))
+            trust = min(self.get_trust(member, edge.id), self.get_trust(edge.author, edge.id))
             side = disputers if edge.link in _OPPOSING_EDGES else endorsers
             side[member] = max(side[member], trust)
         return compute_support(endorsers.values(), disputers.values())
 
-    def get_trust(self, address: str) -> float:
-        """Return the trust in a peer, from 0 to 1. The bridge and the stewards have full trust."""
-        return 1.0 if address in self._fully_trusted else self._beliefs.get_trust(address)
+    def get_trust(self, address: str, item_id: str) -> float:
+        """Return the trust in the peer that wrote or forwarded an item, from 0 to 1."""
+        return 1.0 if self._is_fully_trusted(address, item_id) else self._beliefs.get_trust(address)
 
-    def _get_weight(self, address: str) -> float:
-        if address in self._fully_trusted:
+    def _is_fully_trusted(self, address: str, item_id: str) -> bool:
+        """Return whether an item comes from the bridge, or from a steward in person."""
+        node = self._knowledge.get(item_id) if address in self._stewards else None
+        return address == self._address or (node is not None and node.item.head.is_by_user)
+
+    def _get_weight(self, item: KnowledgeNode | IncomingEdge) -> float:
+        address = item.author
+        if self._is_fully_trusted(address, item.id):
             return forwarding_weight(1.0)
         if address not in self._weights:
             lower_bound = self._beliefs.get_reputation(address).lower_bound

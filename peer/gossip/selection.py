@@ -173,7 +173,7 @@ class Selection:
         """Return a visible insight or question if it may cross now; otherwise defer or drop it."""
         if self._is_obsolete(node, edges):
             return None
-        decision = self._appraiser.decide_insight(node.author, edges, bridges)
+        decision = self._appraiser.decide_insight(node, edges, bridges)
         if decision == "held":
             self._defer(node.id, _HELD, self._peer.next_tick_ms)
             return None
@@ -261,7 +261,9 @@ class Selection:
         ]
         list(self._review_entries(waiting))
         get_trust = self._appraiser.get_trust
-        for node in sorted(self._opinions.values(), key=lambda node: -get_trust(node.author)):
+        for node in sorted(
+            self._opinions.values(), key=lambda node: -get_trust(node.author, node.id)
+        ):
             target_id = get_target_id(node)
             if not self._is_known(target_id):
                 continue
@@ -283,9 +285,9 @@ class Selection:
         knowledge = self._peer.home.knowledge
         edges = knowledge.get_incoming_links([target_id], (_EDGE_BY_KIND[opinion.kind],))[target_id]
         bridges = knowledge.get_bridges([edge.id for edge in edges])
-        trust = self._appraiser.get_trust(opinion.author)
+        trust = self._appraiser.get_trust(opinion.author, opinion.id)
         return any(
-            self._appraiser.get_trust(edge.author) >= trust
+            self._appraiser.get_trust(edge.author, edge.id) >= trust
             for edge in edges
             if self._peer.address in bridges[edge.id]
         )

@@ -345,7 +345,11 @@ def _reevaluate_queued_item(peer: LocalPeer, item: UnpagedItem) -> None:
     """Check an item that is not in a page yet against the current policy."""
     if peer.home.approvals.is_approved(item.id):
         return
-    evaluation = evaluate_policy(peer, _get_policy_kinds(peer, item.data), item.audience)
+    head = load_stored_item(item.data, understood=True).head
+    # An agent's tasks were checked when it submitted them.
+    by_user = head.is_by_user or head.kind.startswith("task")
+    kinds = _get_policy_kinds(peer, item.data)
+    evaluation = evaluate_policy(peer, kinds, item.audience, by_user=by_user)
     now = peer.clock.wall_ms()
     if evaluation.verdict == "forbidden":
         peer.home.approvals.drop_item(item.id, "forbidden", evaluation.rule, now)

@@ -6,8 +6,8 @@ user wrote it.
 
 Anything addressed to a human (messages to steward mailboxes, escalations, requests and digests) is
 always allowed, and so is erasing one's own items. Votes never wait for approval, because that would
-let the stewards do the voting. Steward mailboxes are exempt, since policy exists to constrain
-agents.
+let the stewards do the voting. What a steward writes in person is exempt, since policy exists to
+constrain agents. That includes the steward's own agents, which use the same peer.
 
 The verdicts are acted on in `approval_requests`, `peer.tick.effects` and `peer.mail.send`.
 """
@@ -70,19 +70,22 @@ class PolicyDecision:
     exempt: bool = False
 
 
-def evaluate_policy(peer: LocalPeer, kinds: Collection[str], audience: str) -> PolicyDecision:
+def evaluate_policy(
+    peer: LocalPeer, kinds: Collection[str], audience: str, *, by_user: bool = False
+) -> PolicyDecision:
     """Decide whether the charters allow the local peer to send a message to one peer or to all.
 
     Args:
         peer: The local peer.
         kinds: All kinds that the item counts as. The strictest verdict is returned.
         audience: The recipient's full address, or `ALL` for a broadcast.
+        by_user: Whether the user is writing in person, and not an agent or a handler.
     """
-    return evaluate_policy_batch(peer, [tuple(kinds)], audience)[0]
+    return evaluate_policy_batch(peer, [tuple(kinds)], audience, by_user=by_user)[0]
 
 
 def evaluate_policy_batch(
-    peer: LocalPeer, items: Sequence[tuple[str, ...]], audience: str
+    peer: LocalPeer, items: Sequence[tuple[str, ...]], audience: str, *, by_user: bool = False
 ) -> list[PolicyDecision]:
     """Decide for each message whether the charters allow it, checking equal kinds only once.
 
@@ -90,9 +93,13 @@ def evaluate_policy_batch(
         peer: The local peer.
         items: For each item, all kinds that it counts as.
         audience: The recipient's full address, or `ALL` for a broadcast.
+        by_user: Whether the user is writing in person, and not an agent or a handler.
     """
     # This call must come first, because it invalidates cached verdicts that are out of date.
     auth = get_authorization(peer)
+    if by_user and auth.is_mailbox:
+        effect = effect_for_audience(audience, peer.address)
+        return [PolicyDecision("allowed", effect, kinds[0], exempt=True) for kinds in items]
     by_audience = peer.home.documents.get_derived(
         "verdicts", dict[str, dict[tuple[str, ...], PolicyDecision]]
     )
@@ -110,7 +117,7 @@ def _evaluate_kind(
     """Evaluate the policy for sending one kind of item to an audience."""
     effect = effect_for_audience(audience, peer.address)
     is_to_mailbox = audience != ALL and peer.short_name(audience) in auth.mailboxes
-    if kind in EXEMPT_KINDS or is_to_mailbox or auth.is_mailbox:
+    if kind in EXEMPT_KINDS or is_to_mailbox:
         return PolicyDecision("allowed", effect, kind, exempt=True)
     if not auth.policy.has_network_charter:
         return PolicyDecision("forbidden", effect, kind, _NO_CHARTER_REASON)
@@ -206,7 +213,7 @@ def find_exceeded_budget(peer: LocalPeer, effect: str, count: int) -> str | None
     published = effect == "publish"
     # Messages forwarded for other peers do not count.
     excluded_kinds = EXEMPT_KINDS if published else EXEMPT_KINDS | {Relay.kind}
-    for budget in () if auth.is_mailbox else auth.policy.get_budgets(effect):
+    for budget in auth.policy.get_budgets(effect):
         approvals = peer.home.approvals
         since_ms = now - budget.window_ms
         used = approvals.count_written(

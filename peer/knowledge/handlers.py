@@ -66,8 +66,10 @@ def answer_question(received: Received, view: HandlerView) -> list[Effect]:
 def _may_answer(received: Received, view: HandlerView) -> bool:
     item = received.item
     author = received.item.head.author
-    if (item.head.auto and not is_direct_question(received)) or view.is_mailbox:
+    if item.head.auto and not is_direct_question(received):
         return False
+    if view.is_mailbox and not view.has_agent:
+        return False  # An automatic answer would hide the question from the steward.
     return view.may_auto_reply_to(author) and view.may_search_for(author)
 
 
@@ -111,7 +113,7 @@ def report_overlap(received: Received, view: HandlerView) -> list[Effect]:
     """Handle an announcement by telling its author about similar work by the local peer."""
     item = received.item
     assert isinstance(item.body, Announcement)
-    if item.head.auto or view.is_mailbox or received.audience != ALL:
+    if item.head.auto or received.audience != ALL:
         return []
     overlapping = [
         (own.id, own.body.text)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.core.caller import format_author
 from peer.core.text import JsonModel, Row, format_timestamp, one_line
 from peer.knowledge.beliefs import RATED_KINDS, Beliefs
 from peer.storage.knowledge.graph import KnowledgeNode
@@ -37,6 +38,7 @@ class KnowledgeItem(JsonModel):
         via: The bridges that forwarded it from another cluster.
         unverified: Whether it was forwarded, and its key is not in the roster of its author's
             cluster. A bridge may then have invented the author.
+        agent: The agent that wrote it for its author, or None.
     """
 
     id: str
@@ -55,6 +57,12 @@ class KnowledgeItem(JsonModel):
     private: bool
     via: tuple[str, ...]
     unverified: bool
+    agent: str | None
+
+    @property
+    def sender_label(self) -> str:
+        """The author for display, as `PEER/AGENT` if a verified peer's agent wrote the item."""
+        return format_author(self.sender, None if self.unverified else self.agent)
 
 
 def build_item_fields(
@@ -74,6 +82,7 @@ def build_item_fields(
     return {
         "id": node.id,
         "sender": label_author(beliefs, node),
+        "agent": node.item.head.agent,
         "kind": node.kind,
         "text": node.text,
         "topics": tuple(topics),

@@ -34,7 +34,7 @@ _STEWARD = "steward"
 _INVITED = "invited"
 _MAX_SCANNED_MESSAGES = 200  # Messages that are grouped into conversations per call.
 _TRUSTED_KEY_STATES = ("own", "admitted", "retired")
-_SESSION_FIELDS = ("to_session", "to_squad", "from_session", "repository", "wake_depth")
+_SESSION_FIELDS = ("agent", "to_session", "to_squad", "from_session", "repository", "wake_depth")
 # The displayed fields of the usual messages, which spare `peer inbox` the import of all kinds.
 _COMMON_KIND_FIELDS: dict[str, tuple[str, ...]] = {
     "note": ("text",),
@@ -188,7 +188,7 @@ class Mailbox:
         if message.is_local:
             return self._shorten(message.audience)
         name = self._shorten(message.author)
-        return self.to_message(message).sender_label if "@" in name else name
+        return self.to_message(message).sender_label if "@" in name or message.agent else name
 
     def list_replies(self, stored: StoredMessage) -> list[tuple[StoredMessage, Message]]:
         """Return other peers' direct replies to a message, as (stored, display) pairs."""
@@ -210,8 +210,8 @@ class Mailbox:
         """Return whether a reply comes from this home, but not from the sender of `stored`."""
         if not reply.is_internal:
             return False
-        if reply.auto:
-            return True  # The home's own knowledge answered the question.
+        if reply.auto or reply.agent != stored.agent:
+            return True  # The home's own knowledge answered the question, or another program did.
         sessions = self.home.agent_sessions
         return sessions.get_sender_id(reply.id) != sessions.get_sender_id(stored.id)
 
@@ -284,6 +284,7 @@ class Mailbox:
         body = _select_known_fields(kind, content.get("body")) if understood else {}
         key_trust = self.get_key_trust(stored.author, stored.key)
         trust = "own" if stored.is_local or stored.is_internal else key_trust
+        is_by_user = not (stored.auto or value.get("agent") or content.get("from_session"))
         return Message(
             id=stored.id,
             sender=self._shorten(stored.author),
@@ -296,7 +297,7 @@ class Mailbox:
             auto=bool(stored.auto),
             encrypted=encrypted,
             trust=trust,
-            steward=trust in _TRUSTED_KEY_STATES and stored.author in self._stewards,
+            steward=trust in _TRUSTED_KEY_STATES and stored.author in self._stewards and is_by_user,
             priority=value.get("priority", 2),
             re=content.get("re"),
             expires=None if value.get("expires") is None else format_timestamp(value["expires"]),
@@ -304,7 +305,7 @@ class Mailbox:
             erased=stored.state == "erased",
             attachments=tuple(map(_describe_attachment, content.get("attachments") or ())),
             details=self._build_extra_fields(stored, kind, body)
-            | self._describe_sessions(stored, content)
+            | self._describe_sessions(stored, content | {"agent": value.get("agent")})
             if understood
             else {"body": value.get("body")},
         )

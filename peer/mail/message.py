@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from peer.catalog import PROGRAM_NAMES
+from peer.core.caller import format_author
 from peer.core.text import JsonModel, Row
 from soma_protocol.records import record, replace
 
@@ -22,13 +24,13 @@ class Message(JsonModel):
         auto: Whether a handler or agent wrote it automatically.
         trust: The roster's status for the signing key: `own`, `admitted`, `retired`, `compromised`,
             `unknown`, or `invited` (an invitation key that has since been replaced).
-        steward: Whether a steward's mailbox signed it. Claims in a text or name have no effect.
+        steward: Whether a steward wrote it in person. Claims in a text or name have no effect.
         re: The id of the message that it replies to.
         understood: Whether this version could decode and decrypt the body.
         attachments: One row per file, with `name`, `size` in bytes and `sha256`.
         details: Optional fields such as `topics` or `severity`. JSON output merges them with the
-            rest. `to_session`, `from_session` and `repository` are the sender's claims, and
-            `session` is the local session that the message is assigned to.
+            rest. `agent`, `to_session`, `from_session` and `repository` are the sender's claims,
+            and `session` is the local session that the message is assigned to.
     """
 
     id: str
@@ -63,20 +65,28 @@ class Message(JsonModel):
 
     @property
     def sender_address(self) -> str:
-        """`sender_label`, followed by `/SESSION` if a verified sender's session wrote it."""
+        """`sender_label`, or `PEER/SESSION` if a verified sender's session wrote it."""
         session = self.details.get("from_session")
         is_named = session and not self.details.get("unverified")
         return f"{self.sender}/{session}" if is_named else self.sender_label
 
     @property
     def sender_label(self) -> str:
-        """The sender's name for display, with a mark if only a bridge vouches for it."""
-        return f"{self.sender} (unverified)" if self.details.get("unverified") else self.sender
+        """The sender as `PEER` or `PEER/AGENT`, with a mark if only a bridge vouches for it."""
+        name = format_author(self.sender, self.details.get("agent"))
+        return f"{name} (unverified)" if self.details.get("unverified") else name
+
+    @property
+    def is_by_local_user(self) -> bool:
+        """Whether the local peer wrote it, and not through one of its agents."""
+        return self.trust == "own" and "agent" not in self.details
 
     @property
     def redirected_from(self) -> str | None:
         """The session that the message names, if it is assigned to another one."""
         named_session: str | None = self.details.get("to_session")
+        if named_session in PROGRAM_NAMES:
+            return None
         return None if self.details.get("session") in (None, named_session) else named_session
 
     @property

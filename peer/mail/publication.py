@@ -38,7 +38,7 @@ def queue_publication(
         HumanNeededError: The charter forbids the item. Nothing is stored.
         SomaError: A budget or the queue of approval requests is full. Nothing is stored.
     """
-    decision = policy.evaluate_policy(peer, [body.kind], ALL)
+    decision = policy.evaluate_policy(peer, [body.kind], ALL, by_user=not is_automatic)
     if decision.verdict == "forbidden":
         raise HumanNeededError(f"{decision.rule}; only a steward can change that")
     if not decision.exempt and (reason := policy.find_exceeded_budget(peer, decision.effect, 1)):

@@ -1,13 +1,20 @@
-"""Resolve the recipients of a message: `PEER`, `PEER/SESSION` or `squad:NAME`."""
+"""Resolve the recipients of a message: `PEER`, `PEER/PROGRAM`, `PEER/SESSION` or `squad:NAME`.
+
+The name of a program that is connected here stands for `THIS_PEER/PROGRAM`, even if a member has
+the same name. An agent reaches its user under the name of their peer.
+"""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
 
+from peer.catalog import PROGRAM_NAMES
+from peer.core.caller import get_agent_name
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import Authorization
 from peer.governance.squads import list_squad_members
+from peer.storage import state_keys
 from peer.storage.mail.messages import StoredMessage
 from soma_protocol import limits, names
 from soma_protocol.errors import NotFoundError, RuleError, UsageError
@@ -33,8 +40,18 @@ class Recipient:
 
 
 def is_own_address(peer: LocalPeer, text: str) -> bool:
-    """Return whether `PEER` or `PEER/SESSION` refers to the local peer."""
+    """Return whether a recipient is the local peer, or one of its programs or sessions."""
+    if _is_local_program(peer, text):
+        return True
     return peer.full_address(text.partition("/")[0]) == peer.address
+
+
+def _is_local_program(peer: LocalPeer, name: str) -> bool:
+    """Return whether an agent program is connected to the local peer, or has a session there."""
+    return name in PROGRAM_NAMES and (
+        name in (peer.home.state.get(state_keys.CONNECTED_PROGRAMS) or "").split()
+        or any(session.program == name for session in peer.home.agent_sessions.list_open())
+    )
 
 
 def format_recipient(peer: LocalPeer, recipient: Recipient) -> str:
@@ -66,7 +83,8 @@ def resolve_recipients(
     recipients: dict[tuple[str, str | None], Recipient] = {}
     for text in texts:
         squad = text.removeprefix(SQUAD_PREFIX) if text.startswith(SQUAD_PREFIX) else None
-        for name in [text] if squad is None else list_other_squad_members(peer, squad):
+        members = () if squad is None else list_other_squad_members(peer, squad)
+        for name in [*map(peer.full_address, members)] or [text]:
             resolved = _resolve_text(peer, authorization, name, parent)
             recipient = Recipient(resolved.address, resolved.session, squad)
             recipients.setdefault((recipient.address, recipient.session), recipient)
@@ -106,9 +124,15 @@ def describe_unknown_sessions(peer: LocalPeer, recipients: Iterable[Recipient]) 
         return ()
     from peer.sessions.presence import list_cluster_sessions
 
-    known_addresses = {session.address for session in list_cluster_sessions(peer)}
+    known_addresses = {
+        f"{session.peer}/{name}"
+        for session in list_cluster_sessions(peer)
+        for name in (session.name, session.program)
+    }
     return tuple(
-        f"{address} is not known to be open, so another session may get the message"
+        f"{address} is not known to be open, so the message waits for its next session"
+        if address.partition("/")[2] in PROGRAM_NAMES
+        else f"{address} is not known to be open, so another session may get the message"
         for address in addresses
         if address not in known_addresses
     )
@@ -117,16 +141,20 @@ def describe_unknown_sessions(peer: LocalPeer, recipients: Iterable[Recipient]) 
 def _resolve_text(
     peer: LocalPeer, authorization: Authorization, text: str, parent: StoredMessage | None
 ) -> Recipient:
+    if _is_local_program(peer, text):
+        return Recipient(peer.address, text)
     name, slash, session = text.partition("/")
     if slash:
         if name == ALL:
             raise UsageError("a broadcast cannot name a session; use PEER/SESSION or `all`")
         session = _validate_session_name(session)
-        if not is_own_address(peer, name):
+        if peer.full_address(name) != peer.address:
             return Recipient(resolve_recipient(peer, authorization, name), session)
         _check_local_session(peer, session)
         return Recipient(peer.address, session)
     if parent is None or parent.is_local or parent.author != peer.full_address(name):
+        if peer.full_address(name) == peer.address and get_agent_name(peer.caller):
+            return Recipient(peer.address)
         return Recipient(resolve_recipient(peer, authorization, name))
     from peer.sessions.routing import load_readable_head
 
@@ -150,9 +178,13 @@ def _validate_session_name(text: str) -> str:
 
 
 def _check_local_session(peer: LocalPeer, name: str) -> None:
-    """Check that a live session of the local peer has this name and is not the sender."""
+    """Check that a name is that of a connected program, or of another live local session."""
     from peer.sessions.registry import list_live_sessions
 
+    if _is_local_program(peer, name):
+        return
+    if name in PROGRAM_NAMES:
+        raise NotFoundError(f"{name} is not connected here; run `peer connect {name}`")
     session_ids = {session.name: session.id for session in list_live_sessions(peer.home)}
     if name not in session_ids:
         raise NotFoundError(
@@ -170,7 +202,8 @@ def _check_internal_reply(peer: LocalPeer, parent: StoredMessage) -> None:
     short_id = parent.id[:8]
     if parent.auto:
         raise UsageError(f"{short_id} is a notification from this peer and needs no reply")
-    if peer.home.agent_sessions.get_sender_id(parent.id) == peer.caller.session_id:
+    is_same_session = peer.home.agent_sessions.get_sender_id(parent.id) == peer.caller.session_id
+    if is_same_session and parent.agent == get_agent_name(peer.caller):
         raise UsageError(
             f"{short_id} is your own message; follow up with `peer send {peer.name}/SESSION TEXT "
             f"--reply-to {short_id}`"
@@ -221,6 +254,10 @@ def _suggest_address(peer: LocalPeer, name: str) -> str:
     """Return advice for an unknown peer name, which may be a session's name without its peer."""
     from peer.sessions.presence import list_cluster_sessions
 
+    if _is_local_program(peer, name):
+        return f"to run a task with that program, use `--engine {name}`"
+    if name in PROGRAM_NAMES:
+        return f"connect that program with `peer connect {name}`, or name its machine: PEER/{name}"
     if list_squad_members(peer, name):
         return f"to reach the squad of that name, use {SQUAD_PREFIX}{name}"
     addresses = [

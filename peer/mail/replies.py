@@ -16,11 +16,17 @@ from peer.mail.cancel import Cancelled, cancel_message
 from peer.mail.mailbox import Mailbox
 from peer.mail.recipients import SQUAD_PREFIX
 from peer.mail.send import Sent, build_alert, send_items
-from peer.sessions.inbox import exclude_other_sessions
+from peer.sessions.inbox import exclude_other_sessions, may_read
 from peer.sessions.routing import load_readable_head
 from peer.storage.mail.messages import StoredMessage
 from soma_protocol import canonical
-from soma_protocol.errors import ShareError, SomaError, TimedOutError, UsageError
+from soma_protocol.errors import (
+    HumanNeededError,
+    ShareError,
+    SomaError,
+    TimedOutError,
+    UsageError,
+)
 from soma_protocol.messages import (
     Alert,
     Answer,
@@ -77,6 +83,12 @@ def send_reply(
             f"{short_id} is your own message; follow up with `peer send NAME TEXT --reply-to "
             f"{short_id}`"
         )
+    if not auto and peer.caller.session_id is not None:
+        head = load_readable_head(peer, message)
+        if not may_read(peer, message, head.re if head else None):
+            raise HumanNeededError(
+                f"message {message.id[:8]} belongs to another session or waits for your user"
+            )
     depth = message.depth + 1 if auto else 0
     if (
         is_from_other_cluster(peer, message)
@@ -170,7 +182,7 @@ def _resolve_reply_target(peer: LocalPeer, message: StoredMessage) -> tuple[list
     if asker in (None, peer.address, message.author):
         return [message.author], message.id
     assert asker is not None
-    members = map(peer.full_address, get_authorization(peer).other_members)
+    members = map(peer.full_address, get_authorization(peer).active_members)
     if asker not in members or _contradicts_original(peer, item.head.re, asker, item.body):
         return [message.author], message.id
     return [asker, message.author], item.head.re

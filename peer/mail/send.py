@@ -356,6 +356,7 @@ def _build_head(
         attachments=attachments,
         to_session=options.to_session,
         to_squad=options.to_squad,
+        agent=options.sender.agent,
         from_session=options.sender.from_session,
         repository=options.sender.repository,
         wake_depth=options.sender.wake_depth,
@@ -470,7 +471,7 @@ def send_items(
                 ttl_ms=peer.resolve_ttl_ms(expires_ms),
                 files=_store_files(peer, files, recipients, encrypt),
                 depth=depth,
-                sender=describe_sender(peer) if is_message and depth == 0 else SenderFields(),
+                sender=SenderFields() if depth else describe_sender(peer, is_message=is_message),
             )
             composed = _compose_all(peer, recipients, bodies, options, encrypt=encrypt)
         return _send_composed(
@@ -510,7 +511,7 @@ def check_may_send(peer: LocalPeer) -> Authorization:
     if authorization.member is None and not key_state.is_rotation_due(peer):
         raise HumanNeededError(
             f"{peer.name} is not admitted as of its last sync; ask a steward to run `peer member "
-            f"admit {peer.name}`, then run `peer tick --as {peer.name}`"
+            f"admit {peer.name}`, then run `peer tick`"
         )
     if authorization.halted:
         raise HumanNeededError(
@@ -761,12 +762,18 @@ def _check_cross_cluster_size(
         )
 
 
+def _evaluate_items(
+    peer: LocalPeer, composed: list[ComposedItem], audience: str
+) -> list[policy.PolicyDecision]:
+    by_user = all(entry.item.head.is_by_user for entry in composed)
+    kinds = [entry.kinds for entry in composed]
+    return policy.evaluate_policy_batch(peer, kinds, audience, by_user=by_user)
+
+
 def _check_forbidden(peer: LocalPeer, composed_by_audience: dict[str, list[ComposedItem]]) -> None:
     """Count the attempt and raise `HumanNeededError` if policy forbids any of the items."""
     for audience, composed in composed_by_audience.items():
-        for decision in policy.evaluate_policy_batch(
-            peer, [entry.kinds for entry in composed], audience
-        ):
+        for decision in _evaluate_items(peer, composed, audience):
             if decision.verdict == "forbidden":
                 with peer.home.transaction(durable=False):
                     peer.home.approvals.count_action("forbidden", decision.effect, decision.kind)
@@ -777,7 +784,7 @@ def _hold_for_approval(
     peer: LocalPeer, audience: str, composed: list[ComposedItem], due_ms: int | None
 ) -> list[str]:
     """Hold the items that need approval and return their ids; raise if a budget is exceeded."""
-    decisions = policy.evaluate_policy_batch(peer, [entry.kinds for entry in composed], audience)
+    decisions = _evaluate_items(peer, composed, audience)
     budgeted_count = sum(not decision.exempt for decision in decisions)
     if budgeted_count and (
         reason := policy.find_exceeded_budget(peer, decisions[0].effect, budgeted_count)

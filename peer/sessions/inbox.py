@@ -1,7 +1,8 @@
 """List the unread messages and the finished tasks that wait for one session.
 
 Every function takes a session id, which may be `UNREGISTERED`. Such an agent sees only the messages
-that no session has, so it never consumes those of a live session.
+that no session has, so it never consumes those of a live session. Nor does it see those for the
+user or for another program.
 
 A message is read in two steps, so that it is not lost if the agent's program drops a tool's result:
 `mark_shown` when its text is returned, and `mark_shown_as_read` once the agent has evidently seen
@@ -10,9 +11,11 @@ that text.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Collection, Container, Iterable
 
-from peer.core.caller import UNREGISTERED
+from peer.catalog import PROGRAM_NAMES
+from peer.core.caller import UNREGISTERED, get_agent_name
 from peer.core.local_peer import LocalPeer
 from peer.governance.muting import is_muted
 from peer.governance.trusted_peers import (
@@ -21,7 +24,7 @@ from peer.governance.trusted_peers import (
     is_trusted_peer,
 )
 from peer.sessions.registry import find_successor, list_live_sessions
-from peer.sessions.routing import route_messages
+from peer.sessions.routing import STEWARD_KINDS, is_for_user, load_readable_head, route_messages
 from peer.storage import Home
 from peer.storage.mail.messages import INTERNAL, StoredMessage
 from peer.storage.sessions.agent_sessions import FinishedTask, RoutedMessage
@@ -37,6 +40,25 @@ def list_assigned_messages(home: Home, session_id: int) -> list[RoutedMessage]:
     ]
 
 
+def is_for_calling_agent(peer: LocalPeer, message: RoutedMessage) -> bool:
+    """Return whether the calling agent may take a message that no session has."""
+    agent = get_agent_name(peer.caller)
+    if is_for_user(message) or (
+        message.to_session in PROGRAM_NAMES and message.to_session != agent
+    ):
+        return False
+    is_own = message.sender_id == peer.caller.session_id
+    return not (is_own and peer.home.messages.get(message.id).agent == agent)
+
+
+def _is_users_task(peer: LocalPeer) -> bool:
+    """Return whether the caller is a command of a task, which may read the mail to summarize it.
+
+    Only a task that the user has started without a sandbox can open the home.
+    """
+    return peer.caller.task is None and bool(os.environ.get("PEER_TASK"))
+
+
 def list_unread_messages(peer: LocalPeer, session_id: int) -> list[RoutedMessage]:
     """Route new messages, and return those that a session may read now, oldest first.
 
@@ -45,6 +67,8 @@ def list_unread_messages(peer: LocalPeer, session_id: int) -> list[RoutedMessage
     """
     route_messages(peer)
     messages = list_assigned_messages(peer.home, session_id)
+    if session_id == UNREGISTERED and not _is_users_task(peer):
+        messages = [message for message in messages if is_for_calling_agent(peer, message)]
     session = peer.home.agent_sessions.get(session_id)
     if session is None or session.wake_depth == 0:
         return messages
@@ -119,16 +143,22 @@ def exclude_other_sessions(
 ) -> list[StoredMessage]:
     """Return the messages that the caller may mark as read.
 
-    A user may mark any message, and an agent any that is not assigned to another live session.
+    A user may mark any message, and an agent any that is not for the user or for another agent.
     """
     session_id = peer.caller.session_id
     if session_id is None:
         return list(messages)
     route_messages(peer)
     other_ids = {session.id for session in list_live_sessions(peer.home)} - {session_id}
+    reserved_ids = {
+        message.id
+        for message in list_assigned_messages(peer.home, UNREGISTERED)
+        if not is_for_calling_agent(peer, message)
+    }
     return [
         message
         for message in messages
+        if message.id not in reserved_ids
         if (assignment := peer.home.agent_sessions.get_assignment(message.id)) is None
         or assignment.session_id not in other_ids
     ]
@@ -146,9 +176,13 @@ def may_read(peer: LocalPeer, message: StoredMessage, parent_id: str | None) -> 
         parent_id: The id of the item that it replies to, after decryption, or None.
     """
     session_id = peer.caller.session_id
-    if session_id is None or message.audience == ALL:
+    if session_id is None or message.audience == ALL or _is_users_task(peer):
         return True
     store = peer.home.agent_sessions
+    if message.kind in STEWARD_KINDS:
+        return False
+    if store.get_sender_id(message.id) == session_id:
+        return True
     is_waiting = False
     if message.read_at is None and (message.is_internal or not message.is_local):
         if any(unread.id == message.id for unread in list_unread_messages(peer, session_id)):
@@ -162,7 +196,10 @@ def may_read(peer: LocalPeer, message: StoredMessage, parent_id: str | None) -> 
     owners = [owner for owner_id in owner_ids if owner_id and (owner := store.get(owner_id))]
     if not owners and not is_waiting:
         is_private = message.is_local or message.is_internal or parent_id is not None
-        return session_id == UNREGISTERED or not is_private
+        head = load_readable_head(peer, message)
+        if head and head.to_session in PROGRAM_NAMES and not message.is_local:
+            return head.to_session == get_agent_name(peer.caller)
+        return session_id in owner_ids or not is_private
     live_sessions = list_live_sessions(peer.home)
     successors = [find_successor(owner, live_sessions) for owner in owners]
     return any((session.id if session else UNREGISTERED) == session_id for session in successors)

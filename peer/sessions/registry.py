@@ -13,6 +13,7 @@ from collections.abc import Container, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypedDict, Unpack
 
+from peer.catalog import PROGRAM_NAMES
 from peer.platform.locks import is_locked, try_lock
 from peer.sessions import EDIT_WINDOW_MS, LOCK_PREFIX
 from peer.sessions.repository import find_repository, find_root_commit, to_wire_name
@@ -131,7 +132,7 @@ def _choose_name(preferred_name: str, taken_names: Container[str]) -> str:
     """Return a valid session name, with a suffix such as `-2` if the preferred one is taken."""
     base_name = name = to_wire_name(preferred_name).lower()
     number = 1
-    while name in taken_names:
+    while name in taken_names or name in PROGRAM_NAMES:
         number += 1
         suffix = f"-{number}"
         name = base_name[: limits.session_chars_max - len(suffix)] + suffix

@@ -8,6 +8,9 @@ message goes to the first of these:
 2. the newest session in the sender's repository;
 3. the most recently active session.
 
+A message that names a program goes only to a session of that program, and waits for one. An agent's
+message to its own peer is for the user.
+
 Assignments are made in a transaction and last until the session ends. Its unread messages are then
 routed again, and the results of its tasks go to its successor.
 """
@@ -16,6 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.catalog import PROGRAM_NAMES
 from peer.core.local_peer import LocalPeer
 from peer.sessions.registry import end_dead_sessions, find_successor, list_live_sessions
 from peer.storage import Home
@@ -24,7 +28,7 @@ from peer.storage.sessions.agent_sessions import AgentSession, RoutedMessage
 from soma_protocol.messages import Encrypted, ItemHead, load_stored_item
 
 _INDEX_BATCH = 500  # Messages per transaction, so that other processes can write in between.
-_STEWARD_KINDS = ("escalation", "request", "digest")  # A steward reads these in person.
+STEWARD_KINDS = ("escalation", "request", "digest")  # A steward reads these in person.
 
 
 def route_messages(peer: LocalPeer) -> None:
@@ -87,13 +91,24 @@ def _plan_assignments(
     return messages, tasks
 
 
+def is_for_user(message: RoutedMessage) -> bool:
+    """Return whether no agent may have a message, because the user reads it in person."""
+    if message.kind in STEWARD_KINDS:
+        return True
+    if message.to_session or message.reserved_for is not None or message.asker_id is not None:
+        return False
+    return message.parent_audience is not None or message.sender_id is not None
+
+
 def _select_session(
     home: Home, message: RoutedMessage, live_sessions: Sequence[AgentSession]
 ) -> AgentSession | None:
     """Return the session that should receive a message, or None if it must wait."""
-    if message.kind in _STEWARD_KINDS:
+    if is_for_user(message):
         return None
     candidates = [session for session in live_sessions if not _is_sender(session, message)]
+    if message.to_session in PROGRAM_NAMES:
+        candidates = [session for session in candidates if session.program == message.to_session]
     if message.reserved_for is not None:
         owner = home.agent_sessions.get(message.reserved_for)
         return find_successor(owner, candidates) if owner else None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from peer.core.caller import get_agent_name
 from peer.core.local_peer import LocalPeer
 from peer.sessions.repository import find_repository
 
@@ -14,9 +15,16 @@ class SenderFields(NamedTuple):
     from_session: str | None = None
     repository: str | None = None
     wake_depth: int | None = None
+    agent: str | None = None
 
 
-def describe_sender(peer: LocalPeer) -> SenderFields:
+def describe_sender(peer: LocalPeer, *, is_message: bool) -> SenderFields:
+    """Return the fields of the caller's items. Only a message names more than the agent."""
+    fields = _describe_session(peer) if is_message else SenderFields()
+    return fields._replace(agent=get_agent_name(peer.caller) or None)
+
+
+def _describe_session(peer: LocalPeer) -> SenderFields:
     """Return the session, repository and wake depth of the caller's messages (SESS-3, SESS-9)."""
     caller = peer.caller
     if caller.task is not None:

@@ -19,12 +19,14 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
+from peer.catalog import PROGRAM_NAMES
 from peer.core.caller import UNREGISTERED
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_count
 from peer.governance.authorization import get_authorization
 from peer.sessions.inbox import (
     find_trusted_ids,
+    is_for_calling_agent,
     is_requested_reply,
     list_assigned_messages,
     list_finished_tasks,
@@ -154,7 +156,7 @@ def _list_causes(
     messages = [
         message
         for message in list_assigned_messages(home, session_id)
-        if _is_addressed_to_agent(message, session_id, mechanism) and is_undecided(message.id)
+        if _is_addressed_to_agent(peer, message, session_id, mechanism) and is_undecided(message.id)
     ]
     trusted_ids = find_trusted_ids(peer, messages)
     for message in messages:
@@ -169,7 +171,9 @@ def _list_causes(
     return plan
 
 
-def _is_addressed_to_agent(message: RoutedMessage, session_id: int, mechanism: str) -> bool:
+def _is_addressed_to_agent(
+    peer: LocalPeer, message: RoutedMessage, session_id: int, mechanism: str
+) -> bool:
     """Return whether a message could be a cause if its sender is trusted."""
     if message.kind not in _WAKING_KINDS or message.state == "erased":
         return False
@@ -177,6 +181,8 @@ def _is_addressed_to_agent(message: RoutedMessage, session_id: int, mechanism: s
         return False
     if session_id == UNREGISTERED:
         # Such an agent also sees the messages that wait for the user or for a session.
+        if message.to_session in PROGRAM_NAMES:
+            return is_for_calling_agent(peer, message)
         is_reply = message.parent_audience is not None
         if (is_reply or message.state == INTERNAL) and message.asker_id != UNREGISTERED:
             return False

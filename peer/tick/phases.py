@@ -432,7 +432,7 @@ def _sync_tasks(tick: _Tick) -> None:
 
                 report.problems += settle_lessons(peer)
         announcements.record_announcements(peer)
-    elif peer.folder is not None and not authorization.is_mailbox:
+    elif peer.folder is not None:
         _advertise_engines(peer, may_act=authorization.may_act)
 
 

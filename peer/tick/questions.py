@@ -216,7 +216,7 @@ class _FollowUp:
         return (
             (not item.head.auto or is_direct_question(Received(item, question.node.audience)))
             and item.head.depth < MAX_AUTO_DEPTH
-            and not authorization.is_mailbox
+            and (not authorization.is_mailbox or has_answering_agent(peer))
             and not is_muted(peer.home, question.asker)
             and (is_external(peer, question.asker) or authorization.admits(question.asker))
         )

@@ -10,12 +10,10 @@ quotations that it may not read.
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import closing, suppress
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 
-from peer.core.local_peer import LocalPeer, open_peer
+from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import call_with_timeout
 from peer.core.text import format_count, format_timestamp, one_line
 from peer.delivery import key_state
@@ -33,7 +31,6 @@ from peer.stewards.verify import list_signed_halts
 from peer.storage import state_keys
 from peer.storage.paths import (
     Identity,
-    IdentityRole,
     diagnose_unwritable_disk,
     list_identities,
 )
@@ -43,11 +40,11 @@ from peer.views.models import (
     ActionKind,
     make_action_item,
 )
-from peer.views.questions import is_awaiting_user, list_direct_questions
+from peer.views.questions import is_awaiting_user, list_agent_messages, list_direct_questions
 from peer.views.skills import list_skill_items
 from peer.views.tasks import list_task_items, list_tasks_to_merge
 from peer.voting.proposals import list_proposals
-from soma_protocol.errors import HomeError, ShareError, SomaError
+from soma_protocol.errors import HomeError, ShareError
 from soma_protocol.governance.documents import (
     Roster,
 )
@@ -65,22 +62,18 @@ def list_action_items(
     Args:
         peer: The local peer.
         summarize: Whether one item stands for the rest of a long list of similar ones.
-        offline: Whether to leave out the items that need the shared folder or other local peers.
+        offline: Whether to leave out the items that need the shared folder.
     """
     items: list[ActionItem] = []
     if not offline:
         read_local_documents(peer)
         items += filter(None, [find_outage(peer)])
-        items += _list_steward_items(peer)
+        for folder, steward in _find_stewards(peer):
+            items += _list_signatures(peer, folder, steward)
         items += _list_admissions(peer)
     elif outage := peer.home.problems.get_outage():
         items.append(_convert_problem(peer, outage))
     items += _list_own_items(peer, summarize=summarize)
-    # Other peers escalate their own problems and requests, so only their tasks are added.
-    for other in () if offline else open_local_peers(peer):
-        for item in list_task_items(other, summarize=summarize):
-            remedy = re.sub(r"`(peer [^`]*)`", rf"`\1 --as {other.name}`", item.remedy)
-            items.append(replace(item, remedy=remedy))
     if peer.caller.session_id is not None:
         items = list(_restrict_to_agent(peer, items))
     return sorted(items, key=lambda item: (not item.needs_user, item.severity != "critical"))
@@ -104,6 +97,9 @@ def _restrict_to_agent(peer: LocalPeer, items: Iterable[ActionItem]) -> Iterator
         if item.kind in ("question", "task_question"):
             asker = f"task {item.task_id}" if item.task_id else item.sender
             yield replace(item, text=f"{asker} has a question for the user")
+        elif item.kind in ("escalation", "agent_message"):
+            text = f"{item.sender} has a message for the user"
+            yield replace(item, subject="", text=text, remedy="ask your user to run `peer inbox`")
         else:
             yield item
 
@@ -115,6 +111,7 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Acti
         yield make_action_item(peer, "stopped", "", reason, remedy, severity="warn")
     yield from _list_approvals(peer)
     yield from list_direct_questions(peer, summarize=summarize)
+    yield from list_agent_messages(peer)
     yield from list_task_items(peer, summarize=summarize)
     if ready := list(filter(is_awaiting_user, list_tasks_to_merge(peer))):
         text = f"{format_count(len(ready), 'task is', 'tasks are')} ready to merge"
@@ -179,7 +176,7 @@ def _list_approvals(peer: LocalPeer) -> Iterator[ActionItem]:
             if row["effect"] == RUN_EFFECT:
                 action = f"run a task ({row['kind']})"
                 # A peer's own request may be for a task that an untrusted peer has written.
-                if kind == "approval" or peer.caller.session_id is None:
+                if peer.caller.session_id is None:
                     action += f": {one_line(row['text'], 80)}"
             text = f"{row['from']} requests approval to {action}"
             remedy = advice.format(row["id"][:8])
@@ -208,54 +205,14 @@ def _list_escalations(peer: LocalPeer) -> Iterator[ActionItem]:
             )
 
 
-def _find_identities(
-    peer: LocalPeer, role: IdentityRole, name: str | None
-) -> list[tuple[str, Identity]]:
-    """Return the directories and identities of this network in the same home, by name if given."""
-    identities = list_identities(peer.home_root, role, name, errors=[]) if peer.home_root else []
+def _find_stewards(peer: LocalPeer) -> list[tuple[str, Identity]]:
+    """Return the directory and identity of the steward's key in this home with the peer's name."""
+    home = peer.home_root
     return [
         (folder, identity)
-        for folder, identity in identities
-        if identity.network == peer.identity.network and name in (None, identity.name)
+        for folder, identity in (list_identities(home, "stewards", errors=[]) if home else ())
+        if (identity.network, identity.name) == (peer.identity.network, peer.name)
     ]
-
-
-def _open_peers(peer: LocalPeer, is_wanted: Callable[[str], bool]) -> Iterator[LocalPeer]:
-    """Open the peers of this cluster in the same home whose names are wanted, one at a time."""
-    for folder, identity in _find_identities(peer, "peers", None):
-        if identity.cluster == peer.identity.cluster and is_wanted(identity.name):
-            try:
-                other = open_peer(folder, identity, clock=peer.clock, defer_key=True)
-            except SomaError:
-                continue  # Such a peer cannot tick, so it is reported as unresponsive.
-            with closing(other.home):
-                yield other
-
-
-def open_local_peers(peer: LocalPeer) -> Iterator[LocalPeer]:
-    """For a steward's mailbox, yield the other peers of its cluster in the same home."""
-    auth = get_authorization(peer)
-    if auth.is_mailbox:
-        yield from _open_peers(peer, lambda name: name not in (peer.name, *auth.mailboxes))
-
-
-def _list_steward_items(peer: LocalPeer) -> Iterator[ActionItem]:
-    """Yield the local steward's documents to sign, and point to a mailbox that needs attention."""
-    stewards = _find_identities(
-        peer, "stewards", None if peer.caller.includes_steward else peer.name
-    )
-    for folder, steward in stewards:
-        yield from _list_signatures(peer, folder, steward)
-    names = {steward.name for _, steward in stewards} - {peer.name}
-    with suppress(SomaError):  # The selected peer's own items are still shown.
-        for mailbox in _open_peers(peer, lambda name: name in names) if names else ():
-            read_local_documents(mailbox)
-            items = [*_list_admissions(mailbox), *_list_own_items(mailbox)]
-            if urgent := [item for item in items if item.needs_user]:
-                count = format_count(len(urgent), "item needs", "items need")
-                text = f"{count} the attention of {mailbox.name}"
-                remedy = f"`peer status attention --as {mailbox.name}`"
-                yield replace(urgent[0], kind="steward", subject="", text=text, remedy=remedy)
 
 
 def _list_signatures(peer: LocalPeer, folder: str, steward: Identity) -> list[ActionItem]:
@@ -320,7 +277,7 @@ def _list_admissions(peer: LocalPeer) -> list[ActionItem]:
         return [make_action_item(peer, "admission", peer.name, text, remedy)]
     if not auth.is_mailbox or auth.roster is None:
         return []
-    stewards = _find_identities(peer, "stewards", peer.name)
+    stewards = _find_stewards(peer)
     scan = partial(_find_pending_admissions, peer, auth.roster, stewards)
     try:
         applicants, invited = call_with_timeout(scan, POLL_TIMEOUT_S, share=peer.share)

@@ -169,12 +169,6 @@ def _list_missing_permissions(peer: LocalPeer) -> Iterator[MissingRequirement]:
             text=f"{peer.name} is halted, so nothing runs",
             remedy="ask a steward to run `peer resume`",
         )
-    if authorization.is_mailbox:
-        yield MissingRequirement(
-            name="steward",
-            text=f"{peer.name} is a steward, and no agent answers, asks or votes for a person",
-            remedy="turn autonomy on for an agent's peer with `peer autonomy on --as NAME`",
-        )
     decision = evaluate_run_policy(peer, (AGENT, THINK))
     if decision.verdict in ("approve", "forbidden"):
         yield MissingRequirement(

@@ -128,6 +128,7 @@ class TaskSummary(JsonModel):
         reason: The reason for the current state.
         reason_code: Its code from `soma_protocol.tasks.ReasonCode`, or None if it has none.
         submitter: The peer that wrote the task.
+        submitted_by: The same, as `PEER/AGENT` if an agent did.
         coordinator: The peer that owns its state.
         worker: The peer of its latest attempt.
         after: The ids of its dependencies.
@@ -168,6 +169,7 @@ class TaskSummary(JsonModel):
     reason_code: str | None
     result: str | None
     submitter: str
+    submitted_by: str
     coordinator: str
     worker: str | None
     after: tuple[str, ...]
@@ -222,6 +224,7 @@ ActionKind = Literal[
     ProblemKind,
     TaskActionKind,
     "admission",
+    "agent_message",
     "approval",
     "awaiting_approval",
     "escalation",
@@ -231,7 +234,6 @@ ActionKind = Literal[
     "more_tasks",
     "question",
     "signature",
-    "steward",
     "stopped",
     "vote",
 ]

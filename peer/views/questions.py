@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.core.caller import format_author
 from peer.core.decryption import decrypt_for_peer
 from peer.core.local_peer import LocalPeer
-from peer.core.text import format_timestamp, one_line
+from peer.core.text import format_count, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
+from peer.sessions.routing import load_readable_head
 from peer.storage.mail.messages import StoredMessage
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
@@ -43,14 +45,13 @@ def list_task_questions(peer: LocalPeer) -> Iterator[ActionItem]:
 def list_direct_questions(peer: LocalPeer, *, summarize: bool = True) -> list[ActionItem]:
     """Return an item for each unanswered question that was sent to this peer, newest first.
 
-    Outside a steward's mailbox an agent may answer, so a question is listed only until it is read.
+    A question that is meant for an agent is listed only until it is read.
     """
-    is_mailbox = get_authorization(peer).is_mailbox
     items = [
         ActionItem(
             kind="question",
             subject=message.id[:8],
-            severity="critical" if is_mailbox else "info",
+            severity="critical" if _is_for_user(peer, message) else "info",
             text=_describe_direct_question(peer, message, text),
             remedy=f"answer with `peer message reply {message.id[:8]} TEXT`",
             since=format_timestamp(message.stored_at),
@@ -58,7 +59,7 @@ def list_direct_questions(peer: LocalPeer, *, summarize: bool = True) -> list[Ac
             id=message.id,
         )
         for message, text in _find_unanswered_questions(peer)
-        if is_mailbox or message.read_at is None
+        if _is_for_user(peer, message) or (message.read_at is None and not message.is_internal)
     ]
     if summarize and (omitted_count := len(items) - _MAX_LISTED_MESSAGES) > 1:
         text = f"{omitted_count} more questions are unanswered"
@@ -70,12 +71,41 @@ def list_direct_questions(peer: LocalPeer, *, summarize: bool = True) -> list[Ac
     return items
 
 
+def list_agent_messages(peer: LocalPeer) -> list[ActionItem]:
+    """Return an item for the unread notes and alerts that local agents wrote to their user."""
+    messages = [
+        message
+        for message in peer.home.messages.list_unread_internal(_MAX_EXAMINED_MESSAGES)
+        if message.kind in ("note", "alert") and _is_for_user(peer, message)
+    ]
+    if not messages:
+        return []
+    senders = sorted({format_author(peer.name, message.agent) for message in messages})
+    count = format_count(len(messages), "unread message", "unread messages")
+    text = f"{count} from {', '.join(senders)}"
+    since = format_timestamp(messages[-1].stored_at)
+    remedy = "run `peer inbox --mark-read`"
+    return [
+        ActionItem("agent_message", messages[0].id[:8], "critical", text, remedy, since, peer.name)
+    ]
+
+
+def _is_for_user(peer: LocalPeer, message: StoredMessage) -> bool:
+    """Return whether a message is for a steward, or from a local agent, and names no agent."""
+    head = load_readable_head(peer, message)
+    if head is None or head.to_session:
+        return False
+    if not message.is_internal:
+        return get_authorization(peer).is_mailbox
+    return bool(head.agent) and peer.home.agent_sessions.get_sender_id(head.re or "") is None
+
+
 def _describe_question(asker: str, question: str) -> str:
     return f'{asker} asks: "{one_line(question, _MAX_QUOTE_CHARS)}"'
 
 
 def _describe_direct_question(peer: LocalPeer, message: StoredMessage, question: str) -> str:
-    sender = peer.short_name(message.author)
+    sender = format_author(peer.short_name(message.author), message.agent)
     # Items leave the machine in notifications and reports, so they have no encrypted content.
     if message.kind == Encrypted.kind:
         return (

@@ -25,7 +25,7 @@ from peer.tasks.lifecycle.reviews import find_reviewed_task, list_reviews
 from peer.tasks.merging.diff import read_task_diff
 from peer.tasks.merging.unmerged import UserBranch
 from peer.tasks.policy import permissions
-from peer.views.action_items import list_action_items, open_local_peers, summarize_action_items
+from peer.views.action_items import list_action_items, summarize_action_items
 from peer.views.activity import ROUTINE_METHODS, ActivityEntry, summarize_activity
 from peer.views.models import ActionItem
 from peer.views.questions import is_awaiting_user
@@ -225,16 +225,11 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
     since_ms = peer.clock.wall_ms() - round(hours * HOUR_MS)
     action_items = list_action_items(peer)
     tasks = [*_list_task_rows(peer, since_ms)]
-    usage = [peer.home.tasks.sum_usage(since_ms)]
-    for other in open_local_peers(peer):
-        # Another peer's task and its cost are already listed under its submitter.
-        tasks += _list_task_rows(other, since_ms, include_received=False)
-        usage.append(other.home.tasks.sum_usage(since_ms, include_received=False))
 
     # Sort before formatting, which drops the milliseconds.
     tasks.sort(key=lambda row: row["since"])
     tasks = [row | {"since": format_timestamp(row["since"])} for row in tasks]
-    tokens, micro_usd = map(sum, zip(*usage, strict=True))
+    tokens, micro_usd = peer.home.tasks.sum_usage(since_ms)
     return WorkReport(
         peer=peer.name,
         since=format_timestamp(since_ms),
@@ -254,9 +249,7 @@ def _describe_budget(budget: Row) -> str:
     return f"The cluster has spent {ClusterBudget(**budget).describe_use()}."
 
 
-def _list_task_rows(
-    peer: LocalPeer, since_ms: int, *, include_received: bool = True
-) -> Iterator[Row]:
+def _list_task_rows(peer: LocalPeer, since_ms: int) -> Iterator[Row]:
     # A task that failed with its dependency has no action item of its own.
     blocked = [
         task for task in peer.home.tasks.list_by_state(("failed",)) if task.open_dependencies
@@ -267,7 +260,6 @@ def _list_task_rows(
             # An approval that this peer has requested is listed as an action item.
             and not (task.awaiting_approval and (task.is_foreign or task.is_coordinated_here))
             and not find_reviewed_task(peer, task)
-            and (include_received or task.is_own)
         ):
             state, reason = get_displayed_state(peer, task)
             yield {

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import get_args
 
 from peer.agents.selection.ranking import Candidate, get_run_engine
+from peer.core.caller import format_author
 from peer.core.labels import format_label, parse_label
 from peer.core.local_peer import LocalPeer
 from peer.core.lock import is_held
@@ -67,6 +68,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         reason_code=task.reason_code or None,
         result=task.result,
         submitter=_name_peer(peer, task.submitter),
+        submitted_by=format_author(_name_peer(peer, task.submitter), task.origin.agent),
         coordinator=_name_peer(peer, task.coordinator),
         worker=_name_peer(peer, attempts[-1].worker) if attempts else None,
         after=tuple(dependency.id for dependency in dependencies),
@@ -237,7 +239,9 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
         "notes": [
             {
                 "at": format_timestamp(note.at),
-                "from": note.sender,
+                "from": format_author(peer.short_name(note.author), note.agent)
+                if note.agent
+                else note.sender,
                 "text": expand_note(note),
                 "delivered": bool(note.delivered) or (None if _is_delegated(task) else False),
             }

@@ -29,6 +29,7 @@ from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.types import Receive, Scope, Send
 
 from peer.api.peer import Peer
+from peer.core.caller import Caller
 from peer.core.clock import SystemClock
 from peer.core.text import Row, one_line
 from peer.daemon.upgrade import is_installation_replaced
@@ -174,6 +175,7 @@ class Gateway:
 
         def run_action() -> T:
             with Peer(self.folder, self.identity) as peer:
+                peer.caller = Caller(program="a2a")
                 return action(peer)
 
         return await run_in_threadpool(run_action)
@@ -291,8 +293,6 @@ class Gateway:
                 )
 
         try:
-            # The peer can become a mailbox after its token was issued.
-            await self._use_peer(rpc.check_client_peer)
             with rpc.translate_errors():
                 result = await self._execute_call(endpoint, call, pause if waits else None)
             response = {"jsonrpc": "2.0", "id": call.id, "result": result}

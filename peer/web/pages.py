@@ -320,9 +320,14 @@ def _get_thread_values(peer: Peer, message_id: str) -> Row:
     """Return the template variables for a conversation, limited to its latest messages."""
     selected = peer.message(message_id)
     thread = peer.thread(message_id)
-    reply_to = next((message for message in reversed(thread) if message.trust != "own"), None)
+    received = [
+        message
+        for message in thread
+        if message.trust != "own" or (message.to == peer.name and not message.is_by_local_user)
+    ]
+    reply_to = received[-1] if received else None
     participants = dict.fromkeys(
-        "you" if message.trust == "own" else message.sender_label for message in thread
+        "you" if message.is_by_local_user else message.sender_label for message in thread
     )
     return {
         "selected": selected,

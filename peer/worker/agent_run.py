@@ -1,8 +1,7 @@
 """Supervise one agent run: send the prompt, follow its events, relay notes and enforce limits.
 
 The result is the text that the agent submits with the tool `finish`, or else its last message. The
-agent sends messages as the peer that owns the task. A user's mailbox is never impersonated: there,
-the agent sends as the peer that its program is connected as.
+agent sends messages through the peer that owns the task, under the name of its engine.
 
 A session is resumed after a restart, a note, an answer or a rejected result. Its lifecycle state is
 derived from the events that the engine prints.
@@ -44,7 +43,7 @@ from peer.tasks.learning import feedback
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy.permissions import get_access_level
 from peer.views.task_notes import format_note, is_from_submitter
-from peer.worker.attempt import Attempt, follow_output, resolve_sender_address
+from peer.worker.attempt import Attempt, follow_output
 from peer.worker.prompt import build_opening_prompt, build_prompt, join_sections
 from peer.worker.terminal_run import PAUSED, Terminal
 from peer.worker.turn_progress import TurnProgress
@@ -200,6 +199,7 @@ class _RunSupervisor:
             for note in notes
             if is_from_submitter(self._peer, attempt.task, note)
             and not (attempt.is_trusted and note.sender)
+            and not note.agent
         )
 
     def _replace_lost_session(self) -> str:
@@ -380,7 +380,7 @@ class _RunSupervisor:
         task = attempt.task
         is_planning = task.method == THINK
         access_level = "answer" if is_planning else get_access_level(peer, task)
-        address = resolve_sender_address(peer, self._choice.name) if access_level == "own" else ""
+        address = peer.address if access_level == "own" else ""
         environment, login = self._select_variables()
         spent_micro_usd = sum(run.micro_usd for run in self._earlier_runs)
         return Turn(
@@ -391,7 +391,7 @@ class _RunSupervisor:
             model=self._choice.model,
             tools=peer.settings.work.tools.split(),
             server=[*PEER_COMMAND, "mcp"],
-            server_environment=attempt.identity_variables(address),
+            server_environment=attempt.identity_variables(address, self._choice.name),
             environment=environment,
             login=login,
             access_level=access_level,

@@ -10,6 +10,7 @@ from functools import cached_property
 from pathlib import Path
 
 from peer.core import lock
+from peer.core.caller import PROGRAM_VARIABLE
 from peer.core.clock import sleep_ms
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import AGENT_VARIABLE, ATTEMPT_LOCK, TASK_VARIABLE
@@ -22,7 +23,7 @@ from peer.sandbox.launch import Launch, launch_in_sandbox, offline_prefix
 from peer.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxMode, open_sandbox
 from peer.sandbox.process import TaskProcess
 from peer.storage import state_keys
-from peer.storage.paths import get_home_root, list_identities, make_private_folder
+from peer.storage.paths import get_home_root, make_private_folder
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.launcher import start_requested_worker
 from peer.tasks.lifecycle.context_files import collect_context_files
@@ -268,13 +269,14 @@ class Attempt:
             else ""
         )
 
-    def identity_variables(self, sender: str) -> dict[str, str]:
-        """Return the variables that tell a child `peer` command its task and its sender address."""
+    def identity_variables(self, sender: str, agent: str) -> dict[str, str]:
+        """Return the variables that tell a child `peer` command its task, peer and agent name."""
         assert self.peer.folder is not None
         return {
             "PEER_HOME": get_home_root(self.peer.folder),
             "PEER_NETWORK": self.peer.identity.share,
             AGENT_VARIABLE: sender,
+            PROGRAM_VARIABLE: agent,
             TASK_VARIABLE: self.name,
         }
 
@@ -342,7 +344,7 @@ class Attempt:
         if sandbox is not None:
             return self.start(launch_in_sandbox(sandbox, command, {}), on_stderr)
         environment = self.unconfined_environment() | self.identity_variables(
-            resolve_sender_address(self.peer)
+            self.peer.address, "task"
         )
         return self.start(Launch(command, self.workdir, environment), on_stderr)
 
@@ -376,24 +378,6 @@ def find_work_blocker(peer: LocalPeer) -> str:
 def format_attempt_id(peer: LocalPeer, task: Task) -> str:
     """Return the ID of a task's current attempt, as `ADDRESS/TASK:ATTEMPT`."""
     return f"{peer.address}/{task.id}:{task.attempt}"
-
-
-def resolve_sender_address(peer: LocalPeer, engine: str = "") -> str:
-    """Return the address that a task's processes send messages as, or "" if they cannot send.
-
-    A user's mailbox (the peer that represents a person) is never impersonated. Its tasks send as
-    the peer that `engine` is connected as.
-    """
-    if not get_authorization(peer).is_mailbox:
-        return peer.address
-    assert peer.folder is not None
-    identity = peer.identity
-    mailboxes = (peer.name, *get_authorization(peer).mailboxes)
-    for _, other in list_identities(get_home_root(peer.folder), "peers", engine, errors=[]):
-        is_same_cluster = (other.cluster, other.network) == (identity.cluster, identity.network)
-        if is_same_cluster and other.name not in mailboxes:
-            return other.address
-    return ""
 
 
 @contextmanager

@@ -482,8 +482,9 @@ class ItemHead:
         re: The id of the item that this one replies to.
         thread: The id of the first item of the conversation.
         expires: The expiry time on the author's clock, also for display only.
-        to_session: The recipient's agent session that should receive it.
+        to_session: The recipient's agent session or program that should receive it.
         to_squad: The squad whose other members each get a copy, according to the author.
+        agent: The agent program that wrote it for the author's user, such as `claude`.
         from_session: The author's agent session that wrote it.
         repository: The name of the repository in which it was written.
         wake_depth: The number of times that agents have woken each other since a user's prompt.
@@ -505,6 +506,12 @@ class ItemHead:
     repository: RepositoryName | None = None
     wake_depth: Count | None = None
     to_squad: Word | None = None
+    agent: SessionName | None = None
+
+    @property
+    def is_by_user(self) -> bool:
+        """Whether the author's user wrote the item in person."""
+        return not (self.auto or self.agent or self.from_session)
 
 
 @record

@@ -11,7 +11,7 @@ from dataclasses import field
 from typing import Annotated, Any, ClassVar, Literal
 
 from soma_protocol import limits
-from soma_protocol.names import address_pattern
+from soma_protocol.names import address_pattern, session_pattern
 from soma_protocol.records import record
 from soma_protocol.task_records import MergeQueueState, TaskCode
 from soma_protocol.tasks import Level, Outcome, ReasonCode, State, Verdict
@@ -26,6 +26,7 @@ from soma_protocol.wire import (
     Line,
     Matches,
     ModelName,
+    SessionName,
     Text,
     Topics,
     Word,
@@ -88,6 +89,7 @@ class SharedOrigin:
 
     Attributes:
         by_agent: Whether an agent created the task, so that it always runs in the sandbox.
+        agent: The name of that agent, such as `claude`, if it is known.
         autonomous: Whether the submitter's autonomy started the task or an ancestor. A daily
             budget then pays for it, so a worker whose engine reports no cost must estimate it.
         no_lesson: Whether its worker must not publish a lesson, because the user marked the task or
@@ -97,6 +99,7 @@ class SharedOrigin:
     """
 
     by_agent: bool = False
+    agent: SessionName | None = None
     autonomous: bool = False
     no_lesson: bool = False
     review_of: ItemId | Unset = ""
@@ -270,11 +273,17 @@ class NoteRecord:
     """A note for a task's agent.
 
     Attributes:
-        sender: A peer, or the short id of a related task.
+        sender: A peer, its agent as `ADDRESS/AGENT`, or the short id of a related task.
         question: The agent's question, if `text` is the answer to it.
     """
 
-    sender: Annotated[str, Matches(rf"[a-z2-7]{{8}}|{address_pattern}", limits.address_chars_max)]
+    sender: Annotated[
+        str,
+        Matches(
+            rf"[a-z2-7]{{8}}|{address_pattern}(/{session_pattern})?",
+            limits.address_chars_max + 1 + limits.session_chars_max,
+        ),
+    ]
     text: Text
     at: Count
     question: Text | None = None

@@ -34,7 +34,7 @@ def parse(args: list[str]) -> list[click.Context]:
     return contexts
 
 
-def get_access(args: list[str], agent: str | None, task: str) -> str:
+def get_access(args: list[str], agent: str, task: str) -> str:
     """Return "refused", or whether the command acts as the "agent" or as the task's "owner"."""
     contexts = parse([*args, "Stop"] if args == ["hook"] else args)
     try:
@@ -49,7 +49,7 @@ def get_access(args: list[str], agent: str | None, task: str) -> str:
 
 def list_access(args: list[str]) -> list[str]:
     """Return the access of a connected agent, the same in a task, and an unconnected one."""
-    callers = (("agent", ""), ("agent", "owner"), (None, "owner"))
+    callers = (("agent", ""), ("agent", "owner"), ("", "owner"))
     return [get_access(args, agent, task) for agent, task in callers]
 
 

@@ -72,12 +72,8 @@ def format_shared_engine(run: AgentRun) -> tuple[str | None, str | None]:
 
 
 def list_connected_engines(peer: LocalPeer) -> list[str]:
-    """Return the engines whose programs this peer was connected for.
-
-    A peer that was connected before this was recorded is recognized by its name.
-    """
-    recorded = peer.home.state.get(state_keys.CONNECTED_PROGRAMS)
-    programs = [peer.name] if recorded is None else recorded.split()
+    """Return the engines whose programs this peer was connected for."""
+    programs = (peer.home.state.get(state_keys.CONNECTED_PROGRAMS) or "").split()
     return [name for name in list_built_in_engines() if name in programs]
 
 

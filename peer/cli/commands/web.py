@@ -135,7 +135,6 @@ def _serve_a2a(invocation: Invocation, port: int, options: A2aOptions) -> None:
                 "its token"
             )
         with Peer(folder, identity) as peer:
-            rpc.check_client_peer(peer)
             for name in set(options.exposed).difference(rpc.list_recipients(peer)):
                 raise NotFoundError(f"no other member is named {name[:40]}; see `peer member list`")
             clock = peer.local.clock

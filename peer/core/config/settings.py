@@ -16,7 +16,8 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import field
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
-from peer.catalog import format_default_engines, list_built_in_engines, list_programs
+from peer.catalog import format_default_engines, list_built_in_engines
+from peer.core.caller import AGENT_MARKERS
 from peer.core.config.setting_checks import (
     check_absolute_paths,
     check_active_hours,
@@ -112,12 +113,6 @@ _PRIVILEGED_PREFIXES = (
     "PEER_PING_",
     "PEER_METRICS_",
     "PEER_CHECKS_COMMAND",
-)
-# These variables are set in the shells of agents.
-AGENT_MARKERS = (
-    "PEER_TASK",
-    "PEER_AGENT",
-    *(program.marker for program in list_programs() if program.marker),
 )
 _SCHEDULE_CHECK_TIME_MS = 946_684_800_000  # The year 2000. Windows has no local time at 0.
 Origin = Literal["default", "file", "environment"]

@@ -12,7 +12,6 @@ from datetime import datetime
 
 from peer.api.peer import Peer
 from peer.core.text import Row
-from peer.governance.authorization import get_authorization
 from peer.integrations.a2a import ledger
 from peer.integrations.a2a.ledger import Entry
 from peer.integrations.a2a.requests import ErrorCode, RpcError, Submission, get_field
@@ -23,25 +22,12 @@ from peer.tasks.dispatch import assign
 from peer.tasks.submission import commands
 from peer.tasks.submission.prepare import prepare_tasks
 from peer.tasks.submission.request import NewTask
-from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
+from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.tasks import AGENT
 
 MAX_OPEN_TASKS = 20  # Each may take one of the places for requests to the stewards.
 _DEFAULT_PAGE_SIZE = 50
 _MAX_PAGE_SIZE = 100
-
-
-def check_client_peer(peer: Peer) -> None:
-    """Check that an external agent using the Agent2Agent (A2A) protocol may act as `peer`.
-
-    Raises:
-        HumanNeededError: The peer is a steward's mailbox, which speaks for a person.
-    """
-    if get_authorization(peer.local).is_mailbox:
-        raise HumanNeededError(
-            f"an A2A client cannot act as the steward {peer.name}; add a peer for it with"
-            " `peer join DIR --name NAME`, and select that peer with --as"
-        )
 
 
 def list_recipients(peer: Peer) -> list[str]:

@@ -12,13 +12,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from peer.catalog import find_marked_program, get_program, list_programs
-from peer.core.caller import UNREGISTERED
+from peer.core.caller import PROGRAM_VARIABLE, UNREGISTERED
 from peer.platform.processes import find_ancestor
 from peer.sessions.registry import list_live_sessions
 from peer.storage import Home
 from peer.storage.sessions.agent_sessions import AgentSession
 
-PROGRAM_VARIABLE = "PEER_PROGRAM"  # `peer connect` sets it for the MCP server and the shell.
 NAME_VARIABLE = "PEER_SESSION"
 
 

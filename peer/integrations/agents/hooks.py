@@ -103,7 +103,7 @@ def handle_hook(peer: InboxApi, event: str, payload: HookPayload) -> HookRespons
     """
     waker = select_hook_waker(event, payload, peer.folder)
     call = HookCall(peer, event, payload, waker, _find_session(peer, waker, payload))
-    peer.caller = Caller(session_id=call.session_id)
+    peer.caller = Caller(session_id=call.session_id, program=waker.name)
     return EVENTS[event](call)
 
 

@@ -15,11 +15,10 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from peer.agents.base.waker import Waker, create_waker
-from peer.core.caller import UNREGISTERED
+from peer.core.caller import PROGRAM_VARIABLE, UNREGISTERED
 from peer.core.task_environment import TASK_VARIABLE
 from peer.core.version import VERSION
 from peer.formatting import output
-from peer.integrations.agents.current_session import PROGRAM_VARIABLE
 from peer.integrations.agents.watcher import SessionWatcher
 from peer.integrations.mcp import task_tools
 from peer.integrations.mcp.middleware import WakerMiddleware

@@ -101,7 +101,7 @@ def _select_answers(peer: Peer, sent: StoredMessage, unread: list[Message]) -> l
         if (
             message.re
             or message.auto
-            or to_session not in (None, message.details.get("from_session"))
+            or to_session not in (None, *map(message.details.get, ("from_session", "agent")))
         ):
             return False
         stored = peer.home.messages.get(message.id)

@@ -20,7 +20,6 @@ from peer.api.peer import Peer
 from peer.autonomy.brain import may_brain_recall
 from peer.core.caller import CallingTask
 from peer.core.local_peer import LocalPeer
-from peer.core.task_environment import AGENT_VARIABLE
 from peer.core.task_paths import get_task_dir
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.core.validation import validate_text
@@ -75,14 +74,13 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
     """Return the MCP tools that the agent of a task attempt is allowed to use.
 
     Args:
-        locator: Selects the home and the peer that the agent sends messages as.
+        locator: Selects the home and the network.
         attempt: The value of PEER_TASK, in the form `address/task_id:attempt_number`.
     """
     address, _, name = attempt.partition("/")
     owner_runner = ToolRunner(
         Locator(home=locator.home, network=locator.network, name=address, environment=os.environ)
     )
-    agent_runner = ToolRunner(locator) if os.environ.get(AGENT_VARIABLE) else None
     tools = AttemptTools(name, owner_runner.get_peer)
     owner = owner_runner.get_peer().local
     owner_runner.precondition = tools.check_running
@@ -94,15 +92,11 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
         return [*map(owner_runner.make_tool, handlers), owner_runner.make_tool(tools.recall)]
     recall = tools.recall if list_readers(owner, tools.task) else _OwnerRecall(tools).recall
     handlers += [tools.add_task, tools.tell_task, recall, read_skill]
-    if agent_runner is None:
-        return [*map(owner_runner.make_tool, handlers)]
-    agent_runner.precondition = tools.check_running
-    agent_runner.calling_task = owner_runner.calling_task
     sending_handlers: list[ToolHandler] = [send_message, share_insight]
     if confinement.is_trusted(owner, tools.task):
         # Only the user's own words may lead an agent to withdraw an insight (TRUST-4).
         sending_handlers = [send_message, server.share_insight, rate_insight]
-    return [*map(owner_runner.make_tool, handlers), *map(agent_runner.make_tool, sending_handlers)]
+    return [*map(owner_runner.make_tool, handlers + sending_handlers)]
 
 
 def _describe_calling_task(peer: LocalPeer, task: Task) -> CallingTask:

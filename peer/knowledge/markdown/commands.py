@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 
-from peer.core.config.settings import AGENT_MARKERS
+from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel
 from peer.delivery import key_state
@@ -18,7 +18,7 @@ from peer.knowledge.markdown.importing import ImportResult, PathImport, select_o
 from peer.mail.publication import flush_feed
 from peer.mail.send import check_may_send
 from peer.storage.knowledge.imports import ImportedPath, ImportOptions
-from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
+from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import record, replace
 
 
@@ -56,7 +56,7 @@ def import_path(
         UsageError: It is a link, or not Markdown.
         HumanNeededError: The caller is an agent, or the peer may not publish.
     """
-    _require_user(peer)
+    require_user(peer.caller, "import files")
     store = peer.home.imports
     root = files.resolve_import_path(path)
     known = {entry.path: entry for entry in store.list_paths()}
@@ -107,7 +107,7 @@ def unfollow_path(peer: LocalPeer, path: str, *, retract: bool) -> ImportResult:
         UsageError: It lies in another directory that is followed.
         HumanNeededError: The caller is an agent, or the peer may not publish the retractions.
     """
-    _require_user(peer)
+    require_user(peer.caller, "import files")
     store = peer.home.imports
     known = {entry.path: entry for entry in store.list_paths()}
     entry = known.get(os.path.abspath(path)) or known.get(os.path.realpath(path))
@@ -136,11 +136,6 @@ def unfollow_path(peer: LocalPeer, path: str, *, retract: bool) -> ImportResult:
                 store.delete_path(entry.path)
         flush_feed(peer)
     return result
-
-
-def _require_user(peer: LocalPeer) -> None:
-    if peer.caller.session_id is not None or any(map(os.environ.get, AGENT_MARKERS)):
-        raise HumanNeededError("an agent may not import files; ask your user to do it")
 
 
 def _check_may_publish(peer: LocalPeer) -> None:

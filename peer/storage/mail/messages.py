@@ -75,6 +75,11 @@ class StoredMessage:
         return self.state not in ("cancelled", "erased")
 
     @property
+    def agent(self) -> str:
+        """The agent that wrote the item for its author, or "" if none did."""
+        return str(canonical.decode(self.data).get("agent") or "") if self.has_content else ""
+
+    @property
     def is_internal(self) -> bool:
         """Whether a session or the user of this home sent it to another of them."""
         return self.state == INTERNAL
@@ -141,8 +146,17 @@ class MessageStore(Store):
             f"SELECT row_id, id FROM item WHERE {IN_INBOX_SQL} ORDER BY row_id"
         )
 
+    def list_unread_internal(self, max_items: int) -> list[StoredMessage]:
+        """Return the newest unread messages that were sent within this home, newest first."""
+        return self._select_visible(
+            f"{IN_INBOX_SQL} AND item.read_at IS NULL AND item.state = ?"
+            " ORDER BY item.row_id DESC LIMIT ?",
+            INTERNAL,
+            max_items,
+        )
+
     def list_unanswered(self, read_since_ms: int, max_items: int) -> list[StoredMessage]:
-        """Return other peers' direct questions that have no later reply, newest first.
+        """Return the direct questions that have no later reply, newest first.
 
         Encrypted messages are included, because they may be questions.
 
@@ -152,10 +166,11 @@ class MessageStore(Store):
         """
         return self._select_visible(
             "item.is_local = 0 AND item.auto = 0 AND item.audience <> 'all'"
-            " AND item.kind IN ('question', 'encrypted') AND item.author <> item.audience"
+            " AND item.kind IN ('question', 'encrypted')"
             " AND (item.read_at IS NULL OR item.read_at >= ?) AND NOT EXISTS"
             " (SELECT 1 FROM item AS reply WHERE reply.thread = item.thread"
-            " AND reply.thread <> reply.id AND reply.row_id > item.row_id AND reply.is_local = 1"
+            " AND reply.thread <> reply.id AND reply.row_id > item.row_id"
+            " AND (reply.is_local = 1 OR reply.state = 'internal')"
             " AND reply.state <> 'cancelled' AND (reply.auto = 0 OR reply.kind = 'answer'))"
             " ORDER BY item.row_id DESC LIMIT ?",
             read_since_ms,

@@ -202,21 +202,15 @@ class TaskHistory(Store):
         rows = self._db.read(sql, task.row_id)
         return [AgentRun(*row) for row in rows]
 
-    def sum_usage(self, since_ms: int, *, include_received: bool = True) -> tuple[int, int]:
+    def sum_usage(self, since_ms: int) -> tuple[int, int]:
         """Return the tokens and micro-USD used by the runs that started since a time.
 
         Like the other totals, it leaves out the attempts that this peer only coordinated.
-
-        Args:
-            since_ms: The earliest start time.
-            include_received: Whether to include the tasks run for other peers.
         """
         rows = self._db.read_cached(
             "SELECT coalesce(sum(tokens), 0), coalesce(sum(micro_usd), 0) FROM agent_run"
-            " WHERE started_at >= ? AND is_own AND (? OR task_row_id NOT IN (SELECT row_id"
-            " FROM task WHERE submitter <> ''))",
+            " WHERE started_at >= ? AND is_own",
             since_ms,
-            include_received,
         )
         return rows[0][0], rows[0][1]
 

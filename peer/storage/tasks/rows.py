@@ -320,6 +320,16 @@ class TaskNote(NamedTuple):
     delivered: int
     question: str | None = None
 
+    @property
+    def author(self) -> str:
+        """The sender without the name of its agent."""
+        return self.sender.partition("/")[0]
+
+    @property
+    def agent(self) -> str:
+        """The connected agent that wrote the note for its peer, or "" if none did."""
+        return self.sender.partition("/")[2]
+
 
 class AgentRun(NamedTuple):
     """One run of an agent, or of a remote worker, on a task.

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.agents.selection.status import list_engine_programs
+from peer.core.caller import get_agent_name
 from peer.core.clock import read_clock
 from peer.core.labels import DIMENSIONS, accepts_labels, select_dimension
 from peer.core.local_peer import LocalPeer
@@ -132,9 +133,12 @@ def validate_remote_task(
 
 def _check_candidates(peer: LocalPeer, candidates: Sequence[str]) -> None:
     """Raise HumanNeededError unless all of these peers may be sent tasks, and one takes them."""
+    by_user = not get_agent_name(peer.caller)
     for name in candidates:
         if peer.full_address(name) != peer.address:
-            decision = evaluate_policy(peer, [TaskSubmission.kind], _resolve_worker(peer, name))
+            decision = evaluate_policy(
+                peer, [TaskSubmission.kind], _resolve_worker(peer, name), by_user=by_user
+            )
             if decision.verdict in ("approve", "forbidden"):
                 raise HumanNeededError(f"{decision.rule}; only a steward can change that")
     if not any(accepts_tasks(peer, name) for name in candidates):
@@ -198,9 +202,7 @@ def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
 def _explain_missing_workers(peer: LocalPeer) -> None:
     """Set or clear the reason of each pending task that waits for an engine."""
     for task in _list_pending_tasks(peer):
-        reason = engine_offers.describe_missing_engine(
-            peer, task.options, task.origin, task.submitter
-        )
+        reason = engine_offers.describe_missing_engine(peer, task.options, task.submitter)
         was_missing = task.reason_code == "engine_missing"
         if reason != task.reason and (reason or was_missing):
             with peer.home.transaction():
@@ -240,7 +242,9 @@ def can_assign_to(peer: LocalPeer, to: str) -> bool:
     verdict = (
         "allowed"
         if to == peer.name
-        else evaluate_policy(peer, [TaskSubmission.kind], peer.full_address(to)).verdict
+        else evaluate_policy(
+            peer, [TaskSubmission.kind], peer.full_address(to), by_user=True
+        ).verdict
     )
     is_member = "@" in peer.short_name(to) or get_authorization(peer).admits(peer.full_address(to))
     return is_member and verdict in ("allowed", "notice")
@@ -303,7 +307,7 @@ def _find_available_members(peer: LocalPeer, task: Task) -> dict[str, int]:
             or (peer.full_address(name) == task.submitter and not options.on_submitter)
         ):
             continue
-        if not engine_offers.offers_engine(peer, name, options, task.origin, task.submitter):
+        if not engine_offers.offers_engine(peer, name, options, task.submitter):
             continue
         if past_workers[-1:] == [name] and attempts[-1].outcome in _CONTINUED_OUTCOMES:
             return {name: 1}
@@ -337,7 +341,7 @@ def _select_pinned_worker(peer: LocalPeer, task: Task) -> str | None:
     is_unavailable = lacks_method or (neighbour and neighbour.state in ("dead", "halted"))
     if is_unavailable or _is_halted(peer, name) or not can_assign_to(peer, name):
         return None
-    has_engine = engine_offers.offers_engine(peer, name, task.options, task.origin, task.submitter)
+    has_engine = engine_offers.offers_engine(peer, name, task.options, task.submitter)
     return name if has_engine else None
 
 

@@ -9,10 +9,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.agents.selection import ranking
-from peer.agents.selection.status import list_engine_programs, list_installed_engines
+from peer.agents.selection.status import list_engine_programs
 from peer.core.config.providers import list_providers
 from peer.core.local_peer import LocalPeer
-from peer.governance.home_peers import open_home_peer
 from peer.governance.squads import list_squad_members
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.tasks.lifecycle.leases import get_advertised_capacity
@@ -44,16 +43,13 @@ def can_coordinate(peer: LocalPeer, address: str, options: TaskOptions) -> bool:
     return not is_chosen or list_peer_engines(peer, peer.short_name(address)) is not None
 
 
-def offers_engine(
-    peer: LocalPeer, name: str, options: TaskOptions, origin: TaskOrigin, submitter: str
-) -> bool:
+def offers_engine(peer: LocalPeer, name: str, options: TaskOptions, submitter: str) -> bool:
     """Return whether a peer can run a task with the engine and model that the task names.
 
     Args:
         peer: The local peer.
         name: The short name of the possible worker.
         options: The task's options.
-        origin: Its origin.
         submitter: The submitter's full address, or "" for the local peer.
     """
     if not (options.engine or options.model):
@@ -61,26 +57,9 @@ def offers_engine(
     if not submitter and name == peer.name and options.on:
         return True  # The task runs like a local one, which may use any engine.
     engines = list_peer_engines(peer, name, is_own_task=not submitter) or []
-    if options.on and not origin.by_agent:
-        engines += list_home_engines(peer, name, submitter)
     if options.engine:
         return options.engine in engines
     return ranking.select_model_engine(options.model, engines) is not None
-
-
-def list_home_engines(peer: LocalPeer, name: str, submitter: str) -> list[str]:
-    """Return the installed engines that a worker was connected for, if the user is at both ends.
-
-    Heartbeats omit an engine that runs only the user's own tasks. The worker checks the task's
-    origin again, with `confinement.is_sent_by_user`.
-    """
-    with (
-        open_home_peer(peer, peer.full_address(name)) as worker,
-        open_home_peer(peer, submitter) as author,
-    ):
-        if worker is None or author is None:
-            return []
-        return list_installed_engines(worker, ranking.list_connected_engines(worker))
 
 
 def list_offering_peers(peer: LocalPeer, options: TaskOptions) -> list[str]:
@@ -89,25 +68,22 @@ def list_offering_peers(peer: LocalPeer, options: TaskOptions) -> list[str]:
         return []
     options = split_engine_option(options)
     names = sorted(name for name in peer.home.neighbours.all() if accepts_tasks(peer, name))
-    return [name for name in names if offers_engine(peer, name, options, USER_ORIGIN, "")]
+    return [name for name in names if offers_engine(peer, name, options, "")]
 
 
-def describe_missing_engine(
-    peer: LocalPeer, options: TaskOptions, origin: TaskOrigin, submitter: str = ""
-) -> str:
+def describe_missing_engine(peer: LocalPeer, options: TaskOptions, submitter: str = "") -> str:
     """Explain that no possible worker of a remote task offers its engine, or return "".
 
     Args:
         peer: The local peer.
         options: The task's options.
-        origin: Its origin.
         submitter: The submitter's full address, or "" for the local peer.
     """
     if not (options.engine or options.model):
         return ""
     options = split_engine_option(options)
     names = _list_eligible_workers(peer, options, submitter)
-    if any(offers_engine(peer, name, options, origin, submitter) for name in names):
+    if any(offers_engine(peer, name, options, submitter) for name in names):
         return ""
     offers = [_describe_offer(name, list_peer_engines(peer, name)) for name in names[:5]]
     need = f"the engine {options.engine}" if options.engine else f"an engine for {options.model}"

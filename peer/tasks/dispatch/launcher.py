@@ -15,7 +15,8 @@ from contextlib import suppress
 
 from peer.agents.base.accounts import remove_agent_values
 from peer.core import lock
-from peer.core.config.settings import AGENT_MARKERS, effective_environment
+from peer.core.caller import AGENT_MARKERS
+from peer.core.config.settings import effective_environment
 from peer.core.local_peer import LocalPeer
 from peer.core.notification_scan import is_scan_due
 from peer.core.task_environment import (

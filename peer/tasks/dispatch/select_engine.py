@@ -20,7 +20,6 @@ from peer.agents.selection.ranking import (
     Candidate,
     find_choice_refusal,
     list_candidates,
-    list_connected_engines,
     list_required_engines,
 )
 from peer.agents.selection.status import (
@@ -38,7 +37,7 @@ from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import AgentRun, Task
 from peer.tasks.dispatch.engine_offers import list_offering_peers
 from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.tasks.policy.confinement import describe_missing_sandbox, is_own_task, is_sent_by_user
+from peer.tasks.policy.confinement import describe_missing_sandbox, is_own_task
 from peer.tasks.policy.permissions import get_access_level
 from peer.terminal.state import is_attached
 from soma_protocol import HOUR_MS
@@ -78,7 +77,6 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
         The engine and model, or an outcome that says why no engine is available.
     """
     is_own = is_own_task(peer, task)
-    own_engines = list_connected_engines(peer) if is_sent_by_user(peer, task) else []
     is_answer = task.method == THINK or get_access_level(peer, task) == "answer"
 
     def find_obstacle(name: str, model: str) -> str:
@@ -91,9 +89,7 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
             return f"{name} cannot run without a shell; use another engine to answer or plan"
         if is_answer and is_built_in_acp:
             return ""  # The agent has only the task's tools, and none of them reaches its login.
-        return find_login_refusal(
-            peer, name, model, is_own_task=is_own or name in own_engines, is_confined=mode != "off"
-        )
+        return find_login_refusal(peer, name, model, is_own_task=is_own, is_confined=mode != "off")
 
     previous = next(reversed(peer.home.tasks.list_runs(task)), None)
     is_resumable = previous is not None and _is_resumable(previous)

@@ -150,6 +150,6 @@ def _list_contributors(peer: LocalPeer, tasks: list[Task]) -> tuple[str, ...]:
     store = peer.home.tasks
     addresses = set[str]()
     for task in tasks:
-        addresses |= {note.sender for note in store.list_notes(task) if "@" in note.sender}
+        addresses |= {note.author for note in store.list_notes(task) if "@" in note.sender}
         addresses |= list_readers(peer, task)
     return tuple(sorted(addresses - {peer.address}))

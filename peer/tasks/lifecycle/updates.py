@@ -110,7 +110,8 @@ def send_update(
         files: Attachments that have already been stored.
     """
     item = compose_automatic(peer, body, priority, files)
-    decision = policy.evaluate_policy(peer, [body.kind], to)
+    # On a steward's peer, an agent's tasks were checked when it submitted them.
+    decision = policy.evaluate_policy(peer, [body.kind], to, by_user=True)
     if decision.verdict != "approve":
         if decision.verdict != "forbidden":
             peer.home.sent.add([item], to, peer.clock.wall_ms())

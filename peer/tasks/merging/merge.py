@@ -23,8 +23,8 @@ from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from peer.core import lock
+from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
-from peer.core.task_environment import is_called_by_agent
 from peer.core.text import JsonModel, one_line
 from peer.git.mirror import StagingRepository, open_staging_repository
 from peer.git.read_only import ChangeRefusedError, check_read_only_paths, format_paths
@@ -60,7 +60,7 @@ from peer.tasks.workspace.checks import CheckResult, run_checks
 from peer.tasks.workspace.repo_config import read_repository_config
 from peer.tasks.workspace.runner import CheckBlockedError
 from soma_protocol import wire
-from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import record, replace
 from soma_protocol.task_records import MergeQueueState, RepositoryConfig
 
@@ -154,9 +154,9 @@ def merge_tasks(
     Raises:
         MergeError: A task conflicts, fails a check, would overwrite a file or needs a review.
         UsageError: A task is not ready, or its repository is unusable.
-        HumanNeededError: The caller is a task's agent, or the checks cannot run on this machine.
+        HumanNeededError: The caller is an agent, or the checks cannot run on this machine.
     """
-    require_user(peer)
+    require_user(peer.caller, "merge tasks")
     assert peer.folder is not None
     with lock.wait_for_lock(peer.folder, _MERGE_LOCK, lambda: log("waiting for another merge")):
         refresh_queues(peer)
@@ -254,12 +254,6 @@ def _check_working_tree(replay: _Replay, committed: Sequence[_Replay]) -> None:
             f"your files cannot be updated ({error}), so nothing was merged; check them, then "
             "run `peer task merge` again"
         ) from error
-
-
-def require_user(peer: LocalPeer) -> None:
-    """Raise HumanNeededError unless the caller may merge and rebase tasks."""
-    if permissions.get_calling_task(peer) is not None:
-        raise HumanNeededError("the agent of a task cannot merge or rebase; leave it to your user")
 
 
 def select_tasks(peer: LocalPeer, ids: Sequence[str]) -> tuple[list[Task], list[Task]]:
@@ -410,9 +404,8 @@ def _check_reviewed(
 
 
 def _build_review_error(problem: str) -> MergeError:
-    step = "ask your user to review" if is_called_by_agent() else "review"
     return MergeError(
-        f"{problem}, so nothing was merged; {step} the changes with `peer task diff`, then merge"
+        f"{problem}, so nothing was merged; review the changes with `peer task diff`, then merge"
     )
 
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
 from peer.core.text import Row
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
-from peer.tasks.merging.merge import Log, refresh_queues, require_user
+from peer.tasks.merging.merge import Log, refresh_queues
 from peer.tasks.merging.unmerged import UserBranch, list_unmerged_tasks, list_user_queues
 from peer.tasks.submission.commands import submit_command
 from peer.tasks.transfer.submissions import is_unaccepted
@@ -34,9 +35,9 @@ def rebase_queues(peer: LocalPeer, task_id: str = "", log: Log = lambda line: No
 
     Raises:
         UsageError: A branch is not checked out, or its repository is unusable.
-        HumanNeededError: The caller is a task's agent.
+        HumanNeededError: The caller is an agent.
     """
-    require_user(peer)
+    require_user(peer.caller, "rebase tasks")
     refresh_queues(peer)
     only_queue = peer.home.tasks.get(task_id).code.queue if task_id else None
     updates: list[tuple[Task, str, Row]] = []

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING
 
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
-from peer.governance.home_peers import open_home_peer
 from peer.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import LOCAL_WORKERS, UNASSIGNED, Task
@@ -45,27 +44,6 @@ def is_own_task(peer: LocalPeer, task: Task) -> bool:
         other.origin.autonomous or other.method == THINK or _has_foreign_influence(peer, other)
         for other in (task, *peer.home.tasks.list_ancestry(task))
     )
-
-
-def is_sent_by_user(peer: LocalPeer, task: Task) -> bool:
-    """Return whether the user sent a task to this peer from another peer in the same home.
-
-    The submitter's own database must confirm it, and no third peer may have influenced the task.
-    An agent's task does not count, because an A2A client submits its tasks in the same way.
-    """
-    if permissions.list_involved_peers(peer, task) != {task.submitter} or _has_remote_result(task):
-        return False
-    with open_home_peer(peer, task.submitter) as submitter:
-        if submitter is None or not submitter.home.tasks.exists(task.id):
-            return False
-        original = submitter.home.tasks.get(task.id)
-        origin = original.origin
-        return (
-            not (original.is_foreign or origin.by_agent or origin.autonomous or origin.review_of)
-            and (original.text, original.method) == (task.text, task.method)
-            and submitter.full_address(original.options.on) == peer.address
-            and permissions.list_involved_peers(submitter, original) <= {peer.address}
-        )
 
 
 def _has_foreign_influence(peer: LocalPeer, task: Task) -> bool:

@@ -505,6 +505,11 @@ def authorize_start(peer: LocalPeer, task: Task) -> bool:
     return False
 
 
+def is_sandbox_disabled(peer: LocalPeer, task: Task) -> bool:
+    """Return whether this machine's settings let a task run unconfined, whoever submitted it."""
+    return peer.settings.work.sandbox == "off" and not task.origin.by_agent
+
+
 def check_can_modify(peer: LocalPeer, task: Task, *, is_note: bool = False) -> None:
     """Check that the calling process may modify a task. An agent may modify only its subtasks.
 

@@ -10,8 +10,8 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Literal, NamedTuple
 
+from peer.core.caller import get_agent_name
 from peer.core.local_peer import LocalPeer
-from peer.core.task_environment import is_called_by_agent
 from peer.governance.authorization import get_authorization
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
@@ -41,7 +41,7 @@ def record_diff(peer: LocalPeer, tasks: Sequence[Task], *, is_combined: bool) ->
         tasks: The rows from which the diff was computed.
         is_combined: Whether the diff was that of all tasks that can be merged.
     """
-    if is_called_by_agent():
+    if get_agent_name(peer.caller):
         return
     shown = {task.id: commits for task in tasks if (commits := list_shown_commits(task))}
     with peer.home.transaction():
@@ -62,6 +62,8 @@ def record_command(peer: LocalPeer, task: Task, action: str) -> None:
     reviews = _load_reviews(peer)
     if action == "cancel":
         reviews[task.id] = _Review([], "cancel")
+    elif get_agent_name(peer.caller):
+        return  # The user's review stays in force, so a merge notices any further commits.
     elif action != "accept":  # The user has asked for further changes.
         reviews.pop(task.id, None)
     elif task.id not in reviews or reviews[task.id].source == "accept":

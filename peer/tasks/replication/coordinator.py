@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
+from peer.core.caller import format_author, to_agent_name
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.storage import state_keys
@@ -202,6 +203,16 @@ def resume_task(peer: LocalPeer, task: Task, state: State) -> None:
             store.apply_event(current, "failed permanently", now_ms, reason=str(error))
 
 
+def _check_agent_command(peer: LocalPeer, task: Task, action: str) -> None:
+    """Raise `UsageError` if a command of the submitter's agent needs the submitter in person."""
+    if action in ("accept", "reject"):
+        raise UsageError(f"only the user can {action} a result")
+    if action in commands.STEERING_ACTIONS and permissions.is_sandbox_disabled(peer, task):
+        raise UsageError(
+            f"{peer.name} has turned its sandbox off, so only the user may instruct it"
+        )
+
+
 def apply_command_event(peer: LocalPeer, task: Task, event: TaskEvent, sender: str) -> None:
     """Apply one of the submitter's commands once, or tell the submitter why that is impossible.
 
@@ -217,6 +228,9 @@ def apply_command_event(peer: LocalPeer, task: Task, event: TaskEvent, sender: s
     try:
         if event.action in commands.ATTEMPT_ACTIONS and event.attempt != task.attempt:
             raise UsageError(f"`{event.action}` was meant for an earlier attempt")
+        if agent := event.data.get("agent"):
+            sender = format_author(sender, to_agent_name(str(agent)))
+            _check_agent_command(peer, task, event.action)
         with peer.home.db.savepoint():
             commands.apply_command(peer, task, event.action, event.text, event.data, sender)
     except SomaError as error:

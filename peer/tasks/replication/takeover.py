@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
-from peer.core.task_environment import is_called_by_agent
 from peer.governance.authorization import get_authorization
 from peer.governance.squads import list_squad_members
 from peer.mail.recipients import resolve_recipient
@@ -27,7 +27,7 @@ from peer.tasks.policy.workers import (
 from peer.tasks.replication import coordinator, replica
 from peer.tasks.transfer import artifacts, submissions
 from peer.tasks.workspace.repositories import name_queue
-from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
+from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_messages import TaskEvent
 from soma_protocol.tasks import State
@@ -58,8 +58,7 @@ def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
         UsageError: Both are the same peer, or the destination cannot take the tasks.
         HumanNeededError: The caller is an agent.
     """
-    if is_called_by_agent():
-        raise HumanNeededError("only the user can move tasks; run `peer task move` in a terminal")
+    require_user(peer.caller, "move tasks")
     old = peer.full_address(source)
     new = peer.full_address(destination)
     if new != peer.address:

@@ -18,9 +18,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from peer.core import lock
+from peer.core.caller import get_agent_name
 from peer.core.clock import sleep_ms
 from peer.core.local_peer import LocalPeer
-from peer.core.task_environment import is_called_by_agent
 from peer.core.task_paths import get_task_dir
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import read_local_documents
@@ -61,7 +61,7 @@ def attach_task(peer: LocalPeer, task: Task, *, finish: bool, log: Callable[[str
         HumanNeededError: The caller is an agent, or the peer is halted.
         SomaError: The task stopped before its interface opened.
     """
-    if is_called_by_agent():
+    if get_agent_name(peer.caller):
         raise HumanNeededError("only the user can attach to a task; agents use `peer task tell`")
     _check_task(peer, task)
     _check_terminal(task)

@@ -9,9 +9,9 @@ from __future__ import annotations
 import os
 from typing import Any
 
+from peer.core.caller import format_author, get_agent_name, require_user
 from peer.core.labels import parse_label
 from peer.core.local_peer import LocalPeer
-from peer.core.task_environment import is_called_by_agent
 from peer.core.task_paths import get_task_dir
 from peer.core.validation import validate_text
 from peer.platform.files import sync_file
@@ -38,6 +38,8 @@ _EVENTS: dict[str, Event] = {
 ACTIONS = (*_EVENTS, "tell", "rebase", "merged")
 # These refer to what the user has seen of one attempt, and must not apply to a later one.
 ATTEMPT_ACTIONS = ("answer", "accept", "reject", "merged")
+# An agent may use these only on a task that runs in a sandbox.
+STEERING_ACTIONS = ("tell", "answer", "retry")
 _NOTE_ACTIONS = ("tell", "answer", "reject")
 
 
@@ -85,10 +87,15 @@ def stage_command(
     """
     permissions.check_can_modify(peer, task, is_note=action == "tell")
     data = data or {}
-    sender = ""
+    if action in ("accept", "reject"):
+        require_user(peer.caller, f"{action} a result")
     if action in _NOTE_ACTIONS:
         text = validate_text(text)
-        sender = _identify_sender(peer, task)
+    sender = _identify_sender(peer, task, action)
+    if agent := get_agent_name(peer.caller):
+        data = data | {"agent": agent}
+        if action == "cancel":
+            text = f"cancelled by {format_author(peer.name, agent)}" + (f": {text}" if text else "")
     task = peer.home.tasks.get_by_row_id(task.row_id)
     if task.is_foreign:
         _apply_to_foreign_task(peer, task, action, text, sender)
@@ -255,24 +262,24 @@ def report_denied_command(peer: LocalPeer, task: Task, reason: str) -> None:
     )
 
 
-def _identify_sender(peer: LocalPeer, task: Task) -> str:
-    """Return the sender of a note: a task's ID, a connected agent's address, or "" for the user.
+def _identify_sender(peer: LocalPeer, task: Task, action: str) -> str:
+    """Return the sender of a command: a task's ID, `ADDRESS/AGENT`, or "" for the user.
 
     Raises:
         HumanNeededError: A connected agent wants to instruct a task that runs unconfined.
     """
     if parent := permissions.get_calling_task(peer):
         return parent.id[:8]
-    if not is_called_by_agent() and peer.caller.session_id is None:
+    if not (agent := get_agent_name(peer.caller)):
         return ""
 
     from peer.tasks.policy import confinement  # Deferred: idle ticks load this module.
 
-    if confinement.runs_unconfined(peer, task):
+    if action in STEERING_ACTIONS and confinement.runs_unconfined(peer, task):
         raise HumanNeededError(
             f"task {task.id[:8]} runs without a sandbox, so only its user may instruct it"
         )
-    return peer.address
+    return format_author(peer.address, agent)
 
 
 def drain_pending_tasks(
@@ -376,7 +383,7 @@ def retry_plan(peer: LocalPeer, prefix: str, budget: float | None = None) -> lis
             plan has failed.
         HumanNeededError: An agent wants to change the budget.
     """
-    if budget is not None and is_called_by_agent():
+    if budget is not None and get_agent_name(peer.caller):
         raise HumanNeededError("only the user can change a plan's budget; remove --budget")
     if budget is not None and not 0 <= budget <= MAX_BUDGET_DOLLARS:
         raise UsageError(f"invalid budget {budget}; use 0 to {MAX_BUDGET_DOLLARS} dollars")

@@ -183,7 +183,7 @@ def _describe_unsuitability(peer: LocalPeer, name: str, task: NewTask, origin: T
     options = split_engine_option(task.options)
     if not capacity.engines:
         return f"{name} has no agent available"
-    if not offers_engine(peer, name, options, origin, ""):
+    if not offers_engine(peer, name, options, ""):
         return f"{name} does not offer {options.engine or options.model}"
     if task.method not in capacity.methods:
         return f"{name} does not have the method {task.method}"

@@ -13,7 +13,6 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.cluster import find_exhausted_reason
 from peer.tasks.dispatch.engine_offers import (
     describe_missing_engine,
-    list_home_engines,
     list_peer_engines,
     list_possible_workers,
 )
@@ -55,7 +54,7 @@ def describe_blocker(
         )
     if not options.is_remote:
         return _describe_pause(peer, options, origin)
-    if reason := describe_missing_engine(peer, options, origin):
+    if reason := describe_missing_engine(peer, options):
         return f"{reason}\nthe task waits until one does; {_ENGINES_HINT}"
     candidates = list_possible_workers(peer, options)
     if any(
@@ -100,8 +99,6 @@ def _describe_missing_offer(peer: LocalPeer, name: str, method: str) -> str | No
         return None
     methods = get_advertised_capacity(peer.home.neighbours.all().get(name)).methods
     if method in methods or len(methods) == limits.held_tasks_max:  # A full list may be cut.
-        return None
-    if not engines and list_home_engines(peer, name, ""):
         return None
     if not engines:
         return (

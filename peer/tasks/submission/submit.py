@@ -18,8 +18,8 @@ from typing import Any, NamedTuple
 
 from peer.agents.base.accounts import add_account
 from peer.core.autonomy import is_autonomous
+from peer.core.caller import get_agent_name
 from peer.core.local_peer import LocalPeer
-from peer.core.task_environment import is_called_by_agent
 from peer.core.task_paths import FILES, get_task_dir
 from peer.core.validation import validate_text, validate_topics
 from peer.delivery.key_state import require_not_exported
@@ -297,8 +297,9 @@ def _authorize_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> 
     origin, parent = prepared.origin, prepared.parent
     if prepared.channel in SHELL_CHANNELS:
         origin = add_account(peer, origin, method)
-    if parent is not None or is_called_by_agent():
-        origin = replace(origin, by_agent=True)
+    agent = get_agent_name(peer.caller)
+    if parent is not None or agent:
+        origin = replace(origin, by_agent=True, agent=agent or None)
     if options.labels:
         options = replace(options, labels=validate_topics(options.labels))
     if parent is not None:

@@ -13,8 +13,8 @@ import hashlib
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
-from peer.core.task_environment import is_called_by_agent
 from peer.core.text import one_line
 from peer.sandbox.ports import CAN_FORWARD_PORTS
 from peer.storage import state_keys
@@ -23,7 +23,7 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.workspace.repo_config import CONFIG_FILE, find_host_problem, find_port_problem
 from peer.tasks.workspace.repository_data import name_repository
 from soma_protocol import canonical
-from soma_protocol.errors import HumanNeededError, NotFoundError
+from soma_protocol.errors import NotFoundError
 from soma_protocol.records import record, replace
 from soma_protocol.tasks import ReasonCode
 
@@ -124,8 +124,7 @@ def decide_access(peer: LocalPeer, request_id: str, *, is_approved: bool) -> Acc
         HumanNeededError: An agent made the call.
         NotFoundError: There is no request with exactly this ID.
     """
-    if is_called_by_agent():
-        raise HumanNeededError("only the user can approve hosts and ports; ask the user to do it")
+    require_user(peer.caller, "approve hosts and ports")
     with peer.home.transaction():
         requests = {request.id: request for request in list_access_requests(peer)}
         if (request := requests.get(request_id)) is None:

@@ -12,18 +12,15 @@ from peer.agents.base.accounts import record_user_environment
 from peer.agents.selection.status import list_engine_programs
 from peer.cli.commands.config import group
 from peer.cli.invocation import Invocation
+from peer.core.caller import Caller, require_user
 from peer.core.config import settings, settings_editor
 from peer.core.config.settings import ResolvedSetting
-from peer.core.task_environment import is_called_by_agent
 from peer.formatting import output
 from peer.formatting.terminal import wrap_line
-from peer.governance.authorization import get_authorization
 from peer.scheduling.install import find_installed_scheduler
-from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.errors import UsageError
 
 MAX_COLUMNS = 80
-# With these, an agent could get the effects of autonomy without its budget.
-_UNATTENDED_SETTINGS = ("brain.every", "answer.engine")
 _ENGINE_SETTINGS = ("work.light", "work.normal", "work.hard", "work.expose_login", "answer.engine")
 
 
@@ -62,10 +59,7 @@ def set_setting(invocation: Invocation, name: str, value: str | None, default: b
         )
 
     name = settings.resolve_alias(name)
-    if name in _UNATTENDED_SETTINGS and is_called_by_agent():
-        raise HumanNeededError(
-            f"{name} starts agents unattended, so only the user can change it; ask the user"
-        )
+    require_user(Caller(), "change settings")
     folder, identity = invocation.identity()
     if value is None:
         path = settings_editor.unset_setting(folder, name)
@@ -107,11 +101,6 @@ def _check_engine_setting(invocation: Invocation, name: str, value: str) -> Iter
     for agent in (entry.partition(":")[0] for entry in value.split()):
         if agent not in list_engine_programs(peer):
             yield f"warning: unknown engine {agent}; run `peer agent list` to list them"
-    if name == "answer.engine" and value and get_authorization(peer).is_mailbox:
-        yield (
-            f"warning: agents never answer for the steward {peer.name}; select another peer with "
-            "--as"
-        )
 
 
 @group.command("path", examples=["peer config path", "peer config path --as core"])

@@ -18,6 +18,7 @@ from peer.formatting import output
 from peer.formatting.messages import format_message
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
+from peer.sessions.inbox import may_read
 
 
 @group.command(
@@ -49,7 +50,8 @@ def command(
     """
     name = None if author is None else parse_peer(author)
     since_ms = 0 if since is None else SystemClock().wall_ms() - parse_duration_ms(since, "--since")
-    mailbox = Mailbox(*invocation.open_home())
+    peer = invocation.open_inbox()
+    mailbox = Mailbox(peer.home, peer.identity)
     with Progress() as progress:
         matches = mailbox.search(
             " ".join(words),
@@ -58,6 +60,9 @@ def command(
             limit,
             lambda done, total, unit: progress.update(f"{done} of {total} {unit}"),
         )
+    if peer.caller.session_id is not None:
+        load = peer.home.messages.get
+        matches = [match for match in matches if may_read(peer.local, load(match.id), match.re)]
     output.print_result(
         invocation,
         matches,

@@ -24,7 +24,6 @@ from peer.gossip.status import (
     list_link_statuses,
     list_unused_bridges,
 )
-from peer.locator import Locator
 from peer.scheduling.install import (
     describe_cron,
     find_installed_cron,
@@ -63,16 +62,13 @@ def add_link(
 ) -> None:
     """Link your cluster with the one in DIR.
 
-    Your agent joins that cluster, and a steward of each cluster admits it as a bridge. This happens
+    Your peer joins that cluster, and a steward of each cluster admits it as a bridge. This happens
     at once if the steward's key is in this home; otherwise the command for the steward is printed.
-    If you have only a steward's mailbox, which cannot be a bridge, a new peer is created. New peers
+    A steward's own peer cannot be a bridge, so a new peer is created for it. New peers
     sync as often as yours does. Repeating the command is safe. Earlier insights cross the link too,
     unless they have the topic `local`.
     """
-    # Unlike `invocation`, this locator prefers an agent to the user's mailbox.
-    local_peer = Locator(
-        home=invocation.home, network=invocation.network, name=invocation.name, environment={}
-    ).identity()
+    local_peer = invocation.identity()
     joined = create_link(
         invocation.home, local_peer, parse_shared_folder(dir), name and parse_name(name)
     )
