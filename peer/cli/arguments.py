@@ -86,7 +86,7 @@ def _file_option(label: str) -> Callable[[C], C]:
     """Return a decorator that adds `--file` and saves its value in the click context."""
     help = f"Read the {label} from a file; - is stdin"
     return context_option(
-        "--file", _FILE_KEY, metavar="F", type=expand_user_path, is_eager=True, help=help
+        "--file", _FILE_KEY, metavar="F", type=parse_path, is_eager=True, help=help
     )
 
 
@@ -180,12 +180,21 @@ def parse_shared_folder(path: str) -> str:
     return path.removesuffix("/") if is_url(path) else parse_directory(path)
 
 
+def parse_path(path: str) -> str:
+    """Expand `~` in a path. Raise `HumanNeededError` if it is closed to a calling agent."""
+    from peer.governance.own_secrets import refuse_closed_path
+
+    expanded = expand_user_path(path)
+    refuse_closed_path(expanded)
+    return expanded
+
+
 def parse_directory(path: str) -> str:
     """Return the absolute path of a local directory, or raise `UsageError` for a URL."""
     check_utf8(path, "the path")
     if "://" in path:
         raise UsageError(f"{path.rpartition('@')[2]} is not a folder; use a local path")
-    return os.path.abspath(expand_user_path(path))
+    return os.path.abspath(parse_path(path))
 
 
 def _read_text_file(path: str) -> str:

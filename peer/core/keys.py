@@ -189,6 +189,17 @@ def list_public_keys(folder: str) -> list[str]:
     return public_keys
 
 
+def list_key_material(folder: str) -> list[bytes]:
+    """Return the seed, or else the encrypted seed, in each readable key file."""
+    material = []
+    for name in list_key_files(folder):
+        with suppress(HomeError):
+            fields = _read_key_file(folder, name)
+            field, tag_bytes = ("seed", 0) if "seed" in fields else ("encrypted", 16)
+            material.append(_decode_field(folder, fields, field, limits.seed_bytes + tag_bytes))
+    return material
+
+
 def load_previous_key(folder: str) -> Signer | None:
     """Load the most recently retired key that is readable, or return None if there is none."""
     for name in list_key_files(folder):

@@ -19,6 +19,11 @@ KEY_PREFIX = "soma_key_"
 CODE_PREFIX = "soma_code_"
 TOKEN_PREFIX = "soma_token_"
 
+_OWN_MARKERS = (KEY_PREFIX, CODE_PREFIX, TOKEN_PREFIX, "c29tYV9rZXlf")
+_OWN_SECRET = (
+    rf"{KEY_PREFIX}[\w-]{{43,}}|{CODE_PREFIX}[\w-]{{1,64}}\.[\w-]{{50,}}|{TOKEN_PREFIX}[a-z2-7]{{32,}}"
+    r"|c29tYV9rZXlf[A-Za-z0-9+/\r\n]{50,}=*"  # A key file in base64.
+)
 _WORD_START = r"(?<![A-Za-z0-9])"
 _PRIVATE_KEY = (
     r"-----BEGIN [A-Z0-9 ]{0,20}PRIVATE KEY(?: BLOCK)?-----"
@@ -53,6 +58,7 @@ _PREFIXED_TOKEN = (
 # Each entry has a description, literal markers of which a match contains one, and a pattern. If the
 # pattern has a group named `secret`, only that part is masked.
 _FORMATS: tuple[tuple[str, tuple[str, ...], str], ...] = (
+    ("a key, code or token of a peer network", _OWN_MARKERS, _OWN_SECRET),
     ("a private key", ("PRIVATE KEY",), _PRIVATE_KEY),
     (
         "a private key",
@@ -138,7 +144,7 @@ def _group_markers() -> dict[str, list[str]]:
     groups: dict[str, list[str]] = {}
     for _, markers, _ in _FORMATS:
         for marker in markers:
-            character = next(filter(marker.__contains__, "_=~@/JKGI-:.A"), marker[0])
+            character = next(filter(marker.__contains__, "_=~@/JKGI-:.AZ"), marker[0])
             groups.setdefault(character, []).append(marker)
     return groups
 
@@ -166,6 +172,13 @@ def mask_secrets(text: str) -> str:
             parts += [text[position:start], MASK]
         position = max(position, end)
     return "".join([*parts, text[position:]])
+
+
+def mask_prefixed_secrets(text: str) -> str:
+    """Mask only the keys, codes and tokens that this software generates."""
+    if not any(map(text.__contains__, _OWN_MARKERS)):
+        return text
+    return re.sub(_OWN_SECRET, MASK, text, flags=re.ASCII)
 
 
 def _locate_secrets(text: str) -> Iterator[tuple[str, int, int]]:

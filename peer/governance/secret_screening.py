@@ -10,10 +10,14 @@ that is already public, and task messages carry the user's code and commands unc
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
 from typing import Any, TypeVar
 
 from peer.core.caller import Caller
+from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import find_secret, mask_secrets
+from peer.governance.own_secrets import mask_own_secrets, refuse_own_secrets
 from soma_protocol.errors import SecretError
 from soma_protocol.messages import Body
 from soma_protocol.records import replace
@@ -48,20 +52,38 @@ def refuse_secrets(caller: Caller, text: str, label: str) -> None:
     )
 
 
-def screen_body(caller: Caller, body: BodyT, *, is_automatic: bool) -> BodyT:
-    """Return the body to send in place of an outgoing one that will not be encrypted.
+def screen_body(
+    peer: LocalPeer, body: BodyT, *, is_automatic: bool, is_public: bool = True
+) -> BodyT:
+    """Return the body to send in place of an outgoing one.
+
+    Args:
+        peer: The sender, with its caller.
+        body: The body.
+        is_automatic: Whether to mask secrets instead of refusing them.
+        is_public: Whether it enters the shared folder unencrypted. Otherwise only this software's
+            own secrets count.
 
     Raises:
         SecretError: The item is not automatic, and has a secret that the caller may not send.
     """
     if is_automatic:
-        return mask_body_secrets(body)
-    _refuse_body_secrets(caller, body)
+        body = mask_body_secrets(body, partial(mask_own_secrets, peer))
+        return mask_body_secrets(body) if is_public else body
+    if not _is_screened(body):
+        return body
+    texts = [getattr(body, name, None) or "" for name in _TEXT_FIELDS]
+    for name in _LIST_FIELDS:
+        texts += getattr(body, name, ())
+    label = "the message" if body.kind == "note" else f"the {body.kind}"
+    refuse_own_secrets(peer, "\n".join(texts), label)
+    if is_public:
+        refuse_secrets(peer.caller, "\n".join(texts), label)
     return body
 
 
-def mask_body_secrets(body: BodyT) -> BodyT:
-    """Return an automatic item's body with its secrets masked.
+def mask_body_secrets(body: BodyT, mask: Callable[[str], str] = mask_secrets) -> BodyT:
+    """Return an automatic item's body with `mask` applied to its texts.
 
     List entries with a secret are left out, because a mask is not a valid topic.
     """
@@ -69,24 +91,14 @@ def mask_body_secrets(body: BodyT) -> BodyT:
         return body
     changes: dict[str, Any] = {}
     for name in _TEXT_FIELDS:
-        if (text := getattr(body, name, None)) and find_secret(text):
-            changes[name] = mask_secrets(text)
+        if (text := getattr(body, name, None)) and (masked := mask(text)) != text:
+            changes[name] = masked
     for name in _LIST_FIELDS:
         entries = getattr(body, name, ())
-        if any(map(find_secret, entries)):
-            changes[name] = tuple(entry for entry in entries if not find_secret(entry))
+        kept = tuple(entry for entry in entries if mask(entry) == entry)
+        if len(kept) < len(entries):
+            changes[name] = kept
     return replace(body, **changes) if changes else body
-
-
-def _refuse_body_secrets(caller: Caller, body: Body) -> None:
-    """Raise `SecretError` if an item's body contains a secret that the caller may not send."""
-    if not _is_screened(body):
-        return
-    texts = [getattr(body, name, None) or "" for name in _TEXT_FIELDS]
-    for name in _LIST_FIELDS:
-        texts += getattr(body, name, ())
-    label = "the message" if body.kind == "note" else f"the {body.kind}"
-    refuse_secrets(caller, "\n".join(texts), label)
 
 
 def _is_screened(body: Body) -> bool:

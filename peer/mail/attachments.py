@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from peer.core.local_peer import LocalPeer
+from peer.core.secret_formats import KEY_PREFIX
+from peer.governance.own_secrets import is_agent, refuse_closed_path, refuse_own_secrets
 from peer.governance.secret_screening import refuse_secrets
 from peer.platform.files import O_BINARY, O_NONBLOCK
 from peer.storage.mail.blobs import CHUNK_BYTES
@@ -54,21 +56,46 @@ class StoredAttachment:
 
 
 def make_file_source(path: str) -> AttachmentSource:
-    """Return an attachment source for a local file, without opening the file yet."""
+    """Return an attachment source for a local file, without opening the file yet.
+
+    Raises:
+        HumanNeededError: The caller is an agent, and the file is in a closed part of a home.
+    """
+    refuse_closed_path(path)
     name = os.fsencode(os.path.basename(path)).decode("utf-8", "replace")
     safe_name = "".join("_" if ord(char) < 32 or 127 <= ord(char) < 160 else char for char in name)
     return AttachmentSource(safe_name[-MAX_NAME_CHARS:], lambda: _read_chunks(path))
 
 
-def screen_attachment(peer: LocalPeer, source: AttachmentSource) -> AttachmentSource:
-    """Return a source that raises `SecretError` on reading a secret. Binary data is skipped."""
+def screen_agent_file(peer: LocalPeer, path: str) -> None:
+    """Check a file that an agent adds to a task or a result. A user's file is not checked.
+
+    Raises:
+        HumanNeededError: The file is in a closed part of a home.
+        SecretError: It contains one of this software's own secrets.
+    """
+    refuse_closed_path(path, peer)
+    if is_agent(peer) and os.path.isfile(path):
+        for _ in screen_attachment(peer, make_file_source(path), is_public=False).read():
+            pass
+
+
+def screen_attachment(
+    peer: LocalPeer, source: AttachmentSource, *, is_public: bool
+) -> AttachmentSource:
+    """Return a source that raises `SecretError` on reading a secret.
+
+    In binary data, and unless the file `is_public`, only this software's own secrets count.
+    """
+    label = f"the attachment {source.name}"
 
     def read() -> Iterator[bytes]:
         overlap = b""
         for chunk in source.read():
-            if b"\0" not in chunk:
-                text = (overlap + chunk).decode("latin-1")
-                refuse_secrets(peer.caller, text, f"the attachment {source.name}")
+            text = (overlap + chunk).decode("latin-1")
+            refuse_own_secrets(peer, text, label)
+            if is_public and (b"\0" not in chunk or KEY_PREFIX in text):
+                refuse_secrets(peer.caller, text, label)
             overlap = chunk[-_OVERLAP_BYTES:]
             yield chunk
 

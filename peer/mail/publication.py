@@ -43,7 +43,7 @@ def queue_publication(
         raise HumanNeededError(f"{decision.rule}; only a steward can change that")
     if not decision.exempt and (reason := policy.find_exceeded_budget(peer, decision.effect, 1)):
         raise SomaError(reason)
-    body = screen_body(peer.caller, body, is_automatic=is_automatic)
+    body = screen_body(peer, body, is_automatic=is_automatic)
     item = compose_item(peer, body, ItemOptions(re=re, thread=re, depth=int(is_automatic))).item
     if decision.verdict == "approve":
         if reason := approval_requests.find_refusal_reason(peer, [item]):

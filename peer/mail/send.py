@@ -488,8 +488,8 @@ def _store_files(
         return []
     from peer.mail.attachments import screen_attachment, store_attachments
 
-    if not encrypt and any(recipient.address != peer.address for recipient in recipients):
-        files = [screen_attachment(peer, file) for file in files]
+    is_public = not encrypt and any(recipient.address != peer.address for recipient in recipients)
+    files = [screen_attachment(peer, file, is_public=is_public) for file in files]
     return store_attachments(peer, files, encrypted=encrypt)
 
 
@@ -560,8 +560,8 @@ def _compose_all(
         if recipient.squad:
             thread = options.thread or squad_threads.get(position)
             addressed = replace(addressed, to_squad=recipient.squad, thread=thread)
-        if not encrypt and recipient.address != peer.address:
-            body = screen_body(peer.caller, body, is_automatic=options.depth > 0)
+        is_public = not encrypt and recipient.address != peer.address
+        body = screen_body(peer, body, is_automatic=options.depth > 0, is_public=is_public)
         if encrypt:
             composed = compose_encrypted_item(peer, body, addressed, recipient.address)
         else:

@@ -136,7 +136,9 @@ def _write_archive(file: IO[bytes], entries: dict[str, bytes], blobs: FolderBlob
     """Write the entries and all complete attachments to a ZIP file."""
     with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
         for name, data in entries.items():
-            archive.writestr(name, data)
+            # The secret check finds a key's prefix only if it is not compressed.
+            is_key = name.startswith(keys.KEY_FILE)
+            archive.writestr(name, data, zipfile.ZIP_STORED if is_key else None)
         for name in sorted(blobs.list_sizes()):
             # Partial downloads are skipped and start again.
             if _match_blob(f"{BLOB_FOLDER}/{name}"):

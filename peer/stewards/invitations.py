@@ -25,6 +25,7 @@ from functools import partial
 from hashlib import sha256
 from typing import Any
 
+from peer.core.secret_formats import CODE_PREFIX
 from peer.core.shared_folder import call_with_timeout, open_share
 from peer.delivery.local_epochs import count_active_epochs
 from peer.governance.authorization import apply_revocations
@@ -89,7 +90,7 @@ class InvitationCode:
 
     def __str__(self) -> str:
         payload = self.root_prefix + self.secret + self._encoded_expiry
-        return f"{self.name}.{canonical.encode_base64(payload)}"
+        return f"{CODE_PREFIX}{self.name}.{canonical.encode_base64(payload)}"
 
     @property
     def root(self) -> str:
@@ -113,7 +114,7 @@ def parse_code(text: str) -> InvitationCode:
     Raises:
         UsageError: The code is malformed or incomplete.
     """
-    name, _, encoded = text.strip().partition(".")
+    name, _, encoded = text.strip().removeprefix(CODE_PREFIX).partition(".")
     try:
         data = canonical.decode_base64(encoded, _ROOT_PREFIX_BYTES + _SECRET_BYTES + _EXPIRY_BYTES)
         names.check_name(name)

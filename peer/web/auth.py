@@ -13,6 +13,7 @@ from __future__ import annotations
 from hashlib import sha256
 
 from peer.core.clock import Clock, Entropy
+from peer.core.secret_formats import TOKEN_PREFIX
 from peer.storage import Home, state_keys
 from soma_protocol import DAY_MS, canonical
 
@@ -114,7 +115,7 @@ def _issue_secret(
     entropy: Entropy,
 ) -> str:
     """Store the hash of a new secret, delete expired ones, and return the secret."""
-    secret = canonical.encode_base32(entropy.random_bytes(20))
+    secret = TOKEN_PREFIX + canonical.encode_base32(entropy.random_bytes(20))
     with home.transaction():
         for digest in list(home.state.list_suffixes(family)):
             if home.state.get(family[digest]) <= now_ms:

@@ -13,6 +13,7 @@ from peer.core import lock
 from peer.core.caller import PROGRAM_VARIABLE
 from peer.core.clock import sleep_ms
 from peer.core.local_peer import LocalPeer
+from peer.core.secret_formats import mask_prefixed_secrets
 from peer.core.task_environment import AGENT_VARIABLE, ATTEMPT_LOCK, TASK_VARIABLE
 from peer.core.task_paths import FILES, LOG, get_task_dir
 from peer.git.snapshot import Confine, run_unconfined
@@ -421,7 +422,7 @@ def open_task_log(folder: str) -> Iterator[Callable[[str], None]]:
         def write_line(text: str) -> None:
             with suppress(OSError):  # A full disk must not abort the task.
                 if file.tell() < MAX_LOG_BYTES:
-                    file.write(f"{text}\n")
+                    file.write(f"{mask_prefixed_secrets(text)}\n")
                     file.flush()
 
         yield write_line

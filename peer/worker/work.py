@@ -14,6 +14,7 @@ from peer.core.task_paths import RESULT_DIR
 from peer.core.text import one_line
 from peer.git.read_only import ChangeRefusedError, format_paths
 from peer.git.saved_work import add_changes, limit_file_list, summarize_changes
+from peer.governance.own_secrets import mask_own_secrets
 from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks.rows import NO_METADATA, ResultMetadata
 from peer.tasks.lifecycle.methods import uses_agent
@@ -56,6 +57,12 @@ def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
     except (OSError, SomaError) as error:
         return _describe_error(error)
     outcome = _run_until_saved(attempt, work)
+    # A command's output and an agent's last message have not passed through a tool's check.
+    outcome = replace(
+        outcome,
+        result=mask_own_secrets(peer, outcome.result),
+        error=mask_own_secrets(peer, outcome.error),
+    )
     if attempt.task.is_coordinated_here and attempt.task.is_own:
         return outcome
     try:

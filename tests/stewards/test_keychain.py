@@ -142,7 +142,16 @@ def test_offline_root_key_works_without_the_keychain(cli: PeerCli, backend: Memo
     cli("steward", "offline", "stick", *PASSPHRASE)
     cli("halt")
     backend.entries.clear()
-    cli("steward", "reset", "kay", "--root-key", "stick", *PASSPHRASE)
+    cli(
+        "steward",
+        "reset",
+        "kay",
+        "--root-key",
+        "stick",
+        "--drop",
+        "all",
+        *PASSPHRASE,
+    )
 
 
 def test_protect_encrypts_every_key_file_and_changes_the_passphrase(

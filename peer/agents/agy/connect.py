@@ -14,6 +14,7 @@ CONNECTOR = Connector(
     directory=ConfigDirectory("~/.gemini/antigravity-cli"),
     server=ServerEntry("~/.gemini/config/mcp_config.json", ("mcpServers", "peer"), SERVER),
     skill=SkillFile("~/.gemini/antigravity-cli/skills/peer/SKILL.md"),
+    guards_home=False,
     notes=(
         "no hooks are installed, so messages do not wake this agent and halts do not stop it",
         (

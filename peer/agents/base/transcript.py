@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Literal, NamedTuple, get_args
 
+from peer.core.secret_formats import mask_prefixed_secrets
 from peer.core.task_paths import TRANSCRIPT
 from peer.core.text import one_line
 
@@ -64,7 +65,10 @@ def format_tool_output(content: object) -> str:
 
 def append_transcript(task_folder: str, entries: Iterable[TranscriptEntry]) -> None:
     """Append entries to a task's transcript. A failure to write does not disturb the task."""
-    lines = [json.dumps([_shorten(field) for field in entry]) + "\n" for entry in entries]
+    lines = [
+        json.dumps([_shorten(mask_prefixed_secrets(field)) for field in entry]) + "\n"
+        for entry in entries
+    ]
     if not lines:
         return
     path = os.path.join(task_folder, TRANSCRIPT)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Sequence
+from pathlib import PurePath
 from typing import Any
 
 from peer.agents.connect.config_documents import Json, invalid_file_error
@@ -32,6 +34,7 @@ from peer.agents.connect.plugin_systems import (
     build_marketplace,
     require_list,
 )
+from peer.core.agent_access import CONFIGURATION_FILES, SECRET_FILES
 from peer.platform.shell import HAS_WINDOWS_SHELLS, find_git_shell, join_posix, join_powershell
 from soma_protocol.records import record
 
@@ -77,6 +80,47 @@ class ClaudeApprovals:
     def _list_rules(self, tools: Sequence[str]) -> list[str]:
         server = _PLUGIN_TOOL_PREFIX if self.in_plugin else _TOOL_PREFIX
         return [f"{server}__{tool}" for tool in tools]
+
+
+@record
+class ClaudeHomeRules:
+    """Deny rules for the home's keys and settings, which also hold if the hooks are turned off.
+
+    A deny rule has no exceptions, so one for the whole home would lock tasks out of their files.
+    """
+
+    file: str
+    denies_home = True
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        """Return the settings text with the rules after the user's own."""
+
+        def add_rules(permissions: Json) -> None:
+            rules = permissions.setdefault("deny", [])
+            if not isinstance(rules, list):
+                raise invalid_file_error(self.file, "permissions.deny is not a list")
+            rules += [rule for rule in _list_home_rules(placeholders) if rule not in rules]
+
+        return edit_object(text, self.file, ("permissions",), add_rules)
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        """Return the settings text without the rules."""
+
+        def remove_rules(permissions: Json) -> None:
+            remove_elements(permissions, "deny", _list_home_rules(placeholders))
+
+        return edit_object(text, self.file, ("permissions",), remove_rules)
+
+
+def _list_home_rules(placeholders: Placeholders) -> list[str]:
+    """Return the deny rules. They use gitignore patterns, and `//` starts an absolute path."""
+    home = PurePath(os.path.realpath(str(placeholders["home"]))).as_posix()
+    home = re.sub(r"\A(\w):", lambda drive: f"/{drive[1].lower()}", home)
+    home = re.sub(r"[][*?]", r"\\\g<0>", home)
+    return [
+        *(f"Read(/{home}/{files})" for files in SECRET_FILES),
+        *(f"Edit(/{home}/{files})" for files in (*SECRET_FILES, *CONFIGURATION_FILES)),
+    ]
 
 
 @record
@@ -194,7 +238,7 @@ CONNECTOR = Connector(
     ),
     skill=SkillFile("~/.claude/skills/peer/SKILL.md"),
     plugins=_PLUGINS,
-    settings=(VariablesEntry(_SETTINGS, ("env",), IDENTITY_VARIABLES),),
+    settings=(VariablesEntry(_SETTINGS, ("env",), IDENTITY_VARIABLES), ClaudeHomeRules(_SETTINGS)),
     plugin_settings=(
         ClaudeApprovals(_SETTINGS, in_plugin=True),
         ClaudePluginRestrictions(_SETTINGS),

@@ -19,6 +19,7 @@ from peer.agents.connect.config_files import (
     read_setting,
 )
 from peer.agents.connect.connector import IDENTITY_VARIABLES, SERVER, ConfigDirectory, Connector
+from peer.agents.connect.environment import REMOTE_VARIABLES
 from peer.agents.connect.hook_settings import (
     COMMON_EVENTS,
     WITHOUT_HOOKS,
@@ -37,6 +38,7 @@ from peer.agents.connect.plugin_systems import (
     build_marketplace,
     require_list,
 )
+from peer.core.agent_access import SECRET_FILES
 from peer.core.version import VERSION
 from peer.health.doctor.findings import (
     Findings,
@@ -75,6 +77,49 @@ class CodexApprovals:
     def remove_from(self, text: str, placeholders: Placeholders) -> str:
         """Return the text unchanged, because these settings go with the MCP server's entry."""
         return text
+
+
+@record
+class CodexHomeRules:
+    """Entries that hide the home's keys in each permission profile that the user has defined.
+
+    No profile is created, because selecting it would replace the user's choice of a sandbox.
+    """
+
+    file: str
+    denies_home = True
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        """Return the settings text with the entries in each profile."""
+
+        def add_rules(profiles: Json) -> None:
+            for profile in profiles.values():
+                if isinstance(profile, dict) and isinstance(
+                    rules := profile.setdefault("filesystem", {}), dict
+                ):
+                    for path in _list_secret_paths(placeholders):
+                        rules.setdefault(path, "deny")
+
+        return edit_object(text, self.file, ("permissions",), add_rules)
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        """Return the settings text without the entries."""
+
+        def remove_rules(profiles: Json) -> None:
+            for profile in profiles.values():
+                if isinstance(profile, dict) and isinstance(
+                    rules := profile.get("filesystem"), dict
+                ):
+                    for path in _list_secret_paths(placeholders):
+                        if rules.get(path) == "deny":
+                            del rules[path]
+
+        return edit_object(text, self.file, ("permissions",), remove_rules)
+
+
+def _list_secret_paths(placeholders: Placeholders) -> list[str]:
+    home = os.path.realpath(str(placeholders["home"]))
+    return [os.path.join(home, files.removesuffix("/**")) for files in SECRET_FILES]
 
 
 def query_hooks(agent: Connector) -> list[Json]:
@@ -181,7 +226,9 @@ CONNECTOR = Connector(
     title="Codex",
     directory=ConfigDirectory("~/.codex", "CODEX_HOME"),
     # Codex passes only the listed variables to an MCP server.
-    server=ServerEntry(_CONFIG, ("mcp_servers", "peer"), SERVER | {"env_vars": ["CODEX_HOME"]}),
+    server=ServerEntry(
+        _CONFIG, ("mcp_servers", "peer"), SERVER | {"env_vars": ["CODEX_HOME", *REMOTE_VARIABLES]}
+    ),
     hooks=(
         *build_hooks(
             "~/.codex/hooks.json",
@@ -199,7 +246,10 @@ CONNECTOR = Connector(
     ),
     skill=SkillFile("~/.codex/skills/peer/SKILL.md"),
     plugins=_PLUGINS,
-    settings=(VariablesEntry(_CONFIG, ("shell_environment_policy", "set"), IDENTITY_VARIABLES),),
+    settings=(
+        VariablesEntry(_CONFIG, ("shell_environment_policy", "set"), IDENTITY_VARIABLES),
+        CodexHomeRules(_CONFIG),
+    ),
     standalone_settings=(CodexApprovals(_CONFIG),),
     hook_switch=(_CONFIG, ("features", "hooks"), False),
     check_manual_steps=_check_trust,

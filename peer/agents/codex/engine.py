@@ -27,6 +27,7 @@ from peer.agents.base.transcript import (
     summarize_call,
 )
 from peer.agents.codex.rollout import Rollout, count_tokens
+from peer.agents.connect.environment import REMOTE_VARIABLES
 from peer.core.task_environment import TASK_VARIABLE
 from peer.core.text import one_line
 from peer.platform.programs import require_program
@@ -114,6 +115,8 @@ class CodexEngine(Engine):
         }
         for name, value in turn.server_environment.items():
             settings[f"mcp_servers.peer.env.{name}"] = value
+        if turn.uses_owner_settings:
+            settings["mcp_servers.peer.env_vars"] = list(REMOTE_VARIABLES)
         settings |= _confinement_settings(turn)
         options = list[str]()
         if not turn.uses_owner_settings:

@@ -49,7 +49,8 @@ class ConfigEntry(Protocol):
     """An entry that `peer connect` adds to, or removes from, one configuration file.
 
     An entry's class may set `is_self_identifying` to True. It means that only `peer connect` writes
-    such an entry, so finding one shows that the file was connected before.
+    such an entry, so finding one shows that the file was connected before. It may set
+    `denies_home`, so that `peer doctor` says what its absence means.
     """
 
     @property
@@ -98,7 +99,15 @@ class ServerEntry:
                 )
             for key, value in fill_placeholders(self.value, placeholders).items():
                 if isinstance(value, dict) and isinstance(server.get(key), dict):
-                    server[key].update(value)
+                    # A forwarded variable yields to a value that the user has set.
+                    kept = {
+                        name: old
+                        for name, old in server[key].items()
+                        if value.get(name) == f"${{{name}:-}}"
+                    }
+                    server[key].update(value | kept)
+                elif key == "env_vars" and isinstance(server.get(key), list):
+                    server[key] += [name for name in value if name not in server[key]]
                 else:
                     server[key] = value
 

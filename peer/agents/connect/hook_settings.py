@@ -31,7 +31,7 @@ from soma_protocol.records import record
 WindowsHookBuilder = Callable[[str, str], Json]
 HOOK_TIMEOUT_SECONDS = 20
 COMMON_EVENTS = ("SessionStart", "UserPromptSubmit", "PreToolUse", "Stop", "SessionEnd")
-WITHOUT_HOOKS = "so messages do not reach it and halts do not stop it"
+WITHOUT_HOOKS = "so messages do not reach it, halts do not stop it, and it can read the home"
 _OUR_COMMAND = r"""(?:^|[ /\\])peer(?:\.exe)?['"]? hook \w+ --home .+ --as \S+ """
 _ANY_SUFFIX = r"(?:\|\| \{ printf |if \(\$LASTEXITCODE )"
 

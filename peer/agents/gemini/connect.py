@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import re
 from typing import Any
 
 from peer.agents.connect.config_documents import Json
@@ -11,7 +13,8 @@ from peer.agents.connect.config_files import (
     ServerEntry,
     SkillFile,
 )
-from peer.agents.connect.connector import SERVER, ConfigDirectory, Connector
+from peer.agents.connect.connector import IDENTITY_VARIABLES, SERVER, ConfigDirectory, Connector
+from peer.agents.connect.environment import CREDENTIAL_VARIABLES
 from peer.agents.connect.hook_settings import (
     HOOK_TIMEOUT_SECONDS,
     HookEntry,
@@ -27,6 +30,8 @@ from peer.agents.connect.plugin_systems import (
 
 _SETTINGS = "~/.gemini/settings.json"
 _TIMEOUT_MS = HOOK_TIMEOUT_SECONDS * 1000
+# Gemini CLI expands `${NAME:-}` when it loads the entry. The braces are doubled for formatting.
+_FORWARDED = {name: "${{" + name + ":-}}" for name in CREDENTIAL_VARIABLES}
 _LINK_FILE = f"~/.gemini/extensions/{PLUGIN_NAME}/.gemini-extension-install.json"
 
 
@@ -34,8 +39,13 @@ def _build_policy(placeholders: Placeholders) -> str:
     """Return the Gemini CLI policy that pre-approves the tools that exchange text.
 
     An extension may not approve tools. The priority is the lowest, so the user's own rules win.
+    One more rule denies the home's keys, because hooks do not run in an untrusted folder.
     """
-    return "".join(
+    # The pattern is matched against the arguments as JSON.
+    home = re.escape(json.dumps(placeholders["home"], ensure_ascii=False)[1:-1])
+    pattern = json.dumps(home + r"[/\\]+(stewards|peers)[/\\]+[^/\\]+[/\\]+key", ensure_ascii=False)
+    denial = f'\n[[rule]]\ntoolName = "*"\nargsPattern = {pattern}\ndecision = "deny"\n'
+    return f"{denial}priority = 999\n" + "".join(
         f'\n[[rule]]\nmcpName = "peer"\ntoolName = "{tool}"\ndecision = "allow"\npriority = 0\n'
         for tool in PRE_APPROVED_TOOLS
     )
@@ -82,7 +92,9 @@ CONNECTOR = Connector(
     title="Gemini CLI",
     directory=ConfigDirectory("~/.gemini", "GEMINI_CLI_HOME", ".gemini"),
     dialect="comments",
-    server=ServerEntry(_SETTINGS, ("mcpServers", "peer"), SERVER),
+    server=ServerEntry(
+        _SETTINGS, ("mcpServers", "peer"), SERVER | {"env": IDENTITY_VARIABLES | _FORWARDED}
+    ),
     hooks=(
         *build_hooks(_SETTINGS, "SessionStart", "BeforeAgent", "BeforeTool", timeout=_TIMEOUT_MS),
         HookEntry(_SETTINGS, "AfterTool", _TIMEOUT_MS, "write_file|replace"),

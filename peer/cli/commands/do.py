@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from peer.api.peer import Peer
-from peer.cli.arguments import TextCommand, number_option, text_options
+from peer.cli.arguments import TextCommand, number_option, parse_path, text_options
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option
 from peer.cli.plans import reject_task_options, run_plan
@@ -17,7 +17,6 @@ from peer.core.validation import validate_timeout
 from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
 from peer.formatting.tasks import SANDBOX_MODES, describe_task_state
-from peer.storage.paths import expand_user_path
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.tasks.submission.prepare import (
@@ -47,7 +46,7 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS
     "--plan",
     "plan_path",
     metavar="FILE",
-    type=expand_user_path,
+    type=parse_path,
     help="Submit all tasks of this TOML file instead of TEXT",
 )
 @click.option("--wait", is_flag=True, help="Wait for the result and print only that")
@@ -86,14 +85,14 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS
     "--attach",
     multiple=True,
     metavar="FILE",
-    type=expand_user_path,
+    type=parse_path,
     help="Give the task a file; repeatable",
 )
 @click.option(
     "--repo",
     default="",
     metavar="DIR",
-    type=expand_user_path,
+    type=parse_path,
     help="Work on a copy of this git repository",
 )
 @click.option(

@@ -9,6 +9,7 @@ import click
 from peer.cli.arguments import (
     number_option,
     parse_item_id,
+    parse_path,
     require_text,
     text_options,
     topic_option,
@@ -17,7 +18,6 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import PeerCommand, allow_secret_option
 from peer.core.validation import parse_duration_ms, validate_timeout, validate_topics
 from peer.formatting import output
-from peer.storage.paths import expand_user_path
 from soma_protocol.errors import UsageError
 
 if TYPE_CHECKING:
@@ -63,7 +63,7 @@ if TYPE_CHECKING:
     "paths",
     multiple=True,
     metavar="FILE",
-    type=expand_user_path,
+    type=parse_path,
     help="Attach a file; repeatable",
 )
 @click.option("--encrypt", is_flag=True, help="Encrypt the text and attachments for the recipient")

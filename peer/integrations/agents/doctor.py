@@ -116,7 +116,14 @@ def _check_entries(agent: Connector, placeholders: Placeholders, *, with_plugin:
     for path, entries in groups.items():
         text = read_config_file(path)
         values = {**placeholders, "file": path}
-        if any(entry.add_to(text, values, []) != text for entry in entries):
+        stale = [entry for entry in entries if entry.add_to(text, values, []) != text]
+        if any(getattr(entry, "denies_home", False) for entry in stale):
+            return finding_warn(
+                f"connect {agent.name}",
+                f"the rules that deny {agent.title} the home's keys are missing",
+                f"run `peer connect {agent.name}` again",
+            )
+        if stale:
             return _report_outdated(agent)
     return finding_ok(f"connect {agent.name}", f"connected as {placeholders['name']}")
 

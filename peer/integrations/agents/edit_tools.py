@@ -49,6 +49,11 @@ def _list_paths(tool: str, arguments: Mapping[str, object]) -> list[str]:
         }
         if names:
             return [path for path in map(arguments.get, names) if isinstance(path, str)]
+    return list_patched_paths(tool, arguments)
+
+
+def list_patched_paths(tool: str, arguments: Mapping[str, object]) -> list[str]:
+    """Return the paths that a call of `apply_patch` names, or `[]` for any other call."""
     # Codex passes a patch as `command`, and opencode as `patchText`.
     patch = arguments.get("command") or arguments.get("patchText")
     if not isinstance(patch, str):

@@ -14,6 +14,7 @@ import sqlite3
 import sys
 
 from peer.integrations.agents.edit_tools import EDIT_EVENTS, list_edited_files
+from peer.integrations.agents.home_guard import touches_home
 from peer.platform.terminal import is_terminal
 from peer.sessions import BEFORE_TOOL_EVENTS, EDIT_WINDOW_MS, LOCK_PREFIX
 
@@ -84,8 +85,11 @@ def can_skip_hook(argv: Sequence[str]) -> bool:
         try:
             if not _is_cleared(database, argv[3], folder):
                 return False
-            payload = read_input()
-            return "PEER_TASK" in os.environ or _handle_call(database, folder, argv[1], payload)
+            fields = _parse_object(database, read_input())
+            arguments = _parse_object(database, fields.get("tool_input"))
+            if touches_home(argv[3], fields.get("tool_name"), arguments, fields.get("cwd")):
+                return False
+            return "PEER_TASK" in os.environ or _handle_call(database, folder, argv[1], fields)
         finally:
             database.close()
     except (OSError, ValueError, sqlite3.Error):
@@ -159,9 +163,10 @@ def _parse_object(database: sqlite3.Connection, text: object) -> dict[str, objec
     return dict(database.execute("SELECT key, value FROM json_each(?)", (text or "{}",)))
 
 
-def _handle_call(database: sqlite3.Connection, folder: str, event: str, payload: str) -> bool:
+def _handle_call(
+    database: sqlite3.Connection, folder: str, event: str, fields: dict[str, object]
+) -> bool:
     """Record a tool call's edits, and return False if the full hook has more to do."""
-    fields = _parse_object(database, payload)
     is_subagent = bool(fields.get("agent_id"))
     session = database.execute(_SESSION_QUERY, (is_subagent, fields.get("session_id"))).fetchone()
     session_id, is_up_to_date = session or (0, True)

@@ -27,6 +27,7 @@ from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.core.version import PEER_COMMAND
 from peer.integrations.agents.current_session import find_session_by_handle, find_session_by_process
 from peer.integrations.agents.edit_tools import EDIT_EVENTS, list_edited_files
+from peer.integrations.agents.home_guard import DENIAL, touches_home
 from peer.platform.process_trees import (
     start_background_process,
 )
@@ -280,21 +281,31 @@ def _handle_wake_notice(call: HookCall) -> HookResponse:
 
 
 def _handle_before_tool(call: HookCall) -> HookResponse:
-    """Deny the tool call if the peer is halted; otherwise sync, so that a halt is noticed soon."""
+    """Deny a tool call during a halt or on the home; otherwise sync, to notice a halt soon."""
     peer = call.peer
-    halt_message = describe_halt(peer.local)
+    denial = describe_halt(peer.local) or _describe_home_denial(call)
     _record_state(call, "busy")
-    if halt_message is None:
+    if denial is None:
         with _best_effort(peer, "start a background sync"):
             _start_background_tick(peer)
         return _handle_edit(call)
     if call.event == "BeforeTool":
-        return HookResponse({"decision": "deny", "reason": halt_message})
+        return HookResponse({"decision": "deny", "reason": denial})
     return HookResponse(
-        _build_event_output(
-            call.event, permissionDecision="deny", permissionDecisionReason=halt_message
-        )
+        _build_event_output(call.event, permissionDecision="deny", permissionDecisionReason=denial)
     )
+
+
+def _describe_home_denial(call: HookCall) -> str | None:
+    """Return the reason for denying a tool call that names the home, or None for any other."""
+    payload = call.payload
+    arguments = payload.get("tool_input")
+    home = get_home_root(call.peer.folder)
+    if isinstance(arguments, dict) and touches_home(
+        home, payload.get("tool_name"), arguments, payload.get("cwd")
+    ):
+        return DENIAL.format(home=home)
+    return None
 
 
 def _handle_edit(call: HookCall) -> HookResponse:

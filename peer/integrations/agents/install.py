@@ -198,11 +198,14 @@ def _has_customized_server(agent: Connector) -> bool:
     server = find_standalone_server(agent)
     if server is None:
         return False
-    variables = {*server.get("env", ()), *server.get("environment", ())}
+    environment = {**server.get("env", {}), **server.get("environment", {})}
+    variables = {name for name, value in environment.items() if value != f"${{{name}:-}}"}
+    forwarded = agent.server.value.get("env_vars", ())
     approval = {"approval_mode": "approve"}
     return (
         not set(server) <= {*agent.server.value, "enabled", "tools", "default_tools_approval_mode"}
         or not server.get("enabled", True)
+        or any(name not in forwarded for name in server.get("env_vars", ()))
         or not variables <= set(IDENTITY_VARIABLES)
         or server.get("default_tools_approval_mode", "approve") != "approve"
         or any(tool != approval for tool in server.get("tools", {}).values())

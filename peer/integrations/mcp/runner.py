@@ -23,6 +23,7 @@ from peer.daemon.upgrade import is_installation_replaced
 from peer.formatting import output
 from peer.formatting.hints import complete_hints
 from peer.formatting.output import format_os_error
+from peer.governance.own_secrets import refuse_own_secrets
 from peer.integrations.agents.current_session import find_session_by_handle
 from peer.integrations.mcp.middleware import CALLING_SESSION
 from peer.locator import Locator
@@ -184,7 +185,11 @@ class ToolRunner:
 
         @wraps(handler)
         async def call(*args: Any, **kwargs: Any) -> str:
-            return await self.run_handler(lambda peer: handler(peer, *args, **kwargs))
+            def run(peer: Peer) -> Iterable[str]:
+                refuse_own_secrets(peer.local, "\n".join(map(str, kwargs.values())), "the call")
+                return handler(peer, *args, **kwargs)
+
+            return await self.run_handler(run)
 
         handler_signature = signature(handler, eval_str=True)
         _, *tool_parameters = handler_signature.parameters.values()

@@ -19,6 +19,7 @@ from contextlib import suppress
 from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel, format_timestamp, one_line
 from peer.governance.muting import is_muted
+from peer.governance.own_secrets import refuse_closed_path
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.markdown.sections import format_export_marker
 from peer.knowledge.models import label_author
@@ -67,6 +68,7 @@ def export_insights(peer: LocalPeer, directory: str, *, include_untrusted: bool)
     Raises:
         UsageError: The directory cannot be written, or has another file with a name that is needed.
     """
+    refuse_closed_path(directory, peer)
     root = os.path.realpath(directory)
     sections: dict[_Scope, list[str]] = defaultdict(list)
     untrusted_count = 0

@@ -17,6 +17,7 @@ from collections.abc import Callable
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.validation import validate_text
+from peer.governance.own_secrets import refuse_own_secrets
 from peer.governance.squads import list_squad_members
 from peer.sessions.registry import list_live_sessions
 from peer.storage.tasks.rows import Task, TaskAttempt
@@ -120,6 +121,7 @@ def submit_claimed_result(peer: LocalPeer, prefix: str, text: str) -> Task:
     Raises:
         UsageError: The local user has not claimed the task.
     """
+    refuse_own_secrets(peer, text, "the result")
     return _end_claimed_task(
         peer, prefix, "", lambda task: transitions.finish_attempt(peer, task, validate_text(text))
     )
@@ -136,6 +138,7 @@ def abandon_claimed_task(peer: LocalPeer, prefix: str, reason: str) -> Task:
     Raises:
         UsageError: The local user has not claimed the task.
     """
+    refuse_own_secrets(peer, reason, "the reason")
     reason = one_line(validate_text(reason), 300)
     return _end_claimed_task(
         peer, prefix, reason, lambda task: transitions.fail_attempt(peer, task, reason)

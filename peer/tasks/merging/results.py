@@ -12,6 +12,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import RESULT_DIR, get_task_dir
 from peer.core.text import JsonModel
 from peer.git.user_repository import UserRepository, name_branch
+from peer.governance.own_secrets import refuse_closed_path
 from peer.storage.paths import expand_user_path
 from peer.tasks.transfer.artifacts import unpack_received
 from peer.tasks.workspace.repositories import open_mirror
@@ -55,6 +56,7 @@ def fetch_result(peer: LocalPeer, prefix: str, into: str | None, branch: str | N
     names = [os.path.basename(name) for name in metadata.files]
     repo = task.options.repo
     folder = os.path.abspath(expand_user_path(into or "."))
+    refuse_closed_path(folder, peer)
     if branch and not repo:
         raise UsageError(f"task {task.id[:8]} has no branch; remove --branch")
     commit = task.code.saved or next(reversed(task.code.landed), None)

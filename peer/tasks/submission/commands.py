@@ -14,6 +14,7 @@ from peer.core.labels import parse_label
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import get_task_dir
 from peer.core.validation import validate_text
+from peer.governance.own_secrets import refuse_own_secrets
 from peer.platform.files import sync_file
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks.rows import Task
@@ -86,6 +87,7 @@ def stage_command(
     `files` are the stored attachments that another coordinator needs for the command.
     """
     permissions.check_can_modify(peer, task, is_note=action == "tell")
+    refuse_own_secrets(peer, text, "the text")
     data = data or {}
     if action in ("accept", "reject"):
         require_user(peer.caller, f"{action} a result")

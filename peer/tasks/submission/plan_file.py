@@ -19,6 +19,7 @@ from typing import Annotated, Any, ClassVar, NamedTuple
 
 from peer.core.config.toml_source import decode_source, find_line, parse_toml
 from peer.core.validation import validate_text, validate_topics
+from peer.governance.own_secrets import refuse_closed_path
 from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.tasks.submission.request import NewTask
@@ -171,6 +172,7 @@ def parse_plan(
 
 
 def _read_source(path: str) -> str:
+    refuse_closed_path(path)
     try:
         with open(path, "rb") as file:
             data = file.read(MAX_PLAN_BYTES + 1)

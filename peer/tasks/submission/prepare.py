@@ -24,6 +24,7 @@ from peer.core.validation import check_utf8
 from peer.git.user_repository import UserRepository
 from peer.git.working_tree import TreeSnapshot
 from peer.governance.home_peers import is_in_this_home
+from peer.governance.own_secrets import refuse_closed_path, refuse_own_secrets
 from peer.governance.refresh import read_local_documents
 from peer.governance.squads import (
     find_owner_squad,
@@ -31,6 +32,7 @@ from peer.governance.squads import (
     list_own_machines,
     list_squad_members,
 )
+from peer.mail.attachments import screen_agent_file
 from peer.sessions.repository import find_repository
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
@@ -158,6 +160,8 @@ def prepare_tasks(
     prepared = PreparedTasks(tasks, channel, origin, plan, key, parent)
     for name, task in tasks.items():
         with prepared.locate_errors(name):
+            if channel != "internal":
+                _screen_task(peer, task)
             tasks[name] = _complete_task(peer, task, prepared)
     notes = _add_current_repository(peer, tasks) if use_current_repository else []
     if plan is not None or not prepared.list_existing(peer):
@@ -171,6 +175,14 @@ def prepare_tasks(
         prepared.may_warn = not (parent and (parent.origin.is_reply or list_readers(peer, parent)))
         _predict_tasks(peer, prepared, notes)
     return prepared
+
+
+def _screen_task(peer: LocalPeer, task: NewTask) -> None:
+    """Refuse an agent's task that would carry the home's files or secrets."""
+    refuse_own_secrets(peer, f"{task.text}\n{task.options}", "the task")
+    refuse_closed_path(task.options.repo, peer)
+    for path in task.files:
+        screen_agent_file(peer, path)
 
 
 def _complete_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> NewTask:

@@ -34,6 +34,7 @@ from peer.git import bundles
 from peer.git.command import infer_object_format
 from peer.git.read_only import ChangeRefusedError
 from peer.git.rules import GitRules
+from peer.governance.own_secrets import mask_own_secrets
 from peer.mail.attachments import AttachmentSource, make_file_source
 from peer.mail.encryption import find_encryption_key
 from peer.mail.save_attachments import sanitize_filename
@@ -225,7 +226,10 @@ def _pack_transcripts(
     if purpose == "replica":
         names = attempt_logs.list_attempt_names(folder)[-attempt_logs.MAX_SENT_ATTEMPTS :]
         names = [name for name in names if name != current or task.state != "running"]
-    members = attempt_logs.read_attempt_logs(folder, names)
+    members = {
+        name: mask_own_secrets(peer, data.decode("latin-1")).encode("latin-1")
+        for name, data in attempt_logs.read_attempt_logs(folder, names).items()
+    }
     if not any(members.values()) or find_encryption_key(peer, recipient) is None:
         return []
     return [_make_source(_TRANSCRIPTS.format(task.id), pack_archive(members))]

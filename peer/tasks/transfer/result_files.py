@@ -7,11 +7,12 @@ from collections.abc import Sequence
 
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import RESULT_DIR, WORKSPACE, get_task_dir
+from peer.mail.attachments import screen_agent_file
 from peer.sandbox.files import copy_untrusted_file
 from peer.storage.paths import make_private_folder, open_atomic_private
 from peer.storage.tasks.rows import Task
 from peer.tasks.transfer.private_attachments import MAX_PLAINTEXT_BYTES
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import SecretError, UsageError
 
 _PLAIN_WORKSPACE = "work"
 _MAX_LOCAL_FILE_BYTES = 1 << 30
@@ -37,6 +38,7 @@ def collect_result_files(peer: LocalPeer, task: Task, paths: Sequence[str]) -> l
     Raises:
         UsageError: Two files have the same name, or one is not a regular file of acceptable size
             inside the working directory.
+        SecretError: A file contains one of this software's own secrets.
     """
     names = [os.path.basename(path) for path in paths]
     if len(set(names)) < len(names):
@@ -50,4 +52,9 @@ def collect_result_files(peer: LocalPeer, task: Task, paths: Sequence[str]) -> l
     for path, name in zip(paths, names, strict=True):
         with open_atomic_private(os.path.join(destination, name)) as file:
             copy_untrusted_file(source, path, file, max_bytes)
+        try:
+            screen_agent_file(peer, os.path.join(destination, name))
+        except SecretError:
+            os.unlink(os.path.join(destination, name))
+            raise
     return names

@@ -6,13 +6,12 @@ from collections.abc import Iterator, Sequence
 
 import click
 
-from peer.cli.arguments import parse_age_ms
+from peer.cli.arguments import parse_age_ms, parse_path
 from peer.cli.autonomy_status import format_autonomy_status
 from peer.cli.commands.autonomy import group
 from peer.cli.invocation import Invocation
 from peer.core.text import format_count, format_usd, one_line
 from peer.formatting import output
-from peer.storage.paths import expand_user_path
 from peer.views.autonomy import AutonomousRun
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
@@ -35,7 +34,7 @@ _SUMMARY_CHARS = 46  # A line of the list then fits into 80 columns.
 @click.option(
     "--repo",
     metavar="DIR",
-    type=expand_user_path,
+    type=parse_path,
     help="Let tasks for goals work on a copy of this git repository",
 )
 @click.option("--no-repo", is_flag=True, help="Stop giving tasks the repository")

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from peer.cli.arguments import parse_path
 from peer.cli.commands.charter import group
 from peer.cli.invocation import Invocation
 from peer.cli.signing import (
@@ -33,7 +34,6 @@ from peer.stewards.cosigning import (
 )
 from peer.stewards.describe import WarningLine, describe_document, format_title
 from peer.stewards.halts import resolve_scope
-from peer.storage.paths import expand_user_path
 from soma_protocol import limits, wire
 from soma_protocol.errors import NotFoundError, RuleError, UsageError
 from soma_protocol.governance.documents import Charter
@@ -74,7 +74,7 @@ def show_charter(invocation: Invocation, toml: bool, scope: str | None) -> None:
 @group.command(
     "diff", examples=["peer charter diff charter.toml", "peer charter diff lab.toml --json"]
 )
-@click.argument("file", type=expand_user_path)
+@click.argument("file", type=parse_path)
 @scope_option
 def diff_charter(invocation: Invocation, file: str, scope: str | None) -> None:
     """Show what signing FILE would change, without signing it.
@@ -99,13 +99,13 @@ def diff_charter(invocation: Invocation, file: str, scope: str | None) -> None:
         "peer charter sign 3.roster.0a1b2c3d.4e5f6a7b.sig --to signed.sig",
     ],
 )
-@click.argument("file", required=False, type=expand_user_path)
+@click.argument("file", required=False, type=parse_path)
 @scope_option
 @click.option("--only", multiple=True, metavar="HASH", help="Sign only this document; repeatable")
 @click.option(
     "--to",
     metavar="F",
-    type=expand_user_path,
+    type=parse_path,
     help="Save the signed document to this file for the other signers",
 )
 @root_key_option
@@ -235,7 +235,7 @@ def _cosign_file(
 
 
 @group.command("publish", examples=["peer charter publish signed.sig"])
-@click.argument("file", type=expand_user_path)
+@click.argument("file", type=parse_path)
 def publish_document(invocation: Invocation, file: str) -> None:
     """Publish the signed document in FILE to the shared folder."""
     data = _read_signed_document(file)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from peer.cli.arguments import parse_path
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
 from peer.core.clock import SystemClock
@@ -13,7 +14,6 @@ from peer.platform.shell import quote_argument
 from peer.scheduling.install import (
     format_removal_reminder,
 )
-from peer.storage.paths import expand_user_path
 
 
 @group.command(
@@ -21,7 +21,7 @@ from peer.storage.paths import expand_user_path
     short_help="Export a peer to a file, to move it to another machine.",
     examples=["peer member export core.peer --as core"],
 )
-@click.argument("file", type=expand_user_path)
+@click.argument("file", type=parse_path)
 def export_member(invocation: Invocation, file: str) -> None:
     """Export a peer with its key and all its data to FILE, and stop it on this machine.
 
@@ -50,7 +50,7 @@ def export_member(invocation: Invocation, file: str) -> None:
     short_help="Import an exported peer on this machine.",
     examples=["peer member import core.peer --network /mnt/team"],
 )
-@click.argument("file", type=expand_user_path)
+@click.argument("file", type=parse_path)
 def import_member(invocation: Invocation, file: str) -> None:
     """Import the peer in FILE; --network gives the shared folder's path on this machine."""
     _, identity = import_peer(invocation.home, file, invocation.network)

@@ -6,13 +6,12 @@ from collections.abc import Iterator
 
 import click
 
-from peer.cli.arguments import id_argument
+from peer.cli.arguments import id_argument, parse_path
 from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
 from peer.formatting import output
 from peer.formatting.messages import format_message
 from peer.mail.message import Message
-from peer.storage.paths import expand_user_path
 
 MAX_INDENT_LEVELS = 8  # Deeper replies are not indented further, to fit the screen.
 
@@ -69,7 +68,7 @@ def _format_thread(messages: list[Message]) -> Iterator[str]:
     "--to",
     "folder",
     metavar="DIR",
-    type=expand_user_path,
+    type=parse_path,
     default=".",
     help="Target folder  [default: the current folder]",
 )

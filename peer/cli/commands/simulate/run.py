@@ -11,6 +11,7 @@ from typing import Any
 
 import click
 
+from peer.cli.arguments import parse_path
 from peer.cli.commands.simulate import group
 from peer.cli.commands.simulate.scale import check_range
 from peer.cli.invocation import Invocation
@@ -22,7 +23,6 @@ from peer.simulation import run as simulation
 from peer.simulation.plan import MAX_PEERS, Plan
 from peer.simulation.results import RoundStats, RunResult, Violation
 from peer.simulation.scenario import MAX_PERMILLE, MAX_ROUNDS, load_scenario, validate_fault_name
-from peer.storage.paths import expand_user_path
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import UsageError
 
@@ -64,7 +64,7 @@ MAX_SYMPTOMS = 3
 @click.option(
     "--plot",
     metavar="FILE",
-    type=expand_user_path,
+    type=parse_path,
     help="Save a plot of the run: .png, .svg or .pdf",
 )
 @click.option("--list", "list_catalog", is_flag=True, help="List scenarios, faults and checkers")

@@ -11,6 +11,7 @@ from typing import Any
 
 import click
 
+from peer.cli.arguments import parse_path
 from peer.cli.commands.simulate import group
 from peer.cli.invocation import Invocation
 from peer.cli.progress import Progress
@@ -23,7 +24,6 @@ from peer.simulation.plan import (
 )
 from peer.simulation.spread import HALF, MAX_DAYS, NEARLY_ALL, Coverage, Experiment
 from peer.simulation.world import SEED_RANGE
-from peer.storage.paths import expand_user_path
 from soma_protocol.errors import UsageError
 from soma_protocol.limits import link_daily_max, members_max
 from soma_protocol.records import replace
@@ -111,9 +111,7 @@ def _build_experiment(shape: str | None, fields: dict[str, int]) -> Experiment:
 )
 @_make_experiment_options(_DEFAULT)
 @_make_number_option("--seed", 1, 0, SEED_RANGE - 1, "Random seed")
-@click.option(
-    "--plot", metavar="FILE", type=expand_user_path, help="Save a plot: .png, .svg or .pdf"
-)
+@click.option("--plot", metavar="FILE", type=parse_path, help="Save a plot: .png, .svg or .pdf")
 def measure_hierarchy(
     invocation: Invocation, /, shape: str, seed: int, plot: str | None, **fields: int
 ) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 
 import click
 
+from peer.cli.arguments import parse_path
 from peer.cli.commands.squad import group
 from peer.cli.invocation import Invocation
 from peer.cli.signing import load_charters, open_signing, passphrase_option
@@ -17,7 +18,6 @@ from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
 from peer.platform.terminal import is_terminal
 from peer.stewards.skills import approve_skill, read_skill_file, withdraw_skill
-from peer.storage.paths import expand_user_path
 from soma_protocol.errors import NotFoundError, SomaError
 from soma_protocol.governance.documents import SquadSkill
 
@@ -42,7 +42,7 @@ def command(invocation: Invocation) -> None:
 
 @command.command("add", examples=["peer squad skill add dev release.md"])
 @click.argument("squad")
-@click.argument("path", type=expand_user_path)
+@click.argument("path", type=parse_path)
 @click.option("--name", "skill_name", default="", metavar="NAME", help="Name of the skill")
 @passphrase_option
 def add_skill(

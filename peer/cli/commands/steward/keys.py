@@ -7,7 +7,7 @@ from functools import partial
 
 import click
 
-from peer.cli.arguments import parse_directory, parse_name, parse_shared_folder
+from peer.cli.arguments import parse_directory, parse_name, parse_path, parse_shared_folder
 from peer.cli.commands.steward import group
 from peer.cli.invocation import Invocation
 from peer.cli.networks import load_network_summary
@@ -41,7 +41,7 @@ from peer.stewards import delegation
 from peer.stewards.delegation import RootChange
 from peer.stewards.describe import describe_document
 from peer.stewards.steward_keys import back_up_steward, create_steward, restore_steward, rotate_root
-from peer.storage.paths import expand_user_path, list_identities
+from peer.storage.paths import list_identities
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.governance.verify import StewardDocument
@@ -114,7 +114,7 @@ def create_steward_key(
 @click.option(
     "--new-passphrase-file",
     metavar="F",
-    type=expand_user_path,
+    type=parse_path,
     help="File with the new passphrase; implies --no-keychain",
 )
 @passphrase_option

@@ -1,0 +1,65 @@
+"""Decide which paths in a home are closed to agents (AGENT-21).
+
+Keys, databases and settings are closed. The files of tasks are open, because agents work there and
+read their results. The hook that runs before every tool call imports this module, so it uses only
+`os`.
+"""
+
+from __future__ import annotations
+
+import os
+
+# Globs relative to a home, for the agent programs' own rules. A program may apply these to its
+# shell too, so they omit the files that `peer` needs there in order to show messages and tasks.
+SECRET_FILES = ("stewards/*/key*", "peers/*/key*", "connections/**")
+# These files decide which commands run outside any sandbox.
+CONFIGURATION_FILES = ("stewards/**", "peers/*/settings.toml", "plugins/**")
+
+_CLOSED_FOLDERS = ("peers", "stewards", "connections", "plugins", "git")
+# In a peer's directory, a task's agent also uses these.
+_TASK_FOLDERS = ("brain", "checks", "mirrors", "repositories")
+
+
+def is_closed_path(path: str, home: str) -> bool:
+    """Return whether agents may not use a path. Both arguments must be free of symbolic links."""
+    # File systems may ignore case.
+    path, home = (os.path.join(name, "").lower() for name in (path, home))
+    if not path.startswith(home):
+        return False
+    match path[len(home) :].split(os.sep)[:-1]:
+        case ["peers", _, "tasks", *_] | ["plugins", _, "skills", *_]:
+            return False
+        case ["peers", _, folder, *_] if folder in _TASK_FOLDERS:
+            return "PEER_TASK" not in os.environ
+        case [folder, *_]:
+            return folder in _CLOSED_FOLDERS
+    return True
+
+
+def is_closed_in_any_home(path: str) -> bool:
+    """Return whether a path leads to a closed part of a home, which need not be the caller's."""
+    path = directory = os.path.realpath(path)
+    while not (is_closed_path(path, directory) and _is_home(directory)):
+        if (parent := os.path.dirname(directory)) == directory:
+            return False
+        directory = parent
+    return True
+
+
+def list_identity_folders(home: str) -> list[str]:
+    """Return the directories of a home's peers and stewards, without reading their files."""
+    folders = []
+    for role in ("peers", "stewards"):
+        try:
+            names = os.listdir(os.path.join(home, role))
+        except OSError:
+            continue
+        folders += [os.path.join(home, role, name) for name in names]
+    return folders
+
+
+def _is_home(directory: str) -> bool:
+    return any(
+        os.path.exists(os.path.join(folder, "identity.json"))
+        for folder in list_identity_folders(directory)
+    )
