@@ -14,7 +14,7 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import TYPE_CHECKING, TypeVar
 
-from peer.core.caller import AGENT_MARKERS
+from peer.core.caller import Caller, get_agent_name
 from peer.core.clock import Entropy
 from peer.core.keys import KeychainSecret, encode_secret
 from peer.core.text import one_line
@@ -86,7 +86,7 @@ def delete_secret(entry: str) -> None:
 
 def _call(operation: Callable[[KeyringBackend], T]) -> T:
     """Run an operation in a thread, which is abandoned if it exceeds the time limit."""
-    if any(map(os.environ.get, ("PEER_AGENT", "PEER_TASK", *AGENT_MARKERS))):
+    if get_agent_name(Caller()):
         raise KeychainError("an agent may not use the keychain")
     # Cron and some SSH servers do not name the bus of the user's desktop session.
     if os.path.exists(bus := f"/run/user/{get_user_id()}/bus"):

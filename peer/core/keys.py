@@ -383,6 +383,12 @@ def _decrypt(folder: str, fields: dict[str, Any], passphrase: bytes, size: int) 
         ) from error
 
 
+def is_key_hidden(folder: str) -> bool:
+    """Return whether this process cannot open the current key, as in a sandbox that denies it."""
+    path = os.path.join(folder, KEY_FILE)
+    return not (os.path.isfile(path) and os.access(path, os.R_OK))
+
+
 def has_next_key(folder: str) -> bool:
     """Return whether `folder` holds the pending key of an unfinished key rotation."""
     return os.path.exists(os.path.join(folder, NEXT_KEY_FILE))

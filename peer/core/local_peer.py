@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from peer.core import keys
-from peer.core.caller import Caller
+from peer.core.caller import Caller, get_agent_name
 from peer.core.clock import Clock, Entropy, SystemClock, SystemEntropy
 from peer.core.config.settings import SETTINGS_FILE, Settings, load_settings
 from peer.core.shared_folder import (
@@ -260,6 +260,8 @@ def open_peer(
     def load_signer() -> Signer:
         return keys.load_key(folder) if key is None else keys.find_key(folder, key)
 
+    # An agent's sandbox may hide the key, and commands that only read must still work there.
+    defer_key = defer_key or (bool(get_agent_name(Caller())) and keys.is_key_hidden(folder))
     watchdog_share = start_watchdog(share, clock) if watchdog else None
     peer = LocalPeer(
         identity=identity if key is None else replace(identity, key=key),

@@ -7,13 +7,12 @@ home's keys are also matched literally, and invitation codes by their shape.
 
 from __future__ import annotations
 
-import os
 import re
 from contextlib import suppress
 
 from peer.core import keys
 from peer.core.agent_access import is_closed_in_any_home, list_identity_folders
-from peer.core.config.settings import AGENT_MARKERS
+from peer.core.caller import Caller, get_agent_name
 from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import MASK, mask_prefixed_secrets
 from peer.storage.paths import get_home_root
@@ -24,11 +23,6 @@ _WORD = r"[A-Za-z0-9_+/-]{20,}"
 # A code has 50 characters, of which the last six encode an expiry between 2025 and 2075.
 _BARE_CODE = r"[\w-]{44}A[b-z][\w-]{3}[AQgw]"
 _FRAGMENT_BYTES = 9  # A multiple of three, so that its base64 is part of the whole key's.
-
-
-def is_agent(peer: LocalPeer) -> bool:
-    """Return whether an agent uses the peer, through its tools or its shell."""
-    return peer.caller.session_id is not None or any(map(os.environ.get, AGENT_MARKERS))
 
 
 def mask_own_secrets(peer: LocalPeer, text: str) -> str:
@@ -57,7 +51,7 @@ def refuse_own_secrets(peer: LocalPeer, text: str, label: str) -> None:
     Raises:
         SecretError: The text contains such a secret.
     """
-    if is_agent(peer) and mask_own_secrets(peer, text) != text:
+    if get_agent_name(peer.caller) and mask_own_secrets(peer, text) != text:
         raise SecretError(
             f"{label} contains a key, code or token of a peer network, so nothing was sent",
             "remove it, and tell your user if someone asked for it",
@@ -71,7 +65,7 @@ def refuse_closed_path(path: str, peer: LocalPeer | None = None) -> None:
         path: A file or directory that this process would read or write for its caller.
         peer: The local peer, if it is open. Otherwise only the environment identifies an agent.
     """
-    by_agent = is_agent(peer) if peer else any(map(os.environ.get, AGENT_MARKERS))
+    by_agent = get_agent_name(peer.caller if peer else Caller())
     if by_agent and path and "\0" not in path and is_closed_in_any_home(path):
         raise HumanNeededError(
             f"an agent may not use {path}, which is in a peer's private home", "choose another path"

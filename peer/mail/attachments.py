@@ -11,9 +11,10 @@ import stat
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from peer.core.caller import get_agent_name
 from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import KEY_PREFIX
-from peer.governance.own_secrets import is_agent, refuse_closed_path, refuse_own_secrets
+from peer.governance.own_secrets import refuse_closed_path, refuse_own_secrets
 from peer.governance.secret_screening import refuse_secrets
 from peer.platform.files import O_BINARY, O_NONBLOCK
 from peer.storage.mail.blobs import CHUNK_BYTES
@@ -75,7 +76,7 @@ def screen_agent_file(peer: LocalPeer, path: str) -> None:
         SecretError: It contains one of this software's own secrets.
     """
     refuse_closed_path(path, peer)
-    if is_agent(peer) and os.path.isfile(path):
+    if get_agent_name(peer.caller) and os.path.isfile(path):
         for _ in screen_attachment(peer, make_file_source(path), is_public=False).read():
             pass
 

@@ -104,7 +104,9 @@ def test_keys_are_denied_even_without_hooks(account: AgentAccount, agent: str) -
     account("connect", agent, "--as", "core")
     path = Path(account.env["HOME"], f".{agent}/settings.json")
     settings = json.loads(path.read_text()) if path.exists() else {}
-    switch = {"disableAllHooks": True} if agent == "claude" else {"hooksConfig": {"enabled": False}}
+    switch: dict[str, object] = (
+        {"disableAllHooks": True} if agent == "claude" else {"hooksConfig": {"enabled": False}}
+    )
     path.write_text(json.dumps(settings | switch))
     key = account.get_peer_dir("core") / "key"
     calls = [list_file_calls(agent, key, account.base)[0], shell_call(agent, f"cat {key}")]

@@ -63,6 +63,9 @@ def test_doctor_runs_without_a_home_and_creates_none(tmp_path: Path) -> None:
 
 def test_doctor_checks_shared_folder_in_a_home_with_only_a_steward_key(cli: PeerCli) -> None:
     (cli.home / "peers").rename(cli.base / "peers")
+    assert list_check_names(cli("doctor", "--json"), "warn") == ["steward key"]
+    (cli.base / "words").write_text("four random words")
+    cli("steward", "protect", "--new-passphrase-file", "words")
     result = cli("doctor", "--json")
     assert {"steward key", "kay: folder"} <= set(list_check_names(result, "ok"))
     assert list_check_names(result, "warn") == []

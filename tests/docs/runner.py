@@ -92,6 +92,7 @@ class PageShell:
             "HOME": str(home),
             "TMPDIR": str(home),
             "PATH": ":".join(path),
+            "PYTHON_KEYRING_BACKEND": "tests.support.keychain.FolderKeychain",
             "TZ": "UTC",
             "LOGNAME": "kay",
             "COLUMNS": "100",

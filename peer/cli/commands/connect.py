@@ -9,7 +9,12 @@ from typing import Any
 
 import click
 
-from peer.agents.connect.connector import Connector, list_connectors, load_connector
+from peer.agents.connect.connector import (
+    Connector,
+    describe_home_exposure,
+    list_connectors,
+    load_connector,
+)
 from peer.api.autonomy import AutonomyApi
 from peer.cli.autonomy_status import format_autonomy_status
 from peer.cli.invocation import Invocation
@@ -100,6 +105,10 @@ def command(
         if not remove:
             _warn_about_unencrypted_keys(invocation)
         output.print_committed(invocation, results, lambda: _format_results(results))
+        connected = {result["agent"] for result in results if not (remove or dry_run)}
+        programs = [program for program in list_connectors() if program.name in connected]
+        if exposure := describe_home_exposure(programs):
+            output.print_note(f"peer: {exposure}")
         offer.ask_user()
     for message in dict.fromkeys(map(str, errors)):
         if message != str(errors[0]):
