@@ -193,7 +193,7 @@ class Locator:
                 "this home has only a steward's key: list documents to sign with `peer charter"
                 " pending`, or add a peer with `peer join DIR --name NAME`"
             )
-        return "create a network with `peer init DIR`, or join one with `peer join DIR --code CODE`"
+        return "run `peer setup`, or the command that `peer member invite` printed elsewhere"
 
     def _filter_steward_peers(self, candidates: Identities) -> Identities:
         """Keep the peers of the stewards whose keys are in this home."""

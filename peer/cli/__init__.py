@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 # The summary of each command, by section of `peer help --all`.
 COMMANDS = {
     "Setup": {
+        "setup": "Set up this machine: network, agents, sandbox and service",
+        "uninstall": "Reverse the setup, and keep your data",
         "init": "Create a network in a folder, with you as its steward",
         "join": "Add a peer on this machine and ask to be admitted",
         "connect": "Connect Claude Code, Codex or another agent",
@@ -71,35 +73,34 @@ COMMANDS = {
 _SUMMARIES = {name: line for section in COMMANDS.values() for name, line in section.items()}
 # The commands listed by `peer --help`.
 COMMON_COMMANDS = (
-    "init",
-    "connect",
+    "setup",
+    "do",
+    "task",
     "member",
-    "join",
     "send",
     "inbox",
     "message",
-    "do",
-    "task",
     "knowledge",
     "status",
     "web",
     "doctor",
+    "uninstall",
 )
 # These are started by other programs, so no help lists them.
 HIDDEN_COMMANDS = ("hook", "mcp", "work")
-_CREATE_HINT = "`peer init DIR` creates a network"
+_CREATE_HINT = "`peer setup` creates a network and sets up this machine"
 _REMOVE_HINT = (
     "`peer member leave` removes a local peer, `peer member revoke NAME` removes any other peer"
 )
 # Suggestions for commands that new users expect but that do not exist.
 COMMAND_SUGGESTIONS = {
-    "setup": _CREATE_HINT,
+    "install": _CREATE_HINT,
     "create": _CREATE_HINT,
     "new": _CREATE_HINT,
     "add": "`peer join DIR --name NAME` adds a local peer, `peer member invite NAME` a remote one",
     "remove": _REMOVE_HINT,
     "rm": _REMOVE_HINT,
-    "start": "`peer run` keeps a peer running, `peer config schedule install` schedules its syncs",
+    "start": "`peer setup` starts the service, `peer run` syncs in the foreground",
     "stop": "`peer halt` halts peers, `peer config schedule remove` ends scheduled syncs",
     "ls": "`peer inbox` lists messages, `peer member list` lists members",
     "list": "`peer inbox` lists messages, `peer member list` lists members",
@@ -204,11 +205,9 @@ cli = RootGroup(
     help="A peer network for agents that share nothing but a folder.",
     epilog=format_examples(
         "peer demo",
-        "peer init DIR",
-        "peer member invite core",
-        "peer join --code CODE     (on the other machine, in DIR)",
-        'peer send core "hello"',
-        "peer inbox",
+        "peer setup",
+        'peer do --wait "Fix the rounding of prices."',
+        "peer member invite server --mine",
         title="First steps:",
     ),
 )

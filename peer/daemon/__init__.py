@@ -1,6 +1,7 @@
 """The daemon behind `peer run`, which ticks on a schedule and when messages arrive.
 
     supervisor   The parent process. It starts daemons and replaces unresponsive ones.
+    service      The same in the background, with a scheduled tick as its watchdog.
     __main__     The entry point of a daemon process.
     ipc          Keepalives, events and stop requests between daemon and supervisor.
     loop         The main loop, which decides when to tick and applies backoff.

@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from threading import Event
 
-from peer.core import lock
 from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import WatchdogShare
 from peer.core.tick_report import TickReport
 from peer.daemon.bootstrap import run_daemon
 from peer.daemon.loop import EmitEvent
+from peer.daemon.supervisor import hold_daemon_lock
 from peer.daemon.waiter import EventWaiter
-from soma_protocol.errors import SomaError
 
 
 def run_embedded(peer: LocalPeer, stop: Event, emit: EmitEvent) -> bool:
@@ -32,9 +31,7 @@ def run_embedded(peer: LocalPeer, stop: Event, emit: EmitEvent) -> bool:
     if not isinstance(peer.share, WatchdogShare):
         peer.share = WatchdogShare(peer.share, peer.clock)
     previous_callback = peer.should_continue
-    with lock.try_acquire(peer.folder, lock.DAEMON_LOCK) as acquired:
-        if not acquired:
-            raise SomaError(f"another `peer run` is already running for {peer.name}; stop it first")
+    with hold_daemon_lock(peer.folder, peer.name):
         peer.should_continue = lambda: not stop.is_set()
         try:
             return run_daemon(peer, peer.share, EventWaiter(), stop.is_set, emit)

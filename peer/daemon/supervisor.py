@@ -13,7 +13,7 @@ import os
 import subprocess
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from queue import Empty, SimpleQueue
 from typing import Any, NamedTuple
@@ -35,6 +35,7 @@ KILL_TIMEOUT_MS = 10_000
 _POLL_INTERVAL_MS = 5_000
 _EXIT_POLL_INTERVAL_MS = 100
 _LOCK_RETRY_MS = 100
+_TAKEOVER_TIMEOUT_MS = 30_000
 
 EventFields = dict[str, Any]
 
@@ -48,21 +49,30 @@ class DaemonSpec(NamedTuple):
 
 
 @contextmanager
-def hold_daemon_lock(spec: DaemonSpec) -> Iterator[None]:
-    """Hold the lock that allows only one `peer run` per identity.
+def hold_daemon_lock(folder: str | None, name: str) -> Iterator[None]:
+    """Hold the lock that allows only one `peer run` per identity. Its service stands by meanwhile.
+
+    Args:
+        folder: The peer's directory, or None for an in-memory peer.
+        name: The peer's name.
 
     Raises:
         SomaError: Another `peer run` holds the lock.
     """
-    # Another command may hold the lock briefly to test for a running daemon.
-    if lock.is_held(spec.folder, lock.DAEMON_LOCK):
-        sleep_ms(_LOCK_RETRY_MS)
-    with lock.try_acquire(spec.folder, lock.DAEMON_LOCK) as acquired:
-        if not acquired:
-            raise SomaError(
-                f"{spec.name} is already run by another `peer run`; stop that one first"
-            )
-        yield
+    has_service = lock.is_held(folder, lock.SERVICE_LOCK)
+    with ExitStack() as request:
+        is_requested = not has_service
+        # Another command may hold either lock briefly to test it.
+        for _ in range(_TAKEOVER_TIMEOUT_MS // _LOCK_RETRY_MS if has_service else 2):
+            if not is_requested:
+                is_requested = request.enter_context(lock.try_acquire(folder, lock.TAKEOVER_LOCK))
+            with lock.try_acquire(folder, lock.DAEMON_LOCK) as acquired:
+                if acquired:
+                    request.close()
+                    yield
+                    return
+            sleep_ms(_LOCK_RETRY_MS)
+    raise SomaError(f"{name} is already run by another `peer run`; stop that one first")
 
 
 @dataclass
@@ -145,14 +155,17 @@ class Supervisor:
         self.outdated = False
         self._events.put((None, 0, None))
 
-    def run(self) -> int:
+    def run(self, should_stop: Callable[[], bool] = lambda: False) -> int:
         """Supervise the daemons until `stop` is called or all have exited permanently.
+
+        Args:
+            should_stop: Polled at least every five seconds. True has the effect of `stop`.
 
         Returns:
             0 after a stop request, and otherwise the highest exit code of the daemons.
         """
         try:
-            self._supervise()
+            self._supervise(should_stop)
         finally:  # Leave no orphans, even if the supervisor's own output was closed.
             for daemon in self._daemons:
                 if daemon.process is not None:
@@ -162,9 +175,11 @@ class Supervisor:
             return 0
         return max(daemon.exit_code or 0 for daemon in self._daemons)
 
-    def _supervise(self) -> None:
+    def _supervise(self, should_stop: Callable[[], bool]) -> None:
         previous_ms = self._clock.monotonic_ms()
         while any(daemon.exit_code is None for daemon in self._daemons):
+            if should_stop() and not self._stop_requests:
+                self._stop_requests = 1
             if is_installation_replaced() and not self._stop_requests:
                 self._stop_requests = 1
                 self.outdated = True

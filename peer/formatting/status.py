@@ -138,8 +138,8 @@ def _format_schedule(status: Status, unscheduled: bool) -> Iterator[str]:
     if seconds is not None and seconds < -OVERDUE_S:
         due += "; run `peer tick`"
     yield f"  next tick  {'not scheduled: `peer config schedule install`' if unscheduled else due}"
-    if unscheduled and seconds is not None:
-        yield " " * FACT_INDENT + (due if seconds < 0 else f"expected by other peers {due}")
+    if unscheduled and seconds is not None and seconds < 0:
+        yield " " * FACT_INDENT + due
 
 
 def _format_message_counts(status: Status) -> str:

@@ -114,7 +114,15 @@ def _list_members(peer: LocalPeer) -> list[str]:
         for name in (*own_names, *authorization.other_members)
         if name in authorization.active_members
         and (name not in neighbours or neighbours[name].lifecycle != "left")
+        and (name in neighbours or name == peer.name or not _is_only_invited(peer, name))
     ]
+
+
+def _is_only_invited(peer: LocalPeer, name: str) -> bool:
+    """Return whether a member still has only the key from its invitation code."""
+    roster = get_authorization(peer).roster
+    member = roster.get_member(name) if roster else None
+    return member is not None and member.is_invitation_key(member.keys[-1].key)
 
 
 def _measure_cluster(peer: LocalPeer) -> Totals:

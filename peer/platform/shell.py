@@ -79,6 +79,14 @@ def join_command(arguments: Iterable[str]) -> str:
     return f"& {line}" if HAS_WINDOWS_SHELLS and line.startswith(("'", '"')) else line
 
 
+def split_posix(line: str) -> tuple[str, ...]:
+    """Reverse `join_posix` on any system, or return nothing if the quoting is damaged."""
+    try:
+        return tuple(shlex.split(line))
+    except ValueError:
+        return ()
+
+
 def split_command(command_line: str) -> list[str]:
     """Split a command line into arguments, honouring both kinds of quotes but expanding nothing.
 

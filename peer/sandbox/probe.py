@@ -12,7 +12,9 @@ import subprocess
 import sys
 
 from peer.core.local_peer import LocalPeer
+from peer.core.subprocesses import run_command
 from peer.core.text import one_line
+from peer.platform.deletion import delete_tree
 from peer.platform.programs import find_program, require_program
 from peer.platform.shell import join_command
 from peer.platform.temporary import open_temporary_directory
@@ -125,8 +127,12 @@ def run_probe(peer: LocalPeer) -> SandboxProblem | None:
         return SandboxProblem(description, "add the AppArmor profile in docs/security.md")
     if "bwrap" in failure:
         return SandboxProblem(description, "allow unprivileged user namespaces (docs/security.md)")
-    is_pinned = (find_srt() or "").startswith(tools_directory())
-    if not is_pinned and find_program("npm"):
+    srt = find_srt() or ""
+    is_intact = (
+        srt.startswith(tools_directory())
+        and not run_command([srt, "--version"], _PROBE_TIMEOUT_S, None, os.environ).error
+    )
+    if not is_intact and find_program("npm"):
         return SandboxProblem(description, f"install {SRT_PACKAGE} with npm", True)
     return SandboxProblem(description, "see the requirements in docs/security.md")
 
@@ -181,6 +187,8 @@ def install_srt() -> None:
     options = ["--prefix", directory, "--ignore-scripts", "--no-audit", "--no-fund"]
     arguments = ["install", *options, "--save-exact", SRT_PACKAGE]
     try:
+        # npm would take the remains of a damaged or interrupted installation for a complete one.
+        delete_tree(os.path.join(directory, "node_modules"))
         subprocess.run(
             [require_program("npm"), *arguments],
             cwd=directory,

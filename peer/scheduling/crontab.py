@@ -7,12 +7,15 @@ is set, because it would affect the user's other entries. Cron does not catch up
 from __future__ import annotations
 
 import os
+import re
 from typing import NamedTuple
 
-from peer.platform.shell import join_posix, quote_posix
+from peer.platform.processes import is_process_running
+from peer.platform.shell import join_posix, quote_posix, split_posix
 from peer.scheduling.cron_fields import CronFields, format_cron_fields
 from peer.scheduling.host import Host
 from peer.scheduling.plan import (
+    UNIT_PREFIX,
     Installation,
     InstallStep,
     RunCommand,
@@ -30,8 +33,17 @@ PID_FILES = ("/run/crond.pid", "/var/run/crond.pid", "/run/cron.pid", "/var/run/
 
 
 def is_cron_running() -> bool:
-    """Return whether a cron daemon has a PID file in one of the usual places."""
-    return any(map(os.path.exists, PID_FILES))
+    """Return whether a cron daemon has a PID file in a usual place, and has not exited since."""
+    for path in filter(os.path.exists, PID_FILES):
+        try:
+            with open(path, "rb") as file:
+                pid = int(file.read())
+        except (OSError, ValueError):
+            return True
+        # A system that hides other users' processes also hides the first one.
+        if is_process_running(pid) or not is_process_running(1):
+            return True
+    return False
 
 
 class _CrontabSections(NamedTuple):
@@ -84,11 +96,20 @@ class Crontab:
 
     def find_installation(self, label: str) -> Installation | None:
         """Return the state of the named schedule in cron, or None if it is not installed."""
-        return (
-            Installation(files=(CRONTAB_LOCATION,))
-            if split_crontab(self._read(), label).block
-            else None
-        )
+        block = split_crontab(self._read(), label).block
+        if not block:
+            return None
+        entry = re.search(r"(?m)^[*\d](?:\S* +){5}(.*)", block)
+        command = split_posix(entry[1].replace("\\%", "%")) if entry else ()
+        return Installation(files=(CRONTAB_LOCATION,), command=command)
+
+    def list_labels(self) -> list[str]:
+        """Return the names of this program's jobs, for any home."""
+        return re.findall(rf"(?m)^# ({UNIT_PREFIX}\S+): begin", self._read())
+
+    def build_start_command(self, label: str) -> list[str]:
+        """Return nothing, because cron cannot run a service."""
+        return []
 
     def build_advice(self, plan: SchedulePlan) -> ScheduleAdvice:
         """Return the log location, test command and caveats for a schedule in cron."""
@@ -119,12 +140,8 @@ def render_block(plan: SchedulePlan) -> str:
     """Return the crontab lines for a plan, enclosed in marker comments.
 
     Raises:
-        UsageError: Cron cannot run the plan, for example as a daemon or in another time zone.
+        UsageError: Cron cannot run the plan, for example in another time zone.
     """
-    if plan.is_daemon:
-        raise UsageError(
-            "cron cannot keep a daemon running; remove --daemon, or use --scheduler systemd"
-        )
     require_local_time_zone(plan, "cron")
     begin, end = _build_markers(plan.label)
     command = _format_command(plan)

@@ -1,4 +1,4 @@
-"""Run scheduler tools and edit their files. No other module in this package changes the machine.
+"""Run scheduler tools and edit their files.
 
 Tools run with a short timeout and the C locale. Text that the user wrote is preserved byte for
 byte.

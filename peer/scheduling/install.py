@@ -1,4 +1,4 @@
-"""Install, inspect and remove the scheduled job that runs a peer's ticks.
+"""Install, inspect and remove the scheduled job that runs a peer's ticks, and its service.
 
 An installation builds a plan from the peer's settings, selects a scheduler and applies the steps
 that are still missing, so it is idempotent. The summaries returned here are the `--json` output of
@@ -10,17 +10,19 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any
+from typing import Any, NamedTuple
 
 from peer.core import lock
 from peer.core.config import settings, settings_editor
 from peer.core.lock import wait_for_lock
 from peer.core.validation import parse_duration_ms
-from peer.scheduling import select
+from peer.scheduling import select, service
 from peer.scheduling.access_check import find_access_problem
 from peer.scheduling.host import Host
 from peer.scheduling.launchd import Launchd
 from peer.scheduling.plan import (
+    SERVICE_SUFFIX,
+    UNIT_PREFIX,
     InstallStep,
     RemoveFile,
     RunCommand,
@@ -29,8 +31,9 @@ from peer.scheduling.plan import (
     SchedulerError,
     build_unit_name,
 )
-from peer.storage.paths import Identity
+from peer.storage.paths import Identity, is_same_path
 from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
 
 DEFAULT_INTERVAL = "5m"  # Short enough that collaborating peers do not wait long.
 _MINUTE_MS = 60_000
@@ -50,15 +53,18 @@ def inspect_schedule(home: str, folder: str, identity: Identity) -> dict[str, An
     if not installations:
         return summary
     scheduler, state = installations[0]
-    daemon_plan, _, _ = _build_plan(home, folder, identity, None, daemon=True)
-    matching = [plan for plan in (tick_plan, daemon_plan) if select.is_installed(plan, scheduler)]
+    # A job that names a former location of the shared folder still works.
+    plans = (
+        _build_plan(home, folder, replace(identity, share=share), None, daemon=False)[0]
+        for share in (identity.share, *identity.former_shares)
+    )
     return {
         **summary,
-        **_plan_to_json(matching[0] if matching else tick_plan, scheduler),
+        **_plan_to_json(tick_plan, scheduler, service.is_service_enabled(folder)),
         "files": list(state.files),
         "running": state.running,
         "next_run": state.next_run,
-        "current": bool(matching),
+        "current": any(select.is_installed(plan, scheduler) for plan in plans),
     }
 
 
@@ -69,7 +75,7 @@ def preview_schedule(
     *,
     cron: str | None,
     scheduler: str | None,
-    daemon: bool,
+    daemon: bool | None,
 ) -> dict[str, Any]:
     """Return a JSON summary of the job and unit files that an installation would create.
 
@@ -79,11 +85,16 @@ def preview_schedule(
         identity: The peer.
         cron: A cron expression that replaces the setting `schedule.cron`, or None.
         scheduler: The scheduler's name, or None for the first one that works.
-        daemon: Keep `peer run` running instead of scheduling ticks.
+        daemon: Whether the peer also gets a service, or None to leave that unchanged.
     """
-    plan, candidates, host = _build_plan(home, folder, identity, cron, daemon)
+    plan, candidates, host = _build_plan(home, folder, identity, cron, daemon=False)
     selected, _ = _select_scheduler(scheduler, candidates, host, folder, dry_run=True)
-    return _plan_to_json(plan, selected) | {"units": selected.render_units(plan)}
+    daemon = service.is_service_enabled(folder) if daemon is None else daemon
+    service_plan, _, _ = _build_plan(home, folder, identity, cron, daemon=True)
+    units = selected.render_units(plan)
+    if daemon and selected.build_start_command(service_plan.label):
+        units |= selected.render_units(service_plan)
+    return _plan_to_json(plan, selected, daemon) | {"units": units}
 
 
 def install_schedule(
@@ -93,7 +104,7 @@ def install_schedule(
     cron: str | None,
     scheduler: str | None = None,
     *,
-    daemon: bool = False,
+    daemon: bool | None = None,
     dry_run: bool = False,
     on_fallback: Callable[[str, str], None] | None = None,
 ) -> dict[str, Any]:
@@ -105,7 +116,7 @@ def install_schedule(
         identity: The peer.
         cron: A cron expression that replaces the setting `schedule.cron`, or None.
         scheduler: The scheduler's name, or None for the first one that works.
-        daemon: Keep `peer run` running instead of scheduling ticks.
+        daemon: Whether the peer also gets a service, or None to leave that unchanged.
         dry_run: Plan the steps without applying them.
         on_fallback: Called with the chosen scheduler's name and the problem of each skipped one.
 
@@ -119,22 +130,126 @@ def install_schedule(
     """
     schedule = select.override_cron(settings.load_settings(folder, os.environ).schedule, cron)
     schedule.build_timetable(identity.address)  # Validate before changing anything.
+    daemon = service.is_service_enabled(folder) if daemon is None else daemon
+    service_plan, _, _ = _build_plan(home, folder, identity, cron, daemon=True)
+    is_switched = daemon != service.is_service_enabled(folder)
     with _lock_schedule(folder, dry_run):
-        plan, candidates, host = _build_plan(home, folder, identity, cron, daemon)
+        plan, candidates, host = _build_plan(home, folder, identity, cron, daemon=False)
         selected, problems = _select_scheduler(scheduler, candidates, host, folder, dry_run)
         steps = select.plan_install_steps(plan, selected, candidates)
         if not dry_run:
             host.apply_steps(steps)
             _save_schedule_settings(folder, cron)
+        if daemon:
+            steps += _install_service(service_plan, selected, candidates, dry_run=dry_run)
+        elif is_switched:
+            steps += _remove_service(folder, service_plan.label, candidates, dry_run=dry_run)
     # Report skipped schedulers last, so that an installation error takes precedence.
     if on_fallback is not None:
         for problem in problems:
             on_fallback(selected.name, problem)
-    changes = {"changed": bool(steps), "dry_run": dry_run, "steps": list(map(_step_to_json, steps))}
-    summary = _plan_to_json(plan, selected) | changes
+    changes = {
+        "changed": bool(steps) or is_switched,
+        "dry_run": dry_run,
+        "steps": list(map(_step_to_json, steps)),
+    }
+    summary = _plan_to_json(plan, selected, daemon) | changes
     if isinstance(selected, Launchd) and not dry_run:
         summary["access_problem"] = find_access_problem(selected, plan)
     return summary
+
+
+def _install_service(
+    plan: SchedulePlan, selected: Scheduler, candidates: list[Scheduler], *, dry_run: bool
+) -> list[InstallStep]:
+    """Enable and start a service, and return the steps in the schedulers."""
+    manager_command = selected.build_start_command(plan.label)
+    if not dry_run:
+        service.enable_service(plan.folder, list(plan.command), manager_command)
+    if manager_command:
+        steps = select.plan_install_steps(plan, selected, candidates)
+    else:
+        steps = select.plan_removal_steps(plan.label, candidates)
+    if not dry_run:
+        Host(os.environ).apply_steps(steps)
+        service.revive_service(plan.folder)
+    return steps
+
+
+def _remove_service(
+    folder: str, label: str, candidates: list[Scheduler], *, dry_run: bool
+) -> list[InstallStep]:
+    steps = select.plan_removal_steps(label, candidates)
+    if not dry_run:
+        service.disable_service(folder)
+        Host(os.environ).apply_steps(steps)
+    return steps
+
+
+def start_unscheduled_service(home: str, folder: str, identity: Identity) -> None:
+    """Start a peer's service on a machine without a scheduler, where nothing restarts it.
+
+    Args:
+        home: The home that contains the peer.
+        folder: The peer's directory.
+        identity: The peer.
+    """
+    _save_schedule_settings(folder, _find_default_cron(folder))
+    plan, _, _ = _build_plan(home, folder, identity, None, daemon=True)
+    service.enable_service(folder, list(plan.command), [])
+    service.revive_service(folder)
+
+
+def find_scheduler_name() -> str | None:
+    """Return the name of the scheduler that a new job would use, or None if none works."""
+    candidates = select.list_platform_schedulers(Host(os.environ), "")
+    return next((entry.name for entry in candidates if entry.find_problem() is None), None)
+
+
+class InstalledJob(NamedTuple):
+    """A tick or service in a scheduler. The peer's directory, `folder`, may no longer exist."""
+
+    scheduler: Scheduler
+    label: str
+    command: tuple[str, ...]
+    folder: str
+
+    def remove(self) -> None:
+        """Remove the job from its scheduler, or raise `SchedulerError`."""
+        Host(os.environ).apply_steps(self.scheduler.plan_removal(self.label))
+
+
+def list_installed_jobs(home: str) -> list[InstalledJob]:
+    """Return a home's jobs according to the schedulers, even if the home is damaged or gone."""
+    return [job for job in _iterate_jobs(home) if _belongs_to_home(job, home)]
+
+
+def is_other_home_scheduled(home: str) -> bool:
+    """Return whether the user has a job for any home but this one."""
+    return not all(_belongs_to_home(job, home) for job in _iterate_jobs(home))
+
+
+def _belongs_to_home(job: InstalledJob, home: str) -> bool:
+    if "--home" not in job.command[:-1]:
+        return os.path.isdir(job.folder)
+    job_home = job.command[job.command.index("--home") + 1]
+    is_moved = os.path.isdir(job.folder) and not os.path.isdir(job_home)
+    return is_moved or is_same_path(job_home, home)
+
+
+def _iterate_jobs(home: str) -> Iterator[InstalledJob]:
+    host = Host(os.environ)
+    for candidate in select.list_platform_schedulers(host, home):
+        try:
+            labels = sorted(set(candidate.list_labels()))
+        except SchedulerError:
+            continue
+        for label in labels:
+            name = label.removeprefix(UNIT_PREFIX).removesuffix(SERVICE_SUFFIX)
+            folder = os.path.abspath(os.path.join(home, "peers", name))
+            scheduler = select.get_scheduler(candidate.name, host, folder)
+            states = select.find_installations([scheduler], label)
+            yield InstalledJob(scheduler, label, states[0][1].command if states else (), folder)
 
 
 def interval_to_cron(every: str) -> str:
@@ -154,7 +269,13 @@ def interval_to_cron(every: str) -> str:
 
 
 def install_default_schedule(
-    home: str, folder: str, identity: Identity, cron: str | None
+    home: str,
+    folder: str,
+    identity: Identity,
+    cron: str | None,
+    scheduler: str | None = None,
+    *,
+    daemon: bool | None = None,
 ) -> tuple[str, list[str]]:
     """Install a peer's job, using the default interval if no schedule is configured.
 
@@ -163,6 +284,8 @@ def install_default_schedule(
         folder: The peer's directory.
         identity: The peer.
         cron: A cron expression that replaces the setting and the default, or None.
+        scheduler: The scheduler's name, or None for the first one that works.
+        daemon: Whether the peer also gets a service, or None to leave that unchanged.
 
     Returns:
         The installed cron expression and the scheduler's notes for the user.
@@ -170,15 +293,17 @@ def install_default_schedule(
     Raises:
         SchedulerError: The job cannot be installed, or cannot read the shared folder.
     """
-    cron_setting = {
-        setting.name: setting for setting in settings.resolve_settings(folder, os.environ)
-    }["schedule.cron"]
-    if cron is None and cron_setting.origin == "default":
-        cron = interval_to_cron(DEFAULT_INTERVAL)
-    summary = install_schedule(home, folder, identity, cron)
+    cron = cron or _find_default_cron(folder)
+    summary = install_schedule(home, folder, identity, cron, scheduler, daemon=daemon)
     if problem := summary.get("access_problem"):
         raise SchedulerError(problem)
     return summary["cron"], summary["notes"]
+
+
+def _find_default_cron(folder: str) -> str | None:
+    """Return the default interval as a cron expression, or None if the peer has a schedule."""
+    origins = {entry.name: entry.origin for entry in settings.resolve_settings(folder, os.environ)}
+    return interval_to_cron(DEFAULT_INTERVAL) if origins["schedule.cron"] == "default" else None
 
 
 def describe_cron(cron: str) -> str:
@@ -193,7 +318,7 @@ def describe_cron(cron: str) -> str:
 def remove_schedule(
     home: str, folder: str, identity: Identity, *, dry_run: bool = False
 ) -> dict[str, Any]:
-    """Remove a peer's job from every scheduler that has it.
+    """Remove a peer's job from every scheduler that has it, and stop its service.
 
     Args:
         home: The home that contains the peer.
@@ -209,10 +334,12 @@ def remove_schedule(
         steps = select.plan_removal_steps(plan.label, candidates)
         if not dry_run:
             host.apply_steps(steps)
+        had_service = service.is_service_enabled(folder)
+        steps += _remove_service(folder, plan.label + SERVICE_SUFFIX, candidates, dry_run=dry_run)
     return {
         "peer": identity.name,
         "label": plan.label,
-        "changed": bool(steps),
+        "changed": bool(steps) or had_service,
         "dry_run": dry_run,
         "steps": list(map(_step_to_json, steps)),
     }
@@ -314,15 +441,15 @@ def _select_scheduler(
         ) from error
 
 
-def _plan_to_json(plan: SchedulePlan, selected: Scheduler) -> dict[str, Any]:
+def _plan_to_json(plan: SchedulePlan, selected: Scheduler, daemon: bool) -> dict[str, Any]:
     """Return the JSON fields that describe a job."""
     advice = selected.build_advice(plan)
     return {
         "peer": plan.name,
         "label": plan.label,
         "scheduler": selected.name,
-        "cron": None if plan.is_daemon else plan.cron,
-        "daemon": plan.is_daemon,
+        "cron": plan.cron,
+        "daemon": daemon,
         "command": list(plan.command),
         "log": advice.log,
         "test": advice.test,

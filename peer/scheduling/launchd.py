@@ -8,17 +8,20 @@ sleep is caught up once.
 
 from __future__ import annotations
 
+import glob
 import os
 import plistlib
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from itertools import product
 from typing import Any
+from xml.parsers.expat import ExpatError
 
 from peer.platform.system import LAUNCHD_JOB_VARIABLE, get_account_name
 from peer.scheduling.cron_fields import RANGES, CronFields
 from peer.scheduling.host import Host
 from peer.scheduling.plan import (
+    UNIT_PREFIX,
     Installation,
     InstallStep,
     RemoveFile,
@@ -101,9 +104,25 @@ class Launchd:
 
     def find_installation(self, label: str) -> Installation | None:
         """Return the state of the named schedule in launchd, or None if it is not installed."""
-        if self._host.read_file(self._get_plist_path(label)) is None:
+        path = self._get_plist_path(label)
+        if (text := self._host.read_file(path)) is None:
             return None
-        return Installation(files=(self._get_plist_path(label),), running=self._is_loaded(label))
+        try:
+            command = tuple(plistlib.loads(text.encode())["ProgramArguments"])
+        except (ExpatError, ValueError, LookupError, TypeError):
+            command = ()
+        return Installation(files=(path,), command=command, running=self._is_loaded(label))
+
+    def list_labels(self) -> list[str]:
+        """Return the names of this program's jobs, for any home."""
+        names = glob.glob(
+            f"{UNIT_PREFIX}*.plist", root_dir=os.path.dirname(self._get_plist_path(""))
+        )
+        return [name.removesuffix(".plist") for name in names]
+
+    def build_start_command(self, label: str) -> list[str]:
+        """Return the command that starts the service named `label`."""
+        return ["launchctl", "kickstart", f"{self._domain}/{label}"]
 
     def build_advice(self, plan: SchedulePlan) -> ScheduleAdvice:
         """Return the log location, test command and caveats for a schedule in launchd."""

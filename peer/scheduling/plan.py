@@ -17,10 +17,13 @@ from peer.storage.paths import get_identity_dir_name
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import record
 
+UNIT_PREFIX = "soma-peer-"
+SERVICE_SUFFIX = "-run"
+
 
 def build_unit_name(address: str, network: str) -> str:
     """Return the name under which schedulers know the job of a peer address in a network."""
-    return f"soma-peer-{get_identity_dir_name(address, network)}"
+    return f"{UNIT_PREFIX}{get_identity_dir_name(address, network)}"
 
 
 @record(kw_only=True)
@@ -36,7 +39,7 @@ class SchedulePlan:
         cron: The cron expression.
         zone: The schedule's time zone, or empty for the machine's.
         active_hours: The daily span in which ticks run, or empty for the whole day.
-        is_daemon: Whether `command` keeps running instead of being started for each tick.
+        is_daemon: Whether this is the service's job, which only systemd and launchd can run.
         folder: The identity's directory.
         log: The output file, for schedulers that have no log of their own.
     """
@@ -56,12 +59,14 @@ class SchedulePlan:
     @property
     def label(self) -> str:
         """The name of the scheduled job, which is unique to this identity."""
-        return build_unit_name(self.address, self.network)
+        return build_unit_name(self.address, self.network) + (
+            SERVICE_SUFFIX if self.is_daemon else ""
+        )
 
     @property
     def description(self) -> str:
         """The human-readable description that the scheduler displays for the job."""
-        return f"Heartbeat of {self.address} (soma-network)"
+        return f"{'Service' if self.is_daemon else 'Heartbeat'} of {self.address} (soma-network)"
 
     @property
     def test_command_line(self) -> str:
@@ -117,11 +122,13 @@ class Installation:
 
     Attributes:
         files: The files or other locations that define the job.
+        command: The installed command line, or empty if it cannot be parsed.
         running: Whether the job is loaded and active.
         next_run: The next run time in the scheduler's own format, if it reports one.
     """
 
     files: tuple[str, ...]
+    command: tuple[str, ...] = ()
     running: bool = True
     next_run: str | None = None
 
@@ -172,13 +179,19 @@ class Scheduler(Protocol):
     def find_installation(self, label: str) -> Installation | None:
         """Return the state of the job named `label`, or None if it is not installed."""
 
+    def list_labels(self) -> list[str]:
+        """Return the names of this program's jobs, for any home."""
+
+    def build_start_command(self, label: str) -> list[str]:
+        """Return the command that starts a service, or nothing if the scheduler has none."""
+
     def build_advice(self, plan: SchedulePlan) -> ScheduleAdvice:
         """Return the log location, test command and caveats for an installed plan."""
 
 
 def require_local_time_zone(plan: SchedulePlan, tool: str) -> None:
     """Raise UsageError if a plan sets a time zone, which the scheduler `tool` does not support."""
-    if plan.zone and not plan.is_daemon:
+    if plan.zone:
         raise UsageError(
             f"{tool} supports only this machine's time zone, not {plan.zone}; run `peer config "
             "set schedule.zone --default`, or use --scheduler systemd or `peer run`"

@@ -19,6 +19,7 @@ from peer.scheduling.crontab import Crontab
 from peer.scheduling.host import Host
 from peer.scheduling.launchd import Launchd
 from peer.scheduling.plan import Installation, InstallStep, SchedulePlan, Scheduler, SchedulerError
+from peer.scheduling.service import SERVICE_OPTION
 from peer.scheduling.systemd import Systemd
 from peer.scheduling.windows import TaskScheduler
 from peer.storage.paths import Identity
@@ -144,7 +145,7 @@ def build_plan(
         identity: The identity.
         schedule: Its schedule settings.
         home: The home directory that contains the identity.
-        is_daemon: Whether to run `peer run` permanently instead of periodic ticks.
+        is_daemon: Whether to build the service's job instead of the tick's.
     """
     identity_options = (
         "--home",
@@ -154,7 +155,7 @@ def build_plan(
         "--network",
         identity.share,
     )
-    subcommand = ("run",) if is_daemon else ("tick", "--spread")
+    subcommand = ("run", SERVICE_OPTION) if is_daemon else ("tick", "--spread")
     return SchedulePlan(
         name=identity.name,
         address=identity.address,

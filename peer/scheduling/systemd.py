@@ -1,4 +1,4 @@
-"""Schedule ticks with a systemd user timer, or run the daemon as a user service.
+"""Schedule ticks with a systemd user timer, and run the daemon as a user service.
 
 See systemd.timer(5) and systemd.time(7). systemd requires both the weekday and the day of the month
 to match, whereas cron accepts either, so such a schedule needs two `OnCalendar` lines. A missed run
@@ -7,12 +7,17 @@ is caught up once (`Persistent`). Output goes to the journal.
 
 from __future__ import annotations
 
+import glob
+import os
+import re
 from collections.abc import Iterator
 from dataclasses import replace
 
+from peer.platform.shell import split_posix
 from peer.scheduling.cron_fields import RANGES, CronFields, format_numbers
 from peer.scheduling.host import Host
 from peer.scheduling.plan import (
+    UNIT_PREFIX,
     Installation,
     InstallStep,
     RemoveFile,
@@ -21,8 +26,10 @@ from peer.scheduling.plan import (
     SchedulePlan,
     WriteFile,
 )
+from peer.storage.paths import make_private_file
 from soma_protocol.errors import UsageError
 
+LINGER_FILE = "linger"  # In a home whose setup has turned lingering on.
 DAYS = ("Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat")
 _ESCAPED = {"\\": "\\\\", '"': '\\"', "%": "%%"}
 
@@ -62,8 +69,7 @@ class Systemd:
         """Return the remaining steps to install a plan with systemd; none if it is up to date."""
         units = self.render_units(plan)
         changed = [path for path, text in units.items() if self._host.read_file(path) != text]
-        steps = self._plan_mode_switch(plan)
-        steps += [WriteFile(path, units[path]) for path in changed]
+        steps: list[InstallStep] = [WriteFile(path, units[path]) for path in changed]
         unit = plan.label + (".service" if plan.is_daemon else ".timer")
         is_running = self._has_state(unit, "enabled") and self._has_state(unit, "active")
         # After a failed reload, the files are correct but systemd has not read them.
@@ -106,17 +112,24 @@ class Systemd:
         unit = label + (".timer" if len(paths) == 2 else ".service")
         return Installation(
             files=paths,
+            command=_parse_command(self._host.read_file(paths[0]) or ""),
             running=self._has_state(unit, "active"),
             next_run=self._read_property(unit, "NextElapseUSecRealtime") or None,
         )
 
+    def list_labels(self) -> list[str]:
+        """Return the names of this program's jobs, for any home."""
+        names = glob.glob(f"{UNIT_PREFIX}*.service", root_dir=self._folder)
+        return [name.removesuffix(".service") for name in names]
+
+    def build_start_command(self, label: str) -> list[str]:
+        """Return the command that starts the service named `label`."""
+        return ["systemctl", "--user", "start", f"{label}.service"]
+
     def build_advice(self, plan: SchedulePlan) -> ScheduleAdvice:
         """Return the log location, test command and caveats for a schedule in systemd."""
         notes = []
-        result = self._host.run_tool(
-            ["loginctl", "show-user", str(self._host.user_id), "-P", "Linger"]
-        )
-        if result.stdout.strip() != "yes":
+        if not is_lingering(self._host):
             notes.append(
                 "the schedule runs only while you are logged in; change that with `loginctl "
                 "enable-linger`"
@@ -129,20 +142,6 @@ class Systemd:
 
     def _get_unit_paths(self, label: str) -> tuple[str, str]:
         return f"{self._folder}/{label}.service", f"{self._folder}/{label}.timer"
-
-    def _plan_mode_switch(self, plan: SchedulePlan) -> list[InstallStep]:
-        """Return the steps that disable the timer when switching to a daemon, or the reverse."""
-        service, timer = self._get_unit_paths(plan.label)
-        if plan.is_daemon and self._host.read_file(timer) is not None:
-            return [
-                _build_systemctl_step("disable", "--now", f"{plan.label}.timer", may_fail=True),
-                RemoveFile(timer),
-            ]
-        if not plan.is_daemon and "[Install]" in (self._host.read_file(service) or ""):
-            return [
-                _build_systemctl_step("disable", "--now", f"{plan.label}.service", may_fail=True)
-            ]
-        return []
 
     def _read_property(self, unit: str, name: str) -> str:
         exit_code, value = self._run_systemctl("show", unit, f"--property={name}", "--value")
@@ -157,6 +156,25 @@ class Systemd:
             result.exit_code,
             result.stdout.strip() if result.exit_code == 0 else result.error_summary,
         )
+
+
+def is_lingering(host: Host) -> bool:
+    """Return whether the user's services also run while the user is logged out."""
+    result = host.run_tool(["loginctl", "show-user", str(host.user_id), "-P", "Linger"])
+    return result.stdout.strip() == "yes"
+
+
+def enable_lingering(host: Host, home: str) -> None:
+    """Turn lingering on if the system allows that, and record the change in a home."""
+    command = ["loginctl", "--no-ask-password", "enable-linger"]
+    if not is_lingering(host) and host.run_tool(command).exit_code == 0:
+        make_private_file(os.path.join(home, LINGER_FILE))
+
+
+def restore_lingering(host: Host, home: str) -> None:
+    """Undo `enable_lingering` for a home, or raise `SchedulerError`."""
+    command = RunCommand(("loginctl", "--no-ask-password", "disable-linger"))
+    host.apply_steps([command, RemoveFile(os.path.join(home, LINGER_FILE))])
 
 
 def render_service(plan: SchedulePlan) -> str:
@@ -228,6 +246,14 @@ def _format_command(argv: tuple[str, ...]) -> str:
     if "$" in program:  # systemd expands argv[0], but never the executable's path.
         executable = f"@{executable} {executable.replace('$', '$$')}"
     return " ".join([executable, *arguments])
+
+
+def _parse_command(unit: str) -> tuple[str, ...]:
+    """Return the arguments that `_format_command` wrote into a unit."""
+    entry = re.search(r"(?m)^ExecStart=(@?)(.*)", unit)
+    if entry is None:
+        return ()
+    return split_posix(entry[2].replace("%%", "%").replace("$$", "$"))[len(entry[1]) :]
 
 
 def _quote_argument(argument: str) -> str:

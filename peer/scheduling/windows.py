@@ -9,15 +9,16 @@ run is caught up once (`StartWhenAvailable`).
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 from collections.abc import Sequence
 from typing import NamedTuple
 from xml.etree import ElementTree
 
-from peer.platform.system import get_account_name
 from peer.scheduling.cron_fields import CronFields
 from peer.scheduling.host import Host
 from peer.scheduling.plan import (
+    UNIT_PREFIX,
     Installation,
     InstallStep,
     RemoveFile,
@@ -83,11 +84,10 @@ class TaskScheduler:
 
     def render_units(self, plan: SchedulePlan) -> dict[str, str]:
         """Return the task XML for a plan, keyed by location."""
-        if not plan.is_daemon:
-            require_local_time_zone(plan, "Task Scheduler")
-            require_expressible_times(
-                plan, self, f"Task Scheduler allows at most {MAX_TRIGGERS} triggers per task"
-            )
+        require_local_time_zone(plan, "Task Scheduler")
+        require_expressible_times(
+            plan, self, f"Task Scheduler allows at most {MAX_TRIGGERS} triggers per task"
+        )
         return {self._get_xml_path(): render_task_xml(plan)}
 
     def plan_install(self, plan: SchedulePlan) -> list[InstallStep]:
@@ -96,17 +96,12 @@ class TaskScheduler:
         if self._host.read_file(path, ENCODING) == text and self._is_registered(plan.label):
             return []
         create = ("schtasks", "/Create", "/TN", plan.label, "/XML", path, "/F")
-        steps = self._plan_daemon_stop(plan.label)
-        steps += [WriteFile(path, text, ENCODING), RunCommand(create)]
-        if plan.is_daemon:  # Its trigger would start it only at the next logon.
-            steps.append(RunCommand(("schtasks", "/Run", "/TN", plan.label)))
-        return steps
+        return [WriteFile(path, text, ENCODING), RunCommand(create)]
 
     def plan_removal(self, label: str) -> list[InstallStep]:
         """Return the steps that remove the named schedule from Task Scheduler."""
         steps: list[InstallStep] = []
         if self._is_registered(label):
-            steps += self._plan_daemon_stop(label)
             steps.append(RunCommand(("schtasks", "/Delete", "/TN", label, "/F")))
         if self._host.read_file(self._get_xml_path(), ENCODING) is not None:
             steps.append(RemoveFile(self._get_xml_path()))
@@ -119,7 +114,20 @@ class TaskScheduler:
             return None
         properties = dict(line.split(":", 1) for line in result.stdout.splitlines() if ":" in line)
         next_run = properties.get("Next Run Time", "").strip()
-        return Installation(files=(self._get_xml_path(),), next_run=next_run or None)
+        return Installation(
+            files=(self._get_xml_path(),),
+            command=self._read_command(label),
+            next_run=next_run or None,
+        )
+
+    def list_labels(self) -> list[str]:
+        """Return the names of this program's jobs, for any home."""
+        listing = self._host.run_tool(["schtasks", "/Query", "/FO", "CSV", "/NH"]).stdout
+        return re.findall(rf"{UNIT_PREFIX}[\w.-]+", listing)
+
+    def build_start_command(self, label: str) -> list[str]:
+        """Return nothing, because the service is a detached process on Windows."""
+        return []
 
     def build_advice(self, plan: SchedulePlan) -> ScheduleAdvice:
         """Return the log location, test command and caveats for a schedule in Task Scheduler."""
@@ -132,11 +140,16 @@ class TaskScheduler:
             notes=("the schedule runs only while you are logged in",),
         )
 
-    def _plan_daemon_stop(self, label: str) -> list[InstallStep]:
-        """Return the step that ends an installed daemon, which would outlive its task."""
-        if "<LogonTrigger>" not in (self._host.read_file(self._get_xml_path(), ENCODING) or ""):
-            return []
-        return [RunCommand(("schtasks", "/End", "/TN", label), may_fail=True)]
+    def _read_command(self, label: str) -> tuple[str, ...]:
+        """Return a task's command, preferably from its file: `schtasks` garbles non-ASCII text."""
+        text = self._host.read_file(self._get_xml_path(), ENCODING)
+        text = text or self._host.run_tool(["schtasks", "/Query", "/TN", label, "/XML"]).stdout
+        try:
+            task = ElementTree.fromstring(text)
+        except (ElementTree.ParseError, ValueError):
+            return ()
+        words = re.findall(r'"[^"]*"|\S+', task.findtext(".//{*}Arguments", ""))
+        return (task.findtext(".//{*}Command", ""), *(word.strip('"') for word in words))
 
     def _get_xml_path(self) -> str:
         return f"{self._folder}/schedule.xml"
@@ -181,7 +194,7 @@ def render_task_xml(plan: SchedulePlan) -> str:
     )
     _add_text_element(principal, "LogonType", "InteractiveToken")
     _add_text_element(principal, "RunLevel", "LeastPrivilege")
-    _add_settings(ElementTree.SubElement(task, "Settings"), plan)
+    _add_settings(ElementTree.SubElement(task, "Settings"))
     actions = ElementTree.SubElement(task, "Actions", {"Context": "Author"})
     action = ElementTree.SubElement(actions, "Exec")
     _add_text_element(action, "Command", _prefer_pythonw(plan.command[0]))
@@ -191,25 +204,15 @@ def render_task_xml(plan: SchedulePlan) -> str:
     return declaration + ElementTree.tostring(task, encoding="unicode") + "\n"
 
 
-def _add_settings(parent: ElementTree.Element, plan: SchedulePlan) -> None:
-    if plan.is_daemon:
-        restart = ElementTree.SubElement(parent, "RestartOnFailure")
-        _add_text_element(restart, "Interval", "PT1M")
-        _add_text_element(restart, "Count", "255")
+def _add_settings(parent: ElementTree.Element) -> None:
     _add_text_element(parent, "MultipleInstancesPolicy", "IgnoreNew")
     _add_text_element(parent, "DisallowStartIfOnBatteries", "false")
     _add_text_element(parent, "StopIfGoingOnBatteries", "false")
     _add_text_element(parent, "StartWhenAvailable", "true")
-    _add_text_element(parent, "ExecutionTimeLimit", "PT0S" if plan.is_daemon else "PT12H")
+    _add_text_element(parent, "ExecutionTimeLimit", "PT12H")
 
 
 def _add_triggers(parent: ElementTree.Element, plan: SchedulePlan) -> None:
-    if plan.is_daemon:
-        trigger = ElementTree.SubElement(parent, "LogonTrigger")
-        _add_text_element(trigger, "Enabled", "true")
-        # Only an administrator may create a trigger for the logon of every user.
-        _add_text_element(trigger, "UserId", get_account_name())
-        return
     for run, fields in plan_triggers(plan.expand_cron()) or []:
         if fields.days is None and fields.weekdays is None and fields.months is None:
             day = ElementTree.SubElement(_add_calendar_trigger(parent, run), "ScheduleByDay")

@@ -181,7 +181,7 @@ def prepare_new_location(signing: SigningSession, path: str) -> None:
             steward_documents.fetch_marker(share), steward.network, steward.cluster
         )
     except ShareError:
-        if _find_marker(path) is not None:
+        if find_marker(path) is not None:
             raise UsageError(
                 f"{path} belongs to another network or cluster; choose a new folder"
             ) from None
@@ -251,17 +251,17 @@ def _store_peer_key(home: str, address: str, network: str, seed: bytes) -> None:
 
 def check_not_a_network(path: str) -> None:
     """Raise UsageError, with instructions for joining, if a folder already holds a network."""
-    if (marker := _find_marker(path)) is not None:
+    if (marker := find_marker(path)) is not None:
         refuse_old_marker(marker)
         raise UsageError(
             f"{path} is already a network; join it with "
-            f"`peer join {quote_argument(path)} --code CODE`, "
+            f"`peer setup {quote_argument(path)} --code CODE`, "
             "using a code from a steward's `peer member invite NAME`, or apply for admission "
             f"with `peer join {quote_argument(path)} --name NAME`"
         )
 
 
-def _find_marker(path: str) -> bytes | None:
+def find_marker(path: str) -> bytes | None:
     """Return the NETWORK.json of a folder, NATS stream or git ref; it is empty if unreadable."""
     if not is_url(path) and not os.path.exists(os.path.join(path, layout.MARKER)):
         return None

@@ -130,6 +130,13 @@ def parse_code(text: str) -> InvitationCode:
     )
 
 
+def is_invitation_code(text: str) -> bool:
+    """Return whether a text is a well-formed invitation code."""
+    with suppress(UsageError):
+        return bool(parse_code(text))
+    return False
+
+
 @record
 class CodeUsage:
     """The evidence that an invitation code was used.

@@ -10,6 +10,7 @@ from __future__ import annotations
 import atexit
 import difflib
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -20,6 +21,7 @@ from functools import lru_cache
 from pathlib import Path
 
 from peer.core.lock import is_held
+from peer.scheduling.service import CONFIG_FILE, disable_service
 from tests.docs.pages import (
     ROOT,
     Step,
@@ -139,6 +141,8 @@ class PageShell:
             self.run_command(f"cat > {step.file_name} <<'EOF-OF-FILE'\n{step.text}EOF-OF-FILE")
             return None
         command = replace_ids(step.text, self.id_map)
+        if command.startswith(("peer setup", "peer uninstall")):
+            command = re.sub(r"^peer \w+", r"\g<0> --yes", command)  # The reader answers a prompt.
         expected = "\n".join(step.expected_lines)
         if is_interrupted := expected.endswith("^C"):
             command = f"INTERRUPTED=1 timeout --signal=INT 3 {command}"
@@ -189,6 +193,8 @@ def run_page(page: Path, *, write: bool = False) -> list[str]:
             corrections.append((step, corrected_lines))
             problems.append(_format_difference(page, step, corrected_lines))
     shell.close()
+    for config in list(home.rglob(CONFIG_FILE)):
+        disable_service(str(config.parent))
     _wait_for_workers(home)
     if any(map(_has_recurring_task, home.rglob("home.db"))):
         problems.append(f"{page.name} leaves a recurring task; end it with `peer task cancel`")

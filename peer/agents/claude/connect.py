@@ -226,6 +226,7 @@ _PLUGINS = PluginSystem(
 CONNECTOR = Connector(
     name="claude",
     title="Claude Code",
+    login_query=(("auth", "status"), r'"loggedIn":\s*false'),
     directory=ConfigDirectory("~/.claude", "CLAUDE_CONFIG_DIR"),
     # Without `alwaysLoad`, tool search hides the tools from the model (seen with 2.1.353).
     server=ServerEntry(

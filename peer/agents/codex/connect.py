@@ -224,6 +224,7 @@ _PLUGINS = PluginSystem(
 CONNECTOR = Connector(
     name="codex",
     title="Codex",
+    login_query=(("login", "status"), "Not logged in"),
     directory=ConfigDirectory("~/.codex", "CODEX_HOME"),
     # Codex passes only the listed variables to an MCP server.
     server=ServerEntry(

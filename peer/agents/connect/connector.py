@@ -105,6 +105,7 @@ class Connector:
         hook_switch: The file, the key and the value that turn off all of the program's hooks.
         check_manual_steps: Reports further steps that only the user can take. Its second argument
             tells whether it may start the program.
+        login_query: The arguments that print its login, and a pattern for "not logged in".
         check_health: Makes further checks for `peer doctor`.
     """
 
@@ -124,6 +125,7 @@ class Connector:
     guards_home: bool = True
     hook_switch: tuple[str, KeyPath, bool] | None = None
     check_manual_steps: Callable[[Connector, bool], Findings] | None = None
+    login_query: tuple[tuple[str, ...], str] | None = None
     check_health: Callable[[Connector], Findings] | None = None
 
     def get_installation_id(self) -> str:

@@ -12,7 +12,7 @@ not block anything. On Windows that is PowerShell, unless the entry chooses anot
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from peer.agents.connect.config_documents import Json, invalid_file_error
@@ -24,6 +24,7 @@ from peer.platform.shell import (
     join_powershell,
     quote_posix,
     quote_powershell,
+    split_posix,
 )
 from peer.sessions import BEFORE_TOOL_EVENTS
 from soma_protocol.records import record
@@ -115,6 +116,15 @@ def list_hook_arguments(event: str, placeholders: Placeholders) -> list[str]:
     """Return the command that passes an event to `peer hook`."""
     options = ["--home", str(placeholders["home"]), "--as", str(placeholders["name"])]
     return [*PEER_COMMAND, "hook", event, *options]
+
+
+def iterate_hook_commands(events: object) -> Iterator[tuple[str, ...]]:
+    """Yield the words of each POSIX command that `peer connect` wrote into a `hooks` object."""
+    for groups in events.values() if isinstance(events, dict) else ():
+        for group in groups if isinstance(groups, list) else ():
+            for hook in _find_our_hooks(group):
+                if "$LASTEXITCODE" not in hook["command"]:
+                    yield split_posix(hook["command"])
 
 
 def _find_our_hooks(group: Any) -> list[Json]:

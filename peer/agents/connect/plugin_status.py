@@ -71,6 +71,15 @@ def require_plugin_commands(agent: Connector, system: PluginSystem) -> None:
         query_plugin(agent, system, {agent.directory.variable: directory})
 
 
+def is_logged_out(agent: Connector) -> bool:
+    """Return whether a program says that it has no login; False if it cannot be asked."""
+    if agent.login_query is not None:
+        arguments, pattern = agent.login_query
+        with suppress(PluginError):
+            return re.search(pattern, _read_output(agent, arguments, {}, "")) is not None
+    return False
+
+
 def _read_output(
     agent: Connector, arguments: Sequence[str], variables: Mapping[str, str], directory: str
 ) -> str:

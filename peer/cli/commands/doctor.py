@@ -14,6 +14,7 @@ from peer.core.text import format_count
 from peer.formatting import output
 from peer.health.doctor.checks import run_diagnostics
 from peer.health.doctor.findings import Finding, FixResult, fix_and_recheck
+from peer.installation.agents import check_agents
 from peer.integrations.agents.doctor import check_connections, check_sessions
 from peer.integrations.notifications.doctor import check_notifications
 from peer.knowledge.doctor import check_shared_indexes
@@ -30,10 +31,11 @@ SEVERITY_LABELS = {"ok": "ok  ", "warn": "warn", "critical": "FAIL"}
 @click.option("--fix", is_flag=True, help="Fix what can safely be fixed, and check again")
 @click.option("--dry-run", is_flag=True, help="With --fix: only show what it would fix")
 def command(invocation: Invocation, fix: bool, dry_run: bool) -> None:
-    """Check the shared folder, permissions, keys, database, clock, packages and Python.
+    """Check the shared folder, permissions, keys, database, clock and installed commands.
 
     Each problem is shown with its fix. --fix applies the safe fixes: permissions of the home, your
-    own files in the shared folder, and leftovers of a killed process. Exits with 0 if there is no
+    own files in the shared folder, leftovers of a killed process, the sandbox, the schedule, the
+    service and the agents' connections. Exits with 0 if there is no
     problem, 5 for a problem with the shared folder, and 1 otherwise.
     """
     if dry_run and not fix:
@@ -66,6 +68,7 @@ def _run_checks(invocation: Invocation) -> list[Finding]:
     return [
         *run_diagnostics(invocation.home, identities, SystemClock(), errors),
         *check_connections(invocation.home, [identity for _, identity in identities]),
+        *check_agents(identities),
         *check_sessions(identities),
         *check_notifications(identities),
         *check_skills(identities),

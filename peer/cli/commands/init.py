@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import getpass
-import os
-import re
-import unicodedata
 from collections.abc import Iterator
 from typing import Any
 
@@ -18,12 +14,10 @@ from peer.cli.options import PeerCommand
 from peer.cli.scheduling import EVERY_OPTION, schedule_and_tick
 from peer.cli.signing import new_passphrase_options
 from peer.formatting import output
+from peer.installation.network import get_login_name, name_cluster
 from peer.scheduling.install import (
     describe_cron,
 )
-from peer.storage.paths import is_git_url
-from soma_protocol import limits
-from soma_protocol.errors import UsageError
 
 
 @click.command(
@@ -53,11 +47,8 @@ def command(
     asked for a passphrase if the system has no keychain to protect it.
     """
     share = parse_shared_folder(dir or invocation.network or ".")
-    steward = invocation.name or _get_login_name()
-    folder_name = os.path.basename(share)
-    if is_git_url(share):
-        folder_name = re.split("[:/]", share.partition("#")[0])[-1].removesuffix(".git")
-    cluster = cluster or _slugify_label(f"{folder_name}-{steward}")
+    steward = invocation.name or get_login_name()
+    cluster = cluster or name_cluster(share, steward)
     value = create_and_describe_network(
         invocation,
         share,
@@ -79,17 +70,3 @@ def _format_network(network: dict[str, Any]) -> Iterator[str]:
     yield f"you are {steward}, its steward, with an inbox{schedule}: `peer inbox --as {steward}`"
     yield "only your key can admit or halt peers; back it up: `peer steward backup DIR`"
     yield "next, for each other machine: peer member invite NAME"
-
-
-def _get_login_name() -> str:
-    """Return the operating system's user name as a valid peer name."""
-    try:
-        return _slugify_label(getpass.getuser())
-    except (OSError, KeyError) as error:  # Python before 3.13 raises KeyError.
-        raise UsageError("cannot determine your user name; specify one with --as NAME") from error
-
-
-def _slugify_label(text: str) -> str:
-    """Convert text to an address label, replacing invalid characters with hyphens."""
-    ascii_text = unicodedata.normalize("NFKD", text).encode("ascii", "ignore").decode().lower()
-    return re.sub("[^a-z0-9]+", "-", ascii_text)[: limits.name_chars_max].strip("-")

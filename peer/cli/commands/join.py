@@ -24,7 +24,7 @@ from peer.sandbox.probe import SANDBOX_REMEDY
 from peer.scheduling.install import (
     describe_cron,
 )
-from peer.stewards.invitations import parse_code
+from peer.stewards.invitations import is_invitation_code
 from peer.storage.paths import list_identities
 from peer.views.engines import describe_squad_readiness
 from soma_protocol.errors import SomaError, UsageError, WrongShareError
@@ -76,7 +76,7 @@ def command(
         share = parse_shared_folder(dir or invocation.network or _require_current_network())
         _join_by_code(invocation, share, code, every)
         return
-    if dir is not None and _is_invitation_code(dir):
+    if dir is not None and is_invitation_code(dir):
         raise UsageError(
             f"the argument is an invitation code, not a folder; use `peer join --code {dir}`"
         )
@@ -111,13 +111,6 @@ def _require_current_network() -> str:
             "was passed to `peer init`",
         )
     return os.curdir
-
-
-def _is_invitation_code(text: str) -> bool:
-
-    with suppress(UsageError):
-        return bool(parse_code(text))
-    return False
 
 
 def _join_by_code(invocation: Invocation, share: str, code: str, every: str | None) -> None:
@@ -194,11 +187,11 @@ def _format_join(
             yield from _format_readiness(readiness)
         else:
             yield f"next: peer inbox --as {name}"
-            yield "to connect this machine's agents: peer connect"
+            yield "to add this machine's agents, the sandbox and the service: peer setup"
     else:
         if cron:
             yield f"syncs {describe_cron(cron)} once a steward admits the peer"
-            yield "to run agents here after that: `peer connect` and `peer doctor --fix`"
+            yield "to run agents here after that: `peer setup`"
         yield f"next, a steward runs: {joined.admit_command}"
 
 

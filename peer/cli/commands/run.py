@@ -16,6 +16,7 @@ from peer.core.clock import SystemClock
 from peer.core.config.settings import environment_name, parse_setting
 from peer.core.text import format_timestamp
 from peer.core.tick_report import TickReport
+from peer.daemon.service import Service
 from peer.daemon.supervisor import DaemonSpec, EventFields, Supervisor, hold_daemon_lock
 from peer.daemon.upgrade import restart_after_upgrade
 from peer.formatting import output
@@ -56,6 +57,7 @@ EVENT_MESSAGES = {
     help="How to detect new files, as in the setting run.watch",
 )
 @click.option("--web", is_flag=True, help="Also serve the `peer web` dashboard")
+@click.option("--service", "is_service", is_flag=True, hidden=True)
 def command(
     invocation: Invocation,
     *,
@@ -64,12 +66,14 @@ def command(
     poll: str | None,
     watch: str | None,
     web: bool,
+    is_service: bool,
 ) -> None:
     """Keep running, and sync on schedule and as soon as messages arrive.
 
     Prints one line for each tick that did something; with --json, one JSON line for every tick. It
     waits while the shared folder is unreachable or a human has to act. SIGTERM or Ctrl-C stops it
-    after the current message; a second signal stops it at once.
+    after the current message; a second signal stops it at once. The service of `peer setup` stands
+    by while this runs.
     """
     environment = {**os.environ, **_options_to_environment(cron, poll, watch)}
     errors: list[HomeError] = []
@@ -82,9 +86,13 @@ def command(
         DaemonSpec(identity.name, os.path.abspath(folder), identity.share)
         for folder, identity in identities
     ]
+    if is_service:
+        service = Service(jobs[0])
+        _install_signal_handlers(service)
+        raise click.exceptions.Exit(service.run())
     with ExitStack() as locks:
         for job in jobs:
-            locks.enter_context(hold_daemon_lock(job))
+            locks.enter_context(hold_daemon_lock(job.folder, job.name))
         supervisor = Supervisor(
             jobs,
             _EventPrinter(_label_by_absolute_path(identities), invocation).print_event,
@@ -132,7 +140,7 @@ def _options_to_environment(
     return overrides
 
 
-def _install_signal_handlers(supervisor: Supervisor) -> None:
+def _install_signal_handlers(supervisor: Supervisor | Service) -> None:
     """Stop the supervisor on any termination signal that is not being ignored."""
     for number in list_stop_signals():
         # nohup ignores SIGHUP, and that must be preserved.

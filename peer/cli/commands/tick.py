@@ -44,6 +44,7 @@ def command(invocation: Invocation, all_peers: bool, spread: bool) -> None:
     A tick can safely be repeated or killed. With --all, peers that have left or moved are skipped
     and the highest exit code is returned; --json then prints a list of reports, with an `error`
     field for each peer that failed. --spread is meant for schedulers (setting `schedule.spread_s`).
+    It restarts a dead or hung service, and leaves the sync to one that works.
     A bridge also syncs its identity in each linked cluster.
     """
     if all_peers:
@@ -52,6 +53,8 @@ def command(invocation: Invocation, all_peers: bool, spread: bool) -> None:
     folder, identity = invocation.identity()
     if spread:
         [(delay_ms, _, _)] = _order_by_delay([(folder, identity)], spread)
+        if _watch_service(folder) and not invocation.json:
+            return
         sleep_ms(delay_ms)
     report = _run_tick(folder, identity)
     output.print_committed(invocation, report, lambda: format_tick_report(report))
@@ -92,6 +95,18 @@ def _tick_all(invocation: Invocation, spread: bool) -> None:
     if invocation.json:
         output.print_committed(invocation, reports, list)
     raise click.exceptions.Exit(exit_code)
+
+
+def _watch_service(folder: str) -> bool:
+    """Restart a peer's service if necessary, and return whether it already does the syncing."""
+    from peer.scheduling.service import read_service_status, revive_service
+
+    try:
+        revive_service(folder)
+        return read_service_status(folder).state == "syncing"
+    except SomaError as error:
+        output.print_warning(str(error))
+        return False
 
 
 def _order_by_delay(identities: Identities, spread: bool) -> list[tuple[int, str, Identity]]:

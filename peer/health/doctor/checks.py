@@ -33,12 +33,11 @@ from peer.health.doctor.findings import (
     finding_warn,
 )
 from peer.health.doctor.sandbox import check_sandbox
+from peer.health.doctor.schedule import check_schedules
 from peer.health.doctor.share_permissions import check_share_permissions
 from peer.platform.files import HAS_PERMISSION_BITS
 from peer.platform.shell import quote_argument
 from peer.platform.sleep import probe_inhibitor
-from peer.scheduling.crontab import is_cron_running
-from peer.scheduling.install import find_tick_runner
 from peer.storage import Home, open_home_in, state_keys
 from peer.storage.location import (
     check_home_location,
@@ -99,11 +98,11 @@ def run_diagnostics(
     findings += [finding_from_error("identity", error) for error in errors]
     local_peers = list(local_peers)
     findings += check_sandbox(local_peers)
+    findings += check_schedules(home, local_peers)
     findings += _check_sleep_inhibitor(local_peers)
     for folder, identity in local_peers:
         findings += _check_key(folder, identity)
         findings += _check_settings(folder, identity)
-        findings += _check_cron_daemon(folder, identity)
         findings += fixes.check_identity_permissions(identity.name, folder, metrics_paths)
         findings += textfile.check_metrics_path(identity.name, folder)
         findings += _check_database(folder, identity, clock)
@@ -149,10 +148,7 @@ def _check_packages() -> Findings:
 
 def _check_home_folder(home: str) -> Findings:
     if not os.path.isdir(home):
-        advice = (
-            "create a network with `peer init DIR`, or join one with `peer join DIR --code CODE` "
-            "and the code from a steward's `peer member invite`"
-        )
+        advice = "run `peer setup`, or the command that `peer member invite` printed elsewhere"
         yield finding_warn("home", f"no peer is set up yet: {home} does not exist", advice)
         return
     if permission_findings := [
@@ -268,16 +264,6 @@ def _check_key(folder: str, identity: Identity) -> Findings:
     else:
         text = f"the key in {folder} is not the one that {identity.name} joined with"
         yield finding_critical(check, text, "restore the key from a backup")
-
-
-def _check_cron_daemon(folder: str, identity: Identity) -> Findings:
-    with suppress(SomaError):  # `peer config schedule` reports a scheduler that cannot be queried.
-        if not is_cron_running() and find_tick_runner(folder, identity) == "cron":
-            yield finding_warn(
-                f"{identity.name}: schedule",
-                "the cron daemon does not seem to be running, so no sync starts by itself",
-                "start it with `service cron start`, or keep `peer run` running",
-            )
 
 
 def _check_settings(folder: str, identity: Identity) -> Findings:

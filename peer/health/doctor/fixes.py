@@ -39,7 +39,7 @@ MAX_SCANNED_PATHS = 20_000
 MIN_LEFTOVER_AGE_NS = 3600 * 10**9  # Younger files may still be in use.
 _HOME_LEFTOVER = re.compile(r".*\.[0-9]+\.(?:new|export(?:-wal|-shm)?)\Z").match
 _ROLE_FOLDERS = ("peers", "stewards")
-_HOME_FOLDERS = {*_ROLE_FOLDERS, "connections", "git", "plugins"}
+_HOME_FOLDERS = {*_ROLE_FOLDERS, "connections", "former", "git", "linger", "plugins"}
 
 
 def check_home_permissions(home: str, metrics_paths: Sequence[str] = ()) -> Findings:
@@ -306,8 +306,8 @@ def _list_other_inboxes(identity: Identity) -> Iterator[str]:
 def _walk_paths(folder: str) -> Iterator[str]:
     """Yield a folder and at most `MAX_SCANNED_PATHS` paths below it, without following links.
 
-    The content of `tasks` and `mirrors` is left out. Agents and git choose the names and modes in
-    there, and only the owner can enter those two directories.
+    The content of `tasks`, `mirrors` and `repositories` is left out. Other programs choose the
+    names and modes in there, and only the owner can enter those directories.
     """
     if not os.path.isdir(folder):
         return
@@ -320,7 +320,9 @@ def _walk_paths(folder: str) -> Iterator[str]:
                 remaining -= 1
                 yield path
         if parent == folder:
-            folders[:] = [name for name in folders if name not in ("tasks", "mirrors")]
+            folders[:] = [
+                name for name in folders if name not in ("tasks", "mirrors", "repositories")
+            ]
 
 
 def _get_mode(path: str) -> int:

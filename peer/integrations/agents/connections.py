@@ -10,6 +10,7 @@ import json
 import os
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 
 from peer.agents.connect.config_documents import Json
 from peer.agents.connect.config_files import (
@@ -19,10 +20,12 @@ from peer.agents.connect.config_files import (
     read_setting,
 )
 from peer.agents.connect.connector import Connector, list_connectors, load_connector
+from peer.agents.connect.hook_settings import iterate_hook_commands
 from peer.platform.programs import find_program
 from soma_protocol.records import record
 
 _PLUGIN_FOLDER = re.compile(r"[/\\]plugins[/\\]+[a-z]+-[0-9a-f]{8}\b")
+_COMMAND_MEMBER = re.compile(r'"command": ?(?=\[)')
 _IDENTITY_MEMBER = re.compile(r'"(PEER_AGENT|PEER_HOME)": ?("(?:[^"\\]|\\.)*")')
 
 
@@ -95,6 +98,35 @@ def find_standalone_server(agent: Connector) -> Json | None:
     """Return the MCP server that `peer connect` wrote into a program's own files, or None."""
     server: Json = read_setting(agent.directory.resolve(agent.server.file), agent.server.path)
     return server if is_our_server(server) else None
+
+
+def list_installed_launchers(agent: Connector) -> set[tuple[str, ...]]:
+    """Return the commands with which a program's server, hooks and plugin start `peer`.
+
+    Raises:
+        ConfigFileError: One of the program's files cannot be read or parsed.
+    """
+    server = find_standalone_server(agent)
+    hook_files = {agent.directory.resolve(hook.file) for hook in agent.hooks}
+    if agent.plugins is not None and (folder := find_plugin_folder(agent)):
+        manifest = os.path.join(folder, agent.plugins.server_file)
+        server = read_setting(manifest, ("mcpServers", "peer"))
+        hook_files = {os.path.join(folder, "hooks", "hooks.json")}
+    commands = [
+        command
+        for file in hook_files
+        for command in iterate_hook_commands(read_setting(file, ("hooks",)))
+    ]
+    match server:
+        case {"command": str(program), "args": list(arguments)}:
+            commands.append((program, *map(str, arguments)))
+        case {"command": list(words)}:
+            commands.append(tuple(map(str, words)))
+    script = read_config_file(agent.directory.resolve(agent.script.file)) if agent.script else ""
+    if member := _COMMAND_MEMBER.search(script):
+        with suppress(ValueError):
+            commands.append(tuple(json.JSONDecoder().raw_decode(script, member.end())[0]))
+    return {command[: command.index("peer") + 1] for command in commands if "peer" in command}
 
 
 def _iterate_variables(agent: Connector) -> Iterator[object]:

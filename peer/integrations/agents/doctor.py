@@ -1,7 +1,7 @@
 """Check the connections of agent programs, and their sessions (SESS-31), for `peer doctor`.
 
-There are no automatic fixes: `peer connect` may need a steward's passphrase, and Codex skips
-changed hooks until the user trusts them again.
+The automatic fix connects the program again. It is not offered for a plugin that the user may have
+disabled.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Sequence
 from contextlib import closing
+from functools import partial
 
 from peer.agents.base.waker import create_waker
 from peer.agents.connect.config_documents import ConfigFileError
@@ -24,16 +25,20 @@ from peer.health.doctor.findings import (
     finding_ok,
     finding_warn,
 )
+from peer.health.doctor.schedule import probe_peer_command
 from peer.integrations.agents import install
 from peer.integrations.agents.config_transaction import has_interrupted_transaction
+from peer.integrations.agents.connect import connect_agent
 from peer.integrations.agents.connections import (
     find_connection,
     find_plugin_folder,
     find_standalone_server,
+    list_installed_launchers,
 )
 from peer.integrations.agents.manual_steps import check_search_path, list_manual_steps
 from peer.integrations.agents.plugin_folder import build_plugin
 from peer.integrations.agents.receiver import is_receiving
+from peer.locator import Locator
 from peer.sessions import BEFORE_TOOL_EVENTS
 from peer.sessions.registry import list_live_sessions
 from peer.storage import open_home_in
@@ -76,12 +81,19 @@ def _check_agent(agent: Connector, home: str, identities: Sequence[Identity]) ->
     if not matches or not is_same_path(connection.home or home, home):
         return
     placeholders = install.build_placeholders(agent.name, home, matches[0])
-    if agent.plugins is not None and plugin_folder is not None:
-        yield _check_plugin(agent, agent.plugins, placeholders)
+    problems = filter(None, map(probe_peer_command, list_installed_launchers(agent)))
+    if problem := next(problems, None):
+        finding = _report_broken(agent, f"the tools or hooks of {agent.title} fail: {problem}")
+    elif agent.plugins is not None and plugin_folder is not None:
+        finding = _check_plugin(agent, agent.plugins, placeholders)
     elif agent.script is not None and find_standalone_server(agent) is None:
-        yield _check_entries(agent, placeholders, with_plugin=True)
+        finding = _check_entries(agent, placeholders, with_plugin=True)
     else:
-        yield _check_standalone(agent, placeholders)
+        finding = _check_standalone(agent, placeholders)
+    if finding.severity != "ok" and finding != _report_disabled(agent):
+        locator = Locator(home=home, network=matches[0].share, name=matches[0].name, environment={})
+        finding = finding._replace(fix=partial(connect_agent, locator, agent, dry_run=False))
+    yield finding
     yield from list_manual_steps(agent)
     if agent.check_health:
         yield from agent.check_health(agent)
@@ -94,7 +106,7 @@ def _check_plugin(agent: Connector, system: PluginSystem, placeholders: Placehol
     if status is None:
         return _report_broken(agent, f"the plugin of {agent.title} is missing")
     if not status.is_active:
-        return _report_broken(agent, f"the plugin of {agent.title} is disabled or fails to load")
+        return _report_disabled(agent)
     if texts != plugin.files or status.version != plugin.version:
         return _report_outdated(agent)
     return _check_entries(agent, placeholders, with_plugin=True)
@@ -130,6 +142,10 @@ def _check_entries(agent: Connector, placeholders: Placeholders, *, with_plugin:
 
 def _report_broken(agent: Connector, text: str) -> Finding:
     return finding_critical(f"connect {agent.name}", text, f"run `peer connect {agent.name}` again")
+
+
+def _report_disabled(agent: Connector) -> Finding:
+    return _report_broken(agent, f"the plugin of {agent.title} is disabled or fails to load")
 
 
 def _report_outdated(agent: Connector) -> Finding:

@@ -278,7 +278,7 @@ def check_login(peer: LocalPeer, task: Task, name: str, engine: Engine) -> Attem
     """
     now_ms = peer.clock.wall_ms()
     secrets = load_account(peer, task.origin.account).secrets
-    missing = _list_missing_secrets(peer, name, engine, [*secrets.keys() - os.environ.keys()])
+    missing = list_missing_secrets(peer, name, engine, [*secrets.keys() - os.environ.keys()])
     if not missing:
         if secrets:
             with peer.home.transaction(durable=False):
@@ -300,7 +300,7 @@ def check_login(peer: LocalPeer, task: Task, name: str, engine: Engine) -> Attem
     return AttemptOutcome(error=reason, reason_code=code, retry_at_ms=now_ms + HOUR_MS)
 
 
-def _list_missing_secrets(
+def list_missing_secrets(
     peer: LocalPeer, name: str, engine: Engine, absent: list[str]
 ) -> list[str]:
     """Return those of the absent variables that an engine would use if they were set."""

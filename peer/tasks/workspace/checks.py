@@ -22,7 +22,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import get_task_dir
 from peer.core.text import one_line
 from peer.sandbox.policy import SandboxAdditions
-from peer.storage.paths import make_private_folder
+from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
@@ -41,7 +41,7 @@ from peer.tasks.workspace.runner import (
     CommandRunner,
     Step,
 )
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import HomeError, UsageError
 from soma_protocol.records import record, replace
 from soma_protocol.task_records import RepositoryConfig
 
@@ -326,9 +326,9 @@ def _load_pass(path: Path, commands: Sequence[str]) -> CheckResult | None:
 
 
 def _store_pass(path: Path, result: CheckResult) -> None:
-    with suppress(OSError):  # The check only has to run again.
+    with suppress(OSError, HomeError):  # The check only has to run again.
         make_private_folder(str(path.parent))
-        path.write_bytes(f"{result.sandbox}\n{result.output}".encode())
+        write_private(str(path), f"{result.sandbox}\n{result.output}".encode())
         passes = sorted(path.parent.iterdir(), key=os.path.getmtime)
         for old_pass in passes[:-MAX_REMEMBERED_PASSES]:
             old_pass.unlink()

@@ -27,7 +27,9 @@ from soma_protocol.errors import HomeError, SomaError
 SCHEDULERS = click.Choice(["systemd", "cron", "launchd", "windows"])
 ALL_OPTION = click.option("--all", "all_peers", is_flag=True, help="Every peer of this home")
 CRON_OPTION = click.option("--cron", metavar="EXPR", help='When to sync, such as "0 */6 * * *"')
-DAEMON_OPTION = click.option("--daemon", is_flag=True, help="Keep `peer run` running instead")
+DAEMON_OPTION = click.option(
+    "--daemon/--no-daemon", default=None, help="Also run the service  [default: unchanged]"
+)
 SCHEDULER_OPTION = click.option(
     "--scheduler",
     type=SCHEDULERS,
@@ -59,7 +61,7 @@ def install_job(
     invocation: Invocation,
     cron: str | None,
     scheduler: str | None,
-    daemon: bool,
+    daemon: bool | None,
     all_peers: bool,
     dry_run: bool,
 ) -> None:
@@ -109,7 +111,7 @@ def show_job(invocation: Invocation, all_peers: bool) -> None:
 @ALL_OPTION
 @DRY_RUN_OPTION
 def remove_job(invocation: Invocation, all_peers: bool, dry_run: bool) -> None:
-    """Remove the installed job; the peer itself is not changed."""
+    """Remove the installed job and stop the service; the peer itself is not changed."""
     action = partial(remove_schedule, invocation.home, dry_run=dry_run)
     _run_for_peers(invocation, all_peers, action, _format_removal, output.print_committed)
 
@@ -124,7 +126,11 @@ def remove_job(invocation: Invocation, all_peers: bool, dry_run: bool) -> None:
 @DAEMON_OPTION
 @ALL_OPTION
 def print_job(
-    invocation: Invocation, cron: str | None, scheduler: str | None, daemon: bool, all_peers: bool
+    invocation: Invocation,
+    cron: str | None,
+    scheduler: str | None,
+    daemon: bool | None,
+    all_peers: bool,
 ) -> None:
     """Print the files that `install` would write, without changing anything."""
     action = partial(
@@ -169,7 +175,7 @@ def _run_for_peers(
 
 def _format_install(value: dict[str, Any]) -> Iterator[str]:
     name = output.bold(value["peer"])
-    schedule = "keeps running" if value["daemon"] else f"runs at {value['cron']}"
+    schedule = f"{'checks its service' if value['daemon'] else 'runs'} at {value['cron']}"
     if not value["changed"]:
         yield f"{name}  is already installed with {value['scheduler']}, and {schedule}"
     elif value["dry_run"]:
@@ -193,7 +199,7 @@ def _format_schedule(value: dict[str, Any]) -> Iterator[str]:
             "  ! the settings or the installation have changed; run `peer config schedule install`"
         )
     label = "times  " if value["current"] else "wanted "
-    yield f"  {label}  {output.sanitize_line(value['cron'] or 'keeps running')}"
+    yield f"  {label}  {output.sanitize_line(value['cron'])}"
     if value["next_run"]:
         yield f"  next     {output.sanitize_line(value['next_run'])}"
     for file in value["files"]:

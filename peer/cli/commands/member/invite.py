@@ -2,25 +2,31 @@
 
 from __future__ import annotations
 
+import os
 import sys
+from contextlib import closing, suppress
 from typing import Any
 
 import click
 
-from peer.cli.arguments import parse_name
+from peer.api.runtime import RuntimeApi
+from peer.cli.arguments import parse_name, parse_shared_folder
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
+from peer.cli.networks import print_git_notes
 from peer.cli.signing import link_option, open_signing, passphrase_option, settle_invitations
 from peer.core.text import format_timestamp
 from peer.core.validation import parse_duration_ms
 from peer.formatting import output
+from peer.installation.network import is_local_share
 from peer.platform.shell import quote_argument
 from peer.platform.terminal import is_terminal
 from peer.stewards import invitations
+from peer.stewards.move_network import move_network
 from peer.stewards.signing import SigningSession
 from peer.stewards.squads import check_squad_name, describe_squads, load_draft_roster
 from peer.storage.paths import is_url
-from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
 
 @group.command(
@@ -38,6 +44,9 @@ from soma_protocol.errors import HumanNeededError, UsageError
 @click.option("--for", "time", metavar="TIME", help="How long the code is valid  [default: 1d]")
 @click.option("--mine", is_flag=True, help="NAME is your own machine: trust it and give it tasks")
 @click.option("--squad", metavar="SQUAD", help="Add NAME and yourself to this squad")
+@click.option(
+    "--move-to", metavar="DIR_OR_URL", help="First move the network to this drive or git remote"
+)
 @link_option
 @click.option("--cancel", is_flag=True, help="Cancel the unused code for NAME")
 @passphrase_option
@@ -48,6 +57,7 @@ def command(
     time: str | None,
     mine: bool,
     squad: str | None,
+    move_to: str | None,
     link: str | None,
     cancel: bool,
     passphrase_file: str | None,
@@ -55,26 +65,31 @@ def command(
     """Admit NAME and print the command that adds it on another machine.
 
     Until it is used, anyone who has the code can become NAME, so send it to one person over a
-    private channel. It works for one machine, and `peer join` refuses it after a day. Its key stays
-    valid until you next sign something after that; `peer status` reminds you.
+    private channel. It works for one machine, and `peer setup` refuses it after a day. Its key
+    stays valid until you next sign something after that; `peer status` reminds you.
 
     With --mine, or --squad for a colleague, NAME runs your tasks and can wake your sessions. The
     first such machine coordinates the tasks, so it should stay on. Any other member is a guest,
     whose messages reach only your inbox. With neither option, a terminal asks.
+
+    No other machine can reach the local folder that `peer setup` uses by default. A terminal asks
+    where to move it, and a script needs --move-to.
     """
     name = parse_name(name)
-    if cancel and (time or link or squad or mine):
-        raise UsageError(
-            "--for, --mine, --squad and --link apply only to a new code; remove them or --cancel"
-        )
+    if cancel and (time or link or squad or mine or move_to):
+        raise UsageError("the other options apply only to a new code; remove them or --cancel")
     if squad is not None:
         check_squad_name(squad)  # Check before the earlier code is cancelled.
     lifetime_ms = parse_duration_ms(time or "1d", "--for")
-    folder, _ = invocation.steward()
+    folder, steward = invocation.steward()
     if mine and (squad or link):
         raise UsageError("--mine cannot be combined with --squad or --link; remove one")
     mine = mine or (not (cancel or squad or link) and _ask_if_mine(invocation, name))
+    if not (cancel or move_to) and is_local_share(invocation.home, steward.share):
+        move_to = _ask_for_destination(invocation, name)
     signing = open_signing(invocation, passphrase_file)
+    if move_to:
+        _move_network(invocation, signing, parse_shared_folder(move_to))
     settle_invitations(signing, folder, cancel_name=name)  # A new code replaces any earlier one.
     if cancel:
         if (fingerprint := invitations.get_active_fingerprint(signing, name)) is not None:
@@ -88,9 +103,8 @@ def command(
     code, pending_error = invitations.create_invitation(
         signing, folder, name, lifetime_ms, link, squad, mine=mine
     )
-    share = signing.identity.share
-    needs_location = is_url(share)  # A URL cannot be the current directory.
-    join_command = f"peer join {f'{quote_argument(share)} ' if needs_location else ''}--code {code}"
+    verb = "join" if link else "setup"  # A bridge adds an identity to a machine that is set up.
+    join_command = f"peer {verb} {quote_argument(signing.identity.share)} --code {code}"
     value: dict[str, object] = {
         "name": name,
         "code": str(code),
@@ -99,13 +113,43 @@ def command(
     }
     if link is None or squad:
         value |= _report_role(signing, name, squad, mine=mine)
-    if signing.load_catalog().trust.root.version > 1:
-        output.print_note("this code needs soma-network 0.3 or newer")
-    location = "" if needs_location else ", in the shared folder"
-    output.print_note(f"on the other machine{location}, within {time or '1d'}:")
-    output.print_committed(invocation, value, lambda: [join_command])
+    output.print_note(f"on the other machine, within {time or '1d'}:")
+    output.print_committed(invocation, value, lambda: [output.Verbatim(join_command)])
     if pending_error is not None:
         raise pending_error
+
+
+def _ask_for_destination(invocation: Invocation, name: str) -> str:
+    """Ask where to move a local network, or raise `HumanNeededError` without a terminal."""
+    problem = f"the network is in a local folder, which {name} cannot reach"
+    if invocation.json or not (is_terminal(sys.stdin) and is_terminal(sys.stderr)):
+        raise HumanNeededError(
+            f"{problem}; add --move-to with a new folder on a shared drive, or the URL of an "
+            "empty private git repository"
+        )
+    output.print_note(f"{problem}; move it to")
+    output.print_note("  - an empty private git repository, such as git@github.com:me/team.git, or")
+    output.print_note("  - a new folder on a drive that both machines mount")
+    destination = ""
+    while not destination:
+        destination = click.prompt("Git remote or folder", err=True).strip()
+        if not (is_url(destination) or os.path.isabs(os.path.expanduser(destination))):
+            output.print_note("give a URL or a full path, or press Ctrl-C to change nothing")
+            destination = ""
+    return destination
+
+
+def _move_network(invocation: Invocation, signing: SigningSession, destination: str) -> None:
+    """Move the network, and let this machine's peer follow before the invited one arrives."""
+    if is_local_share(invocation.home, destination):
+        raise UsageError("that is the local folder; choose a shared drive or a git remote")
+    signing.unlock()  # A wrong passphrase must leave nothing at the destination.
+    move_network(signing, destination)
+    output.print_note(f"the network is now in {destination}")
+    print_git_notes(destination)
+    if mailbox := invocation.steward_mailbox():
+        with suppress(SomaError), closing(RuntimeApi(*mailbox)) as peer:  # Any tick follows.
+            peer.tick()
 
 
 def _ask_if_mine(invocation: Invocation, name: str) -> bool:

@@ -15,6 +15,7 @@ from peer.formatting.status import format_status
 from peer.platform.screen import open_screen
 from peer.scheduling.install import find_tick_runner
 from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
 
 WATCH_INTERVAL_MS = 2_000
 
@@ -36,9 +37,9 @@ def command(invocation: Invocation, watch: bool) -> None:
         _watch_status(invocation, peer)
         return
     status = peer.status()
-    output.print_result(
-        invocation, status, lambda: format_status(status, unscheduled=_is_unscheduled(invocation))
-    )
+    unscheduled = _is_unscheduled(invocation)
+    value = replace(status, next_tick=None, next_tick_s=None) if unscheduled else status
+    output.print_result(invocation, value, lambda: format_status(status, unscheduled=unscheduled))
 
 
 def _is_unscheduled(invocation: Invocation) -> bool:
