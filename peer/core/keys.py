@@ -100,6 +100,7 @@ class DeferredSigner(Signer):
     def __init__(self, key: str, load: Callable[[], Signer]) -> None:
         """Wrap a function that loads the private key whose public key is `key`."""
         self.key = key
+        self.public = canonical.decode_base64(key, limits.key_bytes)
         self._load = load
 
     def __getattr__(self, name: str) -> Any:

@@ -111,7 +111,7 @@ def test_plugin_that_cannot_be_installed_is_replaced_by_settings(
     assert connect_claude(cli, FAKE_CLAUDE_FAULT=fault)["plugin"] is None
     settings = load_settings(account)
     assert "PreToolUse" in settings["hooks"]
-    assert "plugin" not in json.dumps(settings["permissions"])
+    assert "mcp__plugin" not in json.dumps(settings["permissions"])
     assert "extraKnownMarketplaces" not in settings
     assert list_doctor_levels(cli) == ["ok"]
     assert_removal_restores_settings(cli, account)
@@ -167,7 +167,8 @@ def test_users_restrictions_of_tools_also_apply_to_the_plugin(cli: PeerCli, acco
     write_file(account / SETTINGS, json.dumps({"permissions": permissions}))
     connect_claude(cli)
     rules = load_settings(account)["permissions"]
-    assert rules["deny"] == [*permissions["deny"], "mcp__plugin_peer_peer__reply"]
+    tool_rules = [rule for rule in rules["deny"] if not rule.startswith(("Read(", "Edit("))]
+    assert tool_rules == [*permissions["deny"], "mcp__plugin_peer_peer__reply"]
     assert rules["ask"] == ["mcp__peer", "mcp__plugin_peer_peer"]
     cli("connect", "claude", "--remove")
     assert load_settings(account) == {"permissions": permissions}

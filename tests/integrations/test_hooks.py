@@ -315,10 +315,13 @@ def test_hook_run_before_each_tool_call_imports_only_a_few_light_modules(cli: Pe
     }
     assert project_modules == {
         "peer",
+        "peer.core",
+        "peer.core.agent_access",
         "peer.integrations",
         "peer.integrations.agents",
         "peer.integrations.agents.edit_tools",
         "peer.integrations.agents.fast_hook",
+        "peer.integrations.agents.home_guard",
         "peer.platform",
         "peer.platform.terminal",
         "peer.sessions",

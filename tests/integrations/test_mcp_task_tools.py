@@ -103,10 +103,13 @@ def test_finish_stores_result_files_and_lesson(peer: PeerCli, use_attempt: Any) 
     (workdir / "table.csv").write_text("copper,2")
     (peer.base / "secret").write_text("x")
     (workdir / "link").symlink_to(peer.base / "secret")
+    key = (peer.get_peer_dir("core") / "key").read_text()
+    (workdir / "copy").write_text(key)
 
     async def scenario() -> None:
         async with connect_mcp(peer, "") as client:
-            for outside_path in (peer.base / "secret", workdir / "link"):
+            await client("finish", text=key, fails=True)
+            for outside_path in (peer.base / "secret", workdir / "link", workdir / "copy"):
                 await client("finish", text="x", files=str(outside_path), fails=True)
                 assert not (folder / "result" / outside_path.name).exists()
             arguments: Any = {

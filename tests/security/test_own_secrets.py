@@ -149,3 +149,46 @@ def test_server_drops_forwarded_variables_that_git_would_reject(
         patch.setattr(os, "environ", environment)
         repair_forwarded_variables()
     assert environment == setting | {"GIT_CONFIG_COUNT": "1"}
+
+
+@pytest.mark.integration
+def test_agent_reads_the_status_although_its_sandbox_hides_the_key(cli: PeerCli) -> None:
+    (cli.get_peer_dir("core") / "key").unlink()
+    cli("status", env=AGENT)
+
+
+@pytest.mark.integration
+def test_fast_hook_does_not_clear_a_call_on_the_home(cli: PeerCli) -> None:
+    cli("tick", "--as", "core")
+    cli.warm = False
+    call = {"tool_name": "Bash", "tool_input": {"command": f"cat {cli.home}/peers/*/key"}}
+    result = cli(
+        "hook", "PreToolUse", "--home", str(cli.home), "--as", "core", stdin=json.dumps(call)
+    )
+    assert result.json["hookSpecificOutput"]["permissionDecision"] == "deny"
+
+
+@pytest.mark.integration
+@pytest.mark.posix
+@pytest.mark.parametrize(
+    ("agent", "file", "original"),
+    [
+        ("claude", ".claude/settings.json", '{"permissions": {"deny": []}}\n'),
+        ("codex", ".codex/config.toml", '[permissions.own]\nextends = ":workspace"\n'),
+    ],
+)
+def test_doctor_reports_a_missing_rule_and_removal_restores_the_settings(
+    cli: PeerCli, agent: str, file: str, original: str
+) -> None:
+    cli.env |= {"HOME": str(cli.base), "PEER_NAME": "core"}
+    path = cli.base / file
+    path.parent.mkdir()
+    path.write_text(original)
+    assert "indirect command" in cli("connect", agent, "--every", "never").stderr
+    connected = path.read_text()
+    assert "rules that deny" not in cli.run(["doctor", "--json"]).stdout
+    path.write_text(connected.replace("stewards/*/key*", "other"))
+    assert "rules that deny" in cli.run(["doctor", "--json"]).stdout
+    path.write_text(connected)
+    cli("connect", agent, "--remove")
+    assert path.read_text() == original

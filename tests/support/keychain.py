@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 from keyring.backend import KeyringBackend
 
@@ -10,7 +11,7 @@ from keyring.backend import KeyringBackend
 class FolderKeychain(KeyringBackend):
     """Keeps each entry in a file in the test account's home directory."""
 
-    priority = 1
+    priority: Any = 1
 
     def get_password(self, service: str, username: str) -> str | None:
         path = Path.home() / f".keychain-{username}"
