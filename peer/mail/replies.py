@@ -275,7 +275,7 @@ def get_retractable_item(peer: LocalPeer, prefix: str) -> StoredMessage:
             f"cannot retract {short_id} (kind {message.kind}); only knowledge that you published "
             "can be retracted"
         )
-    if message.state == "dropped":
+    if message.state == "dropped" and not peer.home.approvals.is_withdrawn(message.id):
         raise UsageError(f"{short_id} was never published; there is nothing to retract")
     return message
 
@@ -292,7 +292,7 @@ def retract_item(peer: LocalPeer, prefix: str, reason: str) -> Sent | Cancelled:
     """
     body = Retraction(reason=validate_text(reason) if reason else "")
     message = get_retractable_item(peer, prefix)
-    if message.state == "held" or message.id in {
+    if message.state in ("held", "dropped") or message.id in {
         item.id for item in peer.home.approvals.list_unpaged()
     }:
         return cancel_message(peer.home, message.id, peer.clock.wall_ms())

@@ -40,3 +40,21 @@ def test_reviewer_reads_the_diff_and_the_author_continues_its_session(
     assert [attempt["outcome"] for attempt in details["attempts"]] == ["rejected", "landed"]
     assert run_git(repo, "ls-tree", "--name-only", task.commit or "").split() == ["price.txt"]
     assert run_git(repo, "show", f"{task.commit}:price.txt").strip() == "right"
+
+
+@for_each_agent
+def test_agent_reads_the_uncommitted_change_in_both_ways_that_its_prompt_names(
+    account: AgentAccount, repo: Path, agent: str
+) -> None:
+    """MERGE-11."""
+
+    def script(request: ModelRequest) -> ModelResponse:
+        if request.tool_results:
+            return f"Seen {str(request.tool_results).count('+draft')} times."
+        ways = re.search(r"`(git show \w+)` or in (\S+\.diff)", request.user)
+        return shell_call(agent, f"{ways[1]}; cat {ways[2]}") if ways else "No change."
+
+    (repo / "price.txt").write_text("draft\n")
+    with open_core_peer(account, script) as peer:
+        task = run_task(peer, "Review it.", engine=agent, repo=str(repo), uncommitted=True)
+    assert (task.result, task.is_unmerged) == ("Seen 2 times.", False)

@@ -15,7 +15,7 @@ from peer.tasks.submission.commands import submit_command
 from peer.tasks.submission.submit import add_task
 from peer.views.action_items import list_action_items
 from peer.worker.loop import run_slot
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import NotFoundError, SomaError
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Escalation, Note
 from soma_protocol.records import replace
@@ -58,7 +58,11 @@ def hold_insight() -> tuple[Network, str]:
 
 
 def is_published(network: Network, item_id: str) -> bool:
-    return network.peers["scout"].home.escalations.get_author(item_id) is not None
+    try:
+        homes.get_message(network.peers["scout"], item_id)
+    except NotFoundError:
+        return False
+    return True
 
 
 @pytest.mark.parametrize("destination", [{"on": "scout"}, {"squad": "dev"}])
@@ -167,7 +171,7 @@ def test_released_item_is_held_again_if_the_charter_tightens_before_it_is_sent()
     core.last_polled_ms.clear()
     refresh_documents(core)
     send_escalations(core)
-    assert not core.home.approvals.list_open()
+    assert homes.list_approvals(core)[0].state == "withdrawn"
     network.sign_charter(HOLD_INSIGHTS)
     assert list_states(network) == ["open"]
     assert not is_published(network, item_id)

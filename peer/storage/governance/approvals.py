@@ -127,6 +127,11 @@ class ApprovalStore(Store):
         )
         return row is not None
 
+    def is_withdrawn(self, item_id: str) -> bool:
+        """Return whether an item's request was withdrawn, as when the item was superseded."""
+        sql = "SELECT 1 FROM approval_request WHERE item = ? AND state = 'withdrawn'"
+        return self._db.read_one(sql, item_id) is not None
+
     def list_unpaged(self) -> list[UnpagedItem]:
         """Return the outgoing items that await their first page, excluding requeued ones."""
         rows = self._db.read(

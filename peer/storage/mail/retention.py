@@ -321,7 +321,8 @@ class RetentionStore(Store):
 
         row = self._db.read_one(
             "SELECT row_id, data FROM item WHERE id = ? AND is_local = 1"
-            " AND state IN ('held', 'waiting', 'expired')",
+            " AND (state IN ('held', 'waiting', 'expired') OR (state = 'dropped'"
+            " AND id IN (SELECT item FROM approval_request WHERE state = 'withdrawn')))",
             item_id,
         )
         if row is None:

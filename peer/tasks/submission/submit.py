@@ -13,7 +13,7 @@ import os
 import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from functools import cache, partial
+from functools import partial
 from typing import Any, NamedTuple
 
 from peer.agents.base.accounts import add_account
@@ -181,16 +181,15 @@ def _authorize_tasks(
     if has_budget and len({task.coordinator for task in placed.values()}) > 1:
         # One peer must count the cost.
         placed = _choose_coordinators(peer, prepared, authorized, stays_here=True)
-
-    @cache
-    def prepare_once(path: str, coordinator: str, uncommitted: bool) -> MergeQueueState:
-        return prepare_queue(path, coordinator, prepared.snapshots[path] if uncommitted else None)
-
+    queues: dict[tuple[str, str, bool], MergeQueueState] = {}
     for name, task in placed.items():
-        if task.options.repo:
-            with prepared.locate_errors(name):
-                queue = prepare_once(task.options.repo, task.coordinator, task.options.uncommitted)
-            placed[name] = task._replace(queue=queue)
+        if path := task.options.repo:
+            key = (path, task.coordinator, task.options.uncommitted)
+            if key not in queues:
+                snapshot = prepared.snapshots[path] if task.options.uncommitted else None
+                with prepared.locate_errors(name):
+                    queues[key] = prepare_queue(path, task.coordinator, snapshot)
+            placed[name] = task._replace(queue=queues[key])
     return placed
 
 

@@ -81,7 +81,7 @@ def _refuse_secrets(peer: LocalPeer, repository: UserRepository, snapshot: TreeS
         raise SecretError(
             f"the uncommitted changes to {format_paths(findings)} seem to contain {kinds}, so "
             "nothing was sent",
-            f"remove the secret, or add a new file to .gitignore{override}",
+            f"remove the secret, or list the file in .gitignore if it is untracked{override}",
         )
 
 

@@ -104,7 +104,10 @@ def rebase_tasks(invocation: Invocation, id: str) -> None:
     needs its ID, and gets your current working tree.
     """
     peer = invocation.open_peer()
-    tasks = peer.rebase_tasks(id.lower(), log=output.print_note)
+    notes: list[str] = []
+    tasks = peer.rebase_tasks(id.lower(), log=notes.append)
+    for note in notes:
+        output.print_note(note)
     options = [peer.home.tasks.get(task.id).options for task in tasks]
     base = "working tree" if any(option.uncommitted for option in options) else "latest commit"
     for repository in sorted({option.repo for option in options if not option.uncommitted}):
@@ -115,7 +118,8 @@ def rebase_tasks(invocation: Invocation, id: str) -> None:
         condition = " once it receives this request" if task.pending_action else ""
         coordinator = output.sanitize_line(task.coordinator)
         lines.append(f"{coordinator} rebuilds the tasks on your {base}{condition}")
-    lines.append("follow them with `peer task list`" if tasks else "no task is behind your branch")
+    idle = "no task was rebuilt" if notes else "no task is behind your branch"
+    lines.append("follow them with `peer task list`" if tasks else idle)
     coordinators = [task.coordinator for task in tasks]
     output.print_committed(invocation, {"coordinators": coordinators}, lambda: lines)
 
