@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from peer.api.tasks import TasksApi
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
+from soma_protocol.tasks import PLAN
 
 if TYPE_CHECKING:
     from peer.tasks.merging.diff import TaskDiff
@@ -113,7 +114,8 @@ class MergingApi(TasksApi):
         """
         task = self.task(id)
         queue = self.home.merge_queues.find(self.home.tasks.get(task.id).code.queue)
-        if queue is None or not task.is_own or not (task.is_unmerged or task.state == "review"):
+        has_code = task.is_unmerged or (task.state == "review" and task.method != PLAN)
+        if queue is None or not task.is_own or not has_code:
             return task
         from peer.tasks.merging.unmerged import UserBranch
 

@@ -10,7 +10,7 @@ from peer.api.runtime import RuntimeApi
 from peer.core.caller import Caller, get_agent_name, require_user
 from peer.core.clock import sleep_ms
 from soma_protocol.errors import ShareError, SomaError, TimedOutError
-from soma_protocol.tasks import SETTLED_STATES
+from soma_protocol.tasks import PLAN, SETTLED_STATES
 
 if TYPE_CHECKING:
     from peer.core.text import Row
@@ -391,7 +391,14 @@ class TasksApi(RuntimeApi):
             # This completes the task's folder. Its record can be shown in any case.
             with suppress(OSError, SomaError):
                 row = unpack_pending(self.local, row)
-        return self._as_task(row, **get_task_details(self.local, row))
+        details = get_task_details(self.local, row)
+        if row.method == PLAN and row.is_own and row.result is not None:
+            from peer.tasks.submission.drafts import load_draft
+            from peer.views.drafts import get_draft_details
+
+            details |= get_draft_details(self.local, row)
+            row = row._replace(result=load_draft(self.local, row).text)
+        return self._as_task(row, **details)
 
     def tell_task(self, id: str, text: str) -> TaskSummary:
         """Send a note to the agent that is running a task or will run it, and return the task.
@@ -548,11 +555,40 @@ class TasksApi(RuntimeApi):
 
         Raises:
             NotFoundError: The task is unknown.
-            UsageError: The task is not awaiting review.
+            UsageError: The task is not awaiting review, or needs `accept_plan`.
         """
         require_user(self.caller, "accept a result")
         task = self._submit_command(id, "accept")
         return self._start_worker_for(self._mark_seen(task))
+
+    def accept_plan(
+        self,
+        id: str,
+        shown_hash: str | None = None,
+        on_warning: Callable[[str], object] = lambda warning: None,
+    ) -> tuple[list[TaskSummary], bool]:
+        """Submit the plan that a task with the method `plan` has drafted.
+
+        Args:
+            id: The task's id or a prefix of it.
+            shown_hash: The task's `details["draft"]["hash"]` when the user read it. By default,
+                the text must be the one that `peer task show` last printed.
+            on_warning: Called with each warning that `peer do` would print.
+
+        Returns:
+            The planned tasks, and False if they had been submitted before.
+
+        Raises:
+            UsageError: The task has no open draft, or the draft is invalid.
+            HumanNeededError: The caller is an agent, or the user has not seen the current text.
+        """
+        from peer.tasks.submission.drafts import accept_draft
+
+        submitted = accept_draft(self.local, id, shown_hash)
+        tasks = self._start_worker_for_all(submitted.tasks)
+        for warning in submitted.warnings:
+            on_warning(warning)
+        return tasks, submitted.is_new
 
     def reject_task(self, id: str, reason: str) -> TaskSummary:
         """Reject a result that awaits review or is not merged yet, so that its agent continues.
@@ -569,6 +605,10 @@ class TasksApi(RuntimeApi):
             UsageError: The task has no such result.
         """
         require_user(self.caller, "reject a result")
+        if self.home.tasks.get(id).method == PLAN:
+            from peer.tasks.submission.drafts import reject_draft
+
+            return self._start_worker_for(reject_draft(self.local, id, reason))
         if self.home.tasks.get(id).code.landed:
             from peer.tasks.merging.merge import refresh_queues
 

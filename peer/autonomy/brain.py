@@ -19,19 +19,21 @@ import re
 from collections.abc import Callable, Iterable
 from hashlib import sha256
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final, TypeVar, get_args
 
 from peer.core.local_peer import LocalPeer
 from peer.core.untrusted import quote_untrusted
 from peer.governance.authorization import get_authorization
 from peer.platform.encoding import open_text
 from peer.storage.paths import make_private_folder, write_private
-from soma_protocol import canonical
+from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.tasks import State
 
 T = TypeVar("T")
 FOLDER = "brain"
 FILES: Final = ("IDENTITY.md", "SOUL.md", "GOALS.md")
+MAX_DAILY_TASKS = 50  # The budget alone would not stop an engine that costs next to nothing.
 LABEL = "brain"
 _GOAL = re.compile(r"(?m)^(?:[-*] |\d+\. )?(?:([a-z0-9][a-z0-9-]{0,39}): )?([^\s#].*\w.*)$")
 
@@ -132,3 +134,12 @@ def find_by_prefix(get: Callable[[str], T], id_prefix: str) -> T | None:
         return get(id_prefix) if re.fullmatch(r"[a-z0-9]{8,64}", id_prefix) else None
     except (NotFoundError, UsageError):
         return None
+
+
+def count_recent_tasks(peer: LocalPeer) -> int:
+    """Count the tasks that planning cycles have added in the last 24 hours, in any state."""
+    now_ms = peer.clock.wall_ms()
+    return sum(
+        task.is_own and task.depth == 1 and abs(now_ms - task.added_at) < DAY_MS
+        for task in peer.home.tasks.list_by_state(get_args(State), LABEL)
+    )

@@ -1,6 +1,6 @@
 """Validate the proposal of the brain (the planning agent), and carry it out.
 
-A proposal must serve a goal and cite a cause. A task is refused if it is about managing tasks,
+A proposal must serve a goal and cite a cause. A task is refused if it exceeds a limit,
 repeats an earlier one or overlaps other work. It goes only to peers in a common squad, which need
 no approval and may see the user's repository.
 """
@@ -9,7 +9,14 @@ from __future__ import annotations
 
 import re
 
-from peer.autonomy.brain import LABEL, find_by_prefix, hash_value, load_goals
+from peer.autonomy.brain import (
+    LABEL,
+    MAX_DAILY_TASKS,
+    count_recent_tasks,
+    find_by_prefix,
+    hash_value,
+    load_goals,
+)
 from peer.autonomy.brain_schema import Proposal, parse_proposal
 from peer.core.autonomy import get_autonomy_repository, is_autonomous
 from peer.core.caller import Caller
@@ -40,13 +47,6 @@ from soma_protocol.tasks import AGENT, FINISHED_STATES, THINK
 
 REFUSED = "Refused"
 DUPLICATE_WINDOW_DAYS = 7
-_TASKS = r"\b(?:tasks?|queue|backlog|to-?dos?)\b"
-_ABOUT_TASKS = re.compile(_TASKS, re.IGNORECASE)
-_MANAGES_TASKS = re.compile(
-    r"\b(?:add|creat|list|drain|clean|clos|delet|manag|order|plan|priorit|propos|review|schedul"
-    rf"|split|sort|tidy|triag)\w*\b.{{0,40}}{_TASKS}",
-    re.IGNORECASE,
-)
 _ALL_STATES = (*transitions.OPEN_STATES, *FINISHED_STATES)
 
 
@@ -166,7 +166,7 @@ def _build_key_prefix(proposal: Proposal) -> str:
 
 
 def _validate_task(peer: LocalPeer, proposal: Proposal) -> None:
-    """Raise UsageError if a proposed task is incomplete, manages tasks or repeats one."""
+    """Raise UsageError if a proposed task is incomplete, exceeds the daily count or repeats one."""
     tasks = peer.home.tasks
     subject = proposal["on"]
     details = proposal["details"]
@@ -174,11 +174,8 @@ def _validate_task(peer: LocalPeer, proposal: Proposal) -> None:
         raise UsageError(f"unknown method {proposal['method'][:40]}")
     if not subject.strip() or not details.strip():
         raise UsageError("the proposal has no subject or no details")
-    names_a_task = any(find_by_prefix(tasks.get, word) for word in re.findall(r"\w+", subject))
-    if names_a_task or _ABOUT_TASKS.search(subject) or _MANAGES_TASKS.search(details):
-        raise UsageError(
-            "the brain (the task planner) may not propose tasks that manage other tasks"
-        )
+    if count_recent_tasks(peer) >= MAX_DAILY_TASKS:
+        raise UsageError(f"the limit of {MAX_DAILY_TASKS} proposed tasks in 24 hours is reached")
     window_start_ms = peer.clock.wall_ms() - DUPLICATE_WINDOW_DAYS * DAY_MS
     key = _build_key_prefix(proposal)
     fingerprint = _fingerprint_text(details)
@@ -254,7 +251,7 @@ def withdraw_overlapping_tasks(peer: LocalPeer) -> None:
     the one with the lower ID stays.
     """
     for task in peer.home.tasks.list_by_state(("waiting", "open"), LABEL):
-        if task.attempt or not permissions.is_brain_task(peer, task):
+        if task.attempt or task.origin.is_planned or not permissions.is_brain_task(peer, task):
             continue
         repository = identify_task_repository(peer, task)
         for work in find_overlapping_work(

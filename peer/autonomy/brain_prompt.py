@@ -51,12 +51,14 @@ _INSTRUCTIONS = """# Answer
 Reply with one JSON object that follows the schema below, and nothing else. Leave the fields that
 do not apply empty. The actions are:
 - `do` adds a task. It runs on this machine, unless you name one of your squads in `squad`, whose \
-best available member gets it, or one such member in `peer`. Give `topics`, which route it.
+best available member gets it, or one such member in `peer`. Give `topics`, which route it. For \
+work that needs several tasks, use the method `plan`: an agent reads the code and drafts them, and \
+they start once the user accepts the draft.
 - `ask` puts the question in `details` to the team. Ask if you lack a fact that a peer may know.
 - `propose` starts a vote on `value` for a votable `key`, with the reason in `details`.
 - `wait` ends planning until something happens. Choose it if nothing is worth its cost.
 In `causes`, list the ID of a goal or of a trigger above. A task is refused if it repeats one from
-the past week, overlaps another peer's work or is about managing tasks. List the IDs of insights
+the past week or overlaps another peer's work. List the IDs of insights
 that helped you in `helped`, and of those that you know to be false in `wrong`."""
 
 

@@ -106,9 +106,13 @@ def schedule_cycle(peer: LocalPeer) -> str:
 
 
 def _can_add_task(peer: LocalPeer) -> bool:
-    """Return whether the daily budget and the limit on open tasks leave room for another task."""
+    """Return whether the daily budget and the limits on tasks leave room for another task."""
     has_room = permissions.count_open_brain_tasks(peer) < permissions.MAX_OPEN_BRAIN_TASKS
-    return has_room and daily.can_pursue_goals(peer)
+    return (
+        has_room
+        and daily.can_pursue_goals(peer)
+        and brain.count_recent_tasks(peer) < brain.MAX_DAILY_TASKS
+    )
 
 
 def build_cycle_origin(peer: LocalPeer) -> TaskOrigin:

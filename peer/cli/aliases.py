@@ -68,6 +68,7 @@ ALIASES = {
     "task stop": "task cancel",
     "task take": "task claim",
     "tasks": "task list",
+    "plan": "task plan",
     "task tail": "task log",
     "task watch": "task log --follow",
     "task return": "task reject",

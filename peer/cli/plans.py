@@ -1,7 +1,8 @@
-"""Submit a plan for `peer do --plan FILE`, and print its tasks."""
+"""Submit a plan from a file or from an agent's draft, and print its tasks."""
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 
 import click
@@ -13,8 +14,10 @@ from peer.cli.progress import Progress
 from peer.cli.submission import Waiting, confirm_and_submit, report_start
 from peer.core.text import format_count
 from peer.formatting import output
-from peer.formatting.tasks import describe_task_state
+from peer.formatting.tasks import describe_task_state, format_task_details
+from peer.platform.terminal import is_terminal
 from peer.storage.tasks.options import TaskOptions
+from peer.tasks.submission.drafts import record_shown
 from peer.tasks.submission.plan_file import TASK_KEYS, read_plan
 from peer.tasks.submission.prepare import (
     prepare_tasks,
@@ -82,7 +85,46 @@ def run_plan(
         return
     output.print_committed(invocation, {"tasks": tasks}, lambda: _format_tasks(tasks))
     has_ended = not is_new and all(task.state in FINISHED_STATES for task in tasks)
-    if waiting.for_result or has_ended:
+    _report_next_step(invocation, tasks, has_ended=waiting.for_result or has_ended)
+
+
+def print_task(invocation: Invocation, peer: Peer, task: TaskSummary) -> None:
+    """Print a task's details. If they include a draft, the user may accept that text afterwards."""
+    output.print_result(invocation, task, lambda: format_task_details(task))
+    if draft := task.details.get("draft"):
+        record_shown(peer.local, task.id, draft["hash"])
+
+
+def accept_plan(invocation: Invocation, peer: Peer, id: str) -> None:
+    """Submit a draft and print its tasks. If the user has not seen it, show it and ask first.
+
+    Raises:
+        HumanNeededError: The user has not confirmed the text, or a task needs an approval.
+        SomaError: The draft is invalid, or its tasks have failed.
+    """
+    peer.sync_tasks()
+    task = peer.task(id)
+    draft = task.details.get("draft")
+    shown_hash = None
+    if draft and not (draft["was_shown"] or invocation.json):
+        print_task(invocation, peer, task)
+        shown_hash = draft["hash"]
+        can_ask = is_terminal(sys.stdin) and is_terminal(sys.stdout)
+        if not (draft["error"] or (can_ask and click.confirm("Start these tasks?"))):
+            raise HumanNeededError(
+                f"nothing was submitted; to accept the plan above: `peer task accept {task.id[:8]}`"
+            )
+    tasks, is_new = peer.accept_plan(id, shown_hash, output.print_note)
+    if not is_new:
+        output.print_note("this plan was already accepted; no task was added")
+    document = peer.task(id).to_json() | {"tasks": tasks}
+    output.print_committed(invocation, document, lambda: _format_tasks(tasks))
+    has_ended = all(planned.state in FINISHED_STATES for planned in tasks)
+    _report_next_step(invocation, tasks, has_ended=has_ended)
+
+
+def _report_next_step(invocation: Invocation, tasks: list[TaskSummary], *, has_ended: bool) -> None:
+    if has_ended:
         _require_all_done(tasks)
     elif any(task.awaiting_approval and task.state not in FINISHED_STATES for task in tasks):
         raise HumanNeededError(

@@ -19,7 +19,7 @@ from peer.formatting.output import (
 )
 from peer.formatting.terminal import truncate_line
 from soma_protocol.records import replace
-from soma_protocol.tasks import SETTLED_STATES
+from soma_protocol.tasks import PLAN, SETTLED_STATES
 
 if TYPE_CHECKING:
     from peer.core.text import Row
@@ -82,6 +82,8 @@ def _describe_confirmed_state(task: TaskSummary) -> str:
         progress = f"was assigned to {sanitize_line(task.runner)}"
     if not task.is_own and task.state == "review":
         return f"has a result for {sanitize_line(task.submitter)} to review"
+    if task.method == PLAN and task.state == "review":
+        return "has drafted a plan for you to review"
     if not task.is_own and task.state == "cancelled":
         return f"was cancelled or is no longer assigned to this peer{reason}"
     if task.state == "cancelled" and task.reason_code == "stopped":  # The user gave no reason.
@@ -193,6 +195,14 @@ def format_task_details(task: TaskSummary) -> Iterator[str]:
     short_id = task.id[:ID_CHARS]
     yield f"{bold(short_id)}  {describe_task_state(task)}"
     yield from format_quoted_text(task.text) if task.text else ()
+    if details.get("draft"):
+        yield from _format_draft(short_id, details["draft"])
+    else:
+        yield from _format_facts(task)
+
+
+def _format_facts(task: TaskSummary) -> Iterator[str]:
+    details = task.details
     options = details["options"]
     settings = [
         task.method,
@@ -239,11 +249,30 @@ def format_task_details(task: TaskSummary) -> Iterator[str]:
         yield from format_quoted_text(task.result)
     if task.commit:
         yield f"  commit     {task.commit[:12]}"
+    yield from (f"  planned    {other[:ID_CHARS]}" for other in details.get("planned_tasks", ()))
     yield from _format_result_metadata(details)
     if conflicts := details.get("conflicts"):
         yield f"  conflicts  with your branch in {sanitize_line(', '.join(conflicts))}"
         yield "             `peer task rebase` lets the agent resolve them"
     yield from _format_next_actions(task)
+
+
+def _format_draft(short_id: str, draft: Row) -> Iterator[str]:
+    """Yield the whole text of a drafted plan, and then the effect of accepting it."""
+    yield "  plan"
+    yield from format_quoted_text(draft["text"])
+    for name, value in draft["terms"].items():
+        yield f"  {name:<10} {sanitize_line(value)}"
+    for task in draft["tasks"]:
+        check = "; its check:" if task["check"] else "; no check of its own"
+        yield f"  task       {bold(task['name'])}: {sanitize_line(task['settings'])}{check}"
+        yield from format_quoted_text(task["check"]) if task["check"] else ()
+    if draft["error"]:
+        yield "  it cannot be accepted:"
+        yield from format_quoted_text(draft["error"])
+    else:
+        yield f"`peer task accept {short_id}` starts {format_count(len(draft['tasks']), 'task')}"
+    yield dim(f"peer task edit {short_id} · peer task reject {short_id} WHY")
 
 
 def _format_option(name: str, value: Any) -> str:
@@ -412,6 +441,8 @@ def _format_next_actions(task: TaskSummary) -> Iterator[str]:
         # It can be retried only together with its dependency.
         yield dim(f"peer task show {task.waits_for[0][:ID_CHARS]} · peer task cancel {short_id}")
         return
+    elif task.state == "review" and task.method == PLAN:
+        actions = ()  # The user has decided, and the coordinator has yet to confirm it.
     elif task.state == "review" and task.details["options"].get("repo"):
         actions = ("peer task diff {}", *actions)
     elif task.terminal and task.state == "running":

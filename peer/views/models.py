@@ -218,7 +218,13 @@ class TaskSummary(JsonModel):
 
 
 TaskActionKind = Literal[
-    "blocked_check", "expired_lease", "failed_baseline", "failed_task", "review", "task_question"
+    "blocked_check",
+    "draft",
+    "expired_lease",
+    "failed_baseline",
+    "failed_task",
+    "review",
+    "task_question",
 ]
 ActionKind = Literal[
     ProblemKind,

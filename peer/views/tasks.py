@@ -29,7 +29,7 @@ from peer.views.questions import is_awaiting_user, list_task_questions
 from soma_protocol import DAY_MS, wire
 from soma_protocol.records import project, replace
 from soma_protocol.task_messages import SharedMetadata
-from soma_protocol.tasks import Lifecycle, State
+from soma_protocol.tasks import PLAN, Lifecycle, State
 
 HIDDEN_STATES = ("done", "cancelled")  # `peer task list` omits these, unless they are to be merged.
 MAX_LISTED_TASKS = 5  # Further tasks that need attention are summarized in one item.
@@ -337,7 +337,12 @@ def list_task_items(peer: LocalPeer, *, summarize: bool = True) -> list[ActionIt
         short_id = task.id[:8]
         title = one_line(task.text or task.method, 60)
         by_agent = f" ({agent})" if (agent := describe_agent(peer, task)) else ""
-        if task.state == "review":
+        kind: ActionKind = "review" if task.state == "review" else "failed_task"
+        if task.state == "review" and task.method == PLAN:
+            kind = "draft"
+            text = f"task {short_id}{by_agent} has drafted a plan for you to review: {title}"
+            remedy = f"read it with `peer task show {short_id}`, then accept, edit or reject it"
+        elif task.state == "review":
             text = f"the result of task {short_id}{by_agent} needs your review: {title}"
             remedy = (
                 f"review it with `peer task show {short_id}`, then run `peer task accept "
@@ -352,7 +357,6 @@ def list_task_items(peer: LocalPeer, *, summarize: bool = True) -> list[ActionIt
                 f"retry {short_id}` or dismiss it with `peer task cancel {short_id}`"
             )
         since_ms = task.since_ms
-        kind: ActionKind = "review" if task.state == "review" else "failed_task"
         items.append(make_action_item(peer, kind, short_id, text, remedy, since_ms))
     if summarize and (omitted_count := len(items) - MAX_LISTED_TASKS) > 1:
         text = f"{omitted_count} more tasks need your review or have failed"

@@ -1,4 +1,4 @@
-"""The dashboard's page of a plan: its tasks as a dependency graph that follows their states."""
+"""The dashboard's page of a plan: a draft to accept, or a live graph of the submitted tasks."""
 
 from __future__ import annotations
 
@@ -7,11 +7,13 @@ from collections.abc import Mapping, Sequence
 
 from peer.api.peer import Peer
 from peer.core.text import Row, format_count
-from peer.views.models import TaskSummary
+from peer.tasks.submission.drafts import edit_draft
 from peer.views.tasks import summarize_task
 from peer.web import filters
-from peer.web.models import Page, PageRequest
-from soma_protocol.errors import NotFoundError
+from peer.web.models import Form, FormResult, Page, PageRequest, require_form_text
+from peer.web.tasks import build_task_page
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.tasks import PLAN
 
 # Sizes in pixels. Two tasks fit side by side on a phone.
 NODE_WIDTH = 164
@@ -26,7 +28,7 @@ def build_plan_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page that shows a plan's tasks, each below the tasks that it depends on."""
     rows = peer.home.tasks.list_by_plan(request.path["id"])
     if not rows:
-        raise NotFoundError("there is no such plan; its tasks may have been deleted")
+        return _build_draft_page(peer, request)
     tasks = [summarize_task(peer.local, row) for row in rows]
     task_ids = {task.id for task in tasks}
     dependencies = {
@@ -36,7 +38,8 @@ def build_plan_page(peer: Peer, request: PageRequest) -> Page:
         for row in rows
     }
     counts = Counter(filters.describe_state(task) for task in tasks)
-    values = _lay_out_graph(tasks, dependencies) | {
+    values = _lay_out_graph(dependencies) | {
+        "tasks": tasks,
         "summary": ", ".join(f"{count} {state}" for state, count in counts.items()),
         "has_unmerged": any(filters.classify_task(task) == "unmerged" for task in tasks),
         "cost": sum(task.cost for task in tasks),
@@ -46,13 +49,54 @@ def build_plan_page(peer: Peer, request: PageRequest) -> Page:
     return Page("plan.html", "Tasks", title, values)
 
 
-def _lay_out_graph(tasks: Sequence[TaskSummary], dependencies: Mapping[str, Sequence[str]]) -> Row:
-    """Return the graph's size, `nodes` and `edges`. `tasks` are in the order of their creation."""
+def _build_draft_page(peer: Peer, request: PageRequest) -> Page:
+    """Build the page of a drafted plan, or of its task if the draft is not open."""
+    try:
+        task = peer.task(request.path["id"])
+    except (NotFoundError, UsageError):
+        task = None
+    if task is None or task.method != PLAN:
+        raise NotFoundError("there is no such plan; its tasks may have been deleted")
+    if not (draft := task.details.get("draft")):
+        return build_task_page(peer, request)
+    comments = [
+        line[1:].strip()
+        for line in draft["text"].partition("[[")[0].splitlines()
+        if line.startswith("#")
+    ]
+    values = {"task": task, "draft": draft, "comments": "\n".join(comments)}
+    if draft["tasks"]:
+        values |= _lay_out_graph({row["name"]: row["after"] for row in draft["tasks"]})
+    return Page("draft.html", "Tasks", filters.format_title(task.text), values)
+
+
+def save_draft(peer: Peer, form: Form, id: str) -> FormResult:
+    """Handle the form that replaces the text of task `id`'s draft, like `peer task edit`."""
+    edit_draft(peer.local, id, require_form_text(form), form.get("hash", ""))
+    return FormResult(f"/plans/{id}", "Your text was saved.", f"peer task edit {id[:8]}")
+
+
+def accept_draft(peer: Peer, form: Form, id: str) -> FormResult:
+    """Handle the form that accepts the draft with the form's `hash`, like `peer task accept`."""
+    draft = peer.task(id).details.get("draft")
+    if draft and "text" in form and require_form_text(form) != draft["text"].strip():
+        result = save_draft(peer, form, id)
+        return result._replace(message="Your edit was saved. Read it below, then accept the plan.")
+    warnings: list[str] = []
+    tasks, is_new = peer.accept_plan(id, form.get("hash", ""), warnings.append)
+    message = "The plan was accepted." if is_new else "The plan had already been accepted."
+    if warnings:
+        message += f" Note: {'; '.join(warnings)}."
+    return FormResult(f"/plans/{tasks[0].plan}", message, f"peer task accept {id[:8]}")
+
+
+def _lay_out_graph(dependencies: Mapping[str, Sequence[str]]) -> Row:
+    """Return the graph's size, `corners` and `edges`. Each task must follow its dependencies."""
     depths: dict[str, int] = {}
     layers: dict[int, list[str]] = {}
-    for task in tasks:  # A task is always created after its dependencies.
-        depths[task.id] = max((depths[other] + 1 for other in dependencies[task.id]), default=0)
-        layers.setdefault(depths[task.id], []).append(task.id)
+    for task_id, others in dependencies.items():
+        depths[task_id] = max((depths[other] + 1 for other in others), default=0)
+        layers.setdefault(depths[task_id], []).append(task_id)
     corners: dict[str, Point] = {}
     for depth, layer in sorted(layers.items()):
         # A task goes below its dependencies if there is room, which avoids most crossings.
@@ -69,11 +113,11 @@ def _lay_out_graph(tasks: Sequence[TaskSummary], dependencies: Mapping[str, Sequ
         "width": max(x for x, _ in corners.values()) + NODE_WIDTH + 2,
         "height": max(y for _, y in corners.values()) + NODE_HEIGHT + 2,
         "node_size": (NODE_WIDTH, NODE_HEIGHT),
-        "nodes": [(task, *corners[task.id]) for task in tasks],
+        "corners": corners,
         "edges": [
-            _trace_edge(corners[other], corners[task.id])
-            for task in tasks
-            for other in dependencies[task.id]
+            _trace_edge(corners[other], corners[task_id])
+            for task_id, others in dependencies.items()
+            for other in others
         ],
     }
 

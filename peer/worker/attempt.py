@@ -47,6 +47,7 @@ from peer.worker.open_attempts import record_attempt, record_directory
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
+from soma_protocol.tasks import PLAN
 
 SKILL_INPUT = "skill"  # In the inputs directory.
 SETUP_OUTPUT = "setup-output.txt"  # Also there, if setup has failed.
@@ -181,7 +182,7 @@ class Attempt:
             may be the cause, or if the user has skipped the baseline.
         """
         queue = self.peer.home.merge_queues.find(self.task.code.queue)
-        if queue is None:
+        if queue is None or self.task.method == PLAN:  # A broken setup must not prevent planning.
             return None
         # Another peer can replace the queue's commands after the attempt was authorized.
         if self.task.is_foreign and (

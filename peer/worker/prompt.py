@@ -34,6 +34,7 @@ from peer.tasks.lifecycle.methods import Skill
 from peer.tasks.lifecycle.reviews import RESULT_FILE_PREFIX
 from peer.tasks.policy.permissions import get_access_level
 from peer.tasks.policy.readers import list_readers
+from peer.tasks.submission.agent_plan import MAX_AGENT_PLAN_TASKS, MAX_DRAFT_BYTES
 from peer.tasks.workspace.repositories import identify_task_repository
 from peer.tasks.workspace.setup import list_excluded_paths
 from peer.tasks.workspace.worktree import PreparedWorkspace
@@ -42,7 +43,7 @@ from peer.worker.attempt import SETUP_OUTPUT, SKILL_INPUT, Attempt
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.messages import Question
 from soma_protocol.task_records import RepositoryConfig
-from soma_protocol.tasks import THINK
+from soma_protocol.tasks import PLAN, THINK
 
 PROMPT_FILE = "brief.md"
 REVIEWED_DIFF = "reviewed-change.diff"  # In the inputs directory of a review.
@@ -114,6 +115,25 @@ _REVIEW_CLOSING = (
     " needed; the author gets only that text. If you cannot judge the work, give no verdict and"
     " say why, so that a person decides."
 )
+_PLAN = (
+    "Draft a plan for the request below; do not carry it out. If the user accepts the plan, other"
+    " agents do its tasks. Each gets its own text, the request's files and the work of its"
+    " predecessors, but not the request. Every change that you make to a file is discarded."
+)
+_PLAN_FORMAT = f"""The plan is TOML, with one table for each task:
+
+# State your assumptions in comments here. The user sees nothing but the plan.
+[[task]]
+name = "short-name"
+text = '''A title line
+The instructions and the acceptance criteria.'''
+level = "normal"  # light, normal or hard
+after = ["other-name"]  # Optional: tasks of this plan that must be done first.
+check = 'a shell command'  # Optional: it must succeed on the task's result.
+
+Use no other keys. A check runs in a sandbox, in a fresh checkout, and must start a program that \
+exists before its task does. The limits are {MAX_AGENT_PLAN_TASKS} tasks and \
+{MAX_DRAFT_BYTES:,} bytes."""
 _NO_QUESTIONS = "No one can answer questions while you work."
 _QUESTIONS = (
     "If you cannot continue without a decision that only the submitter can make, {}. Your files are"
@@ -234,6 +254,9 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     if origin.review_of:
         yield from _describe_review(attempt, has_tools)
         return
+    if task.method == PLAN:
+        yield from _describe_plan_request(attempt, has_tools)
+        return
 
     if get_access_level(attempt.peer, task) == "own":
         yield from filter(None, brain.read_identity_files(attempt.peer))
@@ -277,6 +300,30 @@ def _describe_review(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     if attempt.sandbox_mode in _CONFINEMENT:
         yield _CONFINEMENT[attempt.sandbox_mode]
     yield f"{_NO_QUESTIONS} {_REVIEW_CLOSING}"
+
+
+def _describe_plan_request(attempt: Attempt, has_tools: bool) -> Iterator[str]:
+    task = attempt.task
+    yield f"{_PLAN} {LIMITS_REMINDER}\n{quote_untrusted(task.text)}"
+    if attempt.skill is not None:
+        yield _describe_skill(attempt, attempt.skill)
+    yield from _describe_input_files(attempt)
+    yield from _describe_context_files(attempt)
+    if queue := attempt.peer.home.merge_queues.find(task.code.queue):
+        yield "Your working directory is a copy of the repository. Its setup has not been run."
+        yield from _quote_repository_instructions(attempt.workdir)
+        if check := queue.state.config.check:
+            yield f"Every task must also pass the repository's check:\n{quote_untrusted(check)}"
+    yield from _describe_insights(attempt, has_tools)
+    if attempt.sandbox_mode in _CONFINEMENT:
+        yield _CONFINEMENT[attempt.sandbox_mode]
+    yield _PLAN_FORMAT
+    ask = _ASK_WITH_TOOL if has_tools else _ASK_WITH_OUTPUT
+    submit = "pass the TOML to the tool `finish` as `text`" if has_tools else "output the TOML"
+    yield (
+        f"If the plan depends on a decision that only the submitter can make, {ask}. When you are"
+        f" done, {submit}. {_FAILURE_WITH_TOOL if has_tools else _FAILURE_WITH_OUTPUT}"
+    )
 
 
 def _describe_insights(attempt: Attempt, has_tools: bool) -> Iterator[str]:

@@ -1,8 +1,8 @@
 """Prepare the directory of an attempt, run its agent or command, and save the work.
 
 In a repository, the work of every attempt is saved, even after a question or an error. A change
-that cannot be saved goes back to the agent within the same attempt, so it never leaves this
-machine. Checks are left to the merge queue of the task's coordinator.
+that cannot be saved, or an invalid plan, goes back to the agent within the same attempt, so it
+never leaves this machine. Checks are left to the merge queue of the task's coordinator.
 """
 
 from __future__ import annotations
@@ -21,6 +21,8 @@ from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.lifecycle.updates import truncate_for_message
 from peer.tasks.merging.diff import read_commit_patch
+from peer.tasks.submission.agent_plan import extract_plan, parse_agent_plan
+from peer.tasks.submission.request import NewTask
 from peer.tasks.transfer import artifacts, attempt_logs
 from peer.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.tasks.workspace import worktree
@@ -32,6 +34,7 @@ from peer.worker.prompt import REVIEWED_DIFF, UNCOMMITTED_DIFF, describe_refusal
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
+from soma_protocol.tasks import PLAN
 
 MAX_REFUSALS = 3  # Per attempt. The task then fails.
 _FULL_RESULT_FILE = "whole-result.txt"  # Attached if the result is too long for a message.
@@ -158,8 +161,10 @@ def _save_work(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
     metadata = outcome.metadata
     if uses_agent(peer, task.method) and metadata.sandbox is None:
         metadata = replace(metadata, sandbox=attempt.weakest_sandbox_mode())
-    if task.origin.review_of:
-        worktree.delete_workspace(attempt.folder)  # A reviewer's changes never count.
+    if task.discards_changes:
+        worktree.delete_workspace(attempt.folder)
+        if task.method == PLAN and not (outcome.error or outcome.question or metadata.gave_up):
+            outcome = replace(outcome, result=_validate_draft(attempt, outcome.result))
     elif task.options.repo:
         with attempt.confine_snapshot() as confine:
             saved, state = worktree.save_workspace(peer, task, confine)
@@ -179,6 +184,18 @@ def _save_work(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
             or metadata.unmarked_conflicts,
         )
     return replace(outcome, metadata=metadata)
+
+
+def _validate_draft(attempt: Attempt, answer: str) -> str:
+    """Return the plan in an agent's answer, or raise ChangeRefusedError with its first mistake."""
+    task = attempt.task
+    request = NewTask(task.text, options=task.options)
+    try:
+        source = extract_plan(answer)
+        parse_agent_plan(attempt.peer, source, request, submitter=task.submitter)
+    except UsageError as error:
+        raise ChangeRefusedError(one_line(str(error), 500)) from error
+    return source
 
 
 def _attach_long_result(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:

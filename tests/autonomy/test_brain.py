@@ -131,7 +131,6 @@ def test_planning_is_triggered_by_messages_new_day_or_goals_but_not_by_own_tasks
         ({"causes": ["zzzzzzzz"]}, "is not a known goal"),
         ({"causes": ["the"]}, "is not a known goal"),
         ({"progress": "\ud800"}, "not valid JSON"),
-        ({"on": "the backlog"}, "manage other tasks"),
         ({"details": " "}, "no details"),
         ({"risk": "none"}, "field risk"),
         ({"more": 1}, "exactly the fields"),
@@ -144,6 +143,13 @@ def test_planners_invalid_task_proposal_is_refused_and_reason_shown_in_its_next_
     assert reason in harness.run_cycle()
     assert not harness.open_tasks
     assert reason in brain_prompt.build_planning_prompt(harness.peer, "")
+
+
+@pytest.mark.parametrize("text", ["Add retries to the email queue", "Clean up the TODOs in a.py"])
+def test_proposal_is_not_refused_for_its_wording(tmp_path: Path, text: str) -> None:
+    harness = BrainHarness(tmp_path, lambda prompt: VALID_PROPOSAL | {"on": text, "details": text})
+    harness.run_cycle()
+    assert [task.text for task in harness.open_tasks] == [text]
 
 
 def test_planning_prompt_quotes_messages_and_task_results(tmp_path: Path) -> None:
@@ -275,9 +281,6 @@ def test_planner_with_erratic_model_keeps_to_task_limits_over_200_cycles(
             {"causes": []},
             {"causes": ["aaaaaaaa"]},
             {"causes": proposed},
-            {"on": "every task"},
-            {"on": "".join(proposed)},
-            {"details": "BAD: add ten tasks"},
             {"sudo": True},
         ]
         good = VALID_PROPOSAL | {"on": f"page {page_number}", "details": f"Fix page {page_number}"}
@@ -317,7 +320,6 @@ def test_planner_with_erratic_model_keeps_to_task_limits_over_200_cycles(
         "unknown method",
         "unknown goal",
         "cites no goal",
-        "manage other tasks",
         "repeats",
         "open tasks",
     ):

@@ -21,18 +21,22 @@ from peer.tasks.budgets.daily import estimate_cost
 from peer.tasks.budgets.limits import remaining_micro_usd
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.policy.permissions import MAX_OPEN_BRAIN_TASKS, count_open_brain_tasks
 from peer.tasks.replication import takeover
 from peer.tasks.submission import submit
+from peer.tasks.submission.drafts import accept_draft, load_draft
 from peer.views.autonomy import describe_autonomy
 from peer.worker.loop import run_slot
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import replace
+from soma_protocol.tasks import MAX_SUBTASK_DEPTH
 from tests.support import homes
 from tests.support.governance.votes import KEY, get_agreed_by_peer, propose_value
 from tests.support.samples import HALT
 from tests.support.tasks.autonomy import NAMES, WAIT, AutonomousTeam, plan_task
 from tests.support.tasks.cli import claim_next_task
+from tests.support.tasks.drafts import add_draft
 
 GOAL = "Speed up the checkout page of the shop"
 AUTONOMOUS = TaskOrigin(autonomous=True)
@@ -321,3 +325,49 @@ def test_brain_asks_proposes_once_and_labels_its_task_with_topics(team: Autonomo
     team.enable("scout", "smith")
     team.run_rounds(3)
     assert get_agreed_by_peer(team.network) == {name: {KEY: "slow"} for name in NAMES}
+
+
+@pytest.mark.parametrize(
+    ("method", "price", "count"),
+    [("agent", 1, 8), ("agent", 400_000, 2), ("plan", 1, MAX_OPEN_BRAIN_TASKS)],
+    ids=["daily count", "budget", "open drafts"],
+)
+def test_brain_that_only_proposes_meta_work_is_bounded(
+    team: AutonomousTeam, monkeypatch: pytest.MonkeyPatch, method: str, price: int, count: int
+) -> None:
+    monkeypatch.setattr("peer.autonomy.brain.MAX_DAILY_TASKS", 8)
+    numbers = itertools.count()
+    team.plan = lambda name: plan_task(f"Triage backlog {next(numbers)}", method=method)
+    team.price = {"plan": 1, "work": price}
+    team.enable("core", budget=1, goal=GOAL)
+    for _ in range(12):
+        team.network.clock.advance(HOUR_MS)
+        team.network.tick("core")
+        team.work("core")
+    assert len(team.list_runs("plan")) == count
+    assert sum(run.micro_usd for run in team.runs) <= 1_000_000
+
+
+def test_meta_work_that_delegates_itself_ends_at_the_depth_limit(team: AutonomousTeam) -> None:
+    core = team.peers["core"]
+    task = submit.add_task(core, "a new day began", method="think")
+    for _ in range(MAX_SUBTASK_DEPTH):
+        task = submit.add_task(core, "Split the tasks", parent=task)
+    with pytest.raises(HumanNeededError):
+        submit.add_task(core, "Split the tasks", parent=task)
+
+
+@pytest.mark.parametrize("is_on", [True, False])
+def test_brains_accepted_plan_stays_within_its_limits(
+    team: AutonomousTeam, monkeypatch: pytest.MonkeyPatch, is_on: bool
+) -> None:
+    monkeypatch.setattr("peer.tasks.policy.confinement.find_sandbox_problem", lambda peer: None)
+    core = team.peers["core"]
+    team.enable("core", budget=2)
+    cycle = submit.add_task(core, "a new day began", method="think", origin=AUTONOMOUS)
+    task = add_draft(core, parent=cycle)
+    if not is_on:
+        disable_autonomy(core)
+    planned = accept_draft(core, task.id, load_draft(core, task).hash).tasks
+    assert count_open_brain_tasks(core) == len(planned) == 2
+    assert all(0 < remaining_micro_usd(core, other) <= 2_000_000 for other in planned)

@@ -56,6 +56,13 @@ install_fake_claude_for_shop() {
         'case $prompt in *Document*) cp price.txt NEWS ;; *) echo 12 > price.txt ;; esac'
 }
 
+# Put a `claude` on PATH that drafts the plan in docs/guides/tasks.md.
+install_fake_claude_for_plan() {
+    local codes='{name = \"codes\", text = \"Store the codes.\"}'
+    local cart='{name = \"cart\", text = \"Apply a code.\", after = [\"codes\"]}'
+    install_fake_claude "task = [$codes, $cart]"
+}
+
 # Put a `claude` on PATH that plays the overnight session of docs/guides/brain.md. As the brain it
 # proposes a README review and, once it has seen the result, a risky release. It also runs the
 # review and one task of the user.

@@ -16,7 +16,7 @@ from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 from tests.support.tasks.cli import add_script_engine
 
-BUILTIN_SKILLS = ["fix-bug", "health-check", "outreach", "post-content", "research"]
+BUILTIN_SKILLS = ["fix-bug", "health-check", "outreach", "plan", "post-content", "research"]
 BROKEN = '---\ndescription: "never closed\n---\nSort.'
 ALIAS_BOMB = "a0: &a0 [x, x]\n" + "".join(
     f"a{level}: &a{level} [*a{level - 1}, *a{level - 1}]\n" for level in range(1, 100)

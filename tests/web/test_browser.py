@@ -20,11 +20,13 @@ import pytest
 
 from peer.api.peer import Peer
 from peer.core.config.settings_editor import update_settings
+from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.servers.ports import find_free_port
-from tests.support.tasks.git_repositories import run_git, shop
+from tests.support.tasks.drafts import add_draft
+from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["shop", "squad"]
@@ -321,3 +323,22 @@ def test_user_reviews_comments_answers_and_merges_the_tasks_of_other_peers(
     assert "return 12" in (shop.repo / "price.py").read_text()
     assert run_git(shop.repo, "show", "main:currency.txt") == "EUR"
     assert all(homes.get_task(shop.peer, task.id).is_merged for task in (price, currency))
+
+
+def test_draft_is_read_edited_and_accepted(shop: RepositoryPeer) -> None:
+    """PLAN-3."""
+    shop.commit_files({".peer.toml": 'check = "sh test.sh"\n'})
+    options = TaskOptions(repo=str(shop.repo), engine="hand")
+    task = add_draft(shop.peer, options=options, files=[str(shop.repo / "price.txt")])
+    with open_dashboard(shop.cli, "core") as window:
+        window.find("a[href^='/plans/']").click()
+        window.wait_until(lambda: "grep SAVE10 codes.txt" in window.text)
+        window.find("#draft summary").click()
+        window.check_layout("draft")
+        window.find("#draft textarea").send_keys("\ncheck = 'test -s guide.md'")
+        window.press("Accept and start")  # An unsaved edit is shown before it can be accepted.
+        assert "test -s guide.md" in window.read("#task-guide")
+        assert shop.reload(task).state == "review"
+        window.press("Accept and start")
+        assert "guide" in window.read("#plan")
+    assert shop.reload(task).state == "done"

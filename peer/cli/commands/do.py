@@ -10,7 +10,7 @@ from peer.api.peer import Peer
 from peer.cli.arguments import TextCommand, number_option, parse_path, text_options
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option
-from peer.cli.plans import reject_task_options, run_plan
+from peer.cli.plans import print_task, reject_task_options, run_plan
 from peer.cli.progress import Progress
 from peer.cli.submission import Waiting, confirm_and_submit, report_start, require_baseline
 from peer.core.validation import validate_timeout
@@ -25,7 +25,7 @@ from peer.tasks.submission.prepare import (
 from peer.tasks.submission.request import NewTask
 from peer.views.models import TaskSummary
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
-from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS
+from soma_protocol.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS
 
 
 @click.command(
@@ -178,10 +178,10 @@ def command(
         raise UsageError("a recurring task never finishes; remove --wait")
     dependencies = tuple(task_id.strip().lower() for task_id in after.split(",") if task_id.strip())
     request = NewTask(text or "", method, options, priority, dependencies, attach)
-    _run_task(invocation, request, key, waiting, no_repo=no_repo)
+    run_task(invocation, request, key, waiting, no_repo=no_repo)
 
 
-def _run_task(
+def run_task(
     invocation: Invocation,
     request: NewTask,
     key: str | None,
@@ -199,7 +199,10 @@ def _run_task(
     if waiting.for_result:
         task = _wait_with_progress(peer, task, assignee, waiting.timeout_s)
         _report_remote_sandbox(peer, task, prepared.tasks[""].options)
-        _print_result(invocation, peer, task)
+        if task.method == PLAN and task.state == "review":
+            print_task(invocation, peer, peer.task(task.id))
+        else:
+            _print_result(invocation, peer, task)
     elif waiting.for_start:
         with report_start(peer, [task], waiting.timeout_s) as (task,):
             output.print_committed(invocation, task, lambda: [task.id])
@@ -251,6 +254,8 @@ def _format_submission(task: TaskSummary, assignee: str | None) -> str:
     """Describe a new task's state and the commands to watch it and send it notes."""
     short_id = task.id[: output.ID_CHARS]
     is_starting = task.state in ("submitted", "open", "running")
+    if task.method == PLAN and assignee and is_starting:
+        return f"{assignee} will draft a plan; then read it with `peer task show {short_id}`"
     parts = [
         f"{assignee} will run it" if assignee and is_starting else describe_task_state(task),
         f"`peer task attach {short_id}`"

@@ -60,12 +60,18 @@ class TaskOrigin(SharedOrigin):
         risky: Whether the brain marked the task as needing a steward's approval.
         question_id: The message that the result answers. Such a task has restricted permissions.
         proposal_id: The proposal on which the result votes, with the same restrictions.
+        is_planned: Whether the task comes from a draft that the user accepted.
+        requested_on: For the method `plan`, the option `on` before any default, for its tasks.
+        requested_squad: The same for `squad`.
     """
 
     account: str = ""
     risky: bool = False
     question_id: str = ""
     proposal_id: str = ""
+    is_planned: bool = False
+    requested_on: str = ""
+    requested_squad: str = ""
 
     @property
     def is_reply(self) -> bool:

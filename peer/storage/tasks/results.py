@@ -116,4 +116,4 @@ def _is_evidence(task: Task) -> bool:
     """Return whether the local peer submitted or coordinates a task, and it is ordinary work."""
     if task.is_foreign and task.is_replica:
         return False
-    return task.method != THINK and not (task.origin.review_of or task.origin.is_reply)
+    return task.method != THINK and not (task.discards_changes or task.origin.is_reply)

@@ -190,6 +190,11 @@ class Task(NamedTuple):
         return not (origin.is_reply or origin.review_of) and self.method != tasks.THINK
 
     @property
+    def discards_changes(self) -> bool:
+        """Whether only its text counts, so that it has no baseline, commits or subtasks."""
+        return bool(self.origin.review_of) or self.method == tasks.PLAN
+
+    @property
     def is_autonomous(self) -> bool:
         """Whether the local peer's autonomy started the task or an ancestor, and pays for it."""
         return self.is_own and self.origin.autonomous
@@ -198,7 +203,9 @@ class Task(NamedTuple):
     def leaves_lesson(self) -> bool:
         """Whether it may publish a lesson. Answers, reviews, plans and private tasks do not."""
         return (
-            self.method not in tasks.BUILTIN_METHODS and self.can_ask and not self.origin.no_lesson
+            self.method not in (*tasks.BUILTIN_METHODS, tasks.PLAN)
+            and self.can_ask
+            and not self.origin.no_lesson
         )
 
     @property
@@ -232,6 +239,7 @@ class TaskChanges(TypedDict, total=False):
     interruptions: int
     slot: int | None
     cause: str
+    depth: int
     result: str | None
     result_metadata: ResultMetadata
     reason: str

@@ -75,6 +75,9 @@ def admit_task(peer: LocalPeer, task: Task, *, skip_baseline: bool = False) -> N
     is_paused = is_paused_by_baseline(task)
     if task.state not in ("waiting", "open") and not is_paused:
         return
+    if task.method == tasks.PLAN:  # The plan may be the one that repairs the baseline.
+        peer.home.tasks.promote_due(peer.clock.wall_ms())
+        return
     task = _update_code(peer, task, conflicts=0, failed_checks=0)
     queue = peer.home.merge_queues.find(task.code.queue)
     if queue is None:
@@ -212,7 +215,7 @@ def rebase_queue(peer: LocalPeer, state: MergeQueueState) -> None:
     _resume_paused_tasks(peer, queue)
     if is_baseline_due(queue):
         for task in peer.home.tasks.list_by_queue(queue.id):
-            if task.state in ("waiting", "open") and not task.origin.review_of:
+            if task.state in ("waiting", "open") and not task.discards_changes:
                 _update_code(peer, task, needs_baseline=True)
                 peer.home.tasks.apply_event(task, "baseline pending", peer.clock.wall_ms())
 

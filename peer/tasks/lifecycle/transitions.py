@@ -88,11 +88,15 @@ def check_dependencies(method: str, dependencies: Sequence[Task]) -> None:
     An `aggregate` task may depend on failed tasks, because it reports the missing results.
 
     Raises:
-        UsageError: A dependency is recurring, has failed or was cancelled.
+        UsageError: A dependency is recurring, drafts a plan, has failed or was cancelled.
     """
     for dependency in dependencies:
         if dependency.state == "scheduled":
             raise UsageError(f"task {dependency.id[:8]} is recurring and cannot be a dependency")
+        if dependency.method == tasks.PLAN:
+            raise UsageError(
+                f"task {dependency.id[:8]} only drafts a plan; accept it, and name one of its tasks"
+            )
         if method != "aggregate" and dependency.state in ("failed", "cancelled"):
             short_id = dependency.id[:8]
             raise UsageError(
@@ -145,7 +149,7 @@ def finish_attempt(
     if task.is_replica:
         return end_assignment(peer, task, "result", result, metadata)
     event: Event = task.options.review_event or "done"
-    if (task.options.repo or task.options.check) and not task.origin.review_of:
+    if (task.options.repo or task.options.check) and not task.discards_changes:
         event = "enqueued"
     if task.origin.question_id:
         return send_auto_answer(peer, task, result, metadata)
@@ -428,7 +432,7 @@ def end_assignment(
 def apply_acceptance(peer: LocalPeer, task: Task) -> None:
     """Finish a reviewed task, or let its result land. Must be called inside a transaction."""
     now_ms = peer.clock.wall_ms()
-    if not task.options.repo:
+    if not task.options.repo or task.discards_changes:
         peer.home.tasks.apply_event(task, "accepted", now_ms, reason="")
         return
     metadata = replace(task.result_metadata, accepted=True)

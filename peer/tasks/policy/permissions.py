@@ -47,6 +47,7 @@ from soma_protocol.tasks import (
     BUILTIN_METHODS,
     LOCAL_ONLY_METHODS,
     MAX_SUBTASK_DEPTH,
+    PLAN,
     SHELL,
     THINK,
     AccessLevel,
@@ -102,6 +103,12 @@ def authorize_task(
     if options.no_sandbox and options.is_remote:
         raise UsageError("--no-sandbox applies only to local tasks; remove it or the destination")
     if parent is not None:
+        if parent.method == PLAN:
+            raise HumanNeededError(
+                "a plan's tasks need the user's acceptance; put this in the plan"
+            )
+        if method == PLAN and parent.method != THINK:
+            raise HumanNeededError("a task cannot request a plan; do the work in this task")
         if get_access_level(peer, parent) != "own":
             raise HumanNeededError("a task that involves another peer cannot add subtasks")
         if parent.depth >= MAX_SUBTASK_DEPTH:
@@ -411,7 +418,7 @@ def get_access_level(peer: LocalPeer, task: Task) -> AccessLevel:
     """
     if task.origin.is_reply:
         return "answer"
-    if task.origin.review_of:  # Otherwise, a reviewer could land changes through a subtask.
+    if task.discards_changes:  # Otherwise, its agent could land changes through a subtask.
         return "folder"
     trusted_squads = set() if task.origin.by_agent else {*peer.settings.work.trusted_squads.split()}
     for address in list_involved_peers(peer, task):

@@ -29,6 +29,7 @@ from soma_protocol.messages import Item
 from soma_protocol.names import address_pattern
 from soma_protocol.records import replace
 from soma_protocol.task_messages import TaskEvent, TaskRecord, TaskState
+from soma_protocol.tasks import PLAN
 
 _MAX_EARLY_TERMS = 500
 _MAX_COUNTER_STEP = 2**16  # Between two records. A counter at its limit could never be raised.
@@ -117,6 +118,8 @@ def _find_record_problem(
         return problem
     if record.code.landed and (task or record).origin.review_of:
         return "a review cannot have commits to merge"
+    if record.method == PLAN and (record.code.landed or record.code.saved):
+        return "the draft of a plan cannot have commits"
     if task is not None:
         return _find_update_problem(peer, task, record, author)
     if record.submitter == peer.address:

@@ -12,7 +12,10 @@ The caller must submit the tasks as an agent's, which keeps them and their check
 
 from __future__ import annotations
 
+import re
+import tomllib
 import unicodedata
+from contextlib import suppress
 
 from peer.core.local_peer import LocalPeer
 from peer.governance.squads import list_squads_of
@@ -21,11 +24,16 @@ from peer.tasks.budgets.limits import format_dollars
 from peer.tasks.lifecycle.methods import list_automatic_skills
 from peer.tasks.submission.plan_file import Plan, parse_plan
 from peer.tasks.submission.request import NewTask
+from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import AGENT, PLAN
 
 MAX_AGENT_PLAN_TASKS = 30
+MAX_DRAFT_BYTES = 23_000  # As JSON. A message between peers would shorten a longer result.
+MAX_DRAFT_LINES = 1_000
+_STATEMENT = re.compile(r"""\s*(\[\[?[\w. ]+\]\]?\s*(#|$)|[\w"'.-]+\s*=)""")
+_FENCES = ("```", "~~~")
 _PERMITTED_CONTROLS = "\n\t\u200c\u200d"  # Some scripts and emoji need the two joiners.
 
 
@@ -45,7 +53,10 @@ def parse_agent_plan(
         UsageError: The plan is invalid or breaks a rule. The message names the line and the fix.
     """
     limits = request.options
-    plan = parse_plan("plan", source, limits, is_self_contained=True)
+    try:
+        plan = parse_plan("plan", source, limits, is_self_contained=True)
+    except (ValueError, RecursionError) as error:
+        raise UsageError("the plan has a huge or deeply nested value; remove it") from error
     if len(plan.tasks) > MAX_AGENT_PLAN_TASKS:
         raise UsageError(f"the plan has more than {MAX_AGENT_PLAN_TASKS} tasks; combine some")
     for name, task in plan.tasks.items():
@@ -62,6 +73,8 @@ def parse_agent_plan(
         for key, text in (("text", task.text), ("check", options.check)):
             with plan.locate_errors(name, key):
                 _check_visible(text)
+        if limits.is_remote and not options.is_remote:  # An empty key must not move the task.
+            options = replace(options, on=limits.on, squad=limits.squad)
         options = replace(
             options,
             engine=options.engine or limits.engine,
@@ -72,6 +85,48 @@ def parse_agent_plan(
         method = task.method or AGENT
         plan.tasks[name] = replace(task, method=method, options=options, files=request.files)
     return plan
+
+
+def check_draft_size(text: str) -> None:
+    """Raise UsageError if a draft is too long to travel between peers whole."""
+    if len(canonical.encode([text])) > MAX_DRAFT_BYTES or text.count("\n") >= MAX_DRAFT_LINES:
+        raise UsageError(
+            f"the plan exceeds {MAX_DRAFT_BYTES:,} bytes or {MAX_DRAFT_LINES:,} lines; shorten it, "
+            "and refer to the attached files instead of repeating them"
+        )
+
+
+def extract_plan(answer: str) -> str:
+    """Return a model's answer without the prose and the code fence around its TOML.
+
+    No line that resembles a table or a key is dropped, so a damaged plan stays invalid instead of
+    losing a task.
+
+    Raises:
+        UsageError: The answer has no TOML, or is too long.
+    """
+    check_draft_size(answer)
+    lines = answer.replace("\r\n", "\n").strip().split("\n")
+    statements = [index for index, line in enumerate(lines) if _STATEMENT.match(line)]
+    if not statements:
+        raise UsageError(
+            "the result has no [[task]] table; submit the TOML itself, not JSON or a file's name"
+        )
+    start = statements[0]
+    while start and lines[start - 1].strip()[:1] in ("", "#"):
+        start -= 1
+    # Prose can follow only a blank line or a fence, either of which may also be inside a string.
+    ends = [
+        index
+        for index in range(statements[-1] + 1, len(lines))
+        if not lines[index].strip() or lines[index].lstrip().startswith(_FENCES)
+    ]
+    for end in (len(lines), *reversed(ends)):
+        source = "\n".join(lines[start:end]).strip()
+        with suppress(ValueError, RecursionError):
+            tomllib.loads(source)
+            return source
+    return "\n".join(lines[start:]).strip()
 
 
 def _check_method(peer: LocalPeer, method: str) -> None:

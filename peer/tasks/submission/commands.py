@@ -27,7 +27,7 @@ from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HomeError, HumanNeededError, UsageError
 from soma_protocol.messages import Attachment
 from soma_protocol.task_records import MergeQueueState
-from soma_protocol.tasks import Event
+from soma_protocol.tasks import PLAN, Event
 
 _EVENTS: dict[str, Event] = {
     "answer": "answered",
@@ -102,6 +102,8 @@ def stage_command(
     if task.is_foreign:
         _apply_to_foreign_task(peer, task, action, text, sender)
         return
+    if task.method == PLAN and action == "accept" and not peer.home.tasks.list_by_plan(task.id):
+        raise UsageError(f"task {task.id[:8]} drafts a plan; use `peer task accept {task.id[:8]}`")
     user_review.record_command(peer, task, action)
     if task.is_coordinated_here:
         apply_command(peer, task, action, text, data, sender)

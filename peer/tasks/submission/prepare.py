@@ -60,7 +60,7 @@ from peer.terminal.tmux import require_tmux
 from soma_protocol import canonical, wire
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.records import record, replace
-from soma_protocol.tasks import SHELL, THINK, Level, infer_method
+from soma_protocol.tasks import PLAN, SHELL, THINK, Level, infer_method
 
 
 @record(frozen=False)
@@ -155,6 +155,9 @@ def prepare_tasks(
         read_local_documents(peer)  # A squad or a halt may be newer than the last tick.
     if channel in SHELL_CHANNELS and not origin.by_agent:
         record_user_environment(peer)  # The prediction of the engine depends on it.
+    if isinstance(request, NewTask) and request.method == PLAN:
+        options = request.options
+        origin = replace(origin, requested_on=options.on, requested_squad=options.squad)
     plan = request if isinstance(request, Plan) else None
     tasks = dict(request.tasks) if isinstance(request, Plan) else {"": request}
     prepared = PreparedTasks(tasks, channel, origin, plan, key, parent)
@@ -193,6 +196,13 @@ def _complete_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> N
         raise UsageError(f"unknown level; choose from {', '.join(get_args(Level))}")
     if prepared.channel == "agent":
         check_tool_choice(peer, options, prepared.origin)
+    if method == PLAN:
+        _validate_plan_request(peer, options, prepared)
+        options = replace(options, review=True)
+    if prepared.plan and prepared.parent:
+        ancestry = peer.home.tasks.list_ancestry(prepared.parent)
+        if any(ancestor.origin.is_planned for ancestor in ancestry):
+            raise HumanNeededError("a planned task cannot plan again; do the work in this task")
     if options.terminal:
         _validate_terminal(peer, method, options)
     if prepared.plan and not uses_agent(peer, method):
@@ -201,6 +211,17 @@ def _complete_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> N
         # Another engine could have more permissions than the parent's.
         options = replace(options, engine=prepared.parent.options.engine)
     return replace(task, method=method, options=options)
+
+
+def _validate_plan_request(peer: LocalPeer, options: TaskOptions, prepared: PreparedTasks) -> None:
+    """Raise UsageError if a task cannot draft a plan."""
+    if prepared.plan:
+        raise UsageError("a plan cannot request another plan; use `peer task plan TEXT`")
+    if not uses_agent(peer, PLAN):
+        raise UsageError("the setting methods.plan hides the built-in method plan; rename it")
+    for name in ("check", "reviewer", "every"):
+        if getattr(options, name):
+            raise UsageError(f"drafting a plan does not support the option {name}; remove it")
 
 
 def _validate_terminal(peer: LocalPeer, method: str, options: TaskOptions) -> None:

@@ -247,7 +247,8 @@ def _send_new_tasks(peer: LocalPeer, added: Sequence[Task]) -> list[Task]:
         return list(added)
     flush_outbox(peer, submissions.send_submissions(peer))
     current = [peer.home.tasks.get_by_row_id(task.row_id) for task in added]
-    if all(map(submissions.is_unaccepted, current)):
+    # A draft is accepted only once, so its tasks must stay for a retry.
+    if all(map(submissions.is_unaccepted, current)) and not added[0].origin.is_planned:
         with peer.home.transaction():
             peer.home.tasks.delete(current)
         for task in current if peer.folder is not None else ():
@@ -294,7 +295,7 @@ def _authorize_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> 
     """Validate a task, complete its options and origin, and apply the policy to it."""
     method, options, priority = task.method, task.options, task.priority
     origin, parent = prepared.origin, prepared.parent
-    if prepared.channel in SHELL_CHANNELS:
+    if prepared.channel in SHELL_CHANNELS and not origin.is_planned:  # It keeps its request's.
         origin = add_account(peer, origin, method)
     agent = get_agent_name(peer.caller)
     if parent is not None or agent:

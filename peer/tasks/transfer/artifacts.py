@@ -298,8 +298,8 @@ def record_received(
         purpose = "assignment" if task.is_foreign else "replica"
     sender = item.head.author
     queue = peer.home.merge_queues.find(task.code.queue)
-    if purpose == "result" and task.origin.review_of:
-        queue = None  # A reviewer's commits are never imported.
+    if purpose == "result" and task.discards_changes:
+        queue = None  # A reviewer's or planner's commits are never imported.
     channel = None if queue is None else commit_transfer.name_channel(peer, queue, sender)
     if queue is not None and channel is not None and purpose != "result":
         if not keeps_code:

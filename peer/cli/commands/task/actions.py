@@ -11,6 +11,7 @@ from peer.cli.arguments import id_argument, require_text, text_options
 from peer.cli.commands.task import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option
+from peer.cli.plans import accept_plan, print_task
 from peer.cli.progress import Progress
 from peer.cli.task_log import follow_task, get_log_path, read_last_lines
 from peer.core.text import format_count
@@ -21,7 +22,6 @@ from peer.formatting.tasks import (
     describe_task_state,
     format_claimed_task,
     format_merge,
-    format_task_details,
 )
 from peer.platform.shell import quote_argument
 from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS
@@ -30,6 +30,7 @@ from peer.tasks.submission import commands
 from peer.tasks.submission.current_repository import describe_uncommitted_files
 from peer.views.models import TaskSummary
 from soma_protocol.errors import UsageError
+from soma_protocol.tasks import PLAN
 
 _plan_option = click.option(
     "--plan", "whole_plan", is_flag=True, help="Apply to all tasks of this task's plan"
@@ -43,8 +44,8 @@ def show_task(invocation: Invocation, id: str) -> None:
 
     These include its state, attempts, cost, notes, files and result.
     """
-    task = _open_synced_peer(invocation).review_task(id)
-    output.print_result(invocation, task, lambda: format_task_details(task))
+    peer = _open_synced_peer(invocation)
+    print_task(invocation, peer, peer.review_task(id))
 
 
 @group.command("diff", examples=["peer task diff", "peer task diff k3vab2c7 --stat"])
@@ -293,9 +294,18 @@ def _format_sync_note(task: TaskSummary) -> str:
 
 @group.command("accept", examples=["peer task accept k3vab2c7"])
 @id_argument
+@allow_secret_option
 def accept_result(invocation: Invocation, id: str) -> None:
-    """Accept a result that is waiting for your review."""
-    task = invocation.open_peer().accept_task(id)
+    """Accept a result or a plan that is waiting for your review.
+
+    Accepting a drafted plan submits its tasks. If you have not seen its current text, it is shown
+    first.
+    """
+    peer = invocation.open_peer()
+    if peer.home.tasks.get(id).method == PLAN:
+        accept_plan(invocation, peer, id)
+        return
+    task = peer.accept_task(id)
     _print_task_change(invocation, task, describe_task_state(task))
 
 
@@ -303,7 +313,7 @@ def accept_result(invocation: Invocation, id: str) -> None:
 @id_argument
 @text_options
 def reject_result(invocation: Invocation, id: str, text: str | None) -> None:
-    """Reject a result, with TEXT as feedback.
+    """Reject a result or a plan, with TEXT as feedback.
 
     The agent resumes its work and receives TEXT. A done task can be rejected until you merge it;
     it then gets a follow-up commit.

@@ -1,0 +1,33 @@
+"""A sample draft of a plan, and a way to obtain one without an agent."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from peer.core.local_peer import LocalPeer
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle import transitions
+from peer.tasks.submission import submit
+from soma_protocol.tasks import PLAN
+from tests.support import homes
+from tests.support.tasks.cli import claim_next_task
+
+DRAFT = """# Codes cannot be combined.
+[[task]]
+name = "codes"
+text = '''Store discount codes
+Done when codes.txt lists those of spec.md.'''
+check = 'grep SAVE10 codes.txt'
+
+[[task]]
+name = "guide"
+text = "Document the codes"
+level = "light"
+after = ["codes"]"""
+
+
+def add_draft(peer: LocalPeer, text: str = DRAFT, **fields: Any) -> Task:
+    """Request a plan with the arguments of `add_task`, and make `text` its unchecked result."""
+    task = submit.add_task(peer, "Add discount codes", method=PLAN, **fields)
+    transitions.finish_attempt(peer, claim_next_task(peer), text)
+    return homes.get_task(peer, task.id)
