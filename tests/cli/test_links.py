@@ -154,7 +154,7 @@ def test_link_invitation_lets_another_user_bridge_two_clusters(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
     line = lab("member", "invite", "plant", "--link", "plant").stdout.split()
-    joined = plant("join", str(lab.share), *line[2:])
+    joined = plant(*line[1:])
     (command,) = re.findall("peer (network link add .*)", joined.stdout)
     assert "pia" not in command, "a mailbox must not become the bridge"
     plant(*command.split())

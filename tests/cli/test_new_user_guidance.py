@@ -141,7 +141,7 @@ def test_working_sandbox_clears_the_warning_of_every_local_peer(
 def test_join_code_in_wrong_folder_does_not_suggest_creating_network(
     peer: PeerCli, laptop: PeerCli
 ) -> None:
-    stderr = laptop(*peer("member", "invite", "guest").stdout.split()[1:], code=5).stderr
+    stderr = laptop("join", *peer("member", "invite", "guest").stdout.split()[3:], code=5).stderr
     assert "peer join DIR --code CODE" in stderr
     assert "create" not in stderr
     peer("tick", *CORE)
@@ -375,9 +375,7 @@ def test_member_first_seen_between_ticks_gets_a_squad_task(peer: PeerCli, laptop
 @pytest.mark.integration
 def test_replacement_machine_is_told_to_install_the_sandbox(peer: PeerCli, laptop: PeerCli) -> None:
     laptop.env |= FakeSchedulerTools(laptop.base / "tools").environment
-    assert (
-        "peer doctor --fix" in laptop("join", str(peer.share), "--name", "core", "--rekey").stdout
-    )
+    assert "peer setup" in laptop("join", str(peer.share), "--name", "core", "--rekey").stdout
 
 
 @pytest.mark.integration
@@ -385,6 +383,8 @@ def test_replacement_machine_is_told_to_install_the_sandbox(peer: PeerCli, lapto
 def test_doctor_warns_if_the_schedule_needs_a_stopped_cron_daemon(peer: PeerCli) -> None:
     peer.env |= FakeSchedulerTools(peer.base / "tools").environment
     peer("config", "schedule", "install", "--scheduler", "cron", *CORE)
-    checks = [finding["check"] for finding in peer.run(["doctor", "--json"]).json["checks"]]
-    assert ("core: schedule" in checks) is not is_cron_running()
+    checks = {
+        row["check"]: row["severity"] for row in peer.run(["doctor", "--json"]).json["checks"]
+    }
+    assert checks["core: schedule"] == ("ok" if is_cron_running() else "warn")
     assert "scout: schedule" not in checks

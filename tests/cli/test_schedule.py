@@ -197,7 +197,6 @@ def test_schedule_unsupported_by_scheduler_is_rejected(
         "config", "schedule", "install", "--scheduler", "launchd", "--cron", "0 6 * 6 1", code=2
     )
     assert '--cron "0 6 * * 1"' in result.stderr
-    peer("config", "schedule", "install", "--scheduler", "cron", "--daemon", code=2)
     peer("config", "schedule", "install", "--scheduler", "anacron", code=2)
     assert list_unit_files(tools) == []
     assert not (peer.get_peer_dir("core") / "settings.toml").exists()
@@ -207,11 +206,14 @@ def test_resident_option_installs_a_long_running_daemon_service(
     peer: PeerCli, tools: FakeSchedulerTools
 ) -> None:
     peer("config", "schedule", "install", "--daemon")
-    (unit,) = list_unit_files(tools)
-    assert unit.endswith(".service")
+    peer("config", "schedule", "install")
+    unit, *tick_units = list_unit_files(tools)
+    assert f"systemctl --user enable --now {unit}" in tools.modifying_calls
+    assert unit.endswith("-run.service")
     job = peer("config", "schedule", "show", "--json").json
     assert (job["running"], job["current"], job["daemon"]) == (True, True, True)
-    assert "run" in job["command"]
+    peer("config", "schedule", "install", "--no-daemon")
+    assert list_unit_files(tools) == tick_units
 
 
 def test_installing_schedules_for_all_peers_continues_past_a_damaged_one(

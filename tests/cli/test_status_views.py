@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.core import lock
 from peer.core.clock import SystemClock
 from peer.core.local_peer import open_peer
 from peer.storage import state_keys
@@ -119,6 +120,9 @@ def test_status_shows_last_tick_result_and_next_tick(peer: PeerCli) -> None:
     peer("tick", "--as", "core")
     status = peer("status", "--as", "core", "--json").json
     assert (status["last_tick_result"], status["last_tick_error"]) == ("ok", None)
+    assert (status["next_tick"], status["next_tick_s"]) == (None, None)
+    with lock.try_acquire(str(peer.get_peer_dir("core")), lock.DAEMON_LOCK):
+        status = peer("status", "--as", "core", "--json").json
     assert 0 < status["next_tick_s"] <= 6 * 3600 + 60
     peer.share.rename(peer.base / "away")
     peer("tick", "--as", "core", code=5)

@@ -206,7 +206,7 @@ def test_help_lists_common_commands_and_help_all_lists_every_command(peer: PeerC
     ("guess", "expected"),
     [
         ("create", "peer init"),
-        ("setup", "peer init"),
+        ("install", "peer setup"),
         ("ls", "peer inbox"),
         ("whoami", "peer status"),
         ("endorse", "peer knowledge endorse"),

@@ -1,7 +1,7 @@
 """Run the commands of a documentation page in a temporary user account.
 
 Each page gets one shell, so its working directory and variables persist between commands. Most
-pages start from a copy of the state that the quickstart leaves. For speed, `peer` is a client of
+pages start from a copy of the state that `BASE_PAGE` leaves. For speed, `peer` is a client of
 `tests.support.fork_server`, which has already imported the whole project.
 """
 
@@ -37,8 +37,14 @@ from tests.support import fork_server, homes
 DOCUMENTED_HOME = "/home/kay"
 FIXTURES = Path(__file__).with_name("fixtures.sh")
 QUICKSTART = ROOT / "docs" / "quickstart.md"
-# These pages start in an empty account instead of continuing from the quickstart.
-STANDALONE_PAGES = (ROOT / "README.md", QUICKSTART, *(ROOT / "docs" / "internals").iterdir())
+BASE_PAGE = ROOT / "docs" / "guides" / "step-by-step.md"
+# These pages start in an empty account instead of continuing from `BASE_PAGE`.
+STANDALONE_PAGES = (
+    ROOT / "README.md",
+    QUICKSTART,
+    BASE_PAGE,
+    *(ROOT / "docs" / "internals").iterdir(),
+)
 _END_OF_OUTPUT = "\x1e"
 
 # This client sends the same request as `fork_server.run_command`. It avoids `json` and `socket`,
@@ -205,7 +211,7 @@ def run_page(page: Path, *, write: bool = False) -> list[str]:
 
 def _reset_home(page: Path) -> Path:
     """Create the home directory in the state from which a page starts."""
-    snapshot = None if page in STANDALONE_PAGES else _snapshot_quickstart()
+    snapshot = None if page in STANDALONE_PAGES else _snapshot_base_page()
     # Every page uses the same path, because a peer stores the absolute path of its shared folder.
     home = _create_base_directory() / "kay"
     shutil.rmtree(home, ignore_errors=True)
@@ -266,8 +272,8 @@ def _create_base_directory() -> Path:
 
 
 @lru_cache
-def _snapshot_quickstart() -> Path:
-    """Run the quickstart once and return a copy of the home directory that it leaves."""
-    run_page(QUICKSTART)
+def _snapshot_base_page() -> Path:
+    """Run `BASE_PAGE` once and return a copy of the home directory that it leaves."""
+    run_page(BASE_PAGE)
     base = _create_base_directory()
-    return Path(shutil.copytree(base / "kay", base / "after-quickstart"))
+    return Path(shutil.copytree(base / "kay", base / "snapshot"))

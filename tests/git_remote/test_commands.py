@@ -37,7 +37,8 @@ def test_printed_invitation_joins_over_ssh(tmp_path: Path, ssh_server: SshGitSer
     created = kay("init", f"githost:{ssh_server.get_path()}", *INIT_OPTIONS, "--json").json
     assert created["cluster"] == "team-kay"
     scout(
-        *shlex.split(kay("member", "invite", "scout", "--json").json["command"])[1:],
+        "join",
+        *shlex.split(kay("member", "invite", "scout", "--json").json["command"])[2:],
         "--every",
         "never",
     )

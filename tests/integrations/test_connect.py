@@ -242,7 +242,7 @@ def test_connect_without_steward_key_shares_one_peer_or_suggests_invitation(cli:
         "the peer of the other programs"
     )
     error = cli("connect", "gemini", code=6, env={"PEER_HOME": str(cli.base / "new")}).stderr
-    assert "`peer init DIR`" in error
+    assert "`peer setup`" in error
     assert "`peer member invite NAME`" in error
 
 

@@ -41,9 +41,8 @@ def kay(tmp_path: Path) -> Machine:
 def invite_peer(kay: Machine, name: str, *options: str) -> str:
     """Run `peer member invite` and return the code from the printed command."""
     args = kay("member", "invite", name, *options, "--home", str(kay.base / "desk")).stdout.split()
-    assert args[:3] == ["peer", "join", "--code"]
-    assert len(args) == 4
-    return args[3]
+    assert args[:-1] == ["peer", "setup", str(kay.share), "--code"]
+    return args[-1]
 
 
 def get_fingerprints(kay: Machine) -> dict[str, str | None]:
@@ -141,11 +140,11 @@ def test_init_in_existing_network_explains_how_to_join(kay: Machine) -> None:
     assert "--code CODE" in output
 
 
-def test_commands_in_empty_home_suggest_both_init_and_join(tmp_path: Path) -> None:
+def test_commands_in_empty_home_suggest_setup_and_an_invitation(tmp_path: Path) -> None:
     new = Machine(tmp_path, "new")
     for output in (new("doctor").stdout, new("status", code=3).stderr, new("inbox", code=3).stderr):
-        assert "peer init DIR" in output
-        assert "peer join DIR --code CODE" in output
+        assert "peer setup" in output
+        assert "peer member invite" in output
 
 
 @pytest.mark.integration

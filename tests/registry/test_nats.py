@@ -74,8 +74,8 @@ def test_init_invite_join_and_send_work_on_nats(tmp_path: Path) -> None:
     created = kay("init", url, "--as", "kay", *INIT_OPTIONS, "--json").json
     assert (created["cluster"], created["share"]) == ("first-steps-kay", url)
     line = kay("member", "invite", "bob").stdout.split()
-    assert line[:4] == ["peer", "join", url, "--code"]
-    bob(*line[1:], "--every", "never")
+    assert line[:4] == ["peer", "setup", url, "--code"]
+    bob("join", *line[2:], "--every", "never")
     bob("send", "kay", "hello")
     kay("tick")
     assert "hello" in kay("inbox").stdout
@@ -85,7 +85,7 @@ def test_init_invite_join_and_send_work_on_nats(tmp_path: Path) -> None:
     assert "critical" not in {check["severity"] for check in checks}
     assert any("`http: " in str(check["remedy"]) for check in checks), "monitoring is not enabled"
     assert (
-        f"peer join {url} --code" in kay("init", url, "--as", "ben", *INIT_OPTIONS, code=2).stderr
+        f"peer setup {url} --code" in kay("init", url, "--as", "ben", *INIT_OPTIONS, code=2).stderr
     )
 
 
@@ -95,7 +95,7 @@ def test_daemon_is_woken_by_messages_after_nats_server_restart(tmp_path: Path) -
     bob = PeerCli(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
     with running_servers(tmp_path) as servers:
         kay("init", servers.share_url("team"), "--as", "kay", *INIT_OPTIONS)
-        bob(*kay("member", "invite", "bob").stdout.split()[1:], "--every", "never")
+        bob("join", *kay("member", "invite", "bob").stdout.split()[2:], "--every", "never")
         daemon = DaemonProcess(kay, "--json").wait_until_ready()
         try:
             assert "watching for new messages" in daemon.err
@@ -216,7 +216,7 @@ def test_doctor_warns_if_nats_server_does_not_sync_every_write_to_disk(tmp_path:
     bob = PeerCli(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
     with running_servers(tmp_path) as servers:
         kay("init", servers.share_url("team"), "--as", "kay", *INIT_OPTIONS)
-        bob(*kay("member", "invite", "bob").stdout.split()[1:], "--every", "never")
+        bob("join", *kay("member", "invite", "bob").stdout.split()[2:], "--every", "never")
         bob("tick")
         [(host, port)] = get_connection(servers.share_url("team")).servers
         file = Path(servers.config_path(0))
@@ -266,7 +266,7 @@ def test_attachment_larger_than_max_payload_arrives_with_the_next_message(tmp_pa
     (tmp_path / "plan").write_bytes(random.Random(1).randbytes(900_000))
     with limited_stream(tmp_path, "max_payload", 262_144) as url:
         kay("init", url, "--as", "kay", *INIT_OPTIONS)
-        bob(*kay("member", "invite", "bob").stdout.split()[1:], "--every", "never")
+        bob("join", *kay("member", "invite", "bob").stdout.split()[2:], "--every", "never")
         bob("send", "kay", "large", "--attach", "plan")
         bob("send", "kay", "short")
         kay("tick")

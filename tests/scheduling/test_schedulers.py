@@ -103,23 +103,22 @@ def test_systemd_install_is_incomplete_until_reload_succeeds(
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("name", ["systemd", "launchd", "windows"])
-def test_schedule_can_switch_between_daemon_and_periodic_ticks(
-    name: str, host: Host, plan: SchedulePlan, tools: FakeSchedulerTools
+@pytest.mark.parametrize("name", ["systemd", "launchd"])
+def test_service_is_installed_and_removed_independently_of_the_tick(
+    name: str, host: Host, plan: SchedulePlan
 ) -> None:
     scheduler = select.get_scheduler(name, host, plan.folder)
     daemon_plan = replace(plan, is_daemon=True, zone="Europe/Berlin", cron="0 1 * 3 1")
-    for target in (plan, daemon_plan, plan, daemon_plan):
+    for target in (plan, daemon_plan):
         host.apply_steps(scheduler.plan_install(target))
         assert scheduler.plan_install(target) == []
-        state = scheduler.find_installation(plan.label)
+        state = scheduler.find_installation(target.label)
         assert state is not None
         assert state.running
-    if name == "systemd":
-        assert sorted(path.name for path in tools.base.glob("*able*.soma*")) == [
-            f"enabled.{UNIT}.service"
-        ]
-        assert not (tools.base / f"account/config/systemd/user/{UNIT}.timer").exists()
+    assert sorted(scheduler.list_labels()) == [plan.label, daemon_plan.label]
+    host.apply_steps(scheduler.plan_removal(daemon_plan.label))
+    assert scheduler.list_labels() == [plan.label]
+    assert scheduler.plan_install(plan) == []
 
 
 @pytest.mark.integration
@@ -249,11 +248,10 @@ def test_crontab_with_damaged_begin_and_end_lines_is_never_changed(
         assert tools.crontab == broken
 
 
-def test_cron_scheduler_rejects_daemon_mode_other_time_zones_and_invalid_commands(
+def test_cron_scheduler_rejects_other_time_zones_and_invalid_commands(
     plan: SchedulePlan,
 ) -> None:
     for other, message in (
-        (replace(plan, is_daemon=True), "--daemon"),
         (replace(plan, zone="Europe/Berlin"), "not Europe/Berlin"),
         (replace(plan, log="/" + "x" * 1000), "too long for cron"),
         (replace(plan, log="/a\nb"), "control character"),
@@ -293,7 +291,7 @@ def test_scheduled_command_names_the_home_peer_and_network(tmp_path: Path) -> No
     daemon_plan = select.build_plan(
         str(tmp_path), make_identity("core"), ScheduleSettings(), home="/h ome", is_daemon=True
     )
-    assert daemon_plan.command == (*PEER_COMMAND, "run", *options)
+    assert daemon_plan.command == (*PEER_COMMAND, "run", "--service", *options)
     for plan in (tick_plan, daemon_plan):
         assert shlex.split(plan.test_command_line) == [*PEER_COMMAND, "tick", *options]
     assert select.override_cron(ScheduleSettings(), "1 2 * * *").cron == "1 2 * * *"
@@ -324,12 +322,11 @@ def test_unwritable_unit_file_raises_scheduler_error(
 
 
 @pytest.mark.integration
-def test_windows_daemon_starts_at_once_and_ends_with_its_task(
-    host: Host, tools: FakeSchedulerTools, plan: SchedulePlan
-) -> None:
-    scheduler = select.get_scheduler("windows", host, plan.folder)
-    for is_daemon in (True, False, True):
-        host.apply_steps(scheduler.plan_install(replace(plan, is_daemon=is_daemon)))
-    host.apply_steps(scheduler.plan_removal(plan.label))
-    verbs = " ".join(call.split()[1] for call in tools.modifying_calls)
-    assert verbs == "/Create /Run /End /Create /Create /Run /End /Delete"
+@pytest.mark.parametrize("name", ["systemd", "cron", "launchd", "windows"])
+def test_installed_command_is_read_back(name: str, host: Host, plan: SchedulePlan) -> None:
+    command = ("/my $py 100% ü/python", "peer", "tick", "--home", "/kay's home")
+    scheduler = select.get_scheduler(name, host, plan.folder)
+    host.apply_steps(scheduler.plan_install(replace(plan, command=command)))
+    state = scheduler.find_installation(plan.label)
+    assert state is not None
+    assert state.command[: len(command)] == command

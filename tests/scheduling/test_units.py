@@ -213,11 +213,8 @@ CHILDREN = {
 @pytest.mark.parametrize(
     "cron", ["0 */6 * * *", "*/5 9-17 * * 1-5", "0 0 1,15 6 1", "0 0 * 2 *", "5 5 3 * 0"]
 )
-@pytest.mark.parametrize("is_daemon", [False, True])
-def test_windows_task_xml_follows_schema_elements_and_order(
-    cron: str, is_daemon: bool, plan: SchedulePlan
-) -> None:
-    root = _parse_task_xml(replace(plan, cron=cron, is_daemon=is_daemon))
+def test_windows_task_xml_follows_schema_elements_and_order(cron: str, plan: SchedulePlan) -> None:
+    root = _parse_task_xml(replace(plan, cron=cron))
     assert root.tag == f"{{{windows.NAMESPACE}}}Task"
     assert root.get("version") == "1.2"
     for parent in root.iter():
@@ -265,8 +262,3 @@ def test_systemd_analyze_accepts_the_generated_units(
         env={"XDG_RUNTIME_DIR": str(tmp_path), "HOME": str(tmp_path), "PATH": os.environ["PATH"]},
     )
     assert (process.returncode, process.stderr) == (0, "")
-
-
-def test_windows_logon_trigger_names_the_current_user(plan: SchedulePlan) -> None:
-    task = _parse_task_xml(replace(plan, is_daemon=True))
-    assert task.findtext(".//{*}LogonTrigger/{*}UserId") == psutil.Process().username()

@@ -90,7 +90,7 @@ while [ $# -gt 0 ]; do
     shift
 done
 if [ "$verb" = /Create ]; then
-    [ -n "$force" ] && iconv -f UTF-16 "$file" > /dev/null || exit
+    [ -n "$force" ] && iconv -f UTF-16 -t UTF-8 "$file" > /dev/null || exit
     touch "task.$label"
 elif [ ! -e "task.$label" ]; then
     fail "ERROR: The system cannot find the file specified."

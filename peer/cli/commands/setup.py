@@ -130,7 +130,13 @@ def format_summary(home: str, result: SetupResult) -> list[str]:
 
 
 def _wrap(label: str, text: str) -> list[str]:
-    return wrap_advice(f"{label:<7}  {shorten_paths(complete_hints(text))}", MAX_COLUMNS)
+    rows = wrap_advice(f"{label:<7}  {shorten_paths(complete_hints(text))}", MAX_COLUMNS)
+    # A terminal would break a long path in the same places.
+    return [
+        row[start : start + MAX_COLUMNS]
+        for row in rows
+        for start in range(0, len(row), MAX_COLUMNS)
+    ]
 
 
 def _describe_working_parts(home: str, result: SetupResult) -> Iterator[tuple[str, str]]:
@@ -153,4 +159,6 @@ def _choose_next_step(home: str, result: SetupResult) -> str:
         return "fix the above, then run `peer setup` again"
     if result.has_own_machines and not list_identities(home, "stewards", errors=[]):
         return 'leave this machine on, and run `peer do "TEXT"` on your first one'
+    if not list_identities(home, "stewards", errors=[]):
+        return "restart your agents; `peer status` shows the other members"
     return 'in a repository, run `peer do --wait "TEXT"`'

@@ -163,12 +163,10 @@ def test_invitation_code_works_only_after_enough_stewards_sign(peer: PeerCli) ->
     result = peer("member", "invite", "codex", code=6)
     assert "ann, bob" in result.stderr
     home_args = ("--home", str(peer.base / "laptop"))
-    early = peer("join", str(peer.share), *result.stdout.split()[2:], *home_args, code=6)
+    early = peer("join", *result.stdout.split()[2:], *home_args, code=6)
     assert "other stewards' signatures" in early.stderr
     run_as(peer, ANN, "charter", "sign")
-    assert peer("join", str(peer.share), *result.stdout.split()[2:], *home_args, "--json").json[
-        "admitted"
-    ]
+    assert peer("join", *result.stdout.split()[2:], *home_args, "--json").json["admitted"]
 
 
 @pytest.mark.integration

@@ -1,0 +1,146 @@
+"""The decisions of `peer setup` and `peer uninstall`, without a scheduler or a service."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from peer.cli.commands.setup import format_summary
+from peer.health.doctor.findings import finding_warn
+from peer.installation.setup import SetupResult
+from peer.storage.paths import Identity, list_identities
+from tests.support.peer_cli import PeerCli
+
+SETUP = ("setup", "--yes", "--no-passphrase", "--json")
+PURGE = ("uninstall", "--purge", "--yes", "--json")
+
+
+def make_machine(base: Path) -> PeerCli:
+    base.mkdir()
+    account = dict.fromkeys(("HOME", "PATH", "XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(base))
+    return PeerCli(base, account | {"LOGNAME": "kay", "PEER_WORK_SANDBOX": "on"})
+
+
+@pytest.fixture
+def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PeerCli:
+    monkeypatch.setattr("peer.installation.setup._install_service", Mock())
+    return make_machine(tmp_path / "laptop")
+
+
+@pytest.fixture
+def server(tmp_path: Path) -> PeerCli:
+    return make_machine(tmp_path / "server")
+
+
+@pytest.fixture
+def invitation(laptop: PeerCli, tmp_path: Path) -> list[str]:
+    """Set up the laptop, and return the arguments of the command that it prints for the server."""
+    laptop(*SETUP)
+    line = laptop("invite", "server", "--mine", "--move-to", str(tmp_path / "a drive")).stdout
+    return [*shlex.split(line)[1:], "--yes", "--json"]
+
+
+def test_setup_without_confirmation_or_key_protection_changes_nothing(laptop: PeerCli) -> None:
+    laptop("setup", code=6)
+    laptop("setup", "--yes", code=2)
+    assert not list(laptop.base.iterdir())
+
+
+@pytest.mark.parametrize("command", [SETUP, PURGE])
+def test_agent_cannot_set_up_or_uninstall(laptop: PeerCli, command: tuple[str, ...]) -> None:
+    laptop(*command, env={"PEER_AGENT": "kay"}, code=6)
+
+
+def test_missing_prerequisites_are_not_reported_as_working(laptop: PeerCli) -> None:
+    result = laptop(*SETUP).json
+    assert (result["ok"], result["sandbox"], result["agents"]) == (False, False, [])
+    assert {"sandbox", "git"} <= {problem["check"] for problem in result["problems"]}
+    assert not Path(result["share"]).is_relative_to(laptop.home)
+
+
+@pytest.mark.parametrize(
+    "step",
+    [
+        "stewards.create_network.save_identity",
+        "stewards.create_network.build_marker",
+        "membership.join.join_network",
+        "membership.join.create_home",
+        "membership.join.register_peer",
+    ],
+)
+def test_interrupted_setup_is_completed_by_the_next(laptop: PeerCli, step: str) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(f"peer.{step}", Mock(side_effect=KeyboardInterrupt))
+        laptop(*SETUP, code=130)
+    laptop(*SETUP)
+    assert laptop("status", "--json").json["admitted"]
+    assert len(list(laptop.home.glob("*/*/key"))) == 2
+
+
+def test_broken_agent_fails_the_setup_but_not_the_other_agents(laptop: PeerCli) -> None:
+    for name in (".claude", ".codex"):
+        (laptop.base / name).mkdir()
+    (laptop.base / ".claude/settings.json").write_text("{")
+    assert laptop(*SETUP, code=1).json["agents"] == ["codex"]
+    assert laptop(*PURGE, code=1).json["errors"]
+    assert list_identities(str(laptop.home), "stewards")
+    assert not (laptop.base / ".codex/config.toml").exists()
+
+
+def test_local_network_invites_nobody_until_it_has_moved(laptop: PeerCli) -> None:
+    share = laptop(*SETUP).json["share"]
+    assert not laptop("invite", "server", code=6).stdout
+    laptop("invite", "server", "--move-to", str(laptop.base / "no" / "drive"), code=5)
+    network = laptop("network", "show", "--json").json
+    assert (network["share"], network["members"]) == (share, [])
+
+
+@pytest.mark.usefixtures("invitation")
+def test_unused_invitation_does_not_degrade_the_cluster(laptop: PeerCli) -> None:
+    laptop("tick")
+    assert laptop("network", "clusters", "--json").json["clusters"][0]["health"] == "ok"
+
+
+def test_printed_command_can_be_repeated_after_its_code_is_invalid(
+    laptop: PeerCli, server: PeerCli, invitation: list[str]
+) -> None:
+    laptop(*invitation, code=2)
+    server("setup", str(server.base / "unmounted"), *invitation[2:], code=5)
+    server(*invitation)
+    laptop("member", "admit", "server", "--rekey")
+    server("tick")
+    assert server(*invitation).json["peer"] == "server"
+
+
+def test_invitation_sets_a_local_network_aside(server: PeerCli, invitation: list[str]) -> None:
+    server(*SETUP)
+    server(*invitation)
+    assert server("status", "--json").json["peer"] == "server"
+    assert server("status", "--home", str(server.home / "former"), "--json").json["peer"] == "kay"
+    server(*PURGE)
+    assert not list(server.base.iterdir())
+
+
+def test_purge_of_a_damaged_home_keeps_the_drive_and_foreign_files(
+    laptop: PeerCli, invitation: list[str]
+) -> None:
+    drive_files = set(Path(invitation[1]).rglob("*"))
+    (laptop.home / "git/project").mkdir(parents=True)
+    (laptop.get_peer_dir("kay") / "identity.json").write_text("{")
+    laptop("uninstall", "--purge", code=6)
+    assert len(laptop(*PURGE).json["warnings"]) == 2
+    assert {path.name for path in laptop.base.rglob("*")} == {"home", "git", "project"}
+    assert set(Path(invitation[1]).rglob("*")) == drive_files
+
+
+@pytest.mark.parametrize("count", [0, 2, 5, 12])
+def test_summary_fits_ten_lines_and_ends_with_the_next_step(count: int) -> None:
+    identity = Identity(name="kay", cluster="lab", network="", share="/" + "x" * 99, key="")
+    todo = [finding_warn("git", "a problem " * 12, "a fix " * 9)] * count
+    lines = format_summary("/home", SetupResult(identity, has_sandbox=True, todo=todo))
+    assert sum(-(-len(line) // 80) for line in lines) <= 10
+    assert sum(line.startswith("to do") for line in lines) == min(count, 9)
+    assert lines[-1].startswith("next")
