@@ -133,6 +133,14 @@ def test_tasks_get_the_requests_files_and_remaining_budget(core: LocalPeer, tmp_
         assert (planned.options.plan_budget, planned.options.private) == (1_500_000, True)
         assert (tmp_path / "core/tasks" / planned.id / "files/spec.md").read_text() == "SAVE10"
     assert not list_task_items(core)
+    assert len(commands.cancel_plan(core, task.id)) == 2
+
+
+def test_request_that_was_kept_here_keeps_its_tasks_here(core: LocalPeer) -> None:
+    request = NewTask("Add codes", PLAN, TaskOptions(on="core"))
+    [task] = submit.submit_tasks(core, prepare_tasks(core, request, "script")).tasks
+    plan = drafts.parse_draft(core, drafts.Draft(task, f"{DRAFT}\non = ''"))
+    assert [planned.options.on for planned in plan.tasks.values()] == ["core", "core"]
 
 
 def test_plan_may_name_a_squad_member_unless_the_request_is_private(core: LocalPeer) -> None:

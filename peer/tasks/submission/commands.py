@@ -102,8 +102,7 @@ def stage_command(
     if task.is_foreign:
         _apply_to_foreign_task(peer, task, action, text, sender)
         return
-    if task.method == PLAN and action == "accept" and not peer.home.tasks.list_by_plan(task.id):
-        raise UsageError(f"task {task.id[:8]} drafts a plan; use `peer task accept {task.id[:8]}`")
+    _check_draft(peer, task, action)
     user_review.record_command(peer, task, action)
     if task.is_coordinated_here:
         apply_command(peer, task, action, text, data, sender)
@@ -123,6 +122,12 @@ def stage_command(
             submissions.store_own_queue(peer, task.coordinator, state, path)
         submissions.queue_command(peer, task, action, text, data, files)
         peer.home.problems.resolve("denied_command", peer.clock.wall_ms(), task.id[:8])
+
+
+def _check_draft(peer: LocalPeer, task: Task, action: str) -> None:
+    """Raise UsageError if a draft would be accepted without its tasks being added."""
+    if task.method == PLAN and action == "accept" and not peer.home.tasks.list_by_plan(task.id):
+        raise UsageError(f"task {task.id[:8]} drafts a plan; use `peer task accept {task.id[:8]}`")
 
 
 def _apply_to_foreign_task(
@@ -422,9 +427,10 @@ def _can_retry(task: Task) -> bool:
 def _list_modifiable_tasks(peer: LocalPeer, prefix: str) -> list[Task]:
     """Return all tasks of a task's plan, after checking that the caller may modify them."""
     member = peer.home.tasks.get(prefix)
-    if member.plan is None:
+    # An accepted plan has the ID of the task that drafted it.
+    tasks = peer.home.tasks.list_by_plan(member.plan or member.id)
+    if not tasks or not (member.plan or member.is_own):
         raise UsageError(f"task {member.id[:8]} is not part of a plan; remove --plan")
-    tasks = peer.home.tasks.list_by_plan(member.plan)
     for task in tasks:
         permissions.check_can_modify(peer, task)
     return tasks

@@ -156,7 +156,7 @@ def _build_request(peer: LocalPeer, task: Task) -> NewTask:
         repo=options.repo,
         uncommitted=options.uncommitted,
         send_copies=options.send_copies,
-        private=options.private,
+        private=task.origin.no_lesson,  # The option is also set if announcements are off.
     )
     folder = os.path.join(get_task_dir(peer, task.id), FILES)
     files = tuple(os.path.join(folder, name) for name in options.files)
