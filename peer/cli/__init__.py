@@ -81,6 +81,7 @@ COMMON_COMMANDS = (
     "inbox",
     "message",
     "knowledge",
+    "agent",
     "status",
     "web",
     "doctor",

@@ -18,8 +18,8 @@ from typing import Literal, NamedTuple
 
 from peer.catalog import list_programs
 from peer.core import lock
+from peer.core.caller import AGENT_MARKERS
 from peer.core.clock import SystemClock, sleep_ms
-from peer.core.task_environment import is_called_by_agent
 from peer.platform.process_trees import start_background_process
 from peer.platform.processes import KILL, TERMINATE, read_command_line, signal_process
 from peer.scheduling.host import Host
@@ -119,7 +119,7 @@ def revive_service(folder: str) -> None:
         SomaError: The service cannot be stopped or started.
     """
     config = load_service_config(folder)
-    if config is None or is_called_by_agent():
+    if config is None or any(map(os.environ.get, AGENT_MARKERS)):
         return
     if not wait_until(lambda: read_service_status(folder).state != "hung", _WAKE_UP_GRACE_MS):
         stop_service(folder)

@@ -71,7 +71,7 @@ def find_unknown_word(line: str) -> str | None:
         else:
             return words[0]
     assert command is not None
-    known = {name for option in command.params for name in option.opts}
+    known = {name for option in command.params for name in (*option.opts, *option.secondary_opts)}
     used = re.findall(r"(?<![\w-])--?[a-z][a-z0-9-]*", " ".join(words))
     return next((option for option in used if option not in known), None)
 

@@ -205,7 +205,7 @@ def test_help_lists_common_commands_and_help_all_lists_every_command(peer: PeerC
 @pytest.mark.parametrize(
     ("guess", "expected"),
     [
-        ("create", "peer init"),
+        ("create", "peer setup"),
         ("install", "peer setup"),
         ("ls", "peer inbox"),
         ("whoami", "peer status"),

@@ -144,3 +144,13 @@ def test_summary_fits_ten_lines_and_ends_with_the_next_step(count: int) -> None:
     assert sum(-(-len(line) // 80) for line in lines) <= 10
     assert sum(line.startswith("to do") for line in lines) == min(count, 9)
     assert lines[-1].startswith("next")
+
+
+def test_doctor_accepts_the_modes_inside_a_private_package_cache(laptop: PeerCli) -> None:
+    laptop(*SETUP)
+    cache = laptop.get_peer_dir("kay") / "repositories"
+    cache.mkdir(0o700)
+    (cache / "package").touch()
+    (cache / "package").chmod(0o644)
+    checks = laptop("doctor", "--json").json["checks"]
+    assert {row["severity"] for row in checks if row["check"] == "kay: permissions"} == {"ok"}

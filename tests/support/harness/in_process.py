@@ -21,6 +21,7 @@ import pytest
 
 from peer.__main__ import main
 from peer.core import keys, shared_folder
+from peer.scheduling.host import Host, ToolResult
 from tests.support.fork_server import CHEAP_ARGON2
 
 
@@ -44,6 +45,8 @@ def _call_main(args: Sequence[str | bytes]) -> int:
         # A command leaves it to the end of its process to close files and stop the watchdog.
         warnings.simplefilter("ignore", ResourceWarning)
         patch.setattr(shared_folder, "_exit_when_stalled", lambda share: None)
+        # The stubs of the scheduler tools would give the same answer, from a process.
+        patch.setattr(Host, "run_tool", lambda *_: ToolResult(1, "", "not in tests"))
         patch.setattr(gc, "freeze", lambda: None)
         patch.setattr(os, "_exit", _raise_exit)
         patch.setattr(keys, "_ARGON2", keys._ARGON2 | CHEAP_ARGON2)

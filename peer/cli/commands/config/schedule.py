@@ -111,7 +111,7 @@ def show_job(invocation: Invocation, all_peers: bool) -> None:
 @ALL_OPTION
 @DRY_RUN_OPTION
 def remove_job(invocation: Invocation, all_peers: bool, dry_run: bool) -> None:
-    """Remove the installed job and stop the service; the peer itself is not changed."""
+    """Remove the job and the service; the peer itself is not changed."""
     action = partial(remove_schedule, invocation.home, dry_run=dry_run)
     _run_for_peers(invocation, all_peers, action, _format_removal, output.print_committed)
 
