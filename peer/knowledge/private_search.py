@@ -63,6 +63,7 @@ def build_record_fields(entry: PrivateRecord, words: Sequence[str], address: str
     excerpt = _make_excerpt(entry.outcome, words)
     return {
         "id": entry.task_id,
+        "agent": None,
         "sender": to_short_name(entry.worker or address, address.partition("@")[2]),
         "kind": entry.kind,
         "text": f"Task: {one_line(entry.request, _MAX_REQUEST_CHARS)}\n{excerpt}",
