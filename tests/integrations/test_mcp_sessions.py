@@ -15,6 +15,7 @@ from peer.tasks.dispatch.assign import dispatch_pending
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.updates import flush_outbox
 from peer.tasks.submission import submit
+from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, connect_session, run_async
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks import commands
@@ -297,10 +298,7 @@ def test_results_of_the_user_and_of_other_sessions_are_out_of_reach_in_a_woken_t
             task_id = (await owner("add_task", text="noop")).split()[0]
             for client in (neighbour, stranger):
                 assert "  | Dear diary" in await client("read_result", id=private.id)
-                with client.peer.home.transaction():
-                    client.peer.home.agent_sessions.update(
-                        client.lock.session_id, {"wake_depth": 1}
-                    )
+                homes.set_wake_depth(client.peer.local, client.lock.session_id, 1)
                 for view in ("report", "list"):
                     assert "diary" not in await client("read_tasks", view=view)
                 for id_ in (private.id, task_id):

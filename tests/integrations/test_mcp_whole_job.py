@@ -17,11 +17,13 @@ from peer.integrations.agents.hooks import handle_hook
 from peer.integrations.mcp.mail_tools import MAX_PART_CHARS
 from peer.integrations.mcp.task_views import LOG_PAGE_BYTES, format_page
 from peer.sessions.instructions import SESSION_INSTRUCTIONS
+from peer.sessions.registry import list_live_sessions
 from peer.tasks.dispatch.assign import dispatch_pending
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.updates import flush_outbox
 from peer.tasks.policy.user_review import load_reviewed_commits
 from peer.views.briefing import MAX_TASKS
+from tests.support import homes
 from tests.support.agents.mcp_client import connect_session, run_async
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import claim_next_task
@@ -30,7 +32,7 @@ from tests.support.tasks.git_repositories import RepositoryPeer, global_config, 
 __all__ = ["global_config", "shop"]
 
 # Measured on a request of Claude Code with the npm package @anthropic-ai/tokenizer.
-CHARS_PER_TOKEN = 3.6
+CHARS_PER_TOKEN = 3.4
 PLAN = [
     {"name": "model", "text": "Add the model of docs/spec.md."},
     {"name": "form", "text": "Add the form.", "after": ["model"]},
@@ -140,7 +142,7 @@ def test_session_tails_steers_answers_and_cancels_a_task(cli: PeerCli, tmp_path:
             transitions.pause_for_answer(local, task, "Which colour?", task.result_metadata)
             assert "  | Which colour?" in await session("read_result", id=task.id)
             await session("update_task", action="answer", id=task.id, text="Blue.")
-            notes = local.home.tasks.list_notes(task)
+            notes = homes.list_task_notes(local, task)
             assert [note.text for note in notes] == ["Use a brush.", "Blue."]
             assert all(note.sender for note in notes), "they must not pass for the user's words"
             await session("update_task", action="accept", id=task.id, fails=True)
@@ -183,7 +185,7 @@ def test_gemini_is_briefed_once_after_each_compression(
 
     async def scenario() -> None:
         async with connect_session(cli, "core", tmp_path) as session:
-            row = session.peer.home.agent_sessions.get(session.lock.session_id)
+            [row] = list_live_sessions(session.peer.home)
             monkeypatch.setattr("peer.integrations.agents.hooks._find_session", lambda *_: row)
             task = session.peer.do("Count.")
             assert "submit_plan" in str(handle_hook(session.peer, "SessionStart", payload).output)
@@ -225,7 +227,7 @@ def test_plan_is_submitted_whole_and_once_with_a_warning_about_its_specification
             await session("submit_plan", tasks=PLAN)
             form, model = session.peer.tasks()
             assert form.after == (model.id,)
-            assert shop.peer.home.tasks.get(form.id).origin.by_agent
+            assert homes.get_task(shop.peer, form.id).origin.by_agent
             await session("update_task", action="cancel_plan", id=form.id)
             assert not session.peer.tasks()
             assert "left out" not in await session("submit_plan", tasks=PLAN, uncommitted=True)

@@ -14,6 +14,7 @@ from peer.tasks.submission.plan_file import read_plan
 from peer.tasks.submission.prepare import prepare_tasks
 from peer.tasks.submission.request import NewTask
 from peer.tasks.submission.submit import SubmittedTasks, submit_tasks
+from peer.views.briefing import build_briefing
 from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support.network import DAY_MS, Network, send_items
 from tests.support.peer_cli import PeerCli
@@ -54,6 +55,12 @@ def submit(
     peer = network.peers[name]
     request = NewTask(text, options=TaskOptions(**options), after=after)
     return submit_tasks(peer, prepare_tasks(peer, request, "chat"))
+
+
+def test_briefing_names_own_machines_but_no_guest(network: Network) -> None:
+    identity = "\n".join(build_briefing(network.peers["kay"]).sections[0].lines())
+    assert "scout" in identity
+    assert "core" not in identity
 
 
 def test_tasks_without_destination_run_on_own_machine_and_never_return(network: Network) -> None:

@@ -23,7 +23,7 @@ class CodexWaker(Waker):
 
     name = "codex"
     has_own_process = False
-    shows_server_instructions = False  # OpenAI's models have to search for MCP tools first.
+    shows_server_instructions = False  # OpenAI's models get only their first line.
     prefers_waking = True  # Codex displays an extended turn as "Blocked by hook".
 
     _thread: CodexThread | None = None

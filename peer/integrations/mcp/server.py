@@ -153,7 +153,10 @@ def share_insight(
     squad: str = "",
     everywhere: bool = False,
 ) -> Iterator[str]:
-    """Publish one verified fact about this repository. `supersedes`: ids that it corrects."""
+    """Publish one verified fact about this repository, or with `everywhere` about any.
+
+    confidence: 0 to 1. supersedes: ids of insights that it corrects.
+    """
     if replaced_ids := supersedes.replace(",", " ").split():
         check_may_withdraw(peer)
     sent = peer.share(
