@@ -168,7 +168,7 @@ class TaskViewer:
         yield f"{task.id[:ID_CHARS]}  {describe_task_state(replace(task, reason=None))}"
         if stored.options.is_remote and not stored.runs_here and task.state not in SETTLED_STATES:
             yield (
-                f"This is not live: {sanitize_line(task.runner)} sends the end of its log only "
+                f"This is not live: another machine sends the end of its log only "
                 "when an attempt is over."
             )
         end = start + LOG_PAGE_BYTES
