@@ -14,6 +14,7 @@ The current content of the shared folder is not validated here.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING
@@ -66,7 +67,7 @@ class Locator:
         home = paths.expand_user_path(self._home) if self._home else paths.get_default_home()
         paths.check_owner(home)
         paths.refuse_old_home(home)
-        return home
+        return os.path.abspath(home)  # Git and agents run in other directories.
 
     def identity(self) -> tuple[str, Identity]:
         """Return the directory and identity of the single matching peer.

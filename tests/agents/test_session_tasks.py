@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 
 import pytest
 
@@ -11,11 +12,17 @@ from tests.agents.model import ModelRequest, ModelResponse, ToolCall, serve_mode
 from tests.agents.programs.account import AgentAccount
 from tests.agents.programs.claude import open_claude
 from tests.agents.programs.terminal import create_project
-from tests.agents.team import OpenAgent, Responder, open_agent, wait_for_sessions
+from tests.agents.team import QUIET_PERIOD_S, OpenAgent, Responder, open_agent, wait_for_sessions
 
 Machines = tuple[AgentAccount, AgentAccount]
 ADD_TASK = "mcp__plugin_peer_peer__add_task"
 MANUAL_MODE = "--permission-mode=default"  # The scripted model cannot approve commands.
+
+
+def read_context(agent: OpenAgent, prompt: str) -> str:
+    """Return all the text of the model's latest request for a prompt."""
+    requests = [entry for entry in agent.model.requests if entry.tools and prompt in entry.user]
+    return requests[-1].system + requests[-1].history + requests[-1].user
 
 
 def wait_for_tool_result(agent: OpenAgent, text: str) -> None:
@@ -103,14 +110,22 @@ def test_task_of_a_killed_session_is_released_and_the_next_session_is_told(team:
 
 
 @pytest.mark.parametrize("extra_programs", [{"gemini", "opencode"}], ids=["all"])
-@pytest.mark.parametrize("program", ["claude", "codex", "gemini", "opencode"])
-def test_model_gets_the_whole_instructions(team: Machines, program: str) -> None:
+@pytest.mark.parametrize(
+    ("program", "command"), [("codex", "/compact"), ("gemini", "/clear"), ("opencode", "/new")]
+)
+def test_model_gets_the_instructions_and_a_briefing_after_losing_its_context(
+    team: Machines, program: str, command: str
+) -> None:
     _, desktop = team
     with open_agent(program, desktop, create_project(desktop, "shop")) as agent:
         agent.submit("hello")
         agent.wait_for_turns(1)
-    context = "".join(f"{r.system}{r.history}{r.user}" for r in agent.model.requests)
+        agent.terminal.submit(command)
+        time.sleep(QUIET_PERIOD_S)
+        agent.submit("once more")
+        context = read_context(agent, "once more")
     assert all(line in context for line in SESSION_INSTRUCTIONS.splitlines())
+    assert context.count("You are:") == 1
 
 
 def test_claude_is_reminded_of_its_task_after_compaction_clear_and_restart(team: Machines) -> None:
@@ -120,8 +135,8 @@ def test_claude_is_reminded_of_its_task_after_compaction_clear_and_restart(team:
 
     def assert_reminded(agent: OpenAgent, prompt: str) -> None:
         agent.submit(prompt)
-        request = next(r for r in reversed(agent.model.requests) if r.tools and prompt in r.user)
-        context = request.system + request.history + request.user
+        context = read_context(agent, prompt)
+        assert SESSION_INSTRUCTIONS in context
         assert re.search(rf"- {task_id} (open|running|waiting)\n\| sleep 1 hour", context)
         agent.wait_for_turns(len(agent.script.prompts))
 

@@ -57,6 +57,18 @@ def submit(
     return submit_tasks(peer, prepare_tasks(peer, request, "chat"))
 
 
+def test_agent_may_choose_an_engine_that_only_the_other_machine_offers(network: Network) -> None:
+    configure(network, "scout", {"engines.special": "true", "work.normal": "special"})
+    network.run_rounds(2)
+    peer = network.peers["kay"]
+    request = NewTask("review", options=TaskOptions(engine="special"))
+    assert prepare_tasks(peer, request, "agent").tasks[""].options.is_remote
+    configure(network, "scout", {})
+    configure(network, "kay", {"engines.special": "true", "work.normal": "claude"})
+    with pytest.raises(UsageError):
+        prepare_tasks(peer, request, "agent")
+
+
 def test_briefing_names_own_machines_but_no_guest(network: Network) -> None:
     identity = "\n".join(build_briefing(network.peers["kay"]).sections[0].lines())
     assert "scout" in identity

@@ -18,7 +18,7 @@ from peer.core.text import format_count, one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.formatting.diff import format_diff, format_patches, summarize_diff
 from peer.formatting.messages import format_quoted_text
-from peer.formatting.output import ID_CHARS, sanitize_line, sanitize_text
+from peer.formatting.output import ID_CHARS, sanitize_text
 from peer.formatting.tasks import describe_task_state
 from peer.integrations.mcp.mail_tools import MAX_PART_CHARS, format_sync_warning
 from peer.integrations.mcp.runner import MAX_ITEMS, check_range
@@ -168,7 +168,7 @@ class TaskViewer:
         yield f"{task.id[:ID_CHARS]}  {describe_task_state(replace(task, reason=None))}"
         if stored.options.is_remote and not stored.runs_here and task.state not in SETTLED_STATES:
             yield (
-                f"This is not live: another machine sends the end of its log only "
+                "This is not live: another machine sends the end of its log only "
                 "when an attempt is over."
             )
         end = start + LOG_PAGE_BYTES

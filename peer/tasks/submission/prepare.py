@@ -175,6 +175,7 @@ def prepare_tasks(
     if channel != "internal":
         if parent is None:  # This follows the plan's ID, which must not depend on who is online.
             notes += choose_destinations(peer, tasks, origin)
+            _check_local_engines(peer, prepared)
         prepared.may_warn = not (parent and (parent.origin.is_reply or list_readers(peer, parent)))
         _predict_tasks(peer, prepared, notes)
     return prepared
@@ -194,7 +195,7 @@ def _complete_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> N
     options = task.options
     if options.level not in get_args(Level):
         raise UsageError(f"unknown level; choose from {', '.join(get_args(Level))}")
-    if prepared.channel == "agent":
+    if prepared.channel == "agent" and (prepared.parent or options.is_remote):
         check_tool_choice(peer, options, prepared.origin)
     if method == PLAN:
         _validate_plan_request(peer, options, prepared)
@@ -222,6 +223,14 @@ def _validate_plan_request(peer: LocalPeer, options: TaskOptions, prepared: Prep
     for name in ("check", "reviewer", "every"):
         if getattr(options, name):
             raise UsageError(f"drafting a plan does not support the option {name}; remove it")
+
+
+def _check_local_engines(peer: LocalPeer, prepared: PreparedTasks) -> None:
+    """Apply this machine's engine lists to an agent's tasks that no other machine has taken."""
+    for name, task in prepared.tasks.items():
+        if prepared.channel == "agent" and _may_run_here(peer, task.options):
+            with prepared.locate_errors(name):
+                check_tool_choice(peer, task.options, prepared.origin)
 
 
 def _validate_terminal(peer: LocalPeer, method: str, options: TaskOptions) -> None:
