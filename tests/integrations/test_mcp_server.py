@@ -83,7 +83,7 @@ def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: P
             sent = await core("send_message", to="scout", text="How much copper?", kind="question")
             assert "delivered to scout" in sent
             inbox_text = await scout("read_inbox", wait_s=60)
-            assert "core → scout  question" in inbox_text
+            assert "core/agent → scout  question" in inbox_text
             assert "(admitted)" in inbox_text
             assert "  | How much copper?" in inbox_text
             id_ = inbox_text.split("\n")[1].split()[0]
