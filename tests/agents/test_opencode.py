@@ -209,7 +209,7 @@ def test_scripted_run_has_tools_and_the_users_rules_but_is_no_session(team: Team
 
     first, _ = run_script(desktop, create_project(desktop, "shop"), script)
     assert "Never push." in first.system
-    assert "You are a peer in a network" in first.system
+    assert "call submit_plan once" in first.system
     assert list_inbox_texts(laptop) == ["hello"]
     assert list_inbox_texts(desktop) == ["anybody there?"]
 

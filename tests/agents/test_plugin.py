@@ -20,7 +20,7 @@ from tests.support.agents.config_files import (
 
 for_each_plugin_system = pytest.mark.parametrize("agent", ["claude", "codex", "gemini"])
 # Codex lists skills without their descriptions for the scripted model.
-SKILL_MARKERS = {"claude": "Exchange messages with the other agents", "codex": "peer/SKILL.md"}
+SKILL_MARKERS = {"claude": "Ask other machines and agents", "codex": "peer/SKILL.md"}
 USER_SETTINGS = {
     "claude": (".claude/settings.json", '{\r\n\t"theme": "dark",\r\n\t"model": "opus"\r\n}'),
     "codex": (".codex/config.toml", '# Mine.\r\nmodel = "m" # Fast.\r\n# The end.'),
