@@ -333,8 +333,8 @@ def test_knowledge_command_counts_insights_that_have_no_topic(peer: PeerCli) -> 
 
 def test_guessed_command_name_suggests_real_command(peer: PeerCli) -> None:
     for guess, command in {
-        "create": "init",
-        "setup": "init",
+        "create": "setup",
+        "install": "setup",
         "ls": "inbox",
         "whoami": "status",
         "list": "member list",

@@ -87,7 +87,7 @@ def test_join_with_code_installs_periodic_sync(kay: Machine, tmp_path: Path) -> 
     assert not (tmp_path / "laptop").exists(), "a failed join must create nothing"
     output = laptop("join", share, "--code", code).stdout
     assert "5 minutes" in output
-    assert "peer connect\n" in output, "one invitation covers all agents of a machine"
+    assert "peer setup\n" in output, "one invitation covers all agents of a machine"
     assert laptop("config", "schedule", "show", "--json").json["cron"] == "*/5 * * * *"
     assert (kay.share / "peers" / "codex" / "heartbeat.json").exists(), (
         "the first tick must have run"
