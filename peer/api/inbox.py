@@ -17,6 +17,7 @@ from soma_protocol.errors import (
     UsageError,
     WrongShareError,
 )
+from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.knowledge.digest import Digest
@@ -136,7 +137,7 @@ class InboxApi(PeerBase):
         if unread:
             return row_ids
         read = self.home.messages.get_by_row_ids(self.home.agent_sessions.list_read(session_id))
-        readable_ids = {message.id for message in self._select_readable(self._to_messages(read))}
+        readable_ids = {message.id for message in self.filter_readable(self._to_messages(read))}
         return row_ids + [message.row_id for message in read if message.id in readable_ids]
 
     def _receive_new(self) -> None:
@@ -171,13 +172,15 @@ class InboxApi(PeerBase):
         Raises:
             NotFoundError: No item matches.
             UsageError: Several items match.
+            HumanNeededError: The caller is an agent, and may not read it.
         """
-        [message] = self._to_messages([self.home.messages.get(id)])
-        if not self._select_readable([message]):
+        stored = self.home.messages.get(id)
+        if not (messages := self.filter_readable(self._mailbox().to_messages([stored]))):
             raise HumanNeededError(
-                f"message {message.id[:8]} belongs to another session or waits for your user"
+                f"message {stored.id[:8]} belongs to another session or waits for your user, who "
+                f"can see it with `peer message show {stored.id[:8]}`"
             )
-        return message
+        return messages[0]
 
     def read(self, id: str) -> Message:
         """Return the item whose id starts with `id`, and mark it as read.
@@ -231,7 +234,7 @@ class InboxApi(PeerBase):
             author: Search only this peer's items.
             limit: The maximum number of results.
         """
-        return self._select_readable(
+        return self.filter_readable(
             self._mailbox().search(query, author, 0, limit, lambda done, total, label: None)
         )
 
@@ -241,7 +244,7 @@ class InboxApi(PeerBase):
         Raises:
             NotFoundError: No item's id starts with `id`.
         """
-        return self._select_readable(self._mailbox().list_thread(self.home.messages.get(id)))
+        return self.filter_readable(self._mailbox().list_thread(self.home.messages.get(id)))
 
     def conversations(self, *, limit: int = 40, before: str | None = None) -> list[Message]:
         """Return the last message of each conversation, newest first.
@@ -254,17 +257,22 @@ class InboxApi(PeerBase):
             before: For pagination, consider only messages older than the item with this id prefix.
         """
         before_row_id = None if before is None else self.home.messages.get(before).row_id
-        return self._select_readable(self._mailbox().list_conversations(before_row_id, limit))
+        return self.filter_readable(self._mailbox().list_conversations(before_row_id, limit))
 
     def feed(self, author: str | None = None, *, limit: int = 50) -> list[Message]:
         """Return the items published by all peers, or only by `author`, newest first."""
-        return self._mailbox().list_feed(author, limit)
+        return self.filter_readable(self._mailbox().list_feed(author, limit))
 
     def proposals(self, *, everything: bool = False) -> list[ProposalStatus]:
         """Return the open and agreed proposals, or all known ones if `everything` is set."""
+        from peer.governance.trusted_peers import is_hidden_from_caller
         from peer.voting.proposals import list_proposals
 
-        return list_proposals(self.local, include_closed=everything)
+        return [
+            proposal
+            for proposal in list_proposals(self.local, include_closed=everything)
+            if proposal.state == "agreed" or not is_hidden_from_caller(self.local, proposal.sender)
+        ]
 
     def agreed(self) -> dict[str, str]:
         """Return the values that the members have agreed on by vote, by key."""
@@ -292,7 +300,9 @@ class InboxApi(PeerBase):
 
         if days < 1:
             raise UsageError(f"a digest must cover at least 1 day, not {days}")
-        beliefs = build_owner_beliefs(self.home, self.identity, SystemClock().wall_ms())
+        beliefs = build_owner_beliefs(
+            self.home, self.identity, SystemClock().wall_ms(), self._agent_peer
+        )
         return build_digest(beliefs, validate_topics(topics), beliefs.day - days + 1)
 
     def outbox(self) -> list[Message]:
@@ -305,7 +315,7 @@ class InboxApi(PeerBase):
             return []  # Skips a slow import.
         from peer.mail.pending import list_pending_messages
 
-        return self._select_readable(list_pending_messages(self.local, check_folder=True))
+        return self.filter_readable(list_pending_messages(self.local, check_folder=True))
 
     def trace(self, id: str, *, check_share: bool = False) -> Trace:
         """Return an item's delivery state and history, as known to the identities in this home.
@@ -318,18 +328,42 @@ class InboxApi(PeerBase):
         Raises:
             NotFoundError: The id is unknown.
         """
-        from peer.mail.trace import build_full_trace
+        from peer.mail.trace import build_full_trace, explain_trace
 
         message = self.home.messages.get(id, cancelled=True)
-        return build_full_trace(
+        trace = build_full_trace(
             self.home, self.identity, self.folder, message, check_folder=check_share
         )
+        if not check_share or message.author != self.address or message.auto:
+            return trace
+        sent = self._mailbox().to_message(message)
+        to_session = sent.details.get("to_session", "")
+        if (sent.re and not to_session) or (trace.share and trace.share.error):
+            return trace  # A reply to a person is not meant to wake anybody.
+        return replace(trace, not_woken=explain_trace(self.local, trace, to_session))
+
+    def _exclude_untrusted(self, messages: list[Message]) -> list[Message]:
+        """Return the given items, but for an agent without those of untrusted peers (SESS-7)."""
+        if not (messages and self.caller.is_agent):
+            return messages
+        from peer.sessions.trust import find_readable_ids
+
+        stored = [self.home.messages.get(message.id, cancelled=True) for message in messages]
+        hidden = {message.id for message in stored if not message.is_local}
+        hidden -= find_readable_ids(self.local, stored)
+        if insights := [item.id for item in stored if item.id in hidden and item.kind == "insight"]:
+            from peer.knowledge.trust import filter_trustworthy
+
+            nodes = self.home.knowledge.get_many(insights).values()
+            hidden -= {node.id for node in filter_trustworthy(self.local, nodes)}
+        return [message for message in messages if message.id not in hidden]
 
     def _to_messages(self, stored: list[StoredMessage]) -> list[Message]:
-        return self._mailbox().to_messages(stored)
+        return self._exclude_untrusted(self._mailbox().to_messages(stored))
 
-    def _select_readable(self, messages: list[Message]) -> list[Message]:
+    def filter_readable(self, messages: list[Message]) -> list[Message]:
         """Leave out the messages that a calling agent may not read."""
+        messages = self._exclude_untrusted(messages)
         if self.caller.session_id is None:
             return messages
         from peer.sessions.inbox import may_read

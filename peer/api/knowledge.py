@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from peer.api.base import PeerBase
@@ -76,7 +77,7 @@ class KnowledgeApi(PeerBase):
         from peer.governance.squads import load_own_squads
         from peer.knowledge.embedding.postgres import open_shared_index
         from peer.knowledge.recall import KnowledgeSearch, Query
-        from peer.knowledge.trust import filter_trustworthy
+        from peer.knowledge.trust import filter_for_agent, filter_trustworthy
 
         if topic is not None:
             [topic] = validate_topics(topic)
@@ -102,6 +103,7 @@ class KnowledgeApi(PeerBase):
             self.home,
             self.address,
             SystemClock().wall_ms(),
+            partial(filter_for_agent, self.local) if self.caller.is_agent else None,
             squads=None if all_squads else squads,
             # Few searches find a correction, and the others need not open the `LocalPeer`.
             trustworthy=lambda nodes: filter_trustworthy(self.local, nodes),
@@ -293,7 +295,9 @@ class KnowledgeApi(PeerBase):
         from peer.knowledge.provenance import Provenance
         from peer.knowledge.visibility import build_owner_beliefs
 
-        return Provenance(build_owner_beliefs(self.home, self.identity, SystemClock().wall_ms()))
+        return Provenance(
+            build_owner_beliefs(self.home, self.identity, SystemClock().wall_ms(), self._agent_peer)
+        )
 
 
 def _measure_json_bytes(result: RecallResult) -> int:

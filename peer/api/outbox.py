@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from peer.mail.erase import Erased
     from peer.mail.replies import Stage
     from peer.mail.send import Kind, Sent
+    from peer.mail.wake_report import NotWoken
     from soma_protocol.messages import Body, Severity
 
 
@@ -108,6 +109,17 @@ class OutboxApi(PeerBase):
         if wait is not None:
             self.wait(sent.ids, wait, timeout)
         return sent
+
+    def explain_wakes(self, sent: Sent, *, is_reply: bool = False) -> list[NotWoken]:
+        """Return the recipients of a new message that will wake no agent, each with the reason.
+
+        Args:
+            sent: The result of `send` or `reply`.
+            is_reply: Whether it is a reply. A reply to a person is not meant to wake anybody.
+        """
+        from peer.mail.wake_report import explain_sent
+
+        return explain_sent(self.local, sent, is_reply=is_reply)
 
     def wait(self, ids: Sequence[str], stage: Stage = "processed", timeout: float = 60.0) -> None:
         """Block until every given message has reached a delivery stage.

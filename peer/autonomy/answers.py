@@ -9,7 +9,7 @@ question, or while another peer's agent is doing so. `peer.tick.questions` repea
 answer instead.
 
 The rate limits and policy for automatic replies apply. In addition, `answer.max_per_day` limits the
-number of questions per day. Untrusted peers together get half of them, and muted peers none.
+number of questions per day. An untrusted peer's question is left to the user.
 """
 
 from __future__ import annotations
@@ -19,11 +19,10 @@ from collections.abc import Sequence
 from peer.core.autonomy import is_autonomous
 from peer.core.local_peer import LocalPeer
 from peer.governance import policy
-from peer.governance.muting import is_muted
 from peer.governance.squads import list_common_squads, list_own_squads, list_squads_of
 from peer.knowledge.questions import history
 from peer.knowledge.questions.history import QuestionHistory, QuestionLog
-from peer.knowledge.visibility import filter_by_squads, is_external
+from peer.knowledge.visibility import filter_by_squads, is_external, list_reply_readers
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import daily, limits
@@ -33,7 +32,7 @@ from peer.tasks.policy import permissions
 from soma_protocol import DAY_MS, HOUR_MS, canonical
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.messages import Answer, Item, Question
-from soma_protocol.tasks import AGENT, FINISHED_STATES
+from soma_protocol.tasks import AGENT
 
 QUESTION_KEY_PREFIX = "question:"
 _LABEL = "question"
@@ -52,7 +51,7 @@ def schedule_auto_answer(peer: LocalPeer, item: Item, log: QuestionLog | None = 
         None if the task was added or is not needed, otherwise the reason why it was not added.
     """
     assert isinstance(item.body, Question)
-    if is_muted(peer.home, item.head.author):
+    if not all(history.is_trusted(peer, reader) for reader in list_reply_readers(item)):
         return None
     log = log or QuestionLog(peer)
     question = log.find(item.id)
@@ -62,7 +61,9 @@ def schedule_auto_answer(peer: LocalPeer, item: Item, log: QuestionLog | None = 
     now_ms = peer.clock.wall_ms()
     settings = peer.settings.answer
     text = item.body.text
-    if reason := _find_reached_limit(peer, item.head.author):
+    limit = settings.max_per_day
+    if peer.home.tasks.count_by_key_prefix(QUESTION_KEY_PREFIX, now_ms - DAY_MS) >= limit:
+        reason = f"the limit of {limit} automatically answered questions per day was reached"
         remedy = "answer the remaining questions from `peer inbox`, or raise answer.max_per_day"
         peer.home.problems.open("auto_send_limit", "warn", reason, remedy, now_ms)
         return reason
@@ -94,27 +95,6 @@ def schedule_auto_answer(peer: LocalPeer, item: Item, log: QuestionLog | None = 
         )
         if needs_approval:
             permissions.request_run_approval(peer, peer.home.tasks.get(task_id), run_decision)
-    return None
-
-
-def _find_reached_limit(peer: LocalPeer, asker: str) -> str | None:
-    """Describe the daily limit that keeps the agent from answering a peer, or return None."""
-    store = peer.home.tasks
-    limit = peer.settings.answer.max_per_day
-    since_ms = peer.clock.wall_ms() - DAY_MS
-    if store.count_by_key_prefix(QUESTION_KEY_PREFIX, since_ms) >= limit:
-        return f"the limit of {limit} automatically answered questions per day was reached"
-    if history.is_trusted(peer, asker):
-        return None
-    states = [
-        state for state in (*transitions.OPEN_STATES, *FINISHED_STATES) if state != "cancelled"
-    ]
-    count = sum(
-        task.added_at >= since_ms and daily.is_for_untrusted_peer(peer, task)
-        for task in store.list_by_state(states, _LABEL, limit)
-    )
-    if 2 * count >= limit:
-        return f"untrusted peers have used their half of the {limit} automatic answers per day"
     return None
 
 
@@ -249,8 +229,8 @@ def _explain_obsolete_task(
     """Return the reason why the local agent should no longer research a question, or None."""
     if question.is_declared_closed or question.find_closing_answer():
         return "the question has been answered or retracted"
-    if is_muted(peer.home, question.asker):
-        return "the asker has been muted"
+    if not history.is_trusted(peer, question.asker):
+        return "the asker has been muted or is no longer trusted"
     if _is_already_researched(peer, question, equivalent):
         return "an equivalent question has already been researched"
     if question.assignments and question.assignments[-1].researcher != peer.address:

@@ -19,7 +19,10 @@ from peer.autonomy import brain
 from peer.core.autonomy import get_enabled_at_ms, is_autonomous
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
-from peer.governance.trusted_peers import is_trusted_name
+from peer.governance.trusted_peers import (
+    is_asked_for_untrusted_peer,
+    is_trusted_name,
+)
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.storage import state_keys
@@ -31,7 +34,6 @@ from peer.tasks.lifecycle import transitions
 from peer.tasks.policy import permissions
 from peer.tasks.submission import submit
 from soma_protocol.errors import HumanNeededError, UsageError
-from soma_protocol.page import ALL
 from soma_protocol.tasks import FINISHED_STATES, SETTLED_STATES, THINK
 
 QUIET_MINUTES = 60
@@ -160,11 +162,11 @@ def _is_trigger(peer: LocalPeer, message: Message) -> bool:
     """Return whether a message justifies a cycle.
 
     A reply may answer a message that one of the brain's tasks sent, so without autonomy only a
-    steward's counts. A broadcast from another cluster never does.
+    steward's counts. An untrusted peer's message never does.
     """
-    if message.to == ALL and message.details.get("via"):
+    if not is_trusted_name(peer, message.sender) or is_asked_for_untrusted_peer(peer, message.id):
         return False
-    if message.kind == "answer" and is_autonomous(peer) and is_trusted_name(peer, message.sender):
+    if message.kind == "answer" and is_autonomous(peer):
         return True
     is_new_topic = bool(message.steward or not message.re)
     return message.kind in _TRIGGER_KINDS and not message.auto and is_new_topic

@@ -19,7 +19,9 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.governance.authorization import get_authorization
-from peer.governance.muting import is_muted
+from peer.governance.trusted_peers import (
+    is_trusted_name,
+)
 from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights, list_shown_ids
 from peer.knowledge.relevance import find_relevant_insights
 from peer.storage import state_keys
@@ -106,8 +108,7 @@ def _list_rivals(peer: LocalPeer, proposal: ProposalStatus) -> list[ProposalStat
 
 def _add_vote_task(peer: LocalPeer, proposal: ProposalStatus) -> bool:
     """Add the task that decides the peer's ballot, and return whether it was added."""
-    address = peer.full_address(proposal.sender)
-    if not get_authorization(peer).admits(address) or is_muted(peer.home, address):
+    if not is_trusted_name(peer, proposal.sender):
         return False
     key_prefix = f"{LABEL}:{proposal.sender}:"
     recent_count = peer.home.tasks.count_by_key_prefix(key_prefix, peer.clock.wall_ms() - DAY_MS)
@@ -174,7 +175,12 @@ def describe_vote(peer: LocalPeer, task: Task) -> Iterator[str]:
         f"# Proposal {proposal.id[:8]} from {proposal.sender}\n"
         + quote_untrusted(f"{proposal.key} = {proposal.value}\n{reason}".rstrip())
     )
-    yield from _describe_alternatives(proposal, list_proposals(peer, include_regional=False))
+    others = [
+        other
+        for other in list_proposals(peer, include_regional=False)
+        if other.state == "agreed" or is_trusted_name(peer, other.sender)
+    ]
+    yield from _describe_alternatives(proposal, others)
     yield brain.format_goals(peer)
     if peer.settings.memory.inject == "yes":
         text = f"{proposal.key} {proposal.value} {reason}"

@@ -60,6 +60,11 @@ class Caller:
     task: CallingTask | None = None
     program: str = ""
 
+    @property
+    def is_agent(self) -> bool:
+        """Whether a model reads the results, in a session, a scripted run or a task."""
+        return bool(self.program) or self.session_id is not None or self.task is not None
+
 
 def get_agent_name(caller: Caller) -> str:
     """Return the name of the calling agent, such as `claude`, or "" if the user is calling."""

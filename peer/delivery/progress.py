@@ -7,9 +7,13 @@ cause another event or receipt.
 
 from __future__ import annotations
 
+from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from peer.core.local_peer import LocalPeer
+from peer.governance.trusted_peers import (
+    is_trusted_name,
+)
 from peer.storage import Home
 from peer.storage.mail.message_events import EVENT_TYPES, MessageEvent
 from soma_protocol import limits
@@ -38,6 +42,7 @@ def build_progress(peer: LocalPeer, author: str) -> tuple[MessageProgress, ...] 
         return None
     store = peer.home.message_events
     entries = []
+    is_trusted = cache(partial(is_trusted_name, peer, peer.short_name(author)))
     for item_id, kind in store.list_recent_messages(author, limits.progress_messages_max):
         events = tuple(
             ProgressEvent(
@@ -48,8 +53,11 @@ def build_progress(peer: LocalPeer, author: str) -> tuple[MessageProgress, ...] 
                 reason=event.reason or None,
             )
             for event in store.list_events(item_id)[-limits.progress_events_max :]
+            # A guest learns neither which session got a message nor when it was read.
+            if is_trusted() or (event.reason == "untrusted" and not event.session)
         )
-        entries.append(MessageProgress(item=item_id, events=events))
+        if events:
+            entries.append(MessageProgress(item=item_id, events=events))
     return tuple(entries) or None
 
 

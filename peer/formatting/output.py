@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from peer.core.text import JsonModel
     from peer.mail.cancel import Cancelled
     from peer.mail.send import Sent
+    from peer.mail.wake_report import NotWoken
 
 ID_CHARS = 8
 MARGIN = "  | "
@@ -170,25 +171,37 @@ def ensure_output_written() -> None:
         raise click.exceptions.Exit(1)  # `peer.cli.errors` prints the message.
 
 
-def print_sent(options: OutputOptions, sent: Sent, **extra_fields: Any) -> None:
+def print_sent(
+    options: OutputOptions, sent: Sent, not_woken: Sequence[NotWoken] = (), /, **extra_fields: Any
+) -> None:
     """Print the IDs of sent items on stdout and their delivery state on stderr.
 
     Args:
         options: Selects the output format.
         sent: The result of sending.
+        not_woken: The recipients whose agents the items do not wake.
         **extra_fields: Additional fields for the JSON document.
 
     Raises:
         HumanNeededError: The items are held for a steward's approval.
     """
-    value = {"ids": list(sent.ids), "to": list(sent.to), "state": sent.state, **extra_fields}
+    value: dict[str, Any] = {
+        "ids": list(sent.ids),
+        "to": list(sent.to),
+        "state": sent.state,
+        **extra_fields,
+    }
     if sent.error:
         value["error"] = sent.error
+    if not_woken:
+        value["not_woken"] = [entry.to_json() for entry in not_woken]
     print_committed(options, value, lambda: sent.ids)
     if sent.state == "held":
         raise HumanNeededError(describe_delivery(sent))
     if sent.warnings or not options.json:
         print_note(describe_delivery(sent))
+    for entry in () if options.json else not_woken:
+        print_line(entry.describe(), err=True)  # Its commands are for the other machine.
 
 
 def describe_delivery(sent: Sent) -> str:

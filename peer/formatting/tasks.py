@@ -207,7 +207,7 @@ def _format_facts(task: TaskSummary) -> Iterator[str]:
     settings = [
         task.method,
         *(
-            _format_option(name, value)
+            details["destination"] if name == "squad" else _format_option(name, value)
             for name, value in options.items()
             if name not in ("labels", "files")
         ),

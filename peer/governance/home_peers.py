@@ -6,11 +6,13 @@ because neither another member nor a sandboxed task can write to it.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.governance.authorization import get_authorization
+from peer.storage import Home
 from peer.storage.paths import get_home_root, get_identity_dir, read_identity
 from soma_protocol.errors import SomaError
 
@@ -46,3 +48,21 @@ def is_in_this_home(peer: LocalPeer, address: str) -> bool:
     """Return whether the member with a full address, or "" for the local peer, is in this home."""
     with open_home_peer(peer, address) as other:
         return other is not None
+
+
+def find_home_peers(home: Home) -> dict[str, str]:
+    """Return the directories of the cluster's other peers in a `PEER_HOME`, by name."""
+    folder = os.path.dirname(home.db.path)
+    if not folder:  # The database is in memory.
+        return {}
+    # A peer's directory is named NAME.CLUSTER.NETWORK.
+    parent, own_entry = os.path.split(os.path.abspath(folder))
+    try:
+        entries = os.listdir(parent)
+    except OSError:
+        return {}
+    return {
+        entry.partition(".")[0]: os.path.join(parent, entry)
+        for entry in entries
+        if entry != own_entry and entry.partition(".")[2] == own_entry.partition(".")[2]
+    }

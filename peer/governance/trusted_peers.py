@@ -1,18 +1,32 @@
 """Decide which peers are trusted to reach an agent without its user's involvement.
 
-A peer trusts itself, the stewards and the members of its squads. A peer that is in no squad trusts
-its whole cluster. Peers of other clusters, muted peers and compromised keys are never trusted.
+A peer trusts the peers in its home and the members of its squads, which include its user's other
+machines. Any other member is a *guest*, even a steward. Guests, peers of other clusters, muted
+peers and compromised keys reach only the user: their text is shown to no agent and starts none.
 Text from a trusted peer is still quoted as untrusted data.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
+from peer.governance.home_peers import find_home_peers
 from peer.governance.muting import is_muted, list_muted
 from peer.storage import Home
+from peer.storage.paths import read_identity
 from soma_protocol import canonical
-from soma_protocol.governance.documents import STEWARD_ROLE, Member, Roster
+from soma_protocol.errors import HomeError, NotFoundError, UsageError
+from soma_protocol.governance.documents import Member, Roster
+
+if TYPE_CHECKING:
+    from peer.storage.knowledge.graph import KnowledgeNode
+    from peer.storage.mail.messages import StoredMessage
+
+WITHHELD_TEXT = "(from an untrusted peer; only the user can read it)"
 
 
 def is_trusted_peer(peer: LocalPeer, address: str, key: str | None) -> bool:
@@ -28,12 +42,16 @@ def is_trusted_peer(peer: LocalPeer, address: str, key: str | None) -> bool:
         return False
     author = authorization.find_member(peer.short_name(address))
     assert author is not None
-    return _is_in_circle(authorization.member, author)
+    return _is_in_circle(authorization.member, author, find_home_peers(peer.home))
 
 
-def _is_in_circle(local_member: Member, other: Member) -> bool:
-    squads = set(local_member.squads)
-    return not squads or STEWARD_ROLE in other.roles or not squads.isdisjoint(other.squads)
+def _is_in_circle(local_member: Member, other: Member, home_peers: Mapping[str, str]) -> bool:
+    if other.name == local_member.name or not {*local_member.squads}.isdisjoint(other.squads):
+        return True
+    if other.name in home_peers:
+        with suppress(HomeError):  # The name may have passed to a peer on another machine.
+            return other.get_key_state(read_identity(home_peers[other.name]).key) == "active"
+    return False
 
 
 class TrustCircle:
@@ -54,6 +72,7 @@ class TrustCircle:
             f"{member.name}@{cluster}": member for member in (roster.members if roster else ())
         }
         local_member = self._members.get(address)
+        home_peers = find_home_peers(home)
         has_muted = bool(list_muted(home))
         self.others = frozenset(
             other
@@ -61,7 +80,7 @@ class TrustCircle:
             if other != address
             and local_member is not None
             and member.active
-            and _is_in_circle(local_member, member)
+            and _is_in_circle(local_member, member, home_peers)
             and not (has_muted and is_muted(home, other))
         )
 
@@ -98,12 +117,35 @@ def is_trusted_name(peer: LocalPeer, name: str) -> bool:
     )
 
 
+def is_trusted_by(peer: LocalPeer, name: str) -> bool:
+    """Return whether the peer with a short name trusts the local one, unless it has muted it."""
+    authorization = get_authorization(peer)
+    other = authorization.find_member(name)
+    if authorization.member is None or other is None:
+        return False
+    return _is_in_circle(authorization.member, other, find_home_peers(peer.home))
+
+
+def is_hidden_from_caller(peer: LocalPeer, author: str) -> bool:
+    """Return whether the caller is an agent, and the author of a text is not trusted (SESS-7).
+
+    Args:
+        peer: The local peer.
+        author: A short name, a full address, or "" for the local peer.
+    """
+    return peer.caller.is_agent and not is_trusted_name(peer, peer.short_name(author) or peer.name)
+
+
 def is_asked_for_untrusted_peer(peer: LocalPeer, item_id: str) -> bool:
     """Return whether an item is a question that its author forwarded for an untrusted asker."""
-    node = peer.home.knowledge.get(item_id)
-    if node is None or node.kind != "question":
+    # A question enters the knowledge only when a tick processes it, and then outlives its message.
+    item: KnowledgeNode | StoredMessage | None = peer.home.knowledge.get(item_id)
+    if item is None and item_id:
+        with suppress(NotFoundError, UsageError):
+            item = peer.home.messages.get(item_id)
+    if item is None or item.kind != "question":
         return False
-    asker = canonical.decode(node.data).get("body", {}).get("asker")
+    asker = canonical.decode(item.data).get("body", {}).get("asker")
     return asker is not None and not is_trusted_name(peer, peer.short_name(asker))
 
 

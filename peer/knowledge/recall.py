@@ -13,10 +13,9 @@ from __future__ import annotations
 
 import logging
 from collections import defaultdict
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
-from functools import partial
 
 from peer.core.text import JsonModel
 from peer.core.validation import check_utf8, parse_duration_ms
@@ -29,6 +28,7 @@ from peer.knowledge.embedding.postgres import SharedIndex
 from peer.knowledge.semantic import SemanticIndex
 from peer.knowledge.visibility import filter_by_squads
 from peer.storage import Home
+from peer.storage.knowledge.graph import KnowledgeNode
 from peer.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
 from peer.storage.tasks.private_records import RECORD_KINDS
 from peer.storage.tokenizer import MAX_QUERY_CHARS, MAX_QUERY_WORDS
@@ -215,14 +215,17 @@ class KnowledgeSearch:
         """
         self._shared = shared
         self._trustworthy = trustworthy
-        if squads is not None:
-            visible = partial(filter_by_squads, home, squads)
+
+        def select_for_owner(nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+            return filter_by_squads(home, squads or (), visible(nodes) if visible else nodes)
+
+        select = visible if squads is None else select_for_owner
         self._squads = squads
         self._home = home
         self._address = address
         self._cluster = address.partition("@")[2]
         self._now_ms = now_ms
-        self._beliefs = Beliefs(home, address, now_ms, visible, is_owner=squads is not None)
+        self._beliefs = Beliefs(home, address, now_ms, select, is_owner=squads is not None)
 
     def run(self, query: Query, progress: Progress, measure_bytes: SizeFunction) -> RecallResult:
         """Run a search and return the hits that fit the query's limit and token budget.

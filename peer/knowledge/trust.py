@@ -25,6 +25,9 @@ from collections.abc import Iterable
 from peer.core.local_peer import LocalPeer
 from peer.governance.muting import is_muted
 from peer.governance.remote_members import ForwardedAuthors
+from peer.governance.trusted_peers import (
+    is_asked_for_untrusted_peer,
+)
 from peer.reputation.scores import ReputationScorer
 from peer.storage.knowledge.graph import KnowledgeNode, OpinionRecord
 from soma_protocol import canonical
@@ -70,6 +73,23 @@ def filter_trustworthy(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[
         return is_verified and insight.author not in rejected_authors
 
     return [insight for insight in insights if is_trustworthy(insight)]
+
+
+def filter_for_agent(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+    """Return the items that an agent's search may find, in their original order (SESS-7).
+
+    These are the trustworthy ones, and all that trusted peers wrote, even if they are disputed.
+    """
+    items = list(nodes)
+    circle = ReputationScorer(peer.home, peer.address).circle
+    others = [node for node in items if not all(map(circle.trusts, list_writers(node)))]
+    hidden = {node.id for node in others} - {node.id for node in filter_trustworthy(peer, others)}
+    return [
+        node
+        for node in items
+        if node.id not in hidden
+        if node.kind != "question" or not is_asked_for_untrusted_peer(peer, node.id)
+    ]
 
 
 def list_writers(insight: KnowledgeNode) -> list[str]:

@@ -33,6 +33,7 @@ from peer.governance.authorization import get_authorization
 from peer.governance.goals import load_policy
 from peer.governance.squads import list_common_squads, load_own_squads
 from peer.knowledge.beliefs import Beliefs
+from peer.knowledge.trust import filter_for_agent
 from peer.storage import Home
 from peer.storage.knowledge.graph import KnowledgeNode
 from peer.storage.paths import Identity
@@ -79,11 +80,24 @@ def filter_by_squads(
     return [node for node in candidates if required.get(node.id, set()).issubset(squads)]
 
 
-def build_owner_beliefs(home: Home, identity: Identity, now_ms: int) -> Beliefs:
-    """Build a peer's own view of its knowledge, without the items of other squads."""
+def build_owner_beliefs(
+    home: Home, identity: Identity, now_ms: int, agent_peer: LocalPeer | None = None
+) -> Beliefs:
+    """Build a peer's own view of its knowledge, without the items of other squads.
+
+    Args:
+        home: The peer's home.
+        identity: Its identity.
+        now_ms: The wall-clock time.
+        agent_peer: The open peer if the view is for an agent, which sees no untrusted items.
+    """
     squads = load_own_squads(home, identity) if home.knowledge.has_squad_items() else ()
-    visible = partial(filter_by_squads, home, squads)
-    return Beliefs(home, identity.address, now_ms, visible, is_owner=True)
+
+    def select_visible(nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+        visible = filter_by_squads(home, squads, nodes)
+        return filter_for_agent(agent_peer, visible) if agent_peer else visible
+
+    return Beliefs(home, identity.address, now_ms, select_visible, is_owner=True)
 
 
 def build_reader_beliefs(peer: LocalPeer, readers: Collection[str]) -> Beliefs:

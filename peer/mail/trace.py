@@ -16,14 +16,25 @@ from dataclasses import replace
 from typing import Any
 
 from peer.core.clock import SystemClock
+from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import call_with_timeout, open_share
 from peer.core.text import JsonModel, format_timestamp
 from peer.delivery.progress import extract_reported_events
 from peer.mail.mailbox import ALL, Mailbox
+from peer.mail.wake_report import NotWoken, predict_reason
 from peer.sessions.registry import list_live_sessions
 from peer.sessions.withheld import DESCRIPTIONS
 from peer.storage import Home, open_home_in, statistics
-from peer.storage.mail.message_events import CONTINUED, EVENT_TYPES, READ, WOKEN, MessageEvent
+from peer.storage.mail.message_events import (
+    CONTINUED,
+    EVENT_TYPES,
+    READ,
+    ROUTED,
+    WAKE_FAILED,
+    WITHHELD,
+    WOKEN,
+    MessageEvent,
+)
 from peer.storage.mail.messages import StoredMessage
 from peer.storage.paths import Identity, get_home_root, list_identities
 from soma_protocol import canonical
@@ -117,6 +128,7 @@ class Trace(JsonModel):
             reported by the last bridge.
         wake_problem: For an unread message, the reason why its idle session cannot be woken.
         unverified: Whether only a bridge vouches for the sender. `route` then marks its name.
+        not_woken: For a sent message, why it has woken nobody, if the shared folder was inspected.
     """
 
     id: str
@@ -129,6 +141,7 @@ class Trace(JsonModel):
     route: tuple[str, ...] = ()
     wake_problem: str | None = None
     unverified: bool = False
+    not_woken: NotWoken | None = None
 
 
 def trace_message(
@@ -256,6 +269,23 @@ def build_full_trace(
     sides = tuple(trace_other_identities(root, identity, message))
     trace = trace_message(home, identity, message, reported_events)
     return replace(trace, other_peers=sides, share=inspection)
+
+
+def explain_trace(peer: LocalPeer, trace: Trace, to_session: str) -> NotWoken | None:
+    """Return why a sent message has woken nobody so far, or None if it has or still may.
+
+    Args:
+        peer: The sender.
+        trace: The message's history, with the events of the latest receipt.
+        to_session: The session or program that the message names, or "".
+    """
+    if trace.state in (*_DECISIVE_EVENTS, *_FINAL_STATES, "held", "queued"):
+        return None
+    events = [event for event in trace.events if event.what in (ROUTED, WITHHELD, WAKE_FAILED)]
+    if events and events[-1].reason in DESCRIPTIONS:
+        return NotWoken(trace.to, events[-1].reason or "")
+    reason = predict_reason(peer, trace.to, (events[-1].session if events else "") or to_session)
+    return NotWoken(trace.to, reason) if reason else None
 
 
 def fetch_reported_events(

@@ -12,6 +12,7 @@ from hashlib import sha256
 from peer.core.local_peer import LocalPeer
 from peer.sessions import EDIT_WINDOW_MS
 from peer.sessions.registry import list_live_sessions
+from peer.sessions.withheld import predict_obstacle
 from peer.storage import state_keys
 from peer.storage.neighbours import Neighbour
 from peer.storage.sessions.presence import FileEdit, RemoteSession
@@ -35,6 +36,7 @@ def describe_local_sessions(peer: LocalPeer) -> list[AnnouncedSession]:
             name=session.name,
             program=session.program,
             state=session.state,
+            withheld=predict_obstacle(peer, session),
             repository=session.repository or None,
             branch=session.branch[: limits.line_chars_max] or None,
             edits=tuple(
@@ -111,11 +113,12 @@ def is_announcement_due(peer: LocalPeer) -> bool:
 def _compute_digest(peer: LocalPeer, sessions: Sequence[AnnouncedSession]) -> bytes:
     """Hash sessions without the ages, so that repeated edits of a file cause no heartbeats.
 
-    If the shared folder is rate-limited, only the names count. States and edits then travel with
-    the next push or refresh.
+    If the shared folder is rate-limited, only the names and `withheld` count. States and edits then
+    travel with the next push or refresh.
     """
     if get_batching(peer.share).is_rate_limited:
-        return sha256(ascii(sorted(session.name for session in sessions)).encode()).digest()
+        names = sorted((session.name, session.withheld or "") for session in sessions)
+        return sha256(ascii(names).encode()).digest()
     summary = [
         (
             replace(session, edits=()),

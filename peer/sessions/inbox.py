@@ -17,16 +17,11 @@ from collections.abc import Collection, Container, Iterable
 from peer.catalog import PROGRAM_NAMES
 from peer.core.caller import UNREGISTERED, get_agent_name
 from peer.core.local_peer import LocalPeer
-from peer.governance.muting import is_muted
-from peer.governance.trusted_peers import (
-    is_asked_for_untrusted_peer,
-    is_member_in_good_standing,
-    is_trusted_peer,
-)
 from peer.sessions.registry import find_successor, list_live_sessions
 from peer.sessions.routing import STEWARD_KINDS, is_for_user, load_readable_head, route_messages
+from peer.sessions.trust import find_readable_ids, find_trusted_ids
 from peer.storage import Home
-from peer.storage.mail.messages import INTERNAL, StoredMessage
+from peer.storage.mail.messages import StoredMessage
 from peer.storage.sessions.agent_sessions import FinishedTask, RoutedMessage
 from soma_protocol.page import ALL
 
@@ -60,82 +55,29 @@ def _is_users_task(peer: LocalPeer) -> bool:
 
 
 def list_unread_messages(peer: LocalPeer, session_id: int) -> list[RoutedMessage]:
-    """Route new messages, and return those that a session may read now, oldest first.
-
-    In a turn that no user started, messages from untrusted peers are left out unless the session
-    asked for them. They wait for the user's next prompt (SESS-7).
-    """
+    """Route new messages, and return those that a session may read, oldest first."""
     route_messages(peer)
     messages = list_assigned_messages(peer.home, session_id)
     if session_id == UNREGISTERED and not _is_users_task(peer):
         messages = [message for message in messages if is_for_calling_agent(peer, message)]
-    session = peer.home.agent_sessions.get(session_id)
-    if session is None or session.wake_depth == 0:
-        return messages
-    return _exclude_untrusted(peer, messages, session_id)
-
-
-def _exclude_untrusted(
-    peer: LocalPeer, messages: list[RoutedMessage], session_id: int
-) -> list[RoutedMessage]:
-    """Return the messages that a trusted peer sent or that the session asked for."""
-    trusted_ids = find_trusted_ids(peer, messages)
-    return [
-        message
-        for message in messages
-        if message.id in trusted_ids or is_requested_reply(peer, message, session_id)
-    ]
+    readable_ids = find_readable_ids(peer, messages)
+    if session_id == UNREGISTERED:  # Only registered sessions inherit each other's questions.
+        inherited = [message for message in messages if message.asker_id]
+        readable_ids -= {message.id for message in inherited} - find_trusted_ids(peer, inherited)
+    return [message for message in messages if message.id in readable_ids]
 
 
 def find_hidden_ids(peer: LocalPeer) -> set[str]:
     """Return the ids of the unread messages that a briefing must not show to the caller.
 
-    For an agent, these are the messages of other sessions, and those that wait for a user's prompt.
-    The briefing stays in the agent's context, and its first turn may be a wake-up.
+    For an agent, these are the messages of other sessions, and those of untrusted peers.
     """
     session_id = peer.caller.session_id
     if session_id is None:
         return set()
-    messages = _exclude_untrusted(peer, list_unread_messages(peer, session_id), session_id)
+    messages = list_unread_messages(peer, session_id)
     visible_ids = {message.id for message in messages}
     return {message.id for message in peer.home.agent_sessions.list_unread()} - visible_ids
-
-
-def find_trusted_ids(peer: LocalPeer, messages: Collection[RoutedMessage]) -> set[str]:
-    """Return the ids of the messages that were sent within this home or by a trusted peer."""
-    signers = {(message.author, message.key) for message in messages}
-    trusted_signers = {signer for signer in signers if is_trusted_peer(peer, *signer)}
-    return {
-        message.id
-        for message in messages
-        if message.state == INTERNAL or (message.author, message.key) in trusted_signers
-        if message.kind != "question" or not is_asked_for_untrusted_peer(peer, message.id)
-    }
-
-
-def is_requested_reply(peer: LocalPeer, message: RoutedMessage, session_id: int) -> bool:
-    """Return whether a message is an addressee's first reply to a question of a session.
-
-    The questions of its predecessors count too. The addressees of a published question are the
-    members of the local cluster.
-
-    Args:
-        peer: The local peer.
-        message: A message that is assigned to the session.
-        session_id: The session.
-    """
-    if not message.is_answer or message.audience == ALL or message.asker_id is None:
-        return False
-    if message.row_id not in peer.home.agent_sessions.list_first_replies():
-        return False
-    if message.asker_id != session_id and UNREGISTERED in (session_id, message.asker_id):
-        return False  # Only registered sessions inherit each other's questions.
-    if "@" in peer.short_name(message.author):
-        is_addressee = message.parent_audience == message.author and message.key is not None
-        return is_addressee and not is_muted(peer.home, message.author)
-    return message.parent_audience in (ALL, message.author) and is_member_in_good_standing(
-        peer, message.author, message.key
-    )
 
 
 def exclude_other_sessions(

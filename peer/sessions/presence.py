@@ -13,6 +13,7 @@ from contextlib import closing, suppress
 
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
+from peer.governance.home_peers import find_home_peers
 from peer.sessions import EDIT_WINDOW_MS, LOCK_PREFIX
 from peer.sessions.announcements import SESSION_TIMEOUT_MS
 from peer.sessions.registry import list_live_sessions
@@ -60,7 +61,7 @@ def list_cluster_sessions(peer: LocalPeer, paths: Collection[str] = ()) -> list[
     now_ms = peer.clock.wall_ms()
     members = get_authorization(peer).active_members
     sessions_by_peer = _read_heartbeat_sessions(peer.home, paths, now_ms)
-    for name, folder in _find_other_peers_in_home(peer).items():
+    for name, folder in find_home_peers(peer.home).items():
         if name in sessions_by_peer or _has_session_locks(folder):
             with suppress(HomeError), closing(open_home_in(folder)) as home:
                 if not home.state.has(state_keys.EXPORTED_AT):
@@ -117,23 +118,6 @@ def _read_heartbeat_sessions(
             )
             sessions.setdefault(row.peer, []).append(session)
     return sessions
-
-
-def _find_other_peers_in_home(peer: LocalPeer) -> dict[str, str]:
-    """Return the directories of the home's other peers in the same cluster, by name."""
-    if peer.folder is None:
-        return {}
-    # A peer's directory is named NAME.CLUSTER.NETWORK.
-    parent, own_entry = os.path.split(os.path.abspath(peer.folder))
-    try:
-        entries = os.listdir(parent)
-    except OSError:
-        return {}
-    return {
-        entry.partition(".")[0]: os.path.join(parent, entry)
-        for entry in entries
-        if entry != own_entry and entry.partition(".")[2] == own_entry.partition(".")[2]
-    }
 
 
 def _has_session_locks(folder: str) -> bool:

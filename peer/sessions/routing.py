@@ -10,6 +10,7 @@ message goes to the first of these:
 
 A message that names a program goes only to a session of that program, and waits for one. An agent's
 message to its own peer is for the user.
+A message that no agent may see (`peer.sessions.trust`) stays with the user.
 
 Assignments are made in a transaction and last until the session ends. Its unread messages are then
 routed again, and the results of its tasks go to its successor.
@@ -22,7 +23,9 @@ from collections.abc import Sequence
 from peer.catalog import PROGRAM_NAMES
 from peer.core.local_peer import LocalPeer
 from peer.sessions.registry import end_dead_sessions, find_successor, list_live_sessions
+from peer.sessions.trust import find_readable_ids, find_trusted_ids
 from peer.storage import Home
+from peer.storage.mail.message_events import WITHHELD
 from peer.storage.mail.messages import StoredMessage
 from peer.storage.sessions.agent_sessions import AgentSession, RoutedMessage
 from soma_protocol.messages import Encrypted, ItemHead, load_stored_item
@@ -39,10 +42,10 @@ def route_messages(peer: LocalPeer) -> None:
     """
     _index_new_messages(peer)
     home = peer.home
-    if not any(_plan_assignments(home, end_dead_sessions(peer))):
+    if not any(_plan_assignments(peer, end_dead_sessions(peer))):
         return
     with home.transaction(durable=False):
-        messages, tasks = _plan_assignments(home, list_live_sessions(home))
+        messages, tasks = _plan_assignments(peer, list_live_sessions(home))
         home.agent_sessions.assign_messages(messages, peer.clock.wall_ms())
         home.agent_sessions.assign_tasks(tasks)
 
@@ -65,23 +68,36 @@ def _index_new_messages(peer: LocalPeer) -> None:
     store = peer.home.agent_sessions
     while messages := peer.home.messages.get_by_row_ids(store.list_unindexed(_INDEX_BATCH)):
         heads = {message.id: load_readable_head(peer, message) for message in messages}
+        direct = [message for message in messages if message.audience == peer.address]
+        untrusted_ids = {message.id for message in direct} - find_trusted_ids(peer, direct)
         with peer.home.transaction(durable=False):
             for item_id, head in heads.items():
                 store.index_message(item_id, head)
+            for item_id in sorted(untrusted_ids):
+                peer.home.message_events.add(
+                    item_id, WITHHELD, 0, peer.clock.wall_ms(), "untrusted"
+                )
 
 
 def _plan_assignments(
-    home: Home, live_sessions: Sequence[AgentSession]
+    peer: LocalPeer, live_sessions: Sequence[AgentSession]
 ) -> tuple[dict[str, int | None], dict[str, int]]:
     """Return the new session of each message, and of each finished task, that needs one."""
     live_ids = {session.id for session in live_sessions}
     messages: dict[str, int | None] = {}
-    for message in home.agent_sessions.list_unread():
-        if message.session_id not in live_ids:
-            session = _select_session(home, message, live_sessions) if live_sessions else None
-            session_id = session.id if session else None
-            if session_id != message.session_id:
-                messages[message.id] = session_id
+    home = peer.home
+    unassigned = [
+        message
+        for message in home.agent_sessions.list_unread()
+        if message.session_id not in live_ids
+    ]
+    routable_ids = find_readable_ids(peer, unassigned) if live_sessions else set()
+    for message in unassigned:
+        is_routable = message.id in routable_ids
+        session = _select_session(home, message, live_sessions) if is_routable else None
+        session_id = session.id if session else None
+        if session_id != message.session_id:
+            messages[message.id] = session_id
     tasks = {}
     for task in home.agent_sessions.list_finished_tasks():
         if task.session_id not in live_ids:

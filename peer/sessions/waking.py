@@ -6,9 +6,9 @@ The runtime of a session goes through these steps:
 2. The runtime hands the wake-up's notice to the agent program. The notice holds only counts.
 3. `confirm_wakes` records that a turn began, or `fail_wake` frees the causes for another attempt.
 
-A cause is a direct message from a trusted peer, a reply that the session asked for, or the end of a
-task that it submitted. Each wakes a session at most once. Messages that are sent in the resulting
-turn are one level deeper than its deepest cause, which ends every loop between agents.
+A cause is a direct message from a trusted peer, or the end of a
+task that the session submitted. Each wakes a session at most once. Messages that are sent in the
+resulting turn are one level deeper than its deepest cause, which ends every loop between agents.
 
 A cause that exceeds a limit waits for the user's next prompt. A cause that is withheld for any
 other reason is considered again, because a halt, a setting or a squad can change.
@@ -23,21 +23,19 @@ from peer.catalog import PROGRAM_NAMES
 from peer.core.caller import UNREGISTERED
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_count
-from peer.governance.authorization import get_authorization
 from peer.sessions.inbox import (
-    find_trusted_ids,
     is_for_calling_agent,
-    is_requested_reply,
     list_assigned_messages,
     list_finished_tasks,
     list_unread_messages,
 )
 from peer.sessions.routing import route_messages
-from peer.sessions.withheld import LIMIT_REASONS, Reason, update_wake_problems
+from peer.sessions.trust import find_trusted_ids
+from peer.sessions.withheld import LIMIT_REASONS, Reason, find_obstacle, update_wake_problems
 from peer.storage.mail.messages import INTERNAL
 from peer.storage.sessions import wakes
 from peer.storage.sessions.agent_sessions import RoutedMessage
-from soma_protocol import DAY_MS, HOUR_MS, limits
+from soma_protocol import limits
 from soma_protocol.page import ALL
 
 END_OF_TURN = wakes.END_OF_TURN
@@ -125,7 +123,7 @@ def _plan_wake(peer: LocalPeer, session_id: int, mechanism: str, unattended: boo
         if depth > peer.settings.sessions.max_wake_depth:
             withheld[cause] = "depth"
             del depths[cause]
-    if depths and (reason := _find_obstacle(peer, unattended)):
+    if depths and (reason := find_obstacle(peer, unattended)):
         withheld |= dict.fromkeys(depths, reason)
         depths = {}
     changed = {
@@ -160,12 +158,11 @@ def _list_causes(
     ]
     trusted_ids = find_trusted_ids(peer, messages)
     for message in messages:
-        is_trusted = message.id in trusted_ids
-        if not is_trusted and not is_requested_reply(peer, message, session_id):
+        if message.id not in trusted_ids:
             plan.withheld[message.id] = "untrusted"
             continue
-        # Only a trusted session is relied on to count. Any other replier could loop at depth 0.
-        counts_depth = is_trusted and message.from_session is not None
+        # Only a session is relied on to count. Any other replier could loop at depth 0.
+        counts_depth = message.from_session is not None
         inherited_depth = 0 if counts_depth else message.parent_wake_depth or 0
         plan.depths[message.id] = max(message.wake_depth, inherited_depth)
     return plan
@@ -189,23 +186,6 @@ def _is_addressed_to_agent(
     if message.audience == ALL:
         return message.kind == "question" and mechanism == END_OF_TURN
     return True
-
-
-def _find_obstacle(peer: LocalPeer, unattended: bool | None) -> Reason | None:
-    """Return the reason why no cause may wake a session now, or None."""
-    settings = peer.settings.sessions
-    if settings.wake != "yes":
-        return "disabled"
-    if not get_authorization(peer).may_act:
-        return "halted"
-    if unattended is not False and settings.wake_unattended != "yes":
-        return "unattended" if unattended else "unknown-mode"
-    age_ms = peer.age_ms
-    if peer.home.wakes.count_since(age_ms - DAY_MS) >= settings.wakes_per_day:
-        return "daily-limit"
-    if peer.home.wakes.count_since(age_ms - HOUR_MS) >= settings.wakes_per_hour:
-        return "hourly-limit"
-    return None
 
 
 def _record_wake(peer: LocalPeer, session_id: int, mechanism: str, depths: dict[str, int]) -> int:

@@ -8,9 +8,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Literal
 
+from peer.governance.authorization import get_authorization
+from soma_protocol import DAY_MS, HOUR_MS
+
 if TYPE_CHECKING:
     from peer.core.local_peer import LocalPeer
     from peer.storage import Home
+    from peer.storage.sessions.agent_sessions import AgentSession
     from peer.storage.sessions.wakes import WakeDecision
 
 Reason = Literal[
@@ -22,18 +26,24 @@ Reason = Literal[
     "hourly-limit",
     "daily-limit",
     "depth",
+    "cannot-wake",
+    "no-session",
+    "offline",
 ]
 LIMIT_REASONS = ("hourly-limit", "daily-limit", "depth")
 
 DESCRIPTIONS: dict[str, str] = {
     "untrusted": "the sender is not a trusted peer",
     "disabled": "wake-ups are turned off",
-    "halted": "this peer is halted or not admitted",
+    "halted": "the recipient is halted or not admitted",
     "unattended": "the session bypasses permission prompts",
     "unknown-mode": "it is unknown whether the session bypasses permission prompts",
     "hourly-limit": "the hourly limit of wake-ups was reached",
     "daily-limit": "the daily limit of wake-ups was reached",
     "depth": "agents have woken each other too many times without a user's prompt",
+    "cannot-wake": "its agent program cannot be woken while it is idle",
+    "no-session": "it lists no open session for this message",
+    "offline": "it seems to be offline",
 }
 _ALLOW_UNATTENDED = "allow such wake-ups with `peer config set sessions.wake_unattended yes`"
 _REMEDIES: dict[str, str] = {
@@ -43,6 +53,34 @@ _REMEDIES: dict[str, str] = {
     "daily-limit": "raise the limit with `peer config set sessions.wakes_per_day N`",
     "depth": "raise the limit with `peer config set sessions.max_wake_depth N`",
 }
+
+
+def find_obstacle(peer: LocalPeer, unattended: bool | None) -> Reason | None:
+    """Return the reason why no cause may wake a session now, or None."""
+    settings = peer.settings.sessions
+    if settings.wake != "yes":
+        return "disabled"
+    if not get_authorization(peer).may_act:
+        return "halted"
+    if unattended is not False and settings.wake_unattended != "yes":
+        return "unattended" if unattended else "unknown-mode"
+    age_ms = peer.age_ms
+    if peer.home.wakes.count_since(age_ms - DAY_MS) >= settings.wakes_per_day:
+        return "daily-limit"
+    if peer.home.wakes.count_since(age_ms - HOUR_MS) >= settings.wakes_per_hour:
+        return "hourly-limit"
+    return None
+
+
+def predict_obstacle(peer: LocalPeer, session: AgentSession) -> Reason | None:
+    """Return why a trusted message would not wake a session while it is idle, or None.
+
+    Any member can read the result in a heartbeat, so it does not reveal the permission mode.
+    """
+    reason = find_obstacle(peer, bool(session.unattended))
+    if reason is None and session.waker_problem and not session.waker:
+        return "cannot-wake"
+    return "disabled" if reason == "unattended" else reason
 
 
 def update_wake_problems(peer: LocalPeer) -> None:

@@ -13,6 +13,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import Row, format_timestamp
 from peer.governance.approval_requests import is_former_member
 from peer.governance.authorization import get_authorization
+from peer.governance.trusted_peers import is_hidden_from_caller
 from peer.stewards.signing import SigningSession
 from peer.stewards.verify import describe_decision_signers
 from peer.storage.governance.approvals import ApprovalRecord
@@ -20,7 +21,7 @@ from peer.voting.proposals import find_proposal
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import NotFoundError, RuleError, SomaError, UsageError
 from soma_protocol.governance.documents import DECISION, Decision, scope_contains
-from soma_protocol.governance.effective import effect_for_audience
+from soma_protocol.governance.effective import RUN_EFFECT, effect_for_audience
 from soma_protocol.governance.request import ParsedRequest, get_policy_kind, parse_request
 from soma_protocol.governance.trust import EXPIRY_GRACE_MS
 from soma_protocol.messages import Encrypted, Item, Request, TaskRequest, load_stored_item
@@ -84,11 +85,20 @@ def list_approval_requests(peer: LocalPeer) -> list[Row]:
     has sent.
     """
     if get_authorization(peer).is_mailbox:
-        return [
+        rows = [
             _format_incoming_request(peer, message, body, request)
             for message, body, request in _load_mailbox_requests(peer)
         ]
-    return [_format_outgoing_request(peer, approval) for approval in peer.home.approvals.list_all()]
+    else:
+        rows = [_format_outgoing_request(peer, entry) for entry in peer.home.approvals.list_all()]
+    # Even a trusted peer's request may be for a task that an untrusted peer has written.
+    return [
+        row | {"text": "(only the user can read it)", "item": {}, "attachments": []}
+        if peer.caller.is_agent and row["effect"] == RUN_EFFECT
+        else row
+        for row in rows
+        if not is_hidden_from_caller(peer, row["from"])
+    ]
 
 
 def _format_outgoing_request(peer: LocalPeer, approval: ApprovalRecord) -> Row:

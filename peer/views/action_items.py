@@ -19,7 +19,10 @@ from peer.core.text import format_count, format_timestamp, one_line
 from peer.delivery import key_state
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import read_local_documents, verify_marker
-from peer.governance.trusted_peers import is_trusted_name
+from peer.governance.trusted_peers import (
+    WITHHELD_TEXT,
+    is_hidden_from_caller,
+)
 from peer.mail.mailbox import POLL_TIMEOUT_S
 from peer.stewards.applicants import Applicant, list_applicants
 from peer.stewards.catalog import build_catalog
@@ -74,6 +77,7 @@ def list_action_items(
     elif outage := peer.home.problems.get_outage():
         items.append(_convert_problem(peer, outage))
     items += _list_own_items(peer, summarize=summarize)
+    items = [_redact_untrusted(peer, item) for item in items]
     if peer.caller.session_id is not None:
         items = list(_restrict_to_agent(peer, items))
     return sorted(items, key=lambda item: (not item.needs_user, item.severity != "critical"))
@@ -86,12 +90,22 @@ def summarize_action_items(items: Sequence[ActionItem]) -> str:
     return f"{format_count(len(items), 'warning')}." if items else "Nothing needs your attention."
 
 
+def _redact_untrusted(peer: LocalPeer, item: ActionItem) -> ActionItem:
+    """Tell an agent only that an untrusted peer needs the user, and not in that peer's words."""
+    if not peer.caller.is_agent:
+        return item
+    author = item.sender
+    if item.task_id and peer.home.tasks.exists(item.task_id):
+        author = peer.short_name(peer.home.tasks.get(item.task_id).submitter) or author
+    if not is_hidden_from_caller(peer, author):
+        return item
+    text = f"{author}: {item.kind.replace('_', ' ')} {WITHHELD_TEXT}"
+    return replace(item, subject="", text=text, remedy="the user can run `peer status attention`")
+
+
 def _restrict_to_agent(peer: LocalPeer, items: Iterable[ActionItem]) -> Iterator[ActionItem]:
-    """Remove the text of questions, and in a woken session the items of untrusted peers."""
-    session = peer.home.agent_sessions.get(peer.caller.session_id or 0)
+    """Remove the text of questions."""
     for item in items:
-        if session and session.wake_depth and not is_trusted_name(peer, item.sender):
-            continue  # No user started this turn (SESS-7).
         if item.kind in ("question", "more_questions") and not get_authorization(peer).is_mailbox:
             continue  # It may be another session's message (SESS-12).
         if item.kind in ("question", "task_question"):
@@ -176,7 +190,7 @@ def _list_approvals(peer: LocalPeer) -> Iterator[ActionItem]:
             if row["effect"] == RUN_EFFECT:
                 action = f"run a task ({row['kind']})"
                 # A peer's own request may be for a task that an untrusted peer has written.
-                if peer.caller.session_id is None:
+                if not peer.caller.is_agent:
                     action += f": {one_line(row['text'], 80)}"
             text = f"{row['from']} requests approval to {action}"
             remedy = advice.format(row["id"][:8])

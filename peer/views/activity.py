@@ -15,6 +15,9 @@ from peer.core.local_peer import LocalPeer
 from peer.core.sections import Entry
 from peer.core.text import JsonModel, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
+from peer.governance.trusted_peers import (
+    is_hidden_from_caller,
+)
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.storage.problems import Problem
@@ -76,6 +79,7 @@ def summarize_activity(
         problem
         for problem in peer.home.problems.list_since(since_ms)
         if problem.kind != "outage" and (problem.resolved_at or not omit_current)
+        if not is_hidden_from_caller(peer, problem.author or "")
     ]
     ranked = [
         *_summarize_dead_peers(problems),
@@ -145,6 +149,7 @@ def _summarize_tasks(peer: LocalPeer, since_ms: int) -> RankedEntries:
         for task in peer.home.tasks.list_by_state(("done", "failed"), limit=MAX_SCANNED)
         if task.since_ms >= since_ms
         and (task.state == "failed" or task.method not in ROUTINE_METHODS)
+        and not is_hidden_from_caller(peer, task.submitter)
     ]
     for (state, _), tasks in _group_by(finished, _get_outcome_key):
         latest = tasks[0]
@@ -183,6 +188,7 @@ def _summarize_publications(peer: LocalPeer, since_ms: int) -> RankedEntries:
         if message.stored_at >= since_ms
         and not message.is_local
         and message.kind in ("insight", "question")
+        and not is_hidden_from_caller(peer, message.author)
     ]
     received_ms = {message.id: message.stored_at for message in rows}
 

@@ -33,6 +33,7 @@ from peer.views.tasks import (
     describe_agent,
     get_check_result,
     get_displayed_state,
+    is_hidden_task,
     list_tasks_to_merge,
 )
 from soma_protocol import HOUR_MS
@@ -260,6 +261,7 @@ def _list_task_rows(peer: LocalPeer, since_ms: int) -> Iterator[Row]:
             # An approval that this peer has requested is listed as an action item.
             and not (task.awaiting_approval and (task.is_foreign or task.is_coordinated_here))
             and not find_reviewed_task(peer, task)
+            and not is_hidden_task(peer, task)
         ):
             state, reason = get_displayed_state(peer, task)
             yield {

@@ -18,6 +18,9 @@ from peer.governance.authorization import get_authorization
 from peer.governance.escalations import format_digest_lines
 from peer.governance.goals import list_goals, load_effective_charters
 from peer.governance.pinning import format_root_fingerprint
+from peer.governance.trusted_peers import (
+    is_hidden_from_caller,
+)
 from peer.health import liveness
 from peer.health.heartbeats import get_last_tick_ms, get_next_tick_ms
 from peer.knowledge.mentoring.relations import get_mentoring_status
@@ -193,6 +196,7 @@ def list_sessions(peer: LocalPeer) -> list[Session]:
             session.state,
         )
         for session in list_cluster_sessions(peer)
+        if not is_hidden_from_caller(peer, session.peer)
     ]
 
 

@@ -16,17 +16,22 @@ from peer.core.task_paths import get_task_dir
 from peer.core.text import Row, format_timestamp, one_line
 from peer.git.user_repository import name_integration_branch
 from peer.governance.squads import describe_squad
+from peer.governance.trusted_peers import (
+    is_hidden_from_caller,
+)
 from peer.storage import statistics
 from peer.storage.tasks.rows import LOCAL_WORKERS, UNASSIGNED, AgentRun, Task
 from peer.tasks.budgets.cluster import find_exhausted_reason
 from peer.tasks.lifecycle.context_files import expand_note
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.tasks.lifecycle.methods import uses_agent
+from peer.tasks.policy.permissions import is_approved
 from peer.terminal.state import is_attached
 from peer.views import models
 from peer.views.models import ActionItem, ActionKind, make_action_item
 from peer.views.questions import is_awaiting_user, list_task_questions
 from soma_protocol import DAY_MS, wire
+from soma_protocol.errors import HumanNeededError
 from soma_protocol.records import project, replace
 from soma_protocol.task_messages import SharedMetadata
 from soma_protocol.tasks import PLAN, Lifecycle, State
@@ -43,6 +48,11 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         task: The stored task.
         details: Additional values, which become the model's `details`.
     """
+    if is_hidden_task(peer, task):
+        raise HumanNeededError(
+            f"task {task.id[:8]} is from an untrusted peer; only your user can see it, with `peer "
+            f"task show {task.id[:8]}` in a terminal"
+        )
     runs = peer.home.tasks.list_runs(task)
     attempts = peer.home.tasks.list_attempts(task)
     dependencies = peer.home.tasks.list_dependencies(task)
@@ -130,7 +140,15 @@ def list_tasks(peer: LocalPeer, everything: bool, label: str, limit: int) -> lis
     tasks = peer.home.tasks.list_by_state(states, parse_label(label), limit)
     if not everything:
         tasks += list_tasks_to_merge(peer, label)
+    tasks = [task for task in tasks if not is_hidden_task(peer, task)]
     return sorted(tasks, key=lambda task: -task.row_id)[:limit]
+
+
+def is_hidden_task(peer: LocalPeer, task: Task) -> bool:
+    """Return whether the caller is an agent, and an untrusted peer sent a task unapproved."""
+    parties = (task.submitter, task.coordinator) if task.is_foreign else ()
+    is_untrusted = any(is_hidden_from_caller(peer, address) for address in parties)
+    return is_untrusted and not is_approved(peer, task)
 
 
 def list_tasks_to_merge(peer: LocalPeer, label: str = "") -> list[Task]:
@@ -231,6 +249,7 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
         metadata["branch"] = name_integration_branch(coordinator, queue.state.target)
     return {
         "options": wire.dump_changed(task.options),
+        "destination": describe_squad(peer, task.options.squad) if task.options.squad else None,
         "origin": wire.dump_changed(replace(task.origin, account="")),
         "failed_attempts": task.failed_attempts,
         "key": task.key,

@@ -287,6 +287,7 @@ class AnnouncedSession:
         repository: The name of the repository in which it runs.
         branch: The checked-out branch.
         edits: The files that it edited in the last few minutes.
+        withheld: The code of the reason why a trusted message would not wake it.
     """
 
     name: SessionName
@@ -295,6 +296,7 @@ class AnnouncedSession:
     repository: RepositoryName | None = None
     branch: Line | None = None
     edits: Annotated[tuple[AnnouncedEdit, ...], AtMost(limits.session_edits_max)] = ()
+    withheld: Word | None = None
 
 
 @record(kw_only=True)

@@ -55,7 +55,7 @@ def set_up_team(
         desktop = AgentAccount.create_empty(Path(base, "desktop"), installed)
         share = share or str(Path(base, "share"))
         laptop("init", share, "--cluster", "lab", "--as", "kay", "--no-passphrase")
-        code = laptop("member", "invite", "desktop", "--json").json["code"]
+        code = laptop("member", "invite", "desktop", "--squad", "dev", "--json").json["code"]
         desktop("join", share, "--code", code)
         laptop("connect")
         desktop("connect")

@@ -32,7 +32,7 @@ from tests.support.network import (
     FolderNetwork,
     Network,
     make_insight,
-    make_network,
+    make_trusting_network,
     send_items,
     sign_halt,
     sign_resume,
@@ -46,7 +46,7 @@ def make_answering_network(
     *names: str, others: tuple[str, ...] = (), **answer_settings: int
 ) -> Network:
     """Return a network in which the named peers let an agent answer questions."""
-    network = make_network(*sorted((*names, *others)))
+    network = make_trusting_network(*sorted((*names, *others)))
     for name in names:
         values = {f"answer.{key}": value for key, value in answer_settings.items()}
         network.peers[name].settings = settings.build_settings(

@@ -33,7 +33,7 @@ from soma_protocol.messages import (
     Retraction,
 )
 from tests.support import homes
-from tests.support.network import CLUSTER, Network, make_network
+from tests.support.network import CLUSTER, Network, make_trusting_network
 
 QUESTION = "Why do the valves fail?"
 REWORDED = "why does a valve fail"
@@ -45,7 +45,7 @@ class Team:
     """The askers ann and abe, and peers whose agents each give a fixed result."""
 
     def __init__(self, **results: str) -> None:
-        self.network: Network = make_network("abe", "ann", *results)
+        self.network: Network = make_trusting_network("abe", "ann", *results)
         self.results = results
         self.researchers: list[str] = []
         self.shown_ids: list[str] = []

@@ -21,7 +21,7 @@ from peer.sessions.registry import list_live_sessions, record_activity
 from peer.sessions.waking import END_OF_TURN, claim_wake, confirm_wakes
 from peer.storage.sessions.agent_sessions import AgentSession
 from tests.support import peer_cli
-from tests.support.network import make_network
+from tests.support.network import make_trusting_network
 from tests.support.polling import wait_until
 
 TIMEOUT_MS = 20_000
@@ -65,7 +65,7 @@ class WatchedSession:
     """A session of the peer core, whose watcher steps only when the test says so."""
 
     def __init__(self) -> None:
-        self.network = make_network("core", "scout")
+        self.network = make_trusting_network("core", "scout")
         self.peer = self.network.peers["core"]
         self.program = FakeProgram()
         self.controller = SessionController(self.program, self.network.clock)

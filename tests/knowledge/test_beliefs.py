@@ -29,7 +29,7 @@ from tests.support.network import (
     Network,
     SeededEntropy,
     make_insight,
-    make_network,
+    make_trusting_network,
 )
 
 LOCAL_ADDRESS = "core@lab.eu"
@@ -70,7 +70,7 @@ def list_answer_texts(network: Network, name: str) -> list[str]:
 @pytest.mark.integration
 def test_repeated_disputes_count_once_and_own_opinion_weighs_most() -> None:
     """KNOW-1, KNOW-3."""
-    network = make_network("core", "scout", "smith", "warden")
+    network = make_trusting_network("core", "scout", "smith", "warden")
     insight = publish_insight(network, "core", make_insight("copper conducts"))
     network.run_rounds(1)
     network.send("scout", "all", Endorsement(), re=insight)
@@ -87,7 +87,7 @@ def test_repeated_disputes_count_once_and_own_opinion_weighs_most() -> None:
 
 def test_endorsement_received_before_its_insight_counts_once_insight_arrives() -> None:
     """KNOW-1, KNOW-2."""
-    network = make_network("core", "scout", "smith")
+    network = make_trusting_network("core", "scout", "smith")
     insight = publish_insight(network, "core", make_insight("copper conducts"))
     network.tick("core")
     network.tick("scout")
@@ -107,7 +107,7 @@ def test_endorsement_received_before_its_insight_counts_once_insight_arrives() -
 
 def test_only_the_author_can_retract_or_supersede_an_insight() -> None:
     """KNOW-6, KNOW-7."""
-    network = make_network("core", "scout", "smith")
+    network = make_trusting_network("core", "scout", "smith")
     insight = publish_insight(network, "core", make_insight("copper conducts"))
     other = publish_insight(network, "core", make_insight("tin melts"))
     network.run_rounds(1)
@@ -133,7 +133,7 @@ def test_only_the_author_can_retract_or_supersede_an_insight() -> None:
 
 def test_retraction_cannot_itself_be_retracted() -> None:
     """KNOW-6."""
-    network = make_network("core", "scout", "smith")
+    network = make_trusting_network("core", "scout", "smith")
     insight = publish_insight(network, "core", make_insight("copper conducts"))
     network.run_rounds(1)
     (opinion,) = network.send("scout", "all", Dispute(reason="no"), re=insight).ids
@@ -167,7 +167,7 @@ def test_insight_received_both_directly_and_by_broadcast_counts_as_public(
 
 def test_repeated_disputes_by_one_peer_are_stored_as_only_the_latest() -> None:
     """KNOW-3."""
-    network = make_network("core", "scout", "smith")
+    network = make_trusting_network("core", "scout", "smith")
     insight = publish_insight(network, "core", make_insight("copper conducts"))
     network.run_rounds(1)
     for index in range(4):
@@ -184,7 +184,7 @@ def test_repeated_disputes_by_one_peer_are_stored_as_only_the_latest() -> None:
 
 def test_retracted_dispute_no_longer_counts() -> None:
     """KNOW-6."""
-    network = make_network("core", "scout", "smith")
+    network = make_trusting_network("core", "scout", "smith")
     insight = publish_insight(network, "core", make_insight("copper conducts"))
     network.run_rounds(1)
     (opinion,) = network.send("scout", "all", Dispute(reason="no"), re=insight).ids
@@ -200,7 +200,7 @@ def test_retracted_dispute_no_longer_counts() -> None:
 @pytest.mark.integration
 def test_expired_and_not_yet_valid_insights_rank_below_current_ones() -> None:
     """KNOW-7."""
-    network = make_network("core", "scout")
+    network = make_trusting_network("core", "scout")
     expiring = publish_insight(
         network,
         "core",
@@ -226,7 +226,7 @@ def test_expired_and_not_yet_valid_insights_rank_below_current_ones() -> None:
 @pytest.mark.integration
 def test_broadcast_question_is_answered_only_by_author_of_matching_insight() -> None:
     """KNOW-5, KNOW-10."""
-    network = make_network("core", "librarian", "scout", "smith")
+    network = make_trusting_network("core", "librarian", "scout", "smith")
     publish_insight(network, "librarian", make_insight("copper conducts heat"))
     publish_insight(network, "scout", make_insight("the moon is copper"))
     network.run_rounds(2)
@@ -244,7 +244,7 @@ def test_broadcast_question_is_answered_only_by_author_of_matching_insight() -> 
 @pytest.mark.integration
 def test_direct_question_is_answered_without_askers_own_or_retracted_insights() -> None:
     """KNOW-10."""
-    network = make_network("core", "librarian", "scout")
+    network = make_trusting_network("core", "librarian", "scout")
     own_id = publish_insight(network, "core", make_insight("copper conducts heat"))
     retracted_id = publish_insight(network, "scout", make_insight("copper conducts heat well"))
     network.run_rounds(2)
@@ -262,7 +262,7 @@ def test_direct_question_is_answered_without_askers_own_or_retracted_insights() 
 
 def test_long_insight_is_truncated_in_answer_but_cited_by_id() -> None:
     """KNOW-10."""
-    network = make_network("core", "librarian", "scout")
+    network = make_trusting_network("core", "librarian", "scout")
     insight_id = publish_insight(network, "scout", make_insight("copper conducts " + "x" * 50_000))
     network.run_rounds(2)
     network.send("core", "librarian", Question(text="does copper conduct?", topics=("metal",)))
@@ -275,7 +275,7 @@ def test_long_insight_is_truncated_in_answer_but_cited_by_id() -> None:
 
 def test_oversized_automatic_answer_is_refused_but_question_is_still_processed() -> None:
     """AUTO-7."""
-    network = make_network("core", "scout")
+    network = make_trusting_network("core", "scout")
     question_id = network.send("core", "scout", Question(text="why?")).ids[0]
     scout = network.peers["scout"]
 
@@ -297,7 +297,7 @@ def test_oversized_automatic_answer_is_refused_but_question_is_still_processed()
 
 def test_insight_from_direct_message_is_not_used_to_answer_other_peers() -> None:
     """An encrypted insight is not stored as knowledge at all (KNOW-9)."""
-    network = make_network("core", "librarian", "scout")
+    network = make_trusting_network("core", "librarian", "scout")
     network.send("core", "librarian", make_insight("the safe holds copper"))
     network.send("core", "librarian", make_insight("the safe is encrypted"), encrypt=True)
     network.run_rounds(2)
@@ -311,7 +311,7 @@ def test_insight_from_direct_message_is_not_used_to_answer_other_peers() -> None
 @pytest.mark.integration
 def test_announcing_work_that_another_peer_is_already_doing_gets_one_reply_from_it() -> None:
     """Work overlaps if it shares most keywords, unless it was retracted (KNOW-11)."""
-    network = make_network("core", "scout", "smith", "warden")
+    network = make_trusting_network("core", "scout", "smith", "warden")
     (own_id,) = network.send(
         "core", "all", Announcement(text="I sort alloys", topics=("metal",))
     ).ids
@@ -334,7 +334,7 @@ def test_announcing_work_that_another_peer_is_already_doing_gets_one_reply_from_
 
 def test_announcements_of_differently_numbered_issues_do_not_overlap() -> None:
     """KNOW-11."""
-    network = make_network("core", "scout")
+    network = make_trusting_network("core", "scout")
     for name, number in (("core", 12), ("scout", 13)):
         network.send(name, "all", Announcement(text=f"Fix login issue {number}", topics=("web",)))
         network.run_rounds(3)
@@ -343,7 +343,7 @@ def test_announcements_of_differently_numbered_issues_do_not_overlap() -> None:
 
 def test_pruning_keeps_insights_and_recently_endorsed_items() -> None:
     """KNOW-12."""
-    network = make_network("core", "scout")
+    network = make_trusting_network("core", "scout")
     home = network.peers["scout"].home
     insight = publish_insight(network, "core", make_insight("copper conducts"))
     old = network.send("core", "all", Announcement(text="testing copper")).ids[0]
@@ -360,7 +360,7 @@ def test_pruning_keeps_insights_and_recently_endorsed_items() -> None:
 
 def test_pruning_to_size_limit_deletes_oldest_insights_of_most_prolific_author() -> None:
     """KNOW-12."""
-    network = make_network("core", "scout", "smith")
+    network = make_trusting_network("core", "scout", "smith")
     home = network.peers["smith"].home
     first = [
         publish_insight(network, "core", make_insight(f"insight {index}")) for index in range(6)
@@ -376,7 +376,7 @@ def test_pruning_to_size_limit_deletes_oldest_insights_of_most_prolific_author()
 
 def test_automatic_answer_is_linked_to_its_question_and_cited_insight_on_both_sides() -> None:
     """KNOW-1."""
-    network = make_network("core", "librarian")
+    network = make_trusting_network("core", "librarian")
     insight = publish_insight(network, "librarian", make_insight("copper conducts heat"))
     network.run_rounds(1)
     network.send("core", "librarian", Question(text="does copper conduct heat?"))
@@ -391,7 +391,7 @@ def test_automatic_answer_is_linked_to_its_question_and_cited_insight_on_both_si
 @pytest.mark.integration
 def test_flood_of_insights_from_one_author_does_not_hide_other_authors() -> None:
     """KNOW-5."""
-    network = make_network("core", "librarian", "scout")
+    network = make_trusting_network("core", "librarian", "scout")
     insight = publish_insight(network, "librarian", make_insight("copper conducts heat"))
     network.run_rounds(1)
     for number in range(60):

@@ -18,7 +18,8 @@ from peer.knowledge.questions.history import QuestionLog, is_equivalent
 from peer.knowledge.relevance import Scope, find_relevant_insights
 from peer.knowledge.trust import filter_trustworthy
 from peer.mail.send import send_items
-from peer.sessions.inbox import find_trusted_ids, list_unread_messages
+from peer.sessions.inbox import list_unread_messages
+from peer.sessions.trust import find_trusted_ids
 from peer.tasks.learning.feedback import record_shown_insights
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.submission import submit

@@ -32,7 +32,7 @@ from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Dispute, Endorsement, Insight, Mentoring, Note
 from tests.support import homes
 from tests.support.faulty_share import Fault
-from tests.support.network import CLUSTER, DAY_MS, Network, make_insight, make_network
+from tests.support.network import CLUSTER, DAY_MS, Network, make_insight, make_trusting_network
 
 ESTABLISHED_PEERS = ("core", "librarian", "scout")
 
@@ -48,7 +48,7 @@ def to_address(name: str) -> str:
 
 @lru_cache
 def _build_template() -> Network:
-    network = make_network(*ESTABLISHED_PEERS)
+    network = make_trusting_network(*ESTABLISHED_PEERS)
     insights = [
         network.send("librarian", "all", make_insight("copper conducts")).ids[0],
         network.send("librarian", "all", make_insight("tin melts", "tin")).ids[0],
@@ -435,7 +435,7 @@ def test_mentoring_request_is_ignored_if_encrypted_broadcast_or_sent_to_a_stewar
 
 def test_mentor_with_only_private_insights_does_not_share_them() -> None:
     """MENTOR-4."""
-    network = make_network("core", "scout")
+    network = make_trusting_network("core", "scout")
     network.send("core", "scout", make_insight("the key is under the mat", "keys"))
     network.run_rounds(1)
     request_mentor(network.peers["core"], "scout")
@@ -446,7 +446,7 @@ def test_mentor_with_only_private_insights_does_not_share_them() -> None:
 
 def make_newcomer_with_plain_insights() -> Network:
     """Return a network in which late has a mentor, although no insight has a topic."""
-    network = make_network("core", "scout")
+    network = make_trusting_network("core", "scout")
     network.send("core", "all", Insight(text="valves rust"))
     network.send("core", "all", Insight(text="pumps leak", repository="example.org/pumps"))
     network.run_rounds(12)

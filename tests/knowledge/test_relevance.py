@@ -20,7 +20,7 @@ from peer.knowledge.relevance import (
 from peer.mail.send import send_items
 from soma_protocol.messages import Body, Dispute, Endorsement, Insight, Question, Retraction
 from soma_protocol.page import ALL
-from tests.support.network import Network, make_network
+from tests.support.network import Network, make_trusting_network
 
 WEBHOOK = "Upgrading the payment webhook needs STRICT_ORDER=1, or refunds run twice."
 OLD_PORT = "The staging database listens on port 5432."
@@ -34,7 +34,7 @@ KEYWORDS = (
 
 @pytest.fixture
 def network() -> Network:
-    return make_network("core", "ann", "bob", "cyd", "eve")
+    return make_trusting_network("core", "ann", "bob", "cyd", "eve")
 
 
 def publish(network: Network, author: str, *bodies: Body, re: str | None = None) -> str:

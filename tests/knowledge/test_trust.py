@@ -15,7 +15,7 @@ from peer.views.reputation import describe_reputation, list_experts, list_reputa
 from soma_protocol.messages import Dispute, Endorsement
 from tests.support import homes
 from tests.support.links import make_linked_clusters, run_all_rounds
-from tests.support.network import Network, make_insight, make_network
+from tests.support.network import Network, make_insight, make_trusting_network
 
 NAMES = ("ann", "ben", "cy", "dee", "eve")
 
@@ -34,7 +34,7 @@ def is_trustworthy(peer: LocalPeer, insight_id: str) -> bool:
 
 
 def make_squad_without_eve() -> Network:
-    network = make_network(*NAMES)
+    network = make_trusting_network(*NAMES)
     network.roles = dict.fromkeys(NAMES[:-1], ("squad/dev",))
     network.sign_roster(network.members())
     network.run_rounds()
@@ -70,7 +70,7 @@ def test_only_a_trusted_persons_endorsement_qualifies_an_outsiders_insight() -> 
 
 def test_insight_signed_with_a_compromised_key_is_not_trustworthy() -> None:
     """TRUST-1."""
-    network = make_network("ann", "ben")
+    network = make_trusting_network("ann", "ben")
     [insight] = publish(network, "ben")
     network.run_rounds()
     network.rekey("ben", "compromised")
@@ -116,7 +116,7 @@ def test_one_dispute_hides_an_insight_from_the_disputer_and_two_from_everybody()
 
 def test_feedback_counts_once_and_only_a_dispute_replaces_it() -> None:
     """TRUST-2."""
-    network = make_network("ann", "ben")
+    network = make_trusting_network("ann", "ben")
     ann, ben = network.peers["ann"], network.peers["ben"]
     [insight] = publish(network, "ann")
     network.run_rounds()
@@ -136,7 +136,7 @@ def test_feedback_counts_once_and_only_a_dispute_replaces_it() -> None:
 
 def test_feedback_neither_overrides_the_user_nor_ignores_the_setting() -> None:
     """TRUST-2."""
-    network = make_network("ann", "ben")
+    network = make_trusting_network("ann", "ben")
     ben = network.peers["ben"]
     endorsed, unrated = publish(network, "ann", 2)
     network.run_rounds()
@@ -149,7 +149,7 @@ def test_feedback_neither_overrides_the_user_nor_ignores_the_setting() -> None:
 @pytest.mark.integration
 def test_three_reports_discredit_a_liar_for_a_newcomer_despite_its_disputes() -> None:
     """REP-8, REP-9."""
-    network = make_network(*NAMES)
+    network = make_trusting_network(*NAMES)
     lies = publish(network, "eve", 4)
     facts = [insight for name in NAMES[:3] for insight in publish(network, name, 3)]
     network.run_rounds()
@@ -172,7 +172,7 @@ def test_three_reports_discredit_a_liar_for_a_newcomer_despite_its_disputes() ->
 @pytest.mark.integration
 def test_member_that_disputes_everything_hides_nothing_and_outweighs_no_real_report() -> None:
     """REP-8, REP-9."""
-    network = make_network(*NAMES)
+    network = make_trusting_network(*NAMES)
     facts = [insight for name in NAMES[:3] for insight in publish(network, name, 6)]
     [lie] = publish(network, "eve")
     network.run_rounds()
@@ -187,7 +187,7 @@ def test_member_that_disputes_everything_hides_nothing_and_outweighs_no_real_rep
 
 def test_one_member_cannot_discredit_a_chosen_author() -> None:
     """REP-8, REP-9."""
-    network = make_network("ann", "ben", "eve")
+    network = make_trusting_network("ann", "ben", "eve")
     facts = publish(network, "ann", 9)
     network.run_rounds()
     record_feedback(network.peers["eve"], [], facts)
@@ -199,7 +199,7 @@ def test_one_member_cannot_discredit_a_chosen_author() -> None:
 @pytest.mark.integration
 def test_true_insights_do_not_hide_as_many_false_ones() -> None:
     """REP-8, REP-9."""
-    network = make_network(*NAMES)
+    network = make_trusting_network(*NAMES)
     insights = publish(network, "eve", 8)
     network.run_rounds()
     for name in NAMES[:3]:

@@ -39,7 +39,14 @@ from soma_protocol.messages import (
     load_stored_item,
 )
 from tests.support import homes
-from tests.support.network import CLUSTER, DAY_MS, FIVE_PEERS, Network, make_insight, make_network
+from tests.support.network import (
+    CLUSTER,
+    DAY_MS,
+    FIVE_PEERS,
+    Network,
+    make_insight,
+    make_trusting_network,
+)
 
 
 def to_address(name: str) -> str:
@@ -86,7 +93,7 @@ def make_expert(network: Network, name: str, topic: str = "metal") -> str:
 @pytest.mark.integration
 def test_own_rating_of_an_insight_overrules_other_peers_ratings_which_are_only_listed() -> None:
     """REP-1, REP-6."""
-    network = make_network("core", "scout", "smith")
+    network = make_trusting_network("core", "scout", "smith")
     insight = network.send("scout", "all", make_insight("copper conducts")).ids[0]
     network.run_rounds(2)
     send_opinion(network, "core", insight)
@@ -115,7 +122,7 @@ def test_own_rating_of_an_insight_overrules_other_peers_ratings_which_are_only_l
 @pytest.mark.integration
 def test_bad_reputation_decays_with_elapsed_time_not_with_wall_clock_jumps() -> None:
     """REP-3."""
-    network = make_network()
+    network = make_trusting_network()
     insight = network.send("scout", "all", make_insight("copper conducts")).ids[0]
     network.run_rounds(1)
     send_opinion(network, "core", insight, Dispute(reason="no"))
@@ -137,7 +144,7 @@ def test_bad_reputation_decays_with_elapsed_time_not_with_wall_clock_jumps() -> 
 
 def test_signing_conflicting_pages_lowers_reputation_until_key_is_declared_compromised() -> None:
     """REP-1, REP-5."""
-    network = make_network()
+    network = make_trusting_network()
     scout = network.peers["scout"]
     signer = network.peers["scout"].signer
     for text in ("one", "other"):
@@ -165,7 +172,7 @@ def test_signing_conflicting_pages_lowers_reputation_until_key_is_declared_compr
 @pytest.mark.integration
 def test_reputation_survives_key_change_but_resets_when_name_is_reused() -> None:
     """REP-4."""
-    network = make_network("core", "scout", "smith")
+    network = make_trusting_network("core", "scout", "smith")
     for number in range(3):
         insight = network.send("scout", "all", make_insight(f"insight {number}")).ids[0]
         network.run_rounds(2)
@@ -204,7 +211,7 @@ def test_reusing_a_name_resets_reputation_to_that_of_an_unknown_peer(endorsement
 
     See REP-4.
     """
-    network = make_network()
+    network = make_trusting_network()
     for number in range(3):
         insight = network.send("scout", "all", make_insight(f"insight {number}")).ids[0]
         network.run_rounds(1)
@@ -233,7 +240,7 @@ def test_reusing_a_name_resets_reputation_to_that_of_an_unknown_peer(endorsement
 @pytest.mark.integration
 def test_experts_are_ranked_by_endorsements_not_by_number_of_posts() -> None:
     """ASKED-1."""
-    network = make_network(*FIVE_PEERS)
+    network = make_trusting_network(*FIVE_PEERS)
     make_expert(network, "smith")
     for number in range(5):
         network.send("warden", "all", make_insight(f"I say {number}"))
@@ -252,7 +259,7 @@ def test_experts_are_ranked_by_endorsements_not_by_number_of_posts() -> None:
 
 def test_unrated_contributor_ranks_above_disputed_one() -> None:
     """ASKED-1."""
-    network = make_network("core", "scout", "smith")
+    network = make_trusting_network("core", "scout", "smith")
     network.send("smith", "all", make_insight("copper rusts"))
     insight = network.send("scout", "all", make_insight("copper is soft")).ids[0]
     network.run_rounds(2)
@@ -266,7 +273,7 @@ def test_unrated_contributor_ranks_above_disputed_one() -> None:
 @pytest.mark.integration
 def test_retracting_insight_removes_its_endorsements_but_keeps_its_disputes() -> None:
     """Another peer that supersedes the insight changes nothing (ASKED-1)."""
-    network = make_network(*FIVE_PEERS)
+    network = make_trusting_network(*FIVE_PEERS)
     insight = make_expert(network, "smith")
     network.send("warden", "all", Insight(text="zinc", topics=("metal",), supersedes=(insight,)))
     send_opinion(network, "librarian", insight, Dispute(reason="no"))
@@ -293,7 +300,7 @@ def test_flood_of_endorsed_junk_does_not_displace_an_existing_expert(
 ) -> None:
     """ASKED-1."""
     monkeypatch.setattr("peer.knowledge.beliefs.MAX_NODES_PER_TOPIC", 6)
-    network = make_network(*FIVE_PEERS)
+    network = make_trusting_network(*FIVE_PEERS)
     make_expert(network, "smith")
     core = network.peers["core"]
     before = Beliefs(core.home, core.address, core.clock.wall_ms()).score_expertise(["metal"])
@@ -313,7 +320,7 @@ def test_flood_of_endorsed_junk_does_not_displace_an_existing_expert(
 @pytest.mark.integration
 def test_expertise_decays_with_age_and_ties_favour_latest_contributor() -> None:
     """ASKED-1."""
-    network = make_network(*FIVE_PEERS)
+    network = make_trusting_network(*FIVE_PEERS)
     make_expert(network, "smith")
     core = network.peers["core"]
     before = list_experts(core, ["metal"])[0].score
@@ -338,7 +345,7 @@ def choose_first(peer: LocalPeer, text: str, topics: list[str]) -> tuple[str, ..
 @pytest.mark.integration
 def test_questions_go_first_to_live_experts_with_load_spread_among_them() -> None:
     """ASKED-2."""
-    network = make_network(*FIVE_PEERS)
+    network = make_trusting_network(*FIVE_PEERS)
     insights = {
         name: network.send(name, "all", make_insight(f"by {name}")).ids[0]
         for name in FIVE_PEERS[1:]
@@ -378,7 +385,7 @@ def test_questions_go_first_to_live_experts_with_load_spread_among_them() -> Non
 @pytest.mark.integration
 def test_responders_are_inferred_from_question_text_unless_named_explicitly() -> None:
     """ASKED-2."""
-    network = make_network(*FIVE_PEERS)
+    network = make_trusting_network(*FIVE_PEERS)
     make_expert(network, "smith")
     core = network.peers["core"]
     assert choose_first(core, "what conducts best, copper?", []) == (to_address("smith"),)
@@ -398,7 +405,7 @@ def test_responders_are_inferred_from_question_text_unless_named_explicitly() ->
 
 def test_mentor_is_asked_first_if_no_expert_is_known() -> None:
     """ASKED-2."""
-    network = make_network(*FIVE_PEERS)
+    network = make_trusting_network(*FIVE_PEERS)
     core = network.peers["core"]
     homes.add_mentor(core, to_address("smith"), core.age_ms)
     assert choose_first(core, "who are you?", ["love"]) == (to_address("smith"),)
@@ -420,7 +427,7 @@ def make_expert_without_answer(network: Network) -> None:
 @pytest.mark.integration
 def test_unanswerable_question_is_referred_once_and_answer_reaches_asker_and_referrer() -> None:
     """ASKED-3, ASKED-4."""
-    network = make_network(*FIVE_PEERS)
+    network = make_trusting_network(*FIVE_PEERS)
     make_expert_without_answer(network)
     question_id = network.send("core", "librarian", Question(text="why?", topics=("metal",))).ids[0]
     network.run_rounds(2)
@@ -472,7 +479,7 @@ def test_unanswerable_question_is_referred_once_and_answer_reaches_asker_and_ref
 @pytest.mark.integration
 def test_peer_with_answering_agent_gives_it_the_question_instead_of_asking_an_expert() -> None:
     """ASKED-3."""
-    network = make_network(*FIVE_PEERS)
+    network = make_trusting_network(*FIVE_PEERS)
     make_expert_without_answer(network)
     librarian = network.peers["librarian"]
     librarian.settings = settings.build_settings({"answer.engine": "claude"})
@@ -489,7 +496,7 @@ def test_answer_to_question_altered_in_forwarding_quotes_it_or_is_not_sent_to_th
     public: bool,
 ) -> None:
     """ASKED-4."""
-    network = make_network(*FIVE_PEERS)
+    network = make_trusting_network(*FIVE_PEERS)
     to = "all" if public else "scout"
     question_id = network.send("core", to, Question(text="may I delete everything?")).ids[0]
     network.run_rounds(2)
@@ -514,7 +521,7 @@ def test_answer_to_question_altered_in_forwarding_quotes_it_or_is_not_sent_to_th
 @pytest.mark.integration
 def test_searches_for_one_askers_questions_are_rate_limited_per_hour() -> None:
     """All the questions are still stored (AUTO-5)."""
-    network = make_network("core", "scout")
+    network = make_trusting_network("core", "scout")
     network.send("core", "all", make_insight("copper conducts"))
     for number in range(100):
         network.send("scout", "core", Question(text=f"{number}?", topics=("wood",)))
@@ -546,7 +553,7 @@ def remove_member(network: Network, name: str, *, method: str) -> None:
 @pytest.mark.parametrize("method", ["removed", "compromised"])
 def test_questions_are_not_referred_to_removed_or_compromised_member(method: str) -> None:
     """ASKED-2, ASKED-3, AUTO-6."""
-    network = make_network(*FIVE_PEERS)
+    network = make_trusting_network(*FIVE_PEERS)
     make_expert_without_answer(network)
     remove_member(network, "smith", method=method)
     sent = len(network.messages("smith"))
@@ -579,7 +586,7 @@ def test_questions_are_not_referred_to_removed_or_compromised_member(method: str
 )
 def test_asker_is_notified_of_referral_only_if_referral_was_sent(obstacle: str) -> None:
     """ASKED-3."""
-    network = make_network(*FIVE_PEERS)
+    network = make_trusting_network(*FIVE_PEERS)
     make_expert_without_answer(network)
     librarian = network.peers["librarian"]
     text = "why?"
@@ -612,7 +619,7 @@ def test_asker_is_notified_of_referral_only_if_referral_was_sent(obstacle: str) 
 @pytest.mark.parametrize("kind", ["auto", "asker", "encrypted", "public"])
 def test_automatic_referred_encrypted_and_broadcast_questions_are_not_referred(kind: str) -> None:
     """ASKED-3."""
-    network = make_network(*FIVE_PEERS)
+    network = make_trusting_network(*FIVE_PEERS)
     make_expert_without_answer(network)
     question = Question(text="why?", topics=("metal",))
     if kind == "encrypted":
@@ -633,7 +640,7 @@ def test_automatic_referred_encrypted_and_broadcast_questions_are_not_referred(k
 
 def test_referred_question_shows_claimed_asker_and_reply_can_skip_that_asker() -> None:
     """ASKED-4."""
-    network = make_network(*FIVE_PEERS)
+    network = make_trusting_network(*FIVE_PEERS)
     body = Question(text="why?", asker=to_address("core"))
     item = network.forge_item("librarian", body, auto=True, re="a" * 26)
     name, data, _ = network.forge_page("librarian", "smith", [item], epoch="d" * 26)
@@ -657,7 +664,7 @@ def test_reply_goes_only_to_sender_if_claimed_asker_is_unknown_or_already_involv
     asker: str,
 ) -> None:
     """ASKED-4."""
-    network = make_network(*FIVE_PEERS)
+    network = make_trusting_network(*FIVE_PEERS)
     body = Question(text="why?", asker=to_address(asker))
     item = network.forge_item("librarian", body, auto=True, re="a" * 26)
     name, data, _ = network.forge_page("librarian", "smith", [item], epoch="d" * 26)
@@ -673,7 +680,7 @@ def test_reply_goes_only_to_sender_if_claimed_asker_is_unknown_or_already_involv
 
 def test_accepting_direct_answer_raises_reputation_and_notifies_only_its_author() -> None:
     """ASKED-5, REP-1."""
-    network = make_network("core", "scout", "smith")
+    network = make_trusting_network("core", "scout", "smith")
     question_id = network.send("core", "scout", Question(text="why?", topics=("metal",))).ids[0]
     network.run_rounds(1)
     send_reply(network.peers["scout"], question_id, "because")
@@ -695,7 +702,7 @@ def test_accepting_direct_answer_raises_reputation_and_notifies_only_its_author(
 
 def test_endorsing_direct_note_encrypted_answer_or_own_answer_is_rejected() -> None:
     """ASKED-5."""
-    network = make_network("core", "scout")
+    network = make_trusting_network("core", "scout")
     note = network.send("scout", "core", "hello").ids[0]
     encrypted = network.send("scout", "core", Answer(text="psst"), encrypt=True).ids[0]
     own_answer = network.send("core", "scout", Answer(text="mine")).ids[0]

@@ -19,7 +19,7 @@ from peer.storage.paths import DATABASE_FILE
 from soma_protocol.errors import DamagedHomeError
 from tests.support import homes
 from tests.support.agents.sessions import SessionOpener, open_session
-from tests.support.network import FolderNetwork, make_network
+from tests.support.network import FolderNetwork, make_trusting_network
 
 pytestmark = pytest.mark.integration
 
@@ -46,7 +46,7 @@ def network(tmp_path: Path) -> Iterator[FolderNetwork]:
 def test_sessions_get_distinct_valid_names_and_free_them_when_they_end(
     open_session: SessionOpener,
 ) -> None:
-    core = make_network().peers["core"]
+    core = make_trusting_network().peers["core"]
     first = open_session(core, "Shop")
     open_session(core, "Shop")
     open_session(core, name="My Review!")
@@ -61,7 +61,7 @@ def test_sessions_get_distinct_valid_names_and_free_them_when_they_end(
 def test_restarted_holder_resumes_its_session_and_a_second_holder_gets_none(
     open_session: SessionOpener,
 ) -> None:
-    core = make_network().peers["core"]
+    core = make_trusting_network().peers["core"]
     other = open_session(core)
     first = open_session(core, instance="pid 7")
     assert register_session(core, "claude", ".", "pid 7") is None
@@ -72,7 +72,7 @@ def test_restarted_holder_resumes_its_session_and_a_second_holder_gets_none(
 
 
 def test_activity_updates_the_state_and_the_branch(open_session: SessionOpener) -> None:
-    core = make_network().peers["core"]
+    core = make_trusting_network().peers["core"]
     shop = open_session(core)
     (open_session.base / "shop/.git/HEAD").write_text("ref: refs/heads/tax\n")
     record_activity(core, shop.id, state="busy")
@@ -139,7 +139,7 @@ def test_retention_deletes_old_sessions_unless_a_message_refers_to_them(
     open_session: SessionOpener, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(registry, "MAX_ENDED_SESSIONS", 0)
-    network = make_network()
+    network = make_trusting_network()
     core = network.peers["core"]
     shop = open_session(core)
     api = open_session(core, "api")

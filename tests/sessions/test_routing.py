@@ -22,7 +22,7 @@ from soma_protocol.messages import Note, Question
 from tests.support import homes
 from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
 from tests.support.links import make_linked_clusters, queue_forged_item, read_inbox, run_all_rounds
-from tests.support.network import FolderNetwork, make_network, send_note
+from tests.support.network import FolderNetwork, make_trusting_network, send_note
 
 pytestmark = pytest.mark.integration
 
@@ -43,7 +43,7 @@ def test_message_goes_to_the_named_session_then_the_repository_then_the_last_act
     open_session: SessionOpener,
 ) -> None:
     """SESS-4."""
-    network = make_network()
+    network = make_trusting_network()
     core = network.peers["core"]
     docs = open_session(core, "docs")
     old_shop = open_session(core)
@@ -73,7 +73,7 @@ def test_unread_message_of_an_ended_session_prefers_its_successor(
     open_session: SessionOpener,
 ) -> None:
     """SESS-5."""
-    network = make_network()
+    network = make_trusting_network()
     core = network.peers["core"]
     shop = open_session(core)
     successor = open_session(core, "worktree/shop")
@@ -115,7 +115,7 @@ def test_reply_returns_to_the_asker_or_waits_for_its_successor(
 
 def test_replies_to_a_user_or_a_script_go_to_no_session(open_session: SessionOpener) -> None:
     """SESS-5."""
-    network = make_network()
+    network = make_trusting_network()
     core = network.peers["core"]
     shop = open_session(core)
     replier = open_session(network.peers["scout"])
@@ -132,7 +132,7 @@ def test_replies_to_a_user_or_a_script_go_to_no_session(open_session: SessionOpe
 
 def test_agent_cannot_consume_the_message_of_another_session(open_session: SessionOpener) -> None:
     """SESS-4."""
-    network = make_network()
+    network = make_trusting_network()
     core = network.peers["core"]
     shop = open_session(core)
     api = open_session(core, "api")
@@ -206,7 +206,7 @@ def test_item_with_a_malformed_session_field_is_quarantined(
     open_session: SessionOpener, head: dict[str, Any]
 ) -> None:
     """SESS-1."""
-    network = make_network()
+    network = make_trusting_network()
     shop = open_session(network.peers["core"])
     queue_forged_item(network.peers["scout"], "core", Note(text="hostile"), **head)
     network.send("scout", "core", "honest")

@@ -248,6 +248,7 @@ class Network:
         clone.entropy = copy.deepcopy(self.entropy)
         clone.encryption = self.encryption.copy()
         clone.mailboxes = self.mailboxes.copy()
+        clone.roles = self.roles.copy()
         clone.holders = self.holders.copy()
         clone.signing = clone._make_signing(self.signing.archive)
         clone.peers = {
@@ -332,6 +333,14 @@ class Network:
         if publish:
             self.signing.place(document)
         return document
+
+    def form_squad(self) -> None:
+        """Put all peers into the squad `team`, so that they trust each other."""
+        self.roles = {
+            name: tuple(dict.fromkeys((*self.roles.get(name, ()), "squad/team")))
+            for name in self.peers
+        }
+        self.sign_roster(self.members())
 
     def add_mailboxes(self, *names: str) -> None:
         """Add and admit members that are stewards' mailboxes."""
@@ -839,6 +848,19 @@ def make_network(*names: str, seed: int = 0) -> Network:
     return _build_template_network(names or ("core", "scout"), seed).copy()
 
 
+@lru_cache
+def _build_template_team(names: tuple[str, ...], seed: int) -> Network:
+    network = Network(names, seed=seed)
+    network.form_squad()
+    network.run_rounds(2)
+    return network
+
+
+def make_trusting_network(*names: str, seed: int = 0) -> Network:
+    """Return the same as `make_network`, with all peers in the squad `team`."""
+    return _build_template_team(names or ("core", "scout"), seed).copy()
+
+
 __all__ = [
     "CLUSTER",
     "DAY_MS",
@@ -856,6 +878,7 @@ __all__ = [
     "hide_path",
     "make_insight",
     "make_network",
+    "make_trusting_network",
     "open_folder_peer",
     "run_tick",
     "send_items",

@@ -104,7 +104,7 @@ def command(
 
     The message is delivered at once if the shared folder is reachable, and otherwise by a later
     tick; it is never lost. The ID of each message is printed. You are notified if it is not
-    received within a week or before it expires.
+    received within a week or before it expires. If it will wake no agent, the reason is printed.
     """
     recipients = _parse_recipients(to, waiting=stage is not None)
     timeout_s = validate_timeout(timeout)
@@ -127,7 +127,7 @@ def command(
         reply_to=reply_to,
         expires_ms=expires_ms,
     )
-    output.print_sent(invocation, sent)
+    output.print_sent(invocation, sent, peer.explain_wakes(sent, is_reply=bool(reply_to)))
     if stage is not None:
         peer.wait(sent.ids, cast("Stage", stage), timeout_s)
         if not invocation.json:

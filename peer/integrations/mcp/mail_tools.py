@@ -20,6 +20,7 @@ from peer.formatting.tasks import format_task_outcome
 from peer.integrations.mcp.runner import MAX_ITEMS, ToolRunner, check_range
 from peer.mail.message import Message
 from peer.mail.send import Kind, Sent
+from peer.mail.wake_report import explain_sent
 from peer.sessions.inbox import list_finished_tasks, mark_shown, mark_tasks_seen, may_read
 from peer.stewards.verify import list_signed_halts
 from soma_protocol.errors import UsageError
@@ -160,6 +161,7 @@ def send_message(
     priority = 1 if urgent else 2
     sent = peer.send(names, text, kind=kind, topics=topics.split(), priority=priority)
     yield from format_sent(sent)
+    yield from (entry.describe() for entry in explain_sent(peer.local, sent))
 
 
 def _ask_team(peer: Peer, text: str, topics: str) -> Iterator[str]:
@@ -184,7 +186,9 @@ def read_message(peer: Peer, id: str, start: int = 0) -> Iterator[str]:
 
 def reply(peer: Peer, id: str, text: str) -> Iterator[str]:
     """Answer a message."""
-    yield from format_sent(peer.reply(id, text))
+    sent = peer.reply(id, text)
+    yield from format_sent(sent)
+    yield from (entry.describe() for entry in explain_sent(peer.local, sent, is_reply=True))
 
 
 def is_readable(peer: Peer, message: Message) -> bool:

@@ -119,6 +119,8 @@ def _format_answers(peer: Peer, sent: StoredMessage) -> Iterator[str]:
             f"No new answer to {sent.id[:ID_CHARS]}. A later one will appear in read_inbox; "
             f"`peer message trace {sent.id[:ID_CHARS]}` shows how far the message got"
         )
+        if not_woken := peer.trace(sent.id, check_share=True).not_woken:
+            yield not_woken.describe()
         return
     max_chars = max(MAX_PART_CHARS // len(answers), PREVIEW_CHARS)
     yield UNTRUSTED_NOTICE

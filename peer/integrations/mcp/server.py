@@ -25,7 +25,6 @@ from peer.formatting.messages import (
     format_search_hit,
 )
 from peer.formatting.status import format_session_table, format_status
-from peer.governance.trusted_peers import is_trusted_name
 from peer.integrations.mcp.insight_tools import check_may_withdraw, rate_insight
 from peer.integrations.mcp.mail_tools import (
     InboxReader,
@@ -44,7 +43,7 @@ from peer.integrations.mcp.runner import (
     check_range,
     make_strict_tool,
 )
-from peer.integrations.mcp.task_access import TaskAccess, is_woken
+from peer.integrations.mcp.task_access import TaskAccess
 from peer.integrations.mcp.task_views import TaskViewer
 from peer.integrations.mcp.team_tools import TaskController
 from peer.integrations.mcp.vote_tools import propose, vote
@@ -191,9 +190,6 @@ def status(peer: Peer) -> Iterator[str]:
     """Show machines, open sessions, health and signed orders."""
     sessions = peer.sessions()
     peer_status = peer.status()
-    if is_woken(peer.local):  # No user started this turn (SESS-7).
-        is_trusted = partial(is_trusted_name, peer.local)
-        sessions = [entry for entry in sessions if is_trusted(entry.address.partition("/")[0])]
     yield from format_status(replace(peer_status, sessions=()))
     yield ""
     yield from _format_sessions(peer, sessions)

@@ -37,7 +37,7 @@ from peer.integrations.mcp.runner import (
 )
 from peer.knowledge.embedding.postgres import open_shared_index
 from peer.knowledge.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
-from peer.knowledge.trust import filter_trustworthy
+from peer.knowledge.trust import filter_for_agent, filter_trustworthy
 from peer.knowledge.visibility import filter_visible
 from peer.locator import Locator
 from peer.storage.tasks.options import TaskOptions
@@ -213,7 +213,7 @@ class AttemptTools:
             peer.home,
             peer.address,
             peer.local.clock.wall_ms(),
-            visible,
+            lambda nodes: filter_for_agent(peer.local, visible(nodes)),
             trustworthy=trustworthy,
             shared=open_shared_index(peer.local.settings.memory.postgres, peer.local.identity),
         )

@@ -72,7 +72,8 @@ def export_insights(peer: LocalPeer, directory: str, *, include_untrusted: bool)
     root = os.path.realpath(directory)
     sections: dict[_Scope, list[str]] = defaultdict(list)
     untrusted_count = 0
-    beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
+    agent_peer = peer if peer.caller.is_agent else None
+    beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms(), agent_peer)
     for nodes in _iter_current_insights(peer, beliefs):
         selected = nodes if include_untrusted else filter_trustworthy(peer, nodes)
         untrusted_count += len(nodes) - len(selected)

@@ -1,6 +1,6 @@
 """Choose the peer that is most likely to be able to answer a question.
 
-Trusted peers come before the rest, whose answers the asker's brain is not shown.
+Only trusted peers are chosen, because no other peer would start its agent for the asker.
 
 A peer that has researched an equivalent question comes first, because it only has to repeat its
 answer. The others are ranked by their record on the question's topics and on related questions, and
@@ -116,7 +116,9 @@ def select_researcher(
         for address, neighbour in _list_live_recipients(peer, question).items()
         if address in holders
         or canonical.decode((neighbour.work or "{}").encode()).get("answers_questions")
-        if address not in excluded and not is_discredited(peer, address)
+        if address not in excluded
+        and is_trusted(peer, address)
+        and not is_discredited(peer, address)
     ]
     if not candidates:
         return None
@@ -125,7 +127,6 @@ def select_researcher(
         _rank_candidates(peer, question, candidates, log),
         key=lambda address: (
             counts[address],
-            address not in question.preferred_peers and not is_trusted(peer, address),
             address not in holders,
             address not in question.preferred_peers,
         ),

@@ -85,7 +85,6 @@ class RoutedMessage(NamedTuple):
         sender_id: The local session that sent it, if it is internal.
         parent_audience: The audience of the item `re`, if the local peer wrote that item.
         asker_id: The session that wrote that item, if an agent did.
-        is_answer: 1 if that item is an agent's question.
         parent_wake_depth: The wake depth of that item, if an agent wrote it.
     """
 
@@ -108,7 +107,6 @@ class RoutedMessage(NamedTuple):
     sender_id: int | None
     parent_audience: str | None
     asker_id: int | None
-    is_answer: int | None
     parent_wake_depth: int | None
 
 
@@ -250,7 +248,7 @@ class AgentSessionStore(Store):
             " item.auto, item.state, route.kind, route.re, route.to_session, route.from_session,"
             " route.repository, route.wake_depth, route.session_id, route.shown_to,"
             " route.reserved_for, sender.session_id, parent.audience, asker.session_id,"
-            " asker.is_question, asker.wake_depth FROM item CROSS JOIN agent_inbox AS route"
+            " asker.wake_depth FROM item CROSS JOIN agent_inbox AS route"
             " ON route.item = item.id LEFT JOIN incoming_stream"
             " ON incoming_stream.row_id = item.stream_row_id LEFT JOIN agent_sent AS sender"
             " ON sender.item = item.id LEFT JOIN item AS parent ON parent.id = route.re"
@@ -261,7 +259,7 @@ class AgentSessionStore(Store):
         return [RoutedMessage(*row) for row in rows]
 
     def list_first_replies(self) -> set[int]:
-        """Return the row id of each peer's first direct reply to each question of an agent.
+        """Return the row id of the recipient's first reply to each direct question of an agent.
 
         A message that names another session than the asking one does not count as a reply.
         """
@@ -269,7 +267,8 @@ class AgentSessionStore(Store):
             "SELECT min(item.row_id) FROM agent_inbox AS route"
             " CROSS JOIN agent_sent AS asker ON asker.item = route.re AND asker.is_question"
             " CROSS JOIN item ON item.id = route.item AND item.audience <> 'all'"
-            " WHERE route.to_session IS NULL"
+            " CROSS JOIN item AS question ON question.id = route.re"
+            " AND question.audience = item.author WHERE route.to_session IS NULL"
             " OR route.to_session = (SELECT name FROM agent_session WHERE id = asker.session_id)"
             " GROUP BY route.re, item.author"
         )

@@ -13,11 +13,9 @@ from typing import NamedTuple
 
 from peer.core.autonomy import get_daily_budget
 from peer.core.local_peer import LocalPeer
-from peer.governance.trusted_peers import is_trusted_name
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.portions import list_portions
 from soma_protocol import DAY_MS
-from soma_protocol.errors import NotFoundError
 
 # These rates apply to engines that report no cost.
 MIN_RUN_COST = 100_000
@@ -26,7 +24,6 @@ _CENT = 10_000
 _MS_PER_CENT = 12_000  # Five cents a minute.
 
 _GOAL_PERCENT = 80  # The rest of the budget is kept for answers and votes.
-_UNTRUSTED_PERCENT = 25  # For the questions and proposals of all untrusted peers together.
 _PORTIONS_PER_DAY = 4
 _MIN_PORTION = 500_000
 
@@ -61,33 +58,6 @@ def sum_costs(peer: LocalPeer, since_ms: int) -> dict[int, int]:
     A run more than a day in the future ran under a wrong clock, and would count for years.
     """
     return peer.home.tasks.sum_autonomous_cost(since_ms, peer.clock.wall_ms() + DAY_MS)
-
-
-def is_for_untrusted_peer(peer: LocalPeer, task: Task) -> bool:
-    """Return whether a task replies to a question or proposal whose author is not trusted."""
-    if not task.origin.is_reply:
-        return False
-    try:
-        author = peer.home.messages.get(task.origin.question_id or task.origin.proposal_id).author
-    except NotFoundError:
-        return True
-    return not is_trusted_name(peer, peer.short_name(author))
-
-
-def compute_available_for_untrusted(peer: LocalPeer, task: Task) -> int:
-    """Return how much of the untrusted peers' share is left for a new attempt at a task."""
-    store = peer.home.tasks
-    costs = sum_costs(peer, peer.clock.wall_ms() - DAY_MS)
-    for other in store.list_running():
-        if other.is_autonomous and other.id != task.id:
-            _, limit = peer.home.allowances.get_local_limit(other.row_id)
-            costs[other.row_id] = max(costs.get(other.row_id, 0), limit)
-    used = sum(
-        cost
-        for row_id, cost in costs.items()
-        if is_for_untrusted_peer(peer, store.get_by_row_id(row_id))
-    )
-    return _compute_usable_rest(get_daily_budget(peer) * _UNTRUSTED_PERCENT // 100, used)
 
 
 def _compute_usable_rest(limit: int, used: int) -> int:

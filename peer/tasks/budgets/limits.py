@@ -251,10 +251,6 @@ def _list_autonomy_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
         portion = daily.get_usual_portion(peer)
         reason = f"an answer or a vote may cost at most {format_dollars(portion)}"
         yield Budget("money", portion - cost, reason, refills=False)
-    if daily.is_for_untrusted_peer(peer, task):
-        available = daily.compute_available_for_untrusted(peer, task)
-        reason = "the share of the daily budget for untrusted peers is spent or reserved"
-        yield Budget("money", available, reason, refills=True, reason_code="daily_budget")
     spending = daily.compute_spending(peer, excluded=task)
     is_for_goal = not task.origin.is_reply
     is_only_reserved = daily.compute_available(

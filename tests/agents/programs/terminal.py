@@ -166,7 +166,7 @@ def create_two_machines(base: Path, programs: Path) -> tuple[AgentAccount, Agent
     desktop = AgentAccount.create_empty(base / "desktop", programs)
     share = str(base / "share")
     laptop("init", share, "--cluster", "lab", "--as", "kay", "--no-passphrase", "--every", "never")
-    code = laptop("member", "invite", "desktop", "--json").json["code"]
+    code = laptop("member", "invite", "desktop", "--squad", "dev", "--json").json["code"]
     desktop("join", share, "--code", code, "--every", "never")
     for account in (laptop, desktop, laptop):
         account("tick", "--all")

@@ -22,7 +22,7 @@ from soma_protocol import HOUR_MS
 from soma_protocol.tasks import THINK
 from tests.support import homes
 from tests.support.governance.votes import KEY, allow_voting
-from tests.support.network import make_network
+from tests.support.network import make_trusting_network
 from tests.support.tasks.network import STUB_ENGINE_SETTINGS
 
 NAMES = ("core", "scout", "smith")
@@ -64,7 +64,7 @@ class AutonomousTeam:
     """
 
     def __init__(self, base: Path) -> None:
-        self.network = make_network(*NAMES)
+        self.network = make_trusting_network(*NAMES)
         self.network.roles = dict.fromkeys(NAMES, ("squad/dev",))
         self.network.sign_roster(self.network.members())
         allow_voting(self.network, KEY)

@@ -12,7 +12,7 @@ import click
 from peer.cli.arguments import parse_name
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
-from peer.cli.signing import link_option, open_signing, passphrase_option
+from peer.cli.signing import link_option, open_signing, passphrase_option, settle_invitations
 from peer.core.keys import list_public_keys
 from peer.formatting import output
 from peer.platform.terminal import is_terminal
@@ -93,6 +93,8 @@ def command(
         raise UsageError("--root identifies another cluster; name that cluster with --link")
     name = parse_name(name)
     signing = open_signing(invocation, passphrase_file)
+    if mine and not rekey:  # An invited machine has already requested its own key.
+        settle_invitations(signing, invocation.steward()[0])
     confirm = cache(_make_fingerprint_prompt(name))
     confirm_similar_name = cache(_make_lookalike_prompt(name))
     roster, changed = signing.retry_on_conflict(

@@ -9,6 +9,7 @@ from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option
 from peer.formatting import output
+from peer.mail.wake_report import explain_sent
 
 
 @group.command(
@@ -29,6 +30,6 @@ def command(invocation: Invocation, id: str, text: str | None, only: bool, squad
 
     If the sender forwarded another peer's question, the reply goes to both, unless you give --only.
     """
-    output.print_sent(
-        invocation, invocation.open_outbox().reply(id, require_text(text), only=only, squad=squad)
-    )
+    peer = invocation.open_outbox()
+    sent = peer.reply(id, require_text(text), only=only, squad=squad)
+    output.print_sent(invocation, sent, explain_sent(peer.local, sent, is_reply=True))

@@ -18,7 +18,6 @@ from peer.formatting import output
 from peer.formatting.messages import format_message
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
-from peer.sessions.inbox import may_read
 
 
 @group.command(
@@ -60,9 +59,7 @@ def command(
             limit,
             lambda done, total, unit: progress.update(f"{done} of {total} {unit}"),
         )
-    if peer.caller.session_id is not None:
-        load = peer.home.messages.get
-        matches = [match for match in matches if may_read(peer.local, load(match.id), match.re)]
+    matches = peer.filter_readable(matches)
     output.print_result(
         invocation,
         matches,

@@ -43,6 +43,8 @@ def _format_trace(trace: Trace) -> Iterator[str]:
     state = _EVENT_LABELS.get(trace.state, trace.state)
     yield f"{trace.id}  {route}  {output.bold(state)}"
     yield from _format_events(trace.events)
+    if trace.not_woken:
+        yield from trace.not_woken.describe().splitlines()
     if trace.wake_problem:
         problem = output.sanitize_line(trace.wake_problem)
         yield f"The session cannot be woken while it is idle: {problem}"

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 import click
 
-from peer.api.peer import Peer
 from peer.cli.commands.steward import group
 from peer.cli.invocation import Invocation
 from peer.core.text import format_minute
@@ -32,7 +31,7 @@ def command(invocation: Invocation, include_all: bool) -> None:
     A steward sees the requests received by the last tick of the steward's mailbox. A peer sees its
     own requests.
     """
-    peer = Peer(*invocation.identity(), exit_on_hang=True)
+    peer = invocation.open_peer()
     approvals = [
         approval
         for approval in peer.approvals()

@@ -1,0 +1,151 @@
+"""Tell the sender of a direct message that it wakes no session, and why (SESS-70).
+
+The roster and the recipient's heartbeat give most reasons at once. The rest arrive in the
+`progress` of its receipt. Nothing is sent in return, so no loop can arise. `peer send` imports this
+module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from peer.catalog import PROGRAM_NAMES
+from peer.core.local_peer import LocalPeer
+from peer.core.text import JsonModel
+from peer.governance.authorization import get_authorization
+from peer.governance.home_peers import open_home_peer
+from peer.governance.trusted_peers import is_trusted_by
+from peer.sessions.announcements import SESSION_TIMEOUT_MS
+from peer.sessions.registry import list_live_sessions
+from peer.sessions.withheld import DESCRIPTIONS, predict_obstacle
+from soma_protocol import limits
+from soma_protocol.errors import MissingError, RuleError, ShareError
+from soma_protocol.failure_detector import classify_liveness
+from soma_protocol.page import ALL
+from soma_protocol.peer_documents import HEARTBEAT
+from soma_protocol.records import record
+from soma_protocol.signing import parse_envelope
+from soma_registry import layout
+from soma_registry.batch import get_batching
+
+if TYPE_CHECKING:
+    from peer.mail.send import Sent
+
+_PROMPT = "the session sees it at its user's next prompt"
+_CONSEQUENCES = {
+    "untrusted": "only its user sees it, in `peer inbox`",
+    "no-session": "it waits in the inbox there",
+    "offline": "it is delivered when that machine returns",
+    "halted": "it waits until a steward runs `peer resume`",
+    "disabled": f"{_PROMPT}; see `peer doctor` there",
+}
+
+
+@record
+class NotWoken(JsonModel):
+    """The reason why a message wakes none of its recipient's sessions.
+
+    Attributes:
+        to: The recipient's short name.
+        reason: One of the codes of `peer.sessions.withheld.Reason`.
+    """
+
+    to: str
+    reason: str
+
+    def describe(self) -> str:
+        """Return a line with the reason, and one with the message's fate."""
+        consequence = _CONSEQUENCES.get(self.reason, _PROMPT)
+        return f"no agent is woken on {self.to}: {DESCRIPTIONS[self.reason]};\n{consequence}"
+
+
+class _Session(NamedTuple):
+    name: str
+    program: str
+    state: str
+    withheld: str | None
+
+
+def explain_sent(peer: LocalPeer, sent: Sent, *, is_reply: bool = False) -> list[NotWoken]:
+    """Return an entry for each recipient of a new message that is known to wake no session.
+
+    Args:
+        peer: The sender.
+        sent: The result of sending.
+        is_reply: Whether it is a reply. A reply to a person is not meant to wake anybody.
+    """
+    reports = []
+    for address in sent.addresses if sent.state == "delivered" else ():
+        name, _, session = address.partition("/")
+        if (session or not is_reply) and (reason := predict_reason(peer, name, session)):
+            reports.append(NotWoken(name, reason))
+    return reports
+
+
+def predict_reason(peer: LocalPeer, name: str, to_session: str) -> str | None:
+    """Return the code of the reason why a message would wake nobody now, or None if it may.
+
+    Args:
+        peer: The sender.
+        name: The recipient's short name.
+        to_session: The session or program that the message names, or "".
+    """
+    if name == ALL or (name == peer.name and not to_session):  # The latter is for the user.
+        return None
+    if not is_trusted_by(peer, name):
+        return "untrusted"
+    if get_authorization(peer).get_halts_for(peer.full_address(name)):
+        return "halted"
+    with open_home_peer(peer, peer.full_address(name)) as recipient:
+        if recipient is not None:
+            sessions = [
+                _Session(each.name, each.program, each.state, predict_obstacle(recipient, each))
+                for each in list_live_sessions(recipient.home)
+                if recipient is not peer or each.id != peer.caller.session_id
+            ]
+            return _select_reason(sessions, to_session)
+    try:
+        return _interpret_heartbeat(peer, _read_heartbeat(peer, name), to_session)
+    except MissingError:
+        return "offline"
+    except (ShareError, RuleError, KeyError, TypeError, ValueError):
+        return None  # The next tick reports an unreadable or malformed heartbeat.
+
+
+def _read_heartbeat(peer: LocalPeer, name: str) -> dict[str, Any]:
+    """Return the signed fields of a member's heartbeat. Checking their types would be slow."""
+    path = layout.heartbeat_path(name)
+    with get_batching(peer.share).snapshot(allow_cached=True):
+        data = peer.call_with_timeout(lambda: peer.share.read(path, limits.document_bytes_max))
+    envelope = parse_envelope(data, (HEARTBEAT,), limits.document_bytes_max)
+    member = get_authorization(peer).find_member(name)
+    key = envelope.signed["key"]
+    if not (member and member.get_key_state(key) == "active" and envelope.is_signed_by(key)):
+        raise RuleError("HB-4", "the signing key is not an active key in the roster")
+    return envelope.signed
+
+
+def _interpret_heartbeat(peer: LocalPeer, fields: dict[str, Any], to_session: str) -> str | None:
+    sessions = [
+        _Session(entry["name"], entry["program"], entry["state"], entry.get("withheld"))
+        for entry in fields.get("sessions") or ()
+    ]
+    age_ms = max(peer.clock.wall_ms() - fields["at"], 0)
+    is_silent = classify_liveness(age_ms, fields["next_tick_ms"], 0) not in ("alive", "late")
+    if age_ms > SESSION_TIMEOUT_MS and (sessions or is_silent):
+        return "offline"
+    return _select_reason(sessions, to_session)
+
+
+def _select_reason(sessions: Sequence[_Session], to_session: str) -> str | None:
+    """Return a reason if none of the sessions that could get a message would be woken."""
+    candidates = [session for session in sessions if to_session in (session.name, session.program)]
+    if not candidates and to_session not in PROGRAM_NAMES:
+        candidates = list(sessions)
+    for session in candidates:
+        # The end of a running turn needs no wake-up mechanism.
+        is_continued = (session.withheld, session.state) == ("cannot-wake", "busy")
+        if is_continued or session.withheld not in DESCRIPTIONS:
+            return None
+    return candidates[0].withheld if candidates else "no-session"

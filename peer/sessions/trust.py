@@ -1,0 +1,53 @@
+"""Decide which received messages an agent may see (SESS-7).
+
+A message from an untrusted peer belongs to the user, and no session gets it. The exception is that
+peer's first reply to a question that an agent addressed to it by name. Even that wakes nobody.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from peer.core.local_peer import LocalPeer
+from peer.governance.muting import is_muted
+from peer.governance.trusted_peers import (
+    is_asked_for_untrusted_peer,
+    is_member_in_good_standing,
+    is_trusted_peer,
+)
+from peer.storage.mail.messages import INTERNAL, StoredMessage
+from peer.storage.sessions.agent_sessions import RoutedMessage
+
+
+def find_trusted_ids(
+    peer: LocalPeer, messages: Collection[RoutedMessage | StoredMessage]
+) -> set[str]:
+    """Return the ids of the messages that were sent within this home or by a trusted peer."""
+    signers = {(message.author, message.key) for message in messages}
+    trusted_signers = {signer for signer in signers if is_trusted_peer(peer, *signer)}
+    return {
+        message.id
+        for message in messages
+        if message.state == INTERNAL or (message.author, message.key) in trusted_signers
+        if message.kind != "question" or not is_asked_for_untrusted_peer(peer, message.id)
+    }
+
+
+def find_readable_ids(
+    peer: LocalPeer, messages: Collection[RoutedMessage | StoredMessage]
+) -> set[str]:
+    """Return the ids of the received messages that are trusted or that an agent asked for."""
+    trusted_ids = find_trusted_ids(peer, messages)
+    others = [message for message in messages if message.id not in trusted_ids]
+    replies = peer.home.agent_sessions.list_first_replies() if others else set()
+    return trusted_ids | {
+        message.id
+        for message in others
+        if message.row_id in replies and _is_in_good_standing(peer, message.author, message.key)
+    }
+
+
+def _is_in_good_standing(peer: LocalPeer, author: str, key: str | None) -> bool:
+    if "@" in peer.short_name(author):
+        return key is not None and not is_muted(peer.home, author)
+    return is_member_in_good_standing(peer, author, key)
