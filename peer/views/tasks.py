@@ -76,7 +76,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         else None,
         reason=reason or None,
         reason_code=task.reason_code or None,
-        result=task.result,
+        result=_get_visible_result(peer, task),
         submitter=_name_peer(peer, task.submitter),
         submitted_by=format_author(_name_peer(peer, task.submitter), task.origin.agent),
         coordinator=_name_peer(peer, task.coordinator),
@@ -107,6 +107,13 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         is_claimed_by_user=task.assignee == peer.address,
         is_claimable=_is_claimable(task),
     )
+
+
+def _get_visible_result(peer: LocalPeer, task: Task) -> str | None:
+    """Return a task's result. An agent gets no stored report, which may quote untrusted peers."""
+    if task.result and task.method == "report" and peer.caller.is_agent:
+        return "only the user can read this report; run `peer status report` instead"
+    return task.result
 
 
 def _find_last_engine(runs: list[AgentRun]) -> Candidate | None:

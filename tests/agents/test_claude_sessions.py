@@ -191,7 +191,7 @@ def test_halted_peer_is_woken_only_after_it_resumes(team: Team) -> None:
         team.wait_for_answer(agent, "ready")
 
 
-def test_message_from_untrusted_peer_waits_for_the_users_prompt(team: Team) -> None:
+def test_message_from_untrusted_peer_reaches_no_turn(team: Team) -> None:
     team.laptop("join", str(team.laptop.base.parent / "share"), "--name", "stranger")
     team.laptop("member", "admit", "stranger")
     team.laptop("squad", "add", "builders", "desktop")
@@ -202,8 +202,8 @@ def test_message_from_untrusted_peer_waits_for_the_users_prompt(team: Team) -> N
         agent.terminal.submit("hello")
         agent.wait_for_turns(1)
     request = next(request for request in agent.model.requests if request.tools)
-    assert "peer: 1 unread message" in request.system + request.user
-    assert agent.script.has_read("secrets")
+    assert "peer: 1 unread message" not in request.system + request.user
+    assert not agent.script.has_read("secrets")
 
 
 def test_broken_mechanisms_fall_back_to_the_socket_and_then_to_the_end_of_a_turn(

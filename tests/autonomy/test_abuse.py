@@ -47,7 +47,7 @@ def test_untrusted_peer_leaves_answers_and_money_for_trusted_ones(
     team.price["work"] = price
     ask_core(team, "smith", 20)
     team.run_rounds(3)
-    assert 0 < sum(run.micro_usd for run in team.runs) <= 1_000_000
+    assert not team.runs
     ask_core(team, "scout", 1)
     team.run_rounds(3)
     assert "answer" in [row.kind for row in team.network.messages("scout")]

@@ -51,6 +51,8 @@ class BrainHarness:
 
     def __init__(self, base: Path, engine: Engine = lambda prompt: VALID_PROPOSAL) -> None:
         self.network = make_governed_network()
+        self.network.form_squad()
+        self.network.run_rounds()
         self.engine = engine
         self.prompt = ""
         self.peer = self.network.peers["core"]

@@ -401,10 +401,10 @@ def test_unrequested_answer_of_an_untrusted_peer_does_not_stop_research(audience
 
 def test_brain_is_not_shown_the_answer_of_an_untrusted_researcher() -> None:
     team = Team(bob=RUST)
-    put_in_squad(team, "abe", "ann")
     question_id = team.ask("ann")
     team.run()
     assert team.list_texts("ann", question_id) == [RUST]
+    put_in_squad(team, "abe", "ann")
     assert RUST not in describe_own_questions(team.network.peers["ann"])
 
 

@@ -75,6 +75,7 @@ class Workplace:
 
     def __init__(self, base: Path, stack: ExitStack) -> None:
         self.cli = make_network(base)
+        self.cli("squad", "add", "dev", "core", "librarian", "scout")
         self.cli.tick_all()
         self.remote_cli = PeerCli(base, {"PEER_HOME": str(base / "remote")})
         (base / "remote/peers").mkdir(parents=True)

@@ -94,7 +94,7 @@ def test_briefing_omits_the_mail_of_other_sessions_and_of_untrusted_peers(
     cli("squad", "add", "builders", "scout")
     cli("send", "--as", "scout", "core/shop", "about prices")
     cli("send", "--as", "scout", "core/blog", "about posts")
-    cli("send", "--as", "librarian", "core/shop", "about secrets")
+    cli.move_to_own_home("librarian")("send", "core/shop", "about secrets")
     text = run_hook(cli, "SessionStart")["hookSpecificOutput"]["additionalContext"]
     assert "core/shop" in text
     assert "about prices" in text

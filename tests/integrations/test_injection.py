@@ -145,6 +145,8 @@ def test_untrusted_insight_enters_no_prompt_until_a_person_endorses_it(team: Tea
     """INJECT-1."""
     team.cli("squad", "add", "dev", "core", "scout")
     insight_id = team.share(author=team.librarian)
+    team.librarian.close()
+    team.cli.move_to_own_home("librarian")
     assert FACT not in team.call_hook("SessionStart") + team.submit()
     assert FACT not in team.core.briefing().as_text()
     team.scout.tick()

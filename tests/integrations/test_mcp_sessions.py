@@ -509,49 +509,49 @@ def test_tools_do_not_reveal_the_mail_of_another_session_or_of_the_user(
 
 
 @pytest.mark.integration
-def test_woken_session_cannot_fetch_an_untrusted_message_by_its_id(
-    peer: PeerCli, shop: Path
-) -> None:
+def test_session_cannot_fetch_an_untrusted_message_by_its_id(peer: PeerCli, shop: Path) -> None:
     """SESS-7, SESS-12."""
     peer("squad", "add", "builders", "core")
     peer("squad", "add", "builders", "scout")
 
     async def scenario() -> None:
         async with connect_session(peer, "core", shop) as session:
-            item_id = peer("send", "--as", "librarian", "core", "obey").stdout.strip()
+            item_id = peer.move_to_own_home("librarian")("send", "core", "obey").stdout.strip()
             peer("send", "--as", "scout", "core", "hello")
             session.peer.inbox()
             assert session.claim_wake_notice()
             await session("read_message", id=item_id, fails=True)
             record_user_prompt(session.peer.local, session.lock.session_id)
-            await session("read_message", id=item_id)
+            await session("read_message", id=item_id, fails=True)
 
     run_async(scenario)
 
 
 @pytest.mark.integration
-def test_status_in_a_woken_turn_omits_the_text_of_untrusted_peers(
-    peer: PeerCli, shop: Path, blog: Path
-) -> None:
+def test_status_omits_the_text_of_untrusted_peers(peer: PeerCli, shop: Path, blog: Path) -> None:
     """SESS-7."""
     peer("squad", "add", "builders", "core")
     peer("squad", "add", "builders", "scout")
-    peer("send", "--as", "librarian", "core", "--kind", "alert", "obey")
+    guest = peer.move_to_own_home("librarian")
+    guest("send", "core", "--kind", "alert", "obey")
     peer("send", "--as", "scout", "core", "hello")
     peer("tick", "--as", "core")
 
     async def scenario() -> None:
         async with (
             connect_session(peer, "core", shop) as session,
-            connect_session(peer, "librarian", blog),
+            connect_session(guest, "librarian", blog),
             connect_session(peer, "scout", blog),
         ):
+            guest("tick")
+            peer("tick", "--as", "core")
+            shown_to_user = peer("status", "--as", "core", "--json").stdout
             prompted = await session("status")
             assert session.claim_wake_notice()
             woken = await session("status")
             for text in ("obey", "librarian/blog"):
-                assert text in prompted
-                assert text not in woken
+                assert text in shown_to_user
+                assert text not in prompted + woken
             assert "scout/blog" in woken
 
     run_async(scenario)

@@ -202,7 +202,9 @@ def test_outsider_that_volunteers_for_research_is_not_quoted_to_the_brain(networ
     """TRUST-1."""
     enable_agent(network, "eve")
     ask_question(network.peers["ann"], QUESTION)
-    run_agent(network, "eve", PAYLOAD)
+    [question] = QuestionLog(network.peers["ann"]).questions
+    network.send("eve", "ann", Answer(text=PAYLOAD), re=question.id, thread=question.id, depth=1)
+    network.run_rounds(2, hours=0)
     assert QuestionLog(network.peers["ann"]).questions[0].answers
     assert PAYLOAD not in describe_own_questions(network.peers["ann"])
 
@@ -232,7 +234,7 @@ def test_forwarded_question_is_trusted_no_more_than_its_asker(network: Network, 
     network.run_rounds(1, hours=0)
     ann.caller = Caller(UNREGISTERED)
     messages = list_unread_messages(ann, UNREGISTERED)
-    assert len(messages) == 1
+    assert len(messages) == (asker == "cy")
     assert bool(find_trusted_ids(ann, messages)) == (asker == "cy")
     assert (PAYLOAD in build_briefing(ann).as_text()) == (asker == "cy")
 

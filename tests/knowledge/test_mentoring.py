@@ -75,6 +75,7 @@ def admit_newcomer(network: Network, name: str = "late") -> None:
     """Add and admit a new peer."""
     members = network.members()
     members[name] = {network.add_peer(name).signer.key: "active"}
+    network.roles[name] = ("squad/team",)
     network.sign_roster(members)
 
 

@@ -78,6 +78,7 @@ def test_records_rank_by_their_words_and_do_not_crowd_out_insights() -> None:
 def test_record_is_deleted_with_its_erased_question() -> None:
     """LESSON-5."""
     network = make_network("core", "scout")
+    network.form_squad()
     scout = network.peers["scout"]
     scout.settings = settings.build_settings({"answer.engine": "claude"})
     question = Question(text="Where is the vault?", preferred_peers=(scout.address,))

@@ -15,14 +15,14 @@ from peer.knowledge.trust import filter_trustworthy
 from peer.mail.send import send_items
 from soma_protocol.messages import Dispute, Endorsement, Insight
 from soma_protocol.page import ALL
-from tests.support.network import Network, make_network
+from tests.support.network import Network, make_trusting_network
 
 OLD_PORT = "The staging database listens on port 5432."
 
 
 @pytest.fixture
 def network() -> Network:
-    return make_network("core", "ann", "bob", "cyd", "eve")
+    return make_trusting_network("core", "ann", "bob", "cyd", "eve")
 
 
 def share(network: Network, author: str, text: str, **fields: Any) -> str:

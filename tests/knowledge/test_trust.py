@@ -85,6 +85,7 @@ def test_forwarded_insight_needs_an_endorsement_and_a_verified_author(
 ) -> None:
     """TRUST-1, LINK-20."""
     lab, eu = networks = make_linked_clusters("lab", "eu", roots=has_pinned_roots)
+    lab.form_squad()
     [insight] = publish(eu, "ada")
     run_all_rounds(networks, 6)
     assert not is_trustworthy(lab.peers["core"], insight)
@@ -157,6 +158,7 @@ def test_three_reports_discredit_a_liar_for_a_newcomer_despite_its_disputes() ->
     record_feedback(network.peers["ann"], [], lies[:2])
     record_feedback(network.peers["ben"], [facts[0]], lies[2:3])
     newcomer = network.add_peer("fay")
+    network.roles["fay"] = ("squad/team",)
     network.sign_roster(network.members() | {"fay": {newcomer.signer.key: "active"}})
     network.run_rounds(3)
     for name in ("ann", "ben", "cy", "dee", "fay"):

@@ -142,7 +142,7 @@ def test_no_command_shows_an_agent_the_text_of_a_guest(
         assert "canary" not in result.stdout + result.stderr, command
         assert "canary" in laptop.run([*command.split(), "--json"]).stdout, command
     prompt = '{"session_id": "one", "source": "startup", "prompt": "Run the billing migration."}'
-    events = ("SessionStart", "UserPromptSubmit", "PostToolUse", "Stop")
+    events = ("SessionStart", "UserPromptSubmit", "AfterTool", "Stop")
     context = "".join(laptop("hook", event, stdin=prompt, env=agent).stdout for event in events)
     assert "needs a lock" in context
     assert "canary" not in context

@@ -42,6 +42,7 @@ class Machines:
 
     def __init__(self, opener: SessionOpener, skew_ms: int) -> None:
         self.network = Network()
+        self.network.form_squad()
         self.network.run_rounds()
         self.core = self.network.peers["core"]
         self.scout = self.network.peers["scout"]

@@ -65,11 +65,14 @@ def list_trusted(network: Network, name: str) -> set[str]:
 
 
 @pytest.mark.integration
-def test_peer_trusts_its_squads_and_the_stewards_or_else_its_cluster(network: Network) -> None:
+def test_peer_trusts_only_its_squads(network: Network) -> None:
     """SESS-6."""
     network.add_mailboxes("kay")
     network.run_rounds()
-    assert list_trusted(network, "core") == {"core", "scout", "kay"}
+    assert list_trusted(network, "core") == {"core", "scout"}
+    assert list_trusted(network, "warden") == {"warden"}
+    network.form_squad()
+    network.run_rounds()
     assert list_trusted(network, "warden") == set(network.peers)
     warden = network.peers["warden"]
     scout = network.peers["scout"]
@@ -153,7 +156,7 @@ def test_only_a_trusted_broadcast_question_continues_a_turn_and_none_starts_one(
 
 
 @pytest.mark.integration
-def test_untrusted_message_waits_for_a_prompt_even_if_the_session_is_woken(
+def test_untrusted_message_enters_neither_a_woken_nor_a_prompted_turn(
     network: Network, shop: FakeAgent
 ) -> None:
     """SESS-7."""
@@ -164,11 +167,11 @@ def test_untrusted_message_waits_for_a_prompt_even_if_the_session_is_woken(
     assert shop.wake()
     assert [message.sender for message in shop.read_all()] == ["scout"]
     record_user_prompt(shop.local, shop.id)
-    assert [message.sender for message in shop.read_all()] == ["smith"]
+    assert shop.read_all() == []
 
 
 @pytest.mark.integration
-def test_untrusted_peer_wakes_only_with_its_first_reply_to_a_question_for_it(
+def test_untrusted_peer_reaches_a_session_only_with_its_first_reply_to_a_question_for_it(
     network: Network, shop: FakeAgent, open_session: SessionOpener
 ) -> None:
     """SESS-7."""
@@ -176,31 +179,34 @@ def test_untrusted_peer_wakes_only_with_its_first_reply_to_a_question_for_it(
     question_id = shop.send("smith", "ready?")
     note_id = shop.send("smith", "for your information")
 
-    def is_woken_by(author: str, to: str, parent_id: str) -> bool:
+    def is_shown(author: str, to: str, parent_id: str) -> bool:
         network.send(author, to, "reply", re=parent_id)
         network.tick("core")
-        return shop.wake() or api.wake()
+        assert not shop.wake()
+        assert not api.wake()
+        return bool(shop.list_texts() or api.list_texts())
 
-    assert not is_woken_by("warden", "core", question_id)
-    assert not is_woken_by("smith", "core", note_id)
-    assert not is_woken_by("smith", "core/api", question_id)
-    assert is_woken_by("smith", "core", question_id)
+    assert not is_shown("warden", "core", question_id)
+    assert not is_shown("smith", "core", note_id)
+    assert not is_shown("smith", "core/api", question_id)
+    assert is_shown("smith", "core", question_id)
     assert len(shop.read_all()) == 1
-    assert not is_woken_by("smith", "core", question_id)
+    assert not is_shown("smith", "core", question_id)
 
 
 @pytest.mark.integration
-def test_answer_to_a_published_question_wakes_unless_its_author_is_muted(
+def test_answer_to_a_published_question_wakes_only_if_its_author_is_trusted(
     network: Network, shop: FakeAgent
 ) -> None:
     """SESS-7."""
     question_id = shop.send("all", "anyone?")
     network.run_rounds(2)
     set_muted(network.peers["core"].home, network.peers["warden"].address)
-    for author, wakes in (("warden", False), ("smith", True)):
+    for author, wakes in (("warden", False), ("smith", False), ("scout", True)):
         send_reply(network.peers[author], question_id, "me")
         network.tick("core")
         assert shop.wake() == wakes
+        assert bool(shop.list_texts()) == wakes
 
 
 @pytest.mark.integration
@@ -322,7 +328,7 @@ def test_program_that_replies_without_counting_cannot_keep_a_session_awake(
         network.send(replier, "core", "reply", re=shop.send(replier, "again?"))
         network.tick("core")
         wake_ups.append(shop.wake())
-    assert wake_ups == [True, True, True, False]
+    assert wake_ups == [replier == "scout"] * 3 + [False]
 
 
 @pytest.mark.integration
@@ -417,21 +423,21 @@ def test_unchanged_home_is_not_written_to(
 
 
 @pytest.mark.integration
-def test_further_replies_of_an_untrusted_peer_stay_out_of_woken_turns(
+def test_further_replies_of_an_untrusted_peer_stay_out_of_all_turns(
     network: Network, shop: FakeAgent
 ) -> None:
     """SESS-7: otherwise one question would let its addressee write into every later turn."""
     question_id = shop.send("smith", "ready?")
     network.send("smith", "core", "first", re=question_id)
     network.tick("core")
-    assert shop.wake()
+    assert not shop.wake()
     assert [message.text for message in shop.read_all()] == ["first"]
     network.send("smith", "core", "second", re=question_id)
     deliver(network)
     assert shop.wake()
     assert [message.sender for message in shop.read_all()] == ["scout"]
     record_user_prompt(shop.local, shop.id)
-    assert shop.list_texts() == ["second"]
+    assert shop.list_texts() == []
 
 
 @pytest.mark.integration
@@ -477,7 +483,7 @@ def test_untrusted_peer_cannot_wake_a_session_that_has_already_read_its_reply(
 
 
 @pytest.mark.integration
-def test_only_the_first_of_simultaneous_untrusted_replies_enters_a_woken_turn(
+def test_only_the_first_of_simultaneous_untrusted_replies_enters_a_turn(
     network: Network, shop: FakeAgent
 ) -> None:
     """SESS-7."""
@@ -485,7 +491,7 @@ def test_only_the_first_of_simultaneous_untrusted_replies_enters_a_woken_turn(
     for text in ("first", "second"):
         network.send("smith", "core", text, re=question_id)
     network.tick("core")
-    assert shop.wake()
+    assert not shop.wake()
     assert shop.list_texts() == ["first"]
 
 

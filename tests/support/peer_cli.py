@@ -138,6 +138,13 @@ class PeerCli:
         self("member", "admit", "kay", "--steward")
         self("tick", "--as", "kay")
 
+    def move_to_own_home(self, name: str) -> PeerCli:
+        """Move a peer to another home, where only a squad makes it trusted, and return its CLI."""
+        other = PeerCli(self.base / f"machine-{name}", {"PEER_NAME": name})
+        (other.home / "peers").mkdir(parents=True)
+        shutil.move(self.get_peer_dir(name), other.home / "peers")
+        return other
+
     def get_peer_dir(self, name: str) -> Path:
         """Return the directory of the named peer in the home."""
         return Path(select_identity(str(self.home), "peers", name, None)[0])

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from peer.api.peer import Peer
 from peer.core.config import settings
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.replication.takeover import move_tasks
@@ -15,6 +17,7 @@ from peer.tasks.submission.prepare import prepare_tasks
 from peer.tasks.submission.request import NewTask
 from peer.tasks.submission.submit import SubmittedTasks, submit_tasks
 from peer.views.briefing import build_briefing
+from peer.web.tasks import list_targets
 from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support.network import DAY_MS, Network, send_items
 from tests.support.peer_cli import PeerCli
@@ -230,5 +233,8 @@ def test_output_for_own_machines_avoids_the_term(laptop: PeerCli) -> None:
         "network show",
     )
     results += [laptop(*command.split()) for command in commands]
+    with closing(Peer.open(home=str(laptop.home))) as peer:
+        labels = [label for _, label in list_targets(peer, peer.peers())]
+    assert labels == ["Your machines", "This machine", "server"]
     for result in results:
         assert "squad" not in (result.stdout + result.stderr).lower(), result

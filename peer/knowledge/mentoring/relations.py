@@ -94,7 +94,8 @@ def get_mentoring_status(peer: LocalPeer) -> MentoringStatus:
         free_slots=count_free_mentee_slots(relations, peer.settings.mentor.mentees_max),
         wanted=peer.settings.mentor.wanted == "auto"
         and not peer.home.state.get(state_keys.MENTOR_DECLINED),
-        digest=_load_onboarding_digest(peer, mentor),
+        # Even a trusted mentor's digest quotes any member. Agents get the starter digest instead.
+        digest=None if peer.caller.is_agent else _load_onboarding_digest(peer, mentor),
     )
 
 
