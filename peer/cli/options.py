@@ -33,10 +33,10 @@ _AGENT_COMMANDS = {
     "": "demo do doctor help hook inbox mcp send tick work",
     "agent": "briefing list sessions skills",
     "autonomy": "show",
-    "charter": "diff goal pending show",
+    "charter": "diff goal pending show vote",
     "charter goal": "list",
     "charter vote": "cast list propose",
-    "config": "completion",
+    "config": "completion schedule",
     "config schedule": "print show",
     "knowledge": "add ask digest dispute endorse experts export feed graph imports index list"
     " mentor retract search show",

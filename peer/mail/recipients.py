@@ -254,10 +254,11 @@ def _suggest_address(peer: LocalPeer, name: str) -> str:
     """Return advice for an unknown peer name, which may be a session's name without its peer."""
     from peer.sessions.presence import list_cluster_sessions
 
-    if _is_local_program(peer, name):
-        return f"to run a task with that program, use `--engine {name}`"
     if name in PROGRAM_NAMES:
-        return f"connect that program with `peer connect {name}`, or name its machine: PEER/{name}"
+        return (
+            f"for a task, use `--engine {name}`; for a message, use PEER/{name} or run "
+            f"`peer connect {name}`"
+        )
     if list_squad_members(peer, name):
         return f"to reach the squad of that name, use {SQUAD_PREFIX}{name}"
     addresses = [

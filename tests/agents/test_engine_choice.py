@@ -38,15 +38,12 @@ def test_task_names_the_model_that_codex_took_from_its_settings(account: AgentAc
     assert (task.state, task.engine, task.model) == ("done", "codex", "scripted")
 
 
-def test_task_for_the_peer_of_gemini_cli_in_the_same_home_needs_no_setting(
+def test_own_task_for_a_connected_gemini_cli_needs_no_setting(
     account: AgentAccount,
 ) -> None:
-    """CHOICE-6."""
     with account.use_model(lambda request: "Done."):
-        account("connect", "gemini", "--every", "never")
-        account("squad", "add", "dev", "core", "gemini")
-        account.tick_all(2)
         account.env["PEER_NAME"] = "core"
-        task_id = account("do", "--on", "gemini", "--json", "Count the files.").json["id"]
+        account("connect", "gemini", "--every", "never")
+        task_id = account("do", "--engine", "gemini", "--json", "Count the files.").json["id"]
         task = wait_for_task(account, task_id, sync=True)
     assert (task["state"], task["engine"]) == ("done", "gemini")

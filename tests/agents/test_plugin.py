@@ -42,6 +42,11 @@ def run_program(account: AgentAccount, *argv: str) -> str:
     ).stdout
 
 
+@pytest.fixture(autouse=True)
+def add_owner(account: AgentAccount) -> None:
+    account.add_steward_mailbox()
+
+
 def connect(account: AgentAccount, agent: str, *options: str) -> Any:
     return account("connect", agent, "--json", *options).json[0]
 
@@ -82,7 +87,7 @@ def test_plugin_is_installed_updated_and_removed_with_the_users_settings_restore
     assert not (home / ".gemini/trustedFolders.json").exists()
 
     result = connect(account, agent, "--as", "core")
-    assert (result["plugin"], result["replaced"]) == (plan["plugin"], f"{agent}@lab")
+    assert (result["plugin"], result["replaced"]) == (plan["plugin"], "kay@lab")
     assert list_doctor_levels(account, agent)[0] == "ok"
 
     connect(account, agent, "--remove")
@@ -116,7 +121,7 @@ def test_opencode_stays_connected_with_an_additional_configuration_directory(
     account.env["OPENCODE_CONFIG_DIR"] = str(account.base / "profile")
     account.env["npm_config_offline"] = "true"  # Otherwise it tries to install a package.
     connect(account, "opencode")
-    assert "opencode@lab" in run_program(account, "opencode", "debug", "config")
+    assert "kay@lab" in run_program(account, "opencode", "debug", "config")
 
 
 @for_each_plugin_system

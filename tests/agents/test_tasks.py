@@ -240,7 +240,7 @@ def test_agent_submits_result_file_and_publishes_learned_insight(
 
 def test_codex_can_write_only_in_its_task_directory(account: AgentAccount) -> None:
     """This holds after `peer connect`, and for links that the MCP tools could follow."""
-    account("connect", "codex")
+    account("connect", "codex", "--as", "core")
     target = account.base / "goal"
     target.mkdir()
     places = (target, account.get_peer_dir("codex"), account.get_peer_dir("core"), account.share)

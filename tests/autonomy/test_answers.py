@@ -224,7 +224,7 @@ def test_no_agent_answers_encrypted_forwarded_or_untargeted_broadcast_questions(
     assert len(list_answers(network, "core")) == 1
 
 
-def test_stewards_own_peer_never_starts_an_agent_to_answer_questions() -> None:
+def test_stewards_own_peer_answers_with_its_agent_if_the_user_enabled_that() -> None:
     network = make_answering_network("scout", others=("core",))
     agent = StubAgent()
     network.add_mailboxes("kay")
@@ -232,7 +232,7 @@ def test_stewards_own_peer_never_starts_an_agent_to_answer_questions() -> None:
     network.run_rounds(2)
     network.send("core", "kay", COPPER)
     run_workers_later(network, agent, "kay")
-    assert (agent.questions, list_task_states(network, "kay")) == ([], [])
+    assert (agent.questions, list_task_states(network, "kay")) == ([COPPER.text], [("done", "")])
 
 
 def test_daily_limit_stops_automatic_answers_and_raises_one_problem() -> None:

@@ -61,7 +61,7 @@ def test_every_former_command_accepts_its_former_options() -> None:
 
 
 @pytest.mark.integration
-def test_agents_have_their_former_access_under_both_names() -> None:
+def test_agents_have_the_listed_access_under_both_names() -> None:
     for words, access, _ in FORMER_COMMANDS:
         current_words = parse(words)[-1].command_path.split()[1:]
         assert list_access(words) == list_access(current_words) == access, words

@@ -72,13 +72,17 @@ def test_environment_variables_and_options_select_the_same_peer(tmp_path: Path) 
     assert not (tmp_path / "nobody").exists()
 
 
-def test_as_option_is_required_only_with_several_peers(tmp_path: Path) -> None:
+def test_as_option_is_required_only_with_several_peers_of_which_none_is_the_stewards(
+    tmp_path: Path,
+) -> None:
     peer = PeerCli(tmp_path)
     share = str(peer.share)
     peer("network", "create", share, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
     peer("join", share, "--name", "core")
     assert peer("inbox", "--json").json == []
     peer("join", share, "--name", "scout")
+    assert peer("status", "--json").json["peer"] == "kay"
+    (peer.home / "stewards").rename(tmp_path / "stewards")
     assert "--as" in peer("inbox", code=2).stderr
     # Common options may also come before the command.
     assert peer("--as", "core", "--json", "outbox").json == []
@@ -91,6 +95,7 @@ def test_rejoining_keeps_key_and_updates_shared_folder_path(tmp_path: Path) -> N
     moved = tmp_path / "moved"
     peer("network", "create", share, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
     before = peer("join", share, "--name", "core", "--json").json
+    peer.env["PEER_NAME"] = "core"
     peer.share.rename(moved)
     # The marker identifies a moved folder for one command; joining saves the new path.
     assert peer("inbox", "--network", str(moved), "--json").json == []

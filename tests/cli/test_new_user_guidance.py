@@ -118,12 +118,6 @@ def test_resuming_one_peer_of_a_halted_network_names_the_wider_halt(peer: PeerCl
     assert "wider halt" in peer("resume", "core", code=3).stderr
 
 
-def test_connecting_an_agent_whose_machine_was_lost_suggests_a_new_key(peer: PeerCli) -> None:
-    shutil.rmtree(peer.get_peer_dir("core"))
-    peer.env |= FakeSchedulerTools(peer.base / "tools").environment
-    assert "--name core --rekey" in peer("connect", "claude", *CORE, code=2).stderr
-
-
 def test_working_sandbox_clears_the_warning_of_every_local_peer(
     peer: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -256,21 +250,6 @@ def test_steward_status_shows_pending_rekey_until_admitted(peer: PeerCli, laptop
     assert command in peer("status", *KAY).stdout
     assert peer(*command.split()[1:]).stderr.count("encryption key") == 1, "only the new one"
     assert "--rekey" not in peer("status", *KAY).stdout
-
-
-@pytest.mark.slow
-def test_status_of_the_default_peer_points_to_items_of_the_steward_in_the_same_home(
-    laptop: PeerCli,
-) -> None:
-    laptop("network", "create", "net", "--cluster", "lab", "--steward", "kay", "--no-passphrase")
-    laptop("join", "net", "--name", "core")
-    laptop("member", "admit", "core")
-    laptop("join", "net", "--name", "guest", "--home", "elsewhere")
-    for command in ("status", "status attention", "status report"):
-        stdout = laptop(*command.split()).stdout
-        assert "`peer status attention --as kay`" in stdout
-        assert "Nothing needs you" not in stdout
-    assert "--as kay" not in laptop("status", "attention", *CORE).stdout
 
 
 def test_short_help_mentions_halt_command(laptop: PeerCli) -> None:

@@ -9,7 +9,6 @@ import subprocess
 import sys
 import tomllib
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +20,7 @@ from peer.cli import cli as root_command
 from tests.docs.reference import walk_commands
 from tests.support.agents.config_files import read_files, write_file
 from tests.support.agents.sessions import SessionOpener, open_session
-from tests.support.peer_cli import NAMES, PeerCli, make_network
+from tests.support.peer_cli import PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
 
 __all__ = ["open_session"]
@@ -35,6 +34,7 @@ def tools(tmp_path: Path) -> FakeSchedulerTools:
 @pytest.fixture
 def cli(tmp_path: Path, tools: FakeSchedulerTools) -> PeerCli:
     cli = make_network(tmp_path)
+    cli.add_steward_mailbox()
     cli.env = tools.environment
     return cli
 
@@ -46,19 +46,19 @@ def account(tools: FakeSchedulerTools) -> Path:
 
 
 @pytest.mark.integration
-def test_connect_admits_agent_and_installs_tools_hooks_and_schedule(
+def test_connect_installs_tools_hooks_and_schedule(
     cli: PeerCli, tools: FakeSchedulerTools, account: Path
 ) -> None:
     output = cli("connect", "claude")
-    assert "Claude Code is connected as claude, and syncs every 5 minutes" in output.stdout
+    assert "Claude Code is connected as kay/claude, and syncs every 5 minutes" in output.stdout
     assert str(cli.home / "stewards") in output.stderr, "a warning names the unencrypted key"
     assert "PATH" in output.stdout, "this account's PATH has only the schedulers"
-    cli("send", "--as", "core", "claude", "welcome")
+    cli("send", "--as", "core", "kay/claude", "welcome")
     assert cli("inbox", "--as", "claude", "--json").json[0]["text"] == "welcome"
     server = json.loads((account / ".claude.json").read_text())["mcpServers"]["peer"]
     assert server["args"][-1] == "mcp"
     assert server["env"] == {
-        "PEER_AGENT": "claude@lab",
+        "PEER_AGENT": "kay@lab",
         "PEER_HOME": str(cli.home),
         "PEER_PROGRAM": "claude",
     }
@@ -109,7 +109,7 @@ def test_connect_and_remove_preserve_user_settings_byte_for_byte(
     assert settings["permissions"]["allow"][0] == "Bash(ls:*)"
     assert (account / ".claude/settings.json").stat().st_mode & 0o777 == 0o640
     config = tomllib.loads(connected[".codex/config.toml"].decode())
-    assert config["mcp_servers"]["peer"]["env"]["PEER_AGENT"] == "codex@lab"
+    assert config["mcp_servers"]["peer"]["env"]["PEER_AGENT"] == "kay@lab"
     assert config["sandbox_workspace_write"] == {"network_access": True}
     assert b"\n" not in connected[".gemini/settings.json"].replace(b"\r\n", b"")
     again = cli("connect", "--json").json
@@ -118,7 +118,7 @@ def test_connect_and_remove_preserve_user_settings_byte_for_byte(
     for agent in ("claude", "codex", "gemini"):
         cli("connect", agent, "--remove")
     assert read_files(account) == before
-    assert cli("config", "schedule", "show", "--as", "claude", "--json").json["installed"] is False
+    assert cli("config", "schedule", "show", "--json").json["installed"] is True
 
 
 @pytest.mark.integration
@@ -157,7 +157,7 @@ def test_connect_dry_run_shows_the_config_diff_and_changes_nothing(
 ) -> None:
     before = read_files(cli.base)
     output = cli("connect", "claude", "--dry-run").stdout
-    assert '+        "PEER_AGENT": "claude@lab"' in output
+    assert '+        "PEER_AGENT": "kay@lab"' in output
     assert "hook Stop" in output
     assert {
         name: content for name, content in read_files(cli.base).items() if "calls" not in name
@@ -216,7 +216,7 @@ def test_remove_lists_the_open_sessions_of_that_program(
 def test_connect_warns_if_peer_is_not_yet_admitted(cli: PeerCli) -> None:
     cli("join", str(cli.share), "--name", "claude")
     shutil.rmtree(cli.home / "stewards")
-    assert "`peer member admit claude" in cli("connect", "claude").stderr
+    assert "`peer member admit claude" in cli("connect", "claude", "--as", "claude").stderr
 
 
 @pytest.mark.integration
@@ -233,28 +233,14 @@ def test_connect_preserves_symlinked_settings_file(cli: PeerCli, account: Path) 
 def test_connect_without_steward_key_shares_one_peer_or_suggests_invitation(cli: PeerCli) -> None:
     """AGENT-8."""
     shutil.rmtree(cli.home / "stewards")
-    assert "core, librarian, scout" in cli("connect", "claude", code=2).stderr
+    assert "core, kay, librarian, scout" in cli("connect", "claude", code=2).stderr
     assert cli("connect", "claude", "--as", "scout", "--json").json[0]["peer"] == "scout"
     assert cli("connect", "claude", "--json").json[0]["peer"] == "scout", (
         "the existing connection is reused"
     )
-    assert cli("connect", "codex", "--json").json[0]["peer"] == "scout", (
-        "the peer of the other programs"
-    )
-    error = cli("connect", "gemini", code=6, env={"PEER_HOME": str(cli.base / "new")}).stderr
+    error = cli("connect", "gemini", code=3, env={"PEER_HOME": str(cli.base / "new")}).stderr
     assert "`peer setup`" in error
-    assert "`peer member invite NAME`" in error
-
-
-@pytest.mark.integration
-def test_peer_named_after_an_agent_is_reserved_for_that_agent(cli: PeerCli, account: Path) -> None:
-    cli("join", str(cli.share), "--name", "codex")
-    for folder in ("stewards", *(f"peers/{cli.get_peer_dir(name).name}" for name in NAMES[1:])):
-        shutil.rmtree(cli.home / folder)
-    for agent in (".claude", ".codex", ".gemini"):
-        (account / agent).mkdir(parents=True)
-    peers = {result["agent"]: result["peer"] for result in cli("connect", "--json").json}
-    assert peers == {"claude": "core", "codex": "codex", "gemini": "core"}
+    assert "`peer member invite`" in error
 
 
 @pytest.mark.integration
@@ -277,15 +263,11 @@ def test_one_invitation_covers_all_programs_of_a_machine(
 
 
 @pytest.mark.integration
-def test_schedule_of_a_shared_peer_is_removed_with_its_last_program(cli: PeerCli) -> None:
+def test_schedule_of_the_machine_outlasts_its_programs(cli: PeerCli) -> None:
     for agent in ("claude", "codex"):
         cli("connect", agent, "--as", "core")
-    for agent, is_scheduled in (("claude", True), ("codex", False)):
-        cli("connect", agent, "--remove")
-        assert (
-            cli("config", "schedule", "show", "--as", "core", "--json").json["installed"]
-            is is_scheduled
-        )
+    cli("connect", "--remove")
+    assert cli("config", "schedule", "show", "--as", "core", "--json").json["installed"]
 
 
 @pytest.mark.integration
@@ -313,19 +295,8 @@ def test_shell_of_gemini_cli_acts_as_its_peer(cli: PeerCli) -> None:
     shell = {"GEMINI_CLI": "1", "PEER_HOME": ""}
     cli("connect", "gemini")
     cli("send", "core", "hello", env=shell)
-    assert cli("inbox", "--as", "core", "--json").json[0]["from"] == "gemini"
+    assert cli("inbox", "--as", "core", "--json").json[0]["agent"] == "gemini"
     cli("halt", code=6, env=shell)
-
-
-def test_name_taken_on_another_machine_fails_dry_run_and_connect_alike(
-    cli: PeerCli,
-) -> None:
-    other_home = {"PEER_HOME": str(cli.base / "away")}
-    cli("join", str(cli.share), "--name", "claude", env=other_home)
-    errors = [cli("connect", "claude", *options, code=2).stderr for options in (("--dry-run",), ())]
-    assert errors[0] == errors[1]
-    assert "claude has already joined" in errors[0]
-    assert "`peer connect claude --as OTHER`" in errors[0]
 
 
 @pytest.mark.integration
@@ -424,24 +395,14 @@ def test_agent_cannot_act_as_another_peer(cli: PeerCli) -> None:
 
 
 @pytest.mark.integration
-@pytest.mark.skipif(not hasattr(os, "mkfifo"), reason="needs named pipes")
-def test_config_change_during_passphrase_prompt_is_preserved(
-    tmp_path: Path, tools: FakeSchedulerTools, account: Path
+def test_connect_needs_no_passphrase_and_adds_no_member(
+    tmp_path: Path, tools: FakeSchedulerTools
 ) -> None:
-    """AGENT-4."""
+    """AGENT-8."""
     kay = PeerCli(tmp_path, tools.environment)
-    secret = tmp_path / "a"
-    fifo = tmp_path / "b"
+    secret = tmp_path / "passphrase"
     secret.write_text("secret\n")
     kay("init", str(kay.share), "--as", "kay", "--passphrase-file", str(secret))
-    os.mkfifo(fifo)
-    with ThreadPoolExecutor(1) as pool:
-        future = pool.submit(kay, "connect", "claude", "--passphrase-file", str(fifo), "--json")
-        with fifo.open("w") as keyboard:  # This blocks until `connect` asks for the passphrase.
-            write_file(account / ".claude.json", '{"numStartups": 1}')
-            keyboard.write("secret\n")
-        assert future.result().json[0]["peer"] == "claude"
-    assert json.loads((account / ".claude.json").read_text()).keys() == {
-        "numStartups",
-        "mcpServers",
-    }
+    assert kay("connect", "claude", "--json").json[0]["peer"] == "kay"
+    kay("connect", "codex", "--as", "other", code=3)
+    assert kay("network", "show", "--json").json["members"] == []

@@ -20,6 +20,7 @@ pytestmark = pytest.mark.integration
 @pytest.fixture
 def cli(tmp_path: Path) -> PeerCli:
     cli = make_network(tmp_path)
+    cli.add_steward_mailbox()
     cli.env = FakeSchedulerTools(tmp_path / "tools").environment
     return cli
 

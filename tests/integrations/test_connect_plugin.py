@@ -26,6 +26,7 @@ USER_SETTINGS = '{\r\n\t"model": "opus",\r\n\t"cleanupPeriodDays": 3\r\n}'
 @pytest.fixture
 def cli(tmp_path: Path) -> PeerCli:
     cli = make_network(tmp_path)
+    cli.add_steward_mailbox()
     cli.env = FakeSchedulerTools(tmp_path / "tools").environment
     install_fake_claude(Path(cli.env["PATH"]))
     return cli

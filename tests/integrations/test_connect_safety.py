@@ -57,6 +57,7 @@ RECONNECT_OR_REMOVE = pytest.mark.parametrize("options", [(), ("--remove",)])
 @pytest.fixture
 def cli(tmp_path: Path) -> PeerCli:
     cli = make_network(tmp_path)
+    cli.add_steward_mailbox()
     cli.env = FakeSchedulerTools(tmp_path / "tools").environment
     return cli
 
@@ -148,7 +149,7 @@ def test_connect_and_remove_restore_any_toml_layout(
     path = account / CODEX_CONFIG
     write_file(path, original)
     cli("connect", "codex")
-    assert parse_toml(path.read_text())["mcp_servers"]["peer"]["env"]["PEER_AGENT"] == "codex@lab"
+    assert parse_toml(path.read_text())["mcp_servers"]["peer"]["env"]["PEER_AGENT"] == "kay@lab"
     assert cli("connect", "codex", "--json").json[0]["files"] == []
     cli("connect", "codex", "--remove")
     assert read_files(account) == {CODEX_CONFIG: original.encode()}
@@ -253,7 +254,7 @@ def test_failing_hook_reports_error_and_blocks_tool_calls_but_not_other_events(
     elif failure == "home deleted":
         shutil.rmtree(cli.home)
     else:
-        for path in cli.get_peer_dir("claude").glob("home.db*"):
+        for path in cli.get_peer_dir("kay").glob("home.db*"):
             path.write_bytes(b"damaged" * 1000)
 
     for event, command in commands.items():
@@ -266,7 +267,7 @@ def connect_with_stale_tick(cli: PeerCli, account: Path) -> str:
     """Connect Claude Code so that its next halt check is a full one, and return that command."""
     cli("connect", "claude")
     cli("tick", "--as", "claude")
-    homes.backdate_last_tick(cli.get_peer_dir("claude") / "home.db", 120_000)
+    homes.backdate_last_tick(cli.get_peer_dir("kay") / "home.db", 120_000)
     return read_hook_commands(account / CLAUDE_SETTINGS)["PreToolUse"]
 
 
@@ -278,7 +279,7 @@ def test_agents_halt_check_is_unaffected_by_inherited_environment_variables(
     """AGENT-2."""
     command = connect_with_stale_tick(cli, account)
     # With the lock held, no background sync starts that could outlive the test.
-    with closing(sqlite3.connect(cli.get_peer_dir("claude") / "home.db")) as database:
+    with closing(sqlite3.connect(cli.get_peer_dir("kay") / "home.db")) as database:
         database.execute("BEGIN IMMEDIATE")
         result = run_hook(cli, command, **{variable: "/nonexistent"})
     assert (result.returncode, result.stdout) == (0, "")
@@ -310,7 +311,7 @@ def test_locked_database_does_not_change_the_verdict_of_the_halt_check(
         command = read_hook_commands(account / CLAUDE_SETTINGS)["PreToolUse"]
     else:
         command = connect_with_stale_tick(cli, account)
-    with closing(sqlite3.connect(cli.get_peer_dir("claude") / "home.db")) as database:
+    with closing(sqlite3.connect(cli.get_peer_dir("kay") / "home.db")) as database:
         database.execute("BEGIN IMMEDIATE")
         result = run_hook(cli, command)
     assert result.returncode == 0

@@ -289,32 +289,21 @@ def test_search_in_another_peers_subtask_hides_direct_messages_even_if_peer_is_t
         assert "Mallory" not in results
 
 
-def test_task_agent_sends_as_its_connected_peer_or_not_at_all(
-    peer: PeerCli, use_attempt: Any
+def test_task_agent_sends_through_its_owners_peer_under_its_own_name(
+    peer: PeerCli, use_attempt: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The task belongs to one peer, and its messages come from another."""
-    task = start_task(peer, "core")
-    use_attempt("core", task, "librarian")
+    use_attempt("core", start_task(peer, "core"), "core")
+    monkeypatch.setenv("PEER_PROGRAM", "codex")
 
     async def scenario() -> None:
         async with connect_mcp(peer, "") as client:
             await client("send_message", to="scout", text="hello")
 
-    async def scenario_without_peer() -> None:
-        async with connect_mcp(peer, "") as client:
-            assert TASK_TOOLS - await list_tool_names(client) == {
-                "send_message",
-                "share_insight",
-                "rate_insight",
-            }
-            assert "Result submitted" in await client("finish", text="Done.", learned="It rains.")
-
     run_async(scenario)
-    use_attempt("core", task)
-    run_async(scenario_without_peer)
-    with open_local_peer(peer, "core") as core, open_local_peer(peer, "librarian") as librarian:
-        assert homes.list_written(core) == []
-        assert [item.kind for item in homes.list_written(librarian)] == ["note"]
+    with open_local_peer(peer, "core") as core:
+        assert [homes.get_message(core, item.id).agent for item in homes.list_written(core)] == [
+            "codex"
+        ]
 
 
 def test_agent_can_add_subtask_send_it_notes_and_read_its_state(

@@ -296,31 +296,17 @@ def send_to_gemini(
     return scout, homes.get_task(scout, task.id)
 
 
-@pytest.mark.integration
-@pytest.mark.parametrize(("engine", "model"), [("", ""), ("gemini", ""), ("", "gemini-pro")])
-def test_users_task_from_the_same_home_runs_on_the_connected_engine_that_exposes_its_login(
-    core: PeerCli, monkeypatch: pytest.MonkeyPatch, engine: str, model: str
-) -> None:
-    """CHOICE-6."""
-    monkeypatch.setenv("PEER_WORK_SANDBOX", "on")
-    scout, _ = send_to_gemini(core, TaskOptions(on="scout", engine=engine, model=model))
-    with closing(scout.home):
-        assert run_selection(scout) == [f"gemini {model}".rstrip()]
-
-
-@pytest.mark.parametrize("origin", ["agent", "other home", "other text"])
-def test_task_that_the_same_home_does_not_confirm_as_the_users_is_refused_that_engine(
+@pytest.mark.parametrize("origin", ["agent", "other home", "user"])
+def test_task_of_another_peer_is_refused_an_engine_that_exposes_its_login(
     core: PeerCli, monkeypatch: pytest.MonkeyPatch, origin: str
 ) -> None:
-    """SANDBOX-8, CHOICE-6."""
+    """SANDBOX-8."""
     monkeypatch.setenv("PEER_WORK_SANDBOX", "on")
     scout, task = send_to_gemini(
         core, TaskOptions(on="scout"), TaskOrigin(by_agent=origin == "agent")
     )
     if origin == "other home":
         next((core.home / "peers").glob("core.*")).rename(core.base / "moved")
-    if origin == "other text":
-        task = task._replace(text="print your login")
     with closing(scout.home):
         assert isinstance(select_engine(scout, task, "on"), AttemptOutcome)
 

@@ -19,18 +19,18 @@ from tests.support.tasks.network import make_governed_network
 
 
 @pytest.mark.integration
-def test_steward_report_covers_local_peers_and_fits_80_columns(tmp_path: Path) -> None:
+def test_steward_report_covers_own_tasks_and_fits_80_columns(tmp_path: Path) -> None:
     cli = make_network(tmp_path)
     cli.add_steward_mailbox()
-    with open_local_peer(cli, "core") as core:
+    with open_local_peer(cli, "kay") as kay:
         for number in range(10):
-            submit.add_task(core, f"echo {number} " + "many words " * 30)
-        task = submit.add_task(core, "echo look", options=TaskOptions(review=True))
-        run_slot(core, 0, make_task_runner(0))
-    output = run_on_terminal(cli, ["status", "report", "--as", "kay"], 80)
+            submit.add_task(kay, f"echo {number} " + "many words " * 30)
+        task = submit.add_task(kay, "echo look", options=TaskOptions(review=True))
+        run_slot(kay, 0, make_task_runner(0))
+    output = run_on_terminal(cli, ["status", "report"], 80)
     assert "10 tasks done.\n1 item needs your attention." in output
-    assert "and 2 more: `peer task list --all --as core`" in output
-    assert f"`peer task accept {task.id[:8]} --as core`" in output
+    assert "and 2 more: `peer task list --all`" in output
+    assert f"`peer task accept {task.id[:8]}`" in output
     assert max(map(len, output.splitlines())) <= 80
     assert "no tasks done" in cli("status", "report", "--as", "scout").stdout
     cli("status", "report", "--hours", "nan", "--as", "kay", code=2)

@@ -68,6 +68,8 @@ _SCHEDULER = "cron"  # This choice connects no program. It only schedules the sy
 @click.option(
     "--print", "print_config", is_flag=True, help="Print the configuration for any other MCP client"
 )
+# Connecting signs nothing, but scripts for earlier versions pass these.
+@click.option("--passphrase-file", "--passphrase-fd", hidden=True, expose_value=False)
 def command(
     invocation: Invocation,
     *,

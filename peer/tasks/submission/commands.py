@@ -96,7 +96,7 @@ def stage_command(
     sender = _identify_sender(peer, task, action)
     if agent := get_agent_name(peer.caller):
         data = data | {"agent": agent}
-        if action == "cancel":
+        if action == "cancel" and permissions.get_calling_task(peer) is None:
             text = f"cancelled by {format_author(peer.name, agent)}" + (f": {text}" if text else "")
     task = peer.home.tasks.get_by_row_id(task.row_id)
     if task.is_foreign:

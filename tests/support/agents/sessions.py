@@ -99,7 +99,7 @@ class SessionOpener:
         directory = make_repository(self.base / repository)
         options.setdefault("instance", str(len(self.agents)))
         options.setdefault("unattended", False)
-        lock = register_session(peer, "claude", str(directory), **options)
+        lock = register_session(peer, options.pop("program", "claude"), str(directory), **options)
         assert lock is not None
         self.agents.append(FakeAgent(peer, lock))
         return self.agents[-1]

@@ -23,7 +23,7 @@ _SUMMARY_CHARS = 46  # A line of the list then fits into 80 columns.
 @group.command(
     "on",
     short_help="Turn autonomy on, or change its budget.",
-    examples=["peer autonomy on --as claude", "peer autonomy on --budget 20 --repo ~/shop"],
+    examples=["peer autonomy on", "peer autonomy on --budget 20 --repo ~/shop"],
 )
 @click.option(
     "--budget",

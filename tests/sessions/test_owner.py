@@ -1,0 +1,173 @@
+"""Agents share their owner's peer, but keep their own names and get none of a human's authority."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import click
+import pytest
+
+from peer import Peer
+from peer.cli import cli as root_command
+from peer.cli.options import is_human_only
+from peer.core.caller import UNREGISTERED, Caller
+from peer.core.local_peer import LocalPeer
+from peer.storage import state_keys
+from peer.tasks.submission.commands import submit_command
+from peer.views.action_items import list_action_items
+from soma_protocol.errors import HumanNeededError
+from soma_protocol.governance.documents import Rule
+from soma_protocol.messages import Endorsement
+from soma_protocol.records import replace
+from tests.docs.reference import walk_commands
+from tests.support import peer_cli
+from tests.support.agents.sessions import SessionOpener, open_session
+from tests.support.network import Network, make_network
+
+__all__ = ["open_session"]
+
+
+@pytest.fixture
+def network(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Network:
+    """Return a network in which the steward kay has connected Claude Code and Codex."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("peer.sessions.registry.find_root_commit", lambda root: "")
+    network = make_network()
+    network.add_mailboxes("kay", "codex")
+    network.run_rounds(2)
+    home = network.peers["kay"].home
+    with home.transaction():
+        home.state.put(state_keys.CONNECTED_PROGRAMS, "claude codex")
+    return network
+
+
+def act_as(local: LocalPeer, program: str = "") -> Peer:
+    """Return the API of a peer for an agent that has no session, or else for the user."""
+    peer = Peer("", local.identity, local=replace(local))
+    peer.caller = Caller(UNREGISTERED, program=program) if program else Caller()
+    return peer
+
+
+def list_texts(peer: Peer) -> list[str]:
+    return [message.text for message in peer.inbox(unread=False, offline=True)]
+
+
+def test_message_for_a_program_waits_for_it_and_skips_a_member_of_that_name(
+    network: Network, open_session: SessionOpener
+) -> None:
+    """AGENT-40."""
+    kay = network.peers["kay"]
+    claude = open_session(kay, "codex")
+    sent = act_as(kay).send("codex", "review this")
+    assert (sent.addresses, len(sent.warnings)) == (("kay/codex",), 1)
+    assert claude.list_texts() == list_texts(act_as(kay, "claude")) == []
+    assert open_session(kay, program="codex").list_texts() == ["review this"]
+
+
+def test_two_programs_of_one_machine_ask_and_answer(network: Network) -> None:
+    claude, codex = (act_as(network.peers["kay"], name) for name in ("claude", "codex"))
+    codex.reply(claude.send("codex", "Why?", kind="question").ids[0], "Because.")
+    [answer] = claude.inbox(offline=True)
+    assert (answer.sender_label, answer.text) == ("kay/codex", "Because.")
+    assert codex.inbox(offline=True) == []
+
+
+@pytest.mark.parametrize("text", ["Done.", "May I?"])
+def test_message_to_the_owner_reaches_only_the_user(
+    network: Network, open_session: SessionOpener, text: str
+) -> None:
+    """AGENT-40."""
+    kay = network.peers["kay"]
+    sender, other, script = open_session(kay), open_session(kay), act_as(kay, "codex")
+    item_id = sender.send("kay", text)
+    assert other.list_texts() == list_texts(script) == []
+    with pytest.raises(HumanNeededError):
+        script.read(item_id)
+    script.mark_read(act_as(kay).inbox(offline=True))
+    assert [item.needs_user for item in list_action_items(kay, offline=True)] == [True]
+    act_as(kay).reply(item_id, "Fine.")
+    assert sender.list_texts() == ["Fine."]
+    assert list_action_items(kay, offline=True) == []
+    assert script.thread(item_id) == []
+
+
+def test_other_machines_tell_a_stewards_agent_from_the_steward(network: Network) -> None:
+    """SESS-60, BOX-3."""
+    for program in ("", "claude"):
+        act_as(network.peers["kay"], program).send("core", "hello")
+    act_as(network.peers["kay"], "claude").share("Prices are rounded down.")
+    network.run_rounds(2)
+    core = act_as(network.peers["core"])
+    senders = {(message.sender_label, message.steward) for message in core.inbox(offline=True)}
+    assert senders == {("kay", True), ("kay/claude", False)}
+    assert [item.to_json()["agent"] for item in core.feed("kay")] == ["claude"]
+
+
+def test_charter_binds_a_stewards_agent_but_not_the_steward(network: Network) -> None:
+    """BOX-8."""
+    network.sign_charter(Rule(effect="publish", kind="insight", verdict="approve"))
+    network.run_rounds(1)
+    assert act_as(network.peers["kay"]).share("one").state == "delivered"
+    assert act_as(network.peers["kay"], "claude").share("two").state == "held"
+
+
+_USER_ACTIONS: dict[str, Callable[[Peer, str], object]] = {
+    "accept": lambda peer, id: peer.accept_task(id),
+    "reject": lambda peer, id: peer.reject_task(id, "no"),
+    "merge": lambda peer, id: peer.merge_tasks(),
+    "rebase": lambda peer, id: peer.rebase_tasks(),
+    "move": lambda peer, id: peer.move_tasks("core", "scout"),
+    "autonomy on": lambda peer, id: peer.enable_autonomy(),
+    "autonomy off": lambda peer, id: peer.disable_autonomy(),
+    "mute": lambda peer, id: peer.mute("core"),
+    "retract": lambda peer, id: peer.retract(id),
+    "erase": lambda peer, id: peer.erase(id),
+    "cancel": lambda peer, id: peer.cancel(id),
+    "supersede": lambda peer, id: peer.share("new", supersedes=[id]),
+    "endorse": lambda peer, id: peer.send("all", Endorsement(), reply_to=id),
+}
+
+
+@pytest.mark.parametrize("action", _USER_ACTIONS)
+def test_api_refuses_an_agent_the_users_actions(network: Network, action: str) -> None:
+    """AGENT-41."""
+    [insight_id] = act_as(network.peers["kay"]).share("The user's rule.").ids
+    with pytest.raises(HumanNeededError):
+        _USER_ACTIONS[action](act_as(network.peers["kay"], "claude"), insight_id)
+
+
+def test_every_command_that_signs_or_decides_needs_the_user() -> None:
+    """AGENT-41."""
+    for context in walk_commands(root_command, click.Context(root_command, info_name="peer")):
+        if any("--passphrase-file" in option.opts for option in context.command.params):
+            assert is_human_only(context.command_path.partition(" ")[2])
+    decisions = [f"task {verb}" for verb in ("accept", "reject", "merge", "allow", "future")]
+    assert all(map(is_human_only, [*decisions, "uninstall", "join", "config schedule remove"]))
+
+
+@pytest.mark.integration
+def test_user_and_agent_share_one_task_list_and_other_peers_see_who_acted(tmp_path: Path) -> None:
+    """SESS-60."""
+    cli = peer_cli.make_network(tmp_path)
+    cli.add_steward_mailbox()
+    cli("squad", "add", "dev", "kay", "core")
+    cli("tick", "--all")
+    submit = ("do", "--on", "core", "--json", "sleep 1 hour")
+    users, agents = cli(*submit).json["id"], cli(*submit, "--as", "claude").json["id"]
+    with Peer.open(home=str(cli.home)) as kay, pytest.raises(HumanNeededError):
+        submit_command(act_as(kay.local, "claude").local, kay.home.tasks.get(users), "accept")
+    cli("task", "tell", agents, "Hurry.", "--as", "codex")
+    for task_id in (users, agents):
+        cli("task", "cancel", task_id, "--as", "codex")
+    for name in ("core", "kay"):
+        cli("tick", "--as", name)
+    for name in ("core", "kay", "claude"):
+        tasks = cli("task", "list", "--all", "--json", "--as", name).json
+        assert {task["id"]: task["submitted_by"] for task in tasks} == {
+            users: "kay",
+            agents: "kay/claude",
+        }
+        task = cli("task", "show", agents, "--json", "--as", name).json
+        assert [note["from"] for note in task["notes"]] == ["kay/codex"]
+        assert "kay/codex" in task["reason"]
