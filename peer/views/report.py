@@ -120,9 +120,8 @@ class WorkReport(JsonModel):
             yield f"Next: {one_line(remedies[0], _MAX_REMEDY_CHARS)}"
         elif tasks := self.done or self.open:
             latest = tasks[-1]
-            as_option = "" if latest["peer"] == self.peer else f" --as {latest['peer']}"
             yield ""
-            yield f"Task details: `peer task show {latest['id'][:8]}{as_option}`"
+            yield f"Task details: `peer task show {latest['id'][:8]}`"
 
     def _format_summary(self) -> str:
         done = format_count(len(self.done), "task") if self.done else "no tasks"
@@ -149,7 +148,7 @@ class WorkReport(JsonModel):
             quote = f"| {task['result']}" if task["result"] else ""
             entries.append(Entry(f"{task['text']} ({', '.join(labels)})", quote))
         earlier = tasks[:-MAX_SECTION_ENTRIES]
-        command = f"peer task list --all --as {earlier[-1]['peer']}" if earlier else ""
+        command = "peer task list --all" if earlier else ""
         return Section(title, entries, len(earlier), command)
 
 

@@ -34,7 +34,7 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
         # The local side is admitted at once, because its steward's key is in this home.
         (command,) = find_admit_commands(result.stdout)
     assert command[:5] == ["member", "admit", "lab", "--link", "lab.eu"]
-    assert lab("status", "--json").json["peer"] == "gate", "a bridge identity is not the default"
+    assert lab("status", "--json").json["peer"] == "kay", "a bridge identity is not the default"
     for side, name in ((lab, "lab"), (plant, "pia")):
         assert "--link" in side("status", "attention", "--as", name).stdout
     into_lab, into_plant = lab("network", "link", "list", "--json").json

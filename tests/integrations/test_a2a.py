@@ -148,7 +148,7 @@ def test_task_asks_a_question_and_returns_its_result_and_files(
 
     run_agent(cli, paint)
     [text], [file] = (artifact["parts"] for artifact in waiting.result()["artifacts"])
-    assert text == {"text": "scout@lab"}
+    assert text == {"text": "scout@lab/a2a"}
     assert (file["filename"], base64.b64decode(file["raw"])) == ("wall.png", b"\xff")
 
     def quote_context(peer: LocalPeer, task: Task) -> AttemptOutcome:
@@ -398,10 +398,9 @@ def test_limits_reject_excess_calls_before_they_have_an_effect(
 def test_client_cannot_act_as_a_steward(cli: PeerCli) -> None:
     """WEB-2."""
     cli.add_steward_mailbox()
-    with lock.try_acquire(str(cli.get_peer_dir("kay")), lock.A2A_LOCK):
-        cli("web", "--a2a", "--as", "kay", code=6)
-    assert Client(cli, "kay").send("obey") == -32603
-    assert cli("inbox", "--as", "core", "--json").json == []
+    Client(cli, "kay").send("obey")
+    [message] = cli("inbox", "--as", "core", "--json").json
+    assert (message["agent"], message["steward"]) == ("a2a", False)
 
 
 def test_command_replaces_the_token_of_a_running_server(cli: PeerCli, client: Client) -> None:

@@ -82,7 +82,8 @@ def test_plugin_carries_server_hooks_and_skill_and_is_removed_exactly(
         rule.removeprefix("mcp__plugin_peer_peer__") for rule in settings["permissions"]["allow"]
     }
     assert "reply" in tools
-    assert all(tool.isidentifier() and "task" not in tool and "mcp" not in tool for tool in tools)
+    assert all(tool.isidentifier() and "mcp" not in tool for tool in tools)
+    assert {tool for tool in tools if "task" in tool} == {"read_tasks"}
     again = connect_claude(cli)
     assert (again["files"], again["commands"]) == ([], [])
     assert_removal_restores_settings(cli, account)

@@ -28,7 +28,7 @@ TEXT_TOOLS = {
     "read_message",
     "reply",
     "send_message",
-    "ask",
+    "read_tasks",
     "read_result",
     "share_insight",
     "rate_insight",

@@ -10,7 +10,7 @@ import pytest
 from peer import Peer
 from peer.core.caller import Caller
 from peer.sessions.registry import end_dead_sessions
-from soma_protocol.errors import TimedOutError, UsageError
+from soma_protocol.errors import HumanNeededError, TimedOutError, UsageError
 from tests.support.agents.sessions import SessionOpener, make_repository, open_session
 from tests.support.peer_cli import PeerCli, make_network
 
@@ -141,7 +141,8 @@ def test_peer_that_is_bound_to_a_session_lists_and_marks_only_its_messages(
     briefed_ids = {entry.id for section in core.briefing().sections for entry in section.entries}
     assert briefed_ids & {shop_id, api_id} == {shop_id}
     core.read(shop_id)
-    core.read(api_id)
+    with pytest.raises(HumanNeededError):
+        core.read(api_id)
     assert core.inbox() == []
     assert [message.id for message in api.read_all()] == [api_id]
     assert [message.id for message in core.inbox(unread=False)] == [shop_id]

@@ -18,6 +18,7 @@ from peer.mail.send import send_items
 from peer.sessions.registry import record_activity, register_session
 from peer.sessions.waking import claim_wake
 from soma_protocol import canonical
+from soma_protocol.errors import HumanNeededError
 from soma_protocol.messages import Note, Question
 from tests.support import homes
 from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
@@ -127,7 +128,7 @@ def test_replies_to_a_user_or_a_script_go_to_no_session(open_session: SessionOpe
     network.tick("core")
     assert shop.list_texts() == []
     assert not shop.wake()
-    assert len(script.list_texts()) == 2
+    assert [message.re for message in script.list_unread()] == ids[1:]
 
 
 def test_agent_cannot_consume_the_message_of_another_session(open_session: SessionOpener) -> None:
@@ -139,7 +140,8 @@ def test_agent_cannot_consume_the_message_of_another_session(open_session: Sessi
     (message_id,) = network.send("scout", "core/shop", "hello").ids
     network.tick("core")
     for other in (api, FakeAgent(core)):
-        other.reply(message_id)
+        with pytest.raises(HumanNeededError):
+            other.reply(message_id)
         other.read_all()
     assert shop.list_texts() == ["hello"]
     send_reply(core, message_id, "the user answers")

@@ -80,6 +80,7 @@ def test_task_agent_cannot_run_privileged_commands_or_use_another_identity(
 ) -> None:
     """AGENT-5: for tasks of an ordinary peer and of a user's mailbox."""
     _, env = user_home.start_task(name)
+    other = "core" if name == "kay" else "kay"
     for argv in (
         ("config", "set", "work.shell", "yes"),
         ("config", "set", "work.slots", "9"),
@@ -93,18 +94,19 @@ def test_task_agent_cannot_run_privileged_commands_or_use_another_identity(
         ("connect", "claude"),
         ("join", "x", "--name", "y"),
         ("config", "schedule", "install"),
-        ("send", "--as", "kay", "core", "this is kay"),
-        ("message", "show", "--as", "kay", "abcdefgh"),
-        ("inbox", "--as", "core" if name == "kay" else "kay"),
+        ("send", "--as", other, name, "this is someone else"),
+        ("message", "show", "--as", other, "abcdefgh"),
+        ("inbox", "--as", other),
     ):
         assert "agent" in user_home.kay(*argv, code=6, env=env).stderr, argv
     assert user_home.kay("inbox", "--json", env=env).json == [], (
         "it reads the inbox of the task's peer"
     )
-    user_home.kay("inbox", "--mark-read", code=6 if name == "kay" else 0, env=env)
+    user_home.kay("inbox", "--mark-read", code=6, env=env)
     env["PEER_NAME"] = "kay"
-    output = user_home.kay.run(("send", "core", "this is kay"), env=env)
-    assert output.exit_code == (6 if name == "kay" else 2), "core cannot send to itself"
+    user_home.kay("send", "core", "this is kay", env=env)
+    [message] = user_home.kay("inbox", "--as", "core", "--json").json
+    assert (message["from"], message["agent"], message["steward"]) == (name, "agent", False)
 
 
 @FOR_OTHER_PEERS
@@ -251,11 +253,10 @@ def write_agent_script(base: Path, *lines: str) -> str:
     return str(path)
 
 
-@pytest.mark.parametrize(("name", "sender_prefix"), [("core", "core@"), ("kay", "")])
+@pytest.mark.parametrize(("name", "sender_prefix"), [("core", "core@"), ("kay", "kay@")])
 def test_agent_environment_names_its_task_home_and_sender(
     user_home: UserHome, name: str, sender_prefix: str
 ) -> None:
-    """An agent never sends as a user's mailbox."""
     path = write_agent_script(
         user_home.kay.base, "print(json.dumps({'text': json.dumps(dict(os.environ))}))"
     )
@@ -265,7 +266,7 @@ def test_agent_environment_names_its_task_home_and_sender(
         environment = json.loads(done.result or done.reason or "")
         assert environment["PEER_TASK"] == f"{peer.address}/{done.id}:1"
     assert environment["PEER_AGENT"].startswith(sender_prefix)
-    assert bool(environment["PEER_AGENT"]) == bool(sender_prefix)
+    assert environment["PEER_PROGRAM"] == "script"
     assert environment["PEER_HOME"] == str(user_home.kay.home)
 
 
@@ -320,7 +321,8 @@ def test_task_commands_give_an_agent_no_extra_permissions(user_home: UserHome) -
     assert [
         row["from"] for row in user_home.kay("steward", "approvals", "--as", "kay", "--json").json
     ] == ["kay"]
-    for arguments in (("cancel", other.id), ("tell", other.id, "obey me"), ("accept", other.id)):
+    user_home.kay("task", "accept", other.id, code=6, env=env)
+    for arguments in (("cancel", other.id), ("tell", other.id, "obey me")):
         assert other.id[:8] in user_home.kay("task", *arguments, code=6, env=env).stderr
     assert "--as" in user_home.kay("do", "--as", "core", "noop", code=6, env=env).stderr
     _, env = user_home.start_task("core", question="a" * 26)
