@@ -220,12 +220,12 @@ def _list_escalations(peer: LocalPeer) -> Iterator[ActionItem]:
 
 
 def _find_stewards(peer: LocalPeer) -> list[tuple[str, Identity]]:
-    """Return the directory and identity of the steward's key in this home with the peer's name."""
+    """Return the directory and identity of each steward's key of this network in the home."""
     home = peer.home_root
     return [
         (folder, identity)
         for folder, identity in (list_identities(home, "stewards", errors=[]) if home else ())
-        if (identity.network, identity.name) == (peer.identity.network, peer.name)
+        if identity.network == peer.identity.network
     ]
 
 

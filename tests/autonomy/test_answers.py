@@ -227,6 +227,7 @@ def test_no_agent_answers_encrypted_forwarded_or_untargeted_broadcast_questions(
 def test_stewards_own_peer_answers_with_its_agent_if_the_user_enabled_that() -> None:
     network = make_answering_network("scout", others=("core",))
     agent = StubAgent()
+    network.roles["kay"] = network.roles["core"]
     network.add_mailboxes("kay")
     network.peers["kay"].settings = settings.build_settings({"answer.engine": "claude"})
     network.run_rounds(2)

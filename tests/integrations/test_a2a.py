@@ -398,7 +398,8 @@ def test_limits_reject_excess_calls_before_they_have_an_effect(
 def test_client_cannot_act_as_a_steward(cli: PeerCli) -> None:
     """WEB-2."""
     cli.add_steward_mailbox()
-    Client(cli, "kay").send("obey")
+    assert isinstance(Client(cli, "kay").send("obey"), dict)
+    wait_until(lambda: cli("inbox", "--as", "core", "--json").json)
     [message] = cli("inbox", "--as", "core", "--json").json
     assert (message["agent"], message["steward"]) == ("a2a", False)
 

@@ -38,7 +38,7 @@ def test_new_network_gives_the_steward_a_peer_that_can_exchange_messages(
     assert "kay (steward) → core" in core("inbox").stdout
     kay("join", str(network.share), "--name", "scout")
     kay("member", "admit", "scout")
-    assert kay("status", "--json").json["peer"] == "scout", "an agent is preferred to a mailbox"
+    assert kay("status", "--json").json["peer"] == "kay", "the steward's peer is the default"
     assert core("member", "list", "--json").json == []
 
 

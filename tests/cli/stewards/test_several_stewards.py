@@ -133,7 +133,7 @@ def test_item_of_a_document_awaiting_signature_appears_once_in_api_and_each_comm
 def test_attention_command_says_it_cannot_check_pending_signatures_without_shared_folder(
     peer: PeerCli,
 ) -> None:
-    peer.add_steward_mailbox()
+    peer.env["PEER_NAME"] = "scout"
     peer.share.rename(peer.base / "away")
     assert "could not check whether documents are waiting" in peer("status", "attention").stdout
 
