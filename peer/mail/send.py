@@ -646,11 +646,8 @@ def _store_internal_items(peer: LocalPeer, composed: list[ComposedItem]) -> None
 def _list_full_windows(peer: LocalPeer, recipients: list[str]) -> list[str]:
     """Return the recipients whose send window has no space for another page."""
     epoch = peer.home.state.epoch
-    return [
-        address
-        for address in recipients
-        if not has_window_space(peer, peer.home.sent.get_stream(epoch, address))
-    ]
+    streams = {address: peer.home.sent.get_stream(epoch, address) for address in recipients}
+    return [address for address, stream in streams.items() if not has_window_space(peer, stream)]
 
 
 def _check_remote_addresses(

@@ -21,7 +21,7 @@ from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Endorsement
 from soma_protocol.records import replace
 from tests.docs.reference import walk_commands
-from tests.support import peer_cli
+from tests.support import homes, peer_cli
 from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.network import Network, make_network
 
@@ -156,7 +156,9 @@ def test_user_and_agent_share_one_task_list_and_other_peers_see_who_acted(tmp_pa
     submit = ("do", "--on", "core", "--json", "sleep 1 hour")
     users, agents = cli(*submit).json["id"], cli(*submit, "--as", "claude").json["id"]
     with Peer.open(home=str(cli.home)) as kay, pytest.raises(HumanNeededError):
-        submit_command(act_as(kay.local, "claude").local, kay.home.tasks.get(users), "accept")
+        submit_command(
+            act_as(kay.local, "claude").local, homes.get_task(kay.local, users), "accept"
+        )
     cli("task", "tell", agents, "Hurry.", "--as", "codex")
     for task_id in (users, agents):
         cli("task", "cancel", task_id, "--as", "codex")
