@@ -9,11 +9,11 @@ import click
 import pytest
 
 from peer import Peer
+from peer.agents.selection.ranking import record_connection
 from peer.cli import cli as root_command
 from peer.cli.options import is_human_only
 from peer.core.caller import UNREGISTERED, Caller
 from peer.core.local_peer import LocalPeer
-from peer.storage import state_keys
 from peer.tasks.submission.commands import submit_command
 from peer.views.action_items import list_action_items
 from soma_protocol.errors import HumanNeededError
@@ -36,9 +36,8 @@ def network(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Network:
     network = make_network()
     network.add_mailboxes("kay", "codex")
     network.run_rounds(2)
-    home = network.peers["kay"].home
-    with home.transaction():
-        home.state.put(state_keys.CONNECTED_PROGRAMS, "claude codex")
+    for program in ("claude", "codex"):
+        record_connection(network.peers["kay"], program, is_connected=True)
     return network
 
 
