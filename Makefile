@@ -40,7 +40,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help venv demo test test-integration test-slow test-latest coverage coverage-all model static \
         lint format format-check types layers sample \
         sample-is-current schemas reference bench sim years floods git-load bugs fuzz soak drives crash \
-        networks sandbox postgres agents windows check constraints clean
+        networks sandbox postgres acceptance agents windows check constraints clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
@@ -159,6 +159,13 @@ sandbox: $(RUNTIME)  ## Install the sandbox runtime for tests/sandbox (needs npm
 postgres:  ## Install PostgreSQL with pgvector for the shared index's tests (needs micromamba)
 	test -x build/postgres/bin/postgres || micromamba create --quiet --yes \
 	  --prefix $(abspath build/postgres) --channel conda-forge postgresql pgvector
+
+acceptance: $(DEV)  ## Follow the README as three Unix users with real agents, cron and SSH (as root)
+	@for program in npm tmux bwrap socat rg pipx cron sshd chromedriver; do command -v $$program >/dev/null || { echo >&2 \
+	  "$$program is missing (Debian: apt-get install npm tmux bubblewrap socat ripgrep pipx cron openssh-server chromium-driver)"; \
+	  exit 1; }; done
+	npm install --silent --no-audit --no-fund --prefix build/agents @anthropic-ai/claude-code@latest @openai/codex@latest
+	tests/acceptance/isolate.sh build/agents $(BIN)/python -m pytest -s tests/acceptance
 
 agents: model  ## Test with real agent programs and A2A clients (needs npm, tmux and nginx)
 	@for program in npm tmux git bwrap socat rg nginx; do PATH="$$PATH:/usr/sbin" command -v $$program >/dev/null || { echo >&2 \

@@ -40,22 +40,25 @@ def open_codex(
     """
     _write_settings(account, directory, model)
     with open_terminal(["codex", *arguments], directory, account.environment) as terminal:
-
-        def is_ready() -> bool:
-            screen = terminal.read_screen()
-            if _HOOK_DIALOG_TEXT in screen:
-                time.sleep(2)  # Codex discards keys that arrive as the dialog opens.
-                terminal.press("2" if trust_hooks else "3", "Enter")
-                terminal.wait_until(
-                    lambda: _HOOK_DIALOG_TEXT not in terminal.read_screen(), "the dialog to close"
-                )
-            # The prompt appears before any dialog, but the model's name only after the last one.
-            return (
-                PROMPT_TEXT in screen and re.search("scripted (default|medium)", screen) is not None
-            )
-
-        terminal.wait_until(is_ready, "the prompt")
+        wait_for_codex(terminal, trust_hooks=trust_hooks)
         yield terminal
+
+
+def wait_for_codex(terminal: Terminal, *, trust_hooks: bool = True) -> None:
+    """Wait for the prompt, and answer if Codex asks whether to trust new hooks."""
+
+    def is_ready() -> bool:
+        screen = terminal.read_screen()
+        if _HOOK_DIALOG_TEXT in screen:
+            time.sleep(2)  # Codex discards keys that arrive as the dialog opens.
+            terminal.press("2" if trust_hooks else "3", "Enter")
+            terminal.wait_until(
+                lambda: _HOOK_DIALOG_TEXT not in terminal.read_screen(), "the dialog to close"
+            )
+        # The prompt appears before any dialog, but the model's name only after the last one.
+        return PROMPT_TEXT in screen and re.search("scripted (default|medium)", screen) is not None
+
+    terminal.wait_until(is_ready, "the prompt")
 
 
 def _write_settings(account: AgentAccount, directory: Path, model: FakeModel) -> None:

@@ -1,0 +1,189 @@
+"""Unix users that stand for separate machines, with real cron and a git host over SSH.
+
+Each user has what the README requires and no more: `peer` from pipx, logged-in agent programs, and
+an SSH key. No `PEER_*` variable is set, and a user can type only commands that the README shows.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import subprocess
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, suppress
+from itertools import takewhile
+from pathlib import Path
+
+import psutil
+
+from tests.agents.programs.account import CODEX
+from tests.agents.programs.terminal import Terminal, open_terminal
+from tests.support.servers.ports import find_free_port
+
+ROOT = Path(__file__).resolve().parents[2]
+REMOTE = "teamgit@githost:team.git"
+TIMEOUT_S = 600  # Longer than the interval of the scheduled tick.
+_SYSTEM_ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
+_EXIT_STATUS = re.compile(r"^exit status (\d+)$", re.MULTILINE)
+# The dead proxy stops the programs' telemetry. Only the sandbox's download may leave the machine.
+_PROFILE = """
+export PATH=$HOME/.local/bin:$PATH LANG=C.UTF-8 ANTHROPIC_BASE_URL={url} DISABLE_AUTOUPDATER=1
+export HTTPS_PROXY=http://127.0.0.1:1 NO_PROXY=127.0.0.1,registry.npmjs.org
+export NODE_EXTRA_CA_CERTS=/etc/ssl/certs/ca-certificates.crt
+"""
+
+
+def run_as_root(*command: str | Path) -> None:
+    """Run a system command, and raise `CalledProcessError` if it fails."""
+    subprocess.run(command, env=_SYSTEM_ENVIRONMENT, check=True)
+
+
+class User:
+    """An ordinary Unix user with a private home and a directory `project` in it."""
+
+    def __init__(self, base: Path, name: str) -> None:
+        self.name = name
+        self.home = base / name
+        self.project = self.home / "project"
+        options = ["--no-log-init", "--password", "*", "--shell", "/bin/bash", "--create-home"]
+        run_as_root("useradd", *options, "--home-dir", self.home, name)
+        self.home.chmod(0o700)
+        run_as_root("install", "-d", "-o", name, "-g", name, self.project)
+
+    def run(self, script: str, stdin: str = "") -> str:
+        """Run a script in a login shell without a terminal, and return its output."""
+        result = subprocess.run(
+            self._build_login(script),
+            input=stdin,
+            env=_SYSTEM_ENVIRONMENT,
+            capture_output=True,
+            text=True,
+            timeout=TIMEOUT_S,
+        )
+        assert result.returncode == 0, result.stdout + result.stderr
+        return result.stdout
+
+    def append(self, path: str, text: str) -> None:
+        """Append text to a file, given relative to the home."""
+        self.run(f"mkdir -p $(dirname ~/{path}) && cat >>~/{path}", text)
+
+    def open(self, command: str) -> AbstractContextManager[Terminal]:
+        """Start a command in a new terminal."""
+        login = self._build_login(command, "--pty")
+        return open_terminal(login, Path("/"), _SYSTEM_ENVIRONMENT)
+
+    def type(self, command: str, answers: Mapping[str, str] | None = None) -> str:
+        """Run a `peer` command successfully at a terminal of 80 columns, and return the screen.
+
+        Args:
+            command: A command line whose subcommand and options appear in the README.
+            answers: The reply to each prompt, by a regular expression for the screen's last line.
+        """
+        _assert_in_readme(command)
+        with self.open(f"stty cols 80; {command}; printf '\\nexit status %s\\n' $?") as terminal:
+            screen = _answer_prompts(terminal, answers or {})
+        print(f"{self.name}$ {command}\n{screen}")
+        output, status, _ = _EXIT_STATUS.split(screen)
+        assert status == "0", screen
+        return output.strip()
+
+    def list_processes(self) -> list[psutil.Process]:
+        """Return the user's live processes."""
+        return [
+            process
+            for process in psutil.process_iter(["username", "status"])
+            if process.info["username"] == self.name
+            and process.info["status"] != psutil.STATUS_ZOMBIE
+        ]
+
+    def kill_processes(self) -> None:
+        """Kill all of the user's processes, as a reboot does."""
+        while processes := self.list_processes():
+            for process in processes:
+                with suppress(psutil.Error):
+                    process.kill()
+
+    @contextmanager
+    def switch_off(self) -> Iterator[None]:
+        """Kill the user's processes, and hide the home so that cron cannot restart them."""
+        self.kill_processes()
+        hidden = self.home.rename(self.home.with_suffix(".off"))
+        self.kill_processes()
+        yield
+        hidden.rename(self.home)
+
+    def _build_login(self, script: str, *options: str) -> list[str]:
+        return ["runuser", *options, "--login", self.name, "--command", f"cd project; {script}"]
+
+
+def _assert_in_readme(command: str) -> None:
+    readme = (ROOT / "README.md").read_text(encoding="utf-8")
+    words = shlex.split(command)
+    prefix = " ".join(takewhile(str.isalpha, words[: 3 if words[1] in ("task", "member") else 2]))
+    examples = re.findall(rf"{prefix}\b[^`\n]*", readme)
+    options = {word for word in words if word.startswith("--")}
+    assert any(options <= set(example.split()) for example in examples), command
+
+
+def _answer_prompts(terminal: Terminal, answers: Mapping[str, str]) -> str:
+    deadline = time.monotonic() + TIMEOUT_S
+    answered_screen = ""
+    while not _EXIT_STATUS.search(screen := terminal.read_screen().rstrip()):
+        assert time.monotonic() < deadline, screen
+        for pattern, answer in answers.items():
+            if screen != answered_screen and re.search(pattern, screen.rpartition("\n")[2]):
+                terminal.press(answer, "Enter")
+                answered_screen = screen
+        time.sleep(0.3)
+    return screen
+
+
+class Site:
+    """The services that all machines share. They end with the namespace of `isolate.sh`."""
+
+    def __init__(self) -> None:
+        """Install the package from this checkout, and start cron and the git host."""
+        self._base = base = Path(os.environ["ACCEPTANCE_DIRECTORY"])
+        run_as_root("git", "-C", ROOT, "checkout-index", "--all", f"--prefix={base}/source/")
+        locations = [f"PIPX_HOME={base}/pipx", f"PIPX_BIN_DIR={base}/bin"]
+        run_as_root("env", *locations, "pipx", "install", base / "source")
+        run_as_root("cron")
+        self._git_user = User(base, "teamgit")
+        self._git_user.run("git init --quiet --bare ~/team.git")
+        self._port = find_free_port()
+        Path("/run/sshd").mkdir()
+        run_as_root("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", base / "host_key")
+        (base / "sshd_config").write_text(
+            f"ListenAddress 127.0.0.1:{self._port}\nHostKey {base}/host_key\n"
+            "AuthenticationMethods publickey\nKexAlgorithms curve25519-sha256\n"
+            "AllowUsers teamgit\n"
+        )
+        run_as_root("/usr/sbin/sshd", "-f", base / "sshd_config")
+
+    def add_machine(self, name: str, model_url: str, *programs: str) -> User:
+        """Create a user who can push to the git host, and whose programs use a scripted model."""
+        user = User(self._base, name)
+        commands = [f"{self._base}/agents/node_modules/.bin/{program}" for program in programs]
+        commands.append(f"{self._base}/bin/peer")
+        user.run(f"mkdir -p ~/.local/bin && ln -s {' '.join(commands)} ~/.local/bin")
+        user.append(".profile", _PROFILE.format(url=model_url))
+        user.append(".gitconfig", f"[user]\nname = {name}\nemail = {name}@example.invalid\n")
+        user.append(".ssh/config", f"Host githost\nHostName 127.0.0.1\nPort {self._port}\n")
+        host_key = (self._base / "host_key.pub").read_text()
+        user.append(".ssh/known_hosts", f"[127.0.0.1]:{self._port} {host_key}")
+        key = user.run("ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519; cat ~/.ssh/*.pub")
+        self._git_user.append(".ssh/authorized_keys", f"restrict {key}")
+        if "claude" in programs:
+            state = {
+                "hasCompletedOnboarding": True,
+                "primaryApiKey": "any",
+                "projects": {str(user.project): {"hasTrustDialogAccepted": True}},
+            }
+            user.append(".claude.json", json.dumps(state))
+        if "codex" in programs:
+            trust = f'[projects."{user.project}"]\ntrust_level = "trusted"\n'
+            user.append(".codex/config.toml", CODEX.format(url=model_url) + trust)
+        return user
