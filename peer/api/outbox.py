@@ -231,7 +231,7 @@ class OutboxApi(PeerBase):
         text: str,
         *,
         topics: Iterable[str] = (),
-        preferred_peers: Iterable[str] | None = None,
+        first: Iterable[str] | None = None,
         squad: str | None = None,
     ) -> Sent:
         """Publish a question to all peers. Answers arrive in the inbox.
@@ -241,8 +241,7 @@ class OutboxApi(PeerBase):
         Args:
             text: The question.
             topics: Its topics.
-            preferred_peers: Up to three peers to ask first, in order. Defaults to the likeliest to
-                know.
+            first: Up to three peers to ask first, in order. Defaults to the likeliest to know.
             squad: One of this peer's squads, if only its members should get the question.
 
         Returns:
@@ -257,7 +256,7 @@ class OutboxApi(PeerBase):
             self.local,
             text,
             topics=topics,
-            preferred_peers=preferred_peers,
+            preferred_peers=first,
             repository=repository,
             squad=squad,
         )

@@ -191,7 +191,7 @@ def test_python_api_returns_typed_reputation_expert_and_mentoring_results(
         with pytest.raises(UsageError):
             core.who_knows([])
         assert core.ask("what conducts?", topics=["metal"]).preferred_peers == ("librarian",)
-        assert core.ask("what conducts?", preferred_peers=["scout"]).preferred_peers == ("scout",)
+        assert core.ask("what conducts?", first=["scout"]).preferred_peers == ("scout",)
         assert core.mentor().mentor is None
         assert core.ask_mentor().to == ("librarian",)
         assert core.mentor().asked == RelationSummary("librarian", "mentor", "asked", 0)

@@ -40,9 +40,7 @@ def command(
     question = require_text(text)
     valid_topics = validate_topics(topics)
     names = [parse_peer(name) for name in preferred_peers] or None
-    sent = invocation.open_outbox().ask(
-        question, topics=valid_topics, preferred_peers=names, squad=squad
-    )
+    sent = invocation.open_outbox().ask(question, topics=valid_topics, first=names, squad=squad)
     output.print_sent(
         invocation,
         sent,
