@@ -35,7 +35,6 @@ if TYPE_CHECKING:
 _PROMPT = "the session sees it at its user's next prompt"
 _CONSEQUENCES = {
     "untrusted": "only its user sees it, in `peer inbox`",
-    "no-session": "it waits in the inbox there",
     "offline": "it is delivered when that machine returns",
     "halted": "it waits until a steward runs `peer resume`",
     "disabled": f"{_PROMPT}; see `peer doctor` there",
@@ -56,6 +55,11 @@ class NotWoken(JsonModel):
 
     def describe(self) -> str:
         """Return a line with the reason, and one with the message's fate."""
+        if self.reason == "no-session":  # A session may have opened since the last heartbeat.
+            return (
+                f"no open session is known on {self.to}, so this may wake nobody;\n"
+                "it waits in the inbox there until a session or the user reads it"
+            )
         consequence = _CONSEQUENCES.get(self.reason, _PROMPT)
         return f"no agent is woken on {self.to}: {DESCRIPTIONS[self.reason]};\n{consequence}"
 
