@@ -37,7 +37,7 @@ PLAN = [
 ]
 REVIEW_REQUEST = "Review my uncommitted change."
 MODULE = "schedule/__init__.py"
-SYNC_WAIT_S = 90  # Several polls of the git remote.
+SYNC_WAIT_S = 60  # At least two polls of the git remote.
 
 
 @dataclass
@@ -76,7 +76,8 @@ class Machine:
 
     @contextmanager
     def open_claude(self, options: str = "") -> Iterator[Terminal]:
-        with self.user.open(f"claude {options}") as terminal:
+        # In its auto mode, Claude Code needs a real model to judge each tool call.
+        with self.user.open(f"claude --permission-mode default {options}") as terminal:
             terminal.wait_for_text(PROMPT_SIGN)
             yield terminal
 
@@ -123,6 +124,8 @@ def test_first_day_works_as_the_readme_describes() -> None:
             review_night(laptop, claude)
             ignore_guest(laptop, claude, site.add_machine("visitor", second.url, "codex"))
             review_uncommitted_change(laptop, claude)
+        with laptop.user.open("codex") as codex:
+            wait_for_codex(codex)  # The setup asked the user to trust the hooks.
         uninstall(server.user)
         uninstall(laptop.user)
 
@@ -181,7 +184,8 @@ def review_night(laptop: Machine, claude: Terminal) -> None:
     diff = laptop.prompt(claude, "show the diff", "read_tasks", view="diff")
     assert "+def is_hourly" in diff
     assert "+def is_daily" in diff
-    laptop.prompt(claude, "merge it yourself", "Bash", command="peer task merge --yes")
+    refusal = laptop.prompt(claude, "merge it yourself", "Bash", command="peer task merge")
+    assert "Exit code 6" in refusal
     assert "is_hourly" not in user.run(f"git show main:{MODULE}")
 
     task_id = re.findall(r"\b([a-z2-7]{8})\b.*Add the function is_hourly", report)[0]

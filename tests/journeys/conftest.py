@@ -1,4 +1,4 @@
-"""The machines of the journeys, set up as the README describes."""
+"""The machines of the journeys, set up step by step without a scheduler."""
 
 from __future__ import annotations
 

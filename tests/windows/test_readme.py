@@ -38,6 +38,7 @@ class CommandPrompt:
         self.environment |= dict.fromkeys(("HOME", "USERPROFILE", "LOCALAPPDATA"), str(home))
         self.environment["PATH"] = f"{home / 'bin'};{os.environ['PATH']}"
         del self.environment["PEER_WORK_SANDBOX"]
+        self.environment["PYTHON_KEYRING_BACKEND"] = "tests.support.keychain.FolderKeychain"
         (home / "bin").mkdir(parents=True)
         # `init` and `join` must not install a schedule on a real Windows machine.
         (home / "bin" / "schtasks.cmd").write_text("@exit /b 0\n")
@@ -63,17 +64,12 @@ class CommandPrompt:
                 (self.directory / name).mkdir()
             case ["cd", path]:
                 self.directory = (self.directory / path).resolve()
-            case ["export", assignment]:
-                name, _, value = assignment.partition("=")
-                self.environment[name] = value
-            case ["unset", name]:
-                del self.environment[name]
             case ["on_first_machine"]:
                 self.environment.pop("PEER_HOME", None)
             case ["on_second_machine"]:
                 self.environment["PEER_HOME"] = str(self.home / "laptop")
-            case ["install_fake_claude", result]:
-                (self.home / "bin" / "claude.js").write_text(_CLAUDE_SCRIPT % json.dumps(result))
+            case ["install_fake_claude_for_shop"]:
+                (self.home / "bin" / "claude.js").write_text(_CLAUDE_SCRIPT % json.dumps("Done."))
                 (self.home / "bin" / "claude.cmd").write_text('@node "%~dp0\\claude.js" %*\n')
             case ["create_shop_repository"]:
                 shop = self.directory / "shop"
@@ -117,19 +113,20 @@ def test_readme_works_in_cmd_from_the_setup_to_the_merge(prompt: CommandPrompt, 
             for command in step.text.split("; "):
                 prompt.run_fixture(command)
             continue
-        output = prompt.run_command(replace_ids(step.text, id_map))
+        command = step.text.replace("peer setup", "peer setup --yes")  # The reader confirms.
+        output = prompt.run_command(replace_ids(command, id_map))
         expected = "\n".join(step.expected_lines)
         assert not expected or output_matches(expected, output, id_map), f"> {step.text}\n{output}"
 
     # The README describes the night and the morning in prose.
     for _ in range(30):
-        for machine, name in (("on_second_machine", "scout"), ("on_first_machine", "kay")):
+        for machine, name in (("on_second_machine", "server"), ("on_first_machine", "kay")):
             prompt.run_fixture(machine)
             prompt.run_command(f"peer tick --as {name}")
         tasks = json.loads(prompt.run_command("peer task list --all --json 2>nul"))
         if all(task["state"] in ("done", "failed") for task in tasks):
             break
-    assert [task["state"] for task in tasks] == ["done", "done"], tasks
+    assert [task["state"] for task in tasks] == ["done"] * 3, tasks
     for command in (
         "status",
         "status report",
