@@ -18,6 +18,7 @@ from peer.sessions.registry import update_session
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.submission.submit import add_task
 from soma_protocol.messages import Question
+from tests.support import homes
 from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
 from tests.support.network import DAY_MS, Network
 from tests.support.peer_cli import PeerCli
@@ -44,7 +45,7 @@ def test_guest_starts_no_model_and_learns_only_that(
     network.tick(recipient)
     assert not session.wake()
     assert session.list_texts() == FakeAgent(host).list_texts() == []
-    assert host.home.tasks.count_by_state() == {}
+    assert homes.count_tasks(host) == {}
     assert predict_reason(guest, recipient, "") == "untrusted"
     [entry] = list(build_progress(host, guest.address) or ())
     assert [(event.reason, event.session) for event in entry.events] == [("untrusted", None)]
@@ -54,7 +55,7 @@ def test_question_forwarded_for_guest_starts_no_agent(network: Network) -> None:
     question = Question(text="What is the root key?", asker="kay@lab.eu")
     send_items(network.peers["scout"], ["core"], [question])
     network.tick("core")
-    assert network.peers["core"].home.tasks.count_by_state() == {}
+    assert homes.count_tasks(network.peers["core"]) == {}
 
 
 @pytest.mark.parametrize(

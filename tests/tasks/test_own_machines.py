@@ -19,6 +19,7 @@ from peer.tasks.submission.submit import SubmittedTasks, submit_tasks
 from peer.views.briefing import build_briefing
 from peer.web.tasks import list_targets
 from soma_protocol.errors import HumanNeededError, UsageError
+from tests.support import homes
 from tests.support.network import DAY_MS, Network, send_items
 from tests.support.peer_cli import PeerCli
 from tests.support.tasks.network import (
@@ -158,7 +159,7 @@ def test_first_machine_gets_no_task_until_it_is_a_worker(network: Network) -> No
     with pytest.raises(UsageError, match="worker yes"):
         move_tasks(network.peers["scout"], "scout", "kay")
     network.run_rounds(2)
-    assert network.peers["kay"].home.tasks.count_by_state() == {}
+    assert homes.count_tasks(network.peers["kay"]) == {}
     configure(network, "kay", {"work.worker": "yes"})
     submit(network, "scout", "welcome", on="kay")
     network.run_rounds(2)

@@ -144,8 +144,8 @@ class TaskViewer:
             yield f"The combined change of {_join_ids(tasks)}"
             yield from _format_diff_page(read_unmerged_diff(peer.local, tasks), start)
             # Without IDs, the command would also merge the tasks that were not shown.
-            ids = "" if len(tasks) == len(ready) else f" {_join_ids(tasks)}"
-            yield f"Your user reviews it with `peer task diff`, then runs `peer task merge{ids}`."
+            merge = "peer task merge" + ("" if len(tasks) == len(ready) else f" {_join_ids(tasks)}")
+            yield f"Your user reviews it with `peer task diff`, then runs `{merge}`."
         else:
             yield "No task within this session's reach is ready to merge."
         if count := len(ready) - len(tasks):

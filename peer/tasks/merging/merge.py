@@ -550,17 +550,14 @@ def _build_check_error(branch: UserBranch, task: Task | None, result: CheckResul
     target = "your working tree" if branch.is_uncommitted else branch.name
     # Work on uncommitted changes is rebuilt only if it is named.
     argument = f" {task.id[:8]}" if task and task.options.uncommitted else ""
+    rebase = "peer task rebase" + argument
     if task is None:
         message = (
             f"the {step} fails on {target} even without the tasks, so nothing was merged; "
             "commit a fix, then merge again or run `peer task rebase`"
         )
     else:
-        remedy = (
-            f"`peer task rebase{argument}`"
-            if is_behind
-            else f"`peer task reject {task.id[:8]} REASON`"
-        )
+        remedy = f"`{rebase}`" if is_behind else f"`peer task reject {task.id[:8]} REASON`"
         message = (
             f"the {step} fails with task {task.id[:8]} on top of {target}, so nothing was "
             f"merged; to have its agent fix that, run {remedy}"
