@@ -34,6 +34,11 @@ def peer(tmp_path: Path) -> Iterator[PeerCli]:
             assert cli("task", "show", task["id"], "--json").json["state"] == "done"
 
 
+def make_distant_cron() -> str:
+    """Return a daily schedule that is due in about 12 hours, too late to start a worker now."""
+    return f"0 {(time.localtime().tm_hour + 12) % 24} * * *"
+
+
 def get_state(peer: PeerCli, id_: str) -> str:
     return str(show_task(peer, id_)["state"])
 
@@ -180,7 +185,7 @@ def test_exported_peer_stops_running_and_accepting_tasks(peer: PeerCli) -> None:
 
 
 def test_repairing_a_corrupt_database_preserves_scheduled_tasks(peer: PeerCli) -> None:
-    peer("do", "echo morning", "--every", "0 7 * * *")
+    peer("do", "echo morning", "--every", make_distant_cron())
     homes.corrupt_btree(peer.get_peer_dir("core") / "home.db", "neighbour", b"\xff")
     peer("member", "repair")
     assert peer("task", "list", "--count", "--json").json == {"scheduled": 1}
@@ -296,8 +301,10 @@ def test_task_stop_terminates_agent_process(peer: PeerCli) -> None:
 def test_task_drain_saves_and_cancels_only_the_pending_tasks_with_the_given_label(
     peer: PeerCli,
 ) -> None:
-    first = peer("do", "echo morning", "--every", "0 7 * * *", "--label", "daily").stdout.strip()
-    peer("do", "echo evening", "--every", "0 19 * * *")
+    first = peer(
+        "do", "echo morning", "--every", make_distant_cron(), "--label", "daily"
+    ).stdout.strip()
+    peer("do", "echo evening", "--every", make_distant_cron())
     assert peer("task", "drain", "--dry-run", "--json").json["saved"] is None
     assert peer("task", "list", "--count", "--json").json == {"scheduled": 2}
     drained = peer("task", "drain", "--label", "daily", "--json").json
