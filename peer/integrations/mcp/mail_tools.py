@@ -149,7 +149,7 @@ def send_message(
 ) -> Iterator[str]:
     """Tell or ask another machine, agent or person.
 
-    to: NAME, NAME/AGENT or NAME/SESSION (see status), squad:NAME, or all to ask the team.
+    to: NAME, NAME/AGENT or NAME/SESSION (see status), or all to ask the team.
     kind: question if you need an answer; auto looks for a question mark.
     """
     names = [name.strip() for name in to.split(",")]

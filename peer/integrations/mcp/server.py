@@ -25,6 +25,7 @@ from peer.formatting.messages import (
     format_search_hit,
 )
 from peer.formatting.status import format_session_table, format_status
+from peer.governance.squads import is_owner_squad, list_own_squads
 from peer.integrations.mcp.insight_tools import check_may_withdraw, rate_insight
 from peer.integrations.mcp.mail_tools import (
     InboxReader,
@@ -91,7 +92,11 @@ def build_session_server(locator: Locator, get_session_id: Callable[[], int]) ->
         controller.submit_plan,
         controller.update_task,
     ]
+    has_squad = False
     with suppress(SomaError), Peer(folder, identity) as peer:  # Each call reports a broken home.
+        has_squad = any(
+            not is_owner_squad(peer.local, name) for name in list_own_squads(peer.local)
+        )
         if get_votable_keys(peer.local):
             handlers = [*handlers, propose, vote]
     tools = [
@@ -99,6 +104,9 @@ def build_session_server(locator: Locator, get_session_id: Callable[[], int]) ->
         make_strict_tool(ResultReader(runner, access).read_result),
         *map(runner.make_tool, handlers),
     ]
+    for tool in tools:
+        if has_squad and tool.name == send_message.__name__:
+            tool.description += " Address a squad as squad:NAME."
     server = MCPServer(
         identity.address,
         instructions=SESSION_INSTRUCTIONS,
