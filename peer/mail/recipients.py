@@ -14,6 +14,7 @@ from peer.core.caller import get_agent_name
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import Authorization
 from peer.governance.squads import list_squad_members
+from peer.governance.trusted_peers import is_trusted_name
 from peer.storage import state_keys
 from peer.storage.mail.messages import StoredMessage
 from soma_protocol import limits, names
@@ -77,7 +78,7 @@ def resolve_recipients(
             it, unless another session is given.
 
     Raises:
-        UsageError: A name is malformed, or the sender addresses itself.
+        UsageError: A name is malformed or ambiguous, or the sender addresses itself.
         NotFoundError: There is no such member, no link to its cluster, or no such local session.
     """
     recipients: dict[tuple[str, str | None], Recipient] = {}
@@ -155,7 +156,9 @@ def _resolve_text(
     if parent is None or parent.is_local or parent.author != peer.full_address(name):
         if peer.full_address(name) == peer.address and get_agent_name(peer.caller):
             return Recipient(peer.address)
-        return Recipient(resolve_recipient(peer, authorization, name))
+        address = resolve_recipient(peer, authorization, name)
+        _refuse_guest_with_program_name(peer, name)
+        return Recipient(address)
     from peer.sessions.routing import load_readable_head
 
     if parent.is_internal:
@@ -164,6 +167,17 @@ def _resolve_text(
         resolve_recipient(peer, authorization, name)
     head = load_readable_head(peer, parent)
     return Recipient(parent.author, head.from_session if head else None)
+
+
+def _refuse_guest_with_program_name(peer: LocalPeer, name: str) -> None:
+    """Raise `UsageError` if the sender may mean a local agent, but would reach a guest."""
+    if name not in PROGRAM_NAMES or is_trusted_name(peer, name):
+        return
+    if peer.caller.is_agent or peer.home.state.get(state_keys.CONNECTED_PROGRAMS):
+        raise UsageError(
+            f"{name} is a guest, not your agent; connect your agent with `peer connect {name}`, "
+            f"or address the guest as {peer.full_address(name)}"
+        )
 
 
 def _validate_session_name(text: str) -> str:

@@ -16,7 +16,7 @@ from peer.core.caller import UNREGISTERED, Caller
 from peer.core.local_peer import LocalPeer
 from peer.tasks.submission.commands import submit_command
 from peer.views.action_items import list_action_items
-from soma_protocol.errors import HumanNeededError
+from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Endorsement
 from soma_protocol.records import replace
@@ -62,6 +62,21 @@ def test_message_for_a_program_waits_for_it_and_skips_a_member_of_that_name(
     assert (sent.addresses, len(sent.warnings)) == (("kay/codex",), 1)
     assert claude.list_texts() == list_texts(act_as(kay, "claude")) == []
     assert open_session(kay, program="codex").list_texts() == ["review this"]
+
+
+@pytest.mark.parametrize("program", ["", "claude"])
+def test_name_of_an_unconnected_program_reaches_only_a_trusted_member(
+    network: Network, program: str
+) -> None:
+    """AGENT-40."""
+    record_connection(network.peers["kay"], "codex", is_connected=False)
+    sender = act_as(network.peers["kay"], program)
+    with pytest.raises(UsageError):
+        sender.send("codex", "review this")
+    assert sender.send(network.peers["codex"].address, "hello").addresses == ("codex",)
+    network.form_squad()
+    network.run_rounds(1)
+    assert act_as(network.peers["kay"], program).send("codex", "hi").addresses == ("codex",)
 
 
 def test_two_programs_of_one_machine_ask_and_answer(network: Network) -> None:

@@ -99,7 +99,7 @@ def _send_message(peer: Peer, member: str, submission: Submission, earlier: Sequ
     parent = peer.home.messages.get(earlier[-1], cancelled=True) if earlier else None
     sent = send_items(
         peer.local,
-        [member],
+        [peer.local.full_address(member)],  # A short name could be that of a local agent.
         [build_message_body("note", submission.text, ())],
         re=parent.id if parent else None,
         thread=parent.thread if parent else None,
