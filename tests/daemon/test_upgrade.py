@@ -106,5 +106,5 @@ def test_following_the_uninstall_guide_restores_all_files_outside_the_home(
     guide = (ROOT / "docs/guides/upgrade-and-remove.md").read_text(encoding="utf-8")
     for line in guide.partition("## Uninstall")[2].splitlines():
         if line.startswith("$ peer "):
-            cli(*line.split()[2:])
+            cli(*line.split()[2:], "--yes")
     assert snapshot() == before

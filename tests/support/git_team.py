@@ -57,7 +57,7 @@ def create_scheduled_team(
     Args:
         base: The directory for the machines.
         server: The server, which gets the repository `team`.
-        names: The peers, of which the first is the steward. Their schedulers are fake.
+        names: One user's machines, of which the first is the steward. Their schedulers are fake.
     """
     url = server.create_repository()
     machines = {}
@@ -68,9 +68,8 @@ def create_scheduled_team(
     steward = machines[names[0]]
     steward("init", url, "--cluster", "lab", "--as", names[0], "--no-passphrase")
     for name in names[1:]:
-        machines[name](
-            "join", url, "--code", steward("member", "invite", name, "--json").json["code"]
-        )
+        code = steward("member", "invite", name, "--mine", "--json").json["code"]
+        machines[name]("join", url, "--code", code)
     for machine in [*machines.values()] * 2:
         machine("tick")
     return machines

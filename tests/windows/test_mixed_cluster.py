@@ -112,11 +112,13 @@ def test_repository_task_is_completed_and_merged_in_each_direction(
     (drive / "engine.py").write_text(_ENGINE)
     linux, windows = machines
     windows.run_peer("squad", "add", "dev", linux.name, windows.name)
+    windows.run_peer("config", "set", "work.worker", "yes")
     for machine in machines:
         engine = f'"{machine.python}" "{machine.drive}/engine.py"'
         machine.run_peer("config", "set", "engines.append", engine)
         machine.run_peer("config", "set", "work.normal", "append")
         machine.run_peer("tick")
+    linux.run_peer("tick")  # This reads the heartbeat in which Windows offers to work.
 
     for submitter, worker in (machines, machines[::-1]):
         repository = f"{submitter.drive}/shop-{submitter.name}"
