@@ -25,6 +25,9 @@ def format_diff(diff: TaskDiff, *, with_patches: bool) -> Iterator[str]:
         counts = f"{f'+{file.added}':>6} {f'-{file.removed}':>6}"
         yield output.Verbatim(f"{counts}  {_format_heading(file)}")
     yield summarize_diff(diff)
+    if len(diff.tasks) > 1 and _has_repeated_paths(diff):
+        yield "several tasks change the same path, so they may conflict"
+        yield "see one task's change with `peer task diff ID`"
     if paths := [escape_path(file.path) for file in diff.files if file.affects_check]:
         yield "changed tests and build files, which can affect a check:"
         yield from (output.Verbatim(f"  {path}") for path in paths)
@@ -46,6 +49,9 @@ def summarize_diff(diff: TaskDiff) -> str:
     """Return the totals of a change, such as "2 files changed, +10 -3"."""
     added = sum(file.added for file in diff.files)
     removed = sum(file.removed for file in diff.files)
+    # Equal paths may belong to different repositories, so the number of files is not known.
+    if _has_repeated_paths(diff):
+        return f"{len(diff.files)} separate changes, +{added} -{removed}"
     return f"{format_count(len(diff.files), 'file')} changed, +{added} -{removed}"
 
 
@@ -68,6 +74,10 @@ def describe_file_change(file: FileDiff) -> str:
 def escape_path(path: str) -> str:
     """Return a path on one line, with control and invisible characters as visible codes."""
     return output.sanitize_text(path.replace("\n", "<0a>").replace("\t", "<09>"))
+
+
+def _has_repeated_paths(diff: TaskDiff) -> bool:
+    return len({file.path for file in diff.files}) < len(diff.files)
 
 
 def _format_heading(file: FileDiff) -> str:

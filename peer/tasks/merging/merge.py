@@ -419,7 +419,7 @@ def _describe_conflict(branch: UserBranch, task: Task, paths: Sequence[str], que
         )
     if queues > 1:  # A rebase does not show an agent the commits of another coordinator.
         return (
-            f"task {task.id[:8]} conflicts with {branch.name} or another coordinator's tasks in "
+            f"task {task.id[:8]} conflicts with {branch.name} or other tasks in "
             f"{format_paths(paths)}, so nothing was merged; merge the others with `peer task merge "
             "ID...`, then run `peer task rebase`"
         )
