@@ -137,6 +137,10 @@ def _format_usage_error(error: click.UsageError) -> str:
         dash_hint = " (put `--` before a text that starts with a dash)"
         hint = format_guesses(error.possibilities) or dash_hint
         message = f"unknown option {error.option_name!r}{hint}"
+    elif message.startswith("got unexpected extra argument") and error.ctx is not None:
+        arguments = [p.name for p in error.ctx.command.params if isinstance(p, click.Argument)]
+        if "text" in arguments:
+            message += "; put the text in quotes"
     path = error.ctx.command_path if error.ctx is not None else "peer"
     separator = " See" if message.endswith("?") else "; see"
     return f"{message}{separator} `{path} --help`"
