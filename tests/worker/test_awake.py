@@ -121,6 +121,16 @@ def test_refused_request_fails_no_task_and_is_reported_by_doctor(cli: PeerCli) -
     assert _get_sleep_findings(cli) == ["warn"]
 
 
+def test_doctor_names_the_peer_only_if_the_home_has_several(
+    cli: PeerCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("peer.health.doctor.checks.probe_inhibitor", lambda: "refused")
+    alone = cli.move_to_own_home("scout")
+    alone.env["PEER_WORK_AWAKE"] = ""
+    assert "work.awake no`" in alone.run(["doctor", "--json"]).stdout
+    assert "work.awake no --as" in cli.run(["doctor", "--json"]).stdout
+
+
 def test_setting_lets_the_machine_sleep(cli: PeerCli) -> None:
     cli("config", "set", "work.awake", "no")
     _add_task(cli, "echo hello")

@@ -99,7 +99,7 @@ def run_diagnostics(
     local_peers = list(local_peers)
     findings += check_sandbox(local_peers)
     findings += check_schedules(home, local_peers)
-    findings += _check_sleep_inhibitor(local_peers)
+    findings += _check_sleep_inhibitor(home, local_peers)
     for folder, identity in local_peers:
         findings += _check_key(folder, identity)
         findings += _check_settings(folder, identity)
@@ -427,10 +427,11 @@ def _check_free_space(check: str, path: str) -> Findings:
         yield finding_warn(check, text, "free some space; undelivered messages wait in the home")
 
 
-def _check_sleep_inhibitor(identities: Iterable[tuple[str, Identity]]) -> Findings:
+def _check_sleep_inhibitor(home: str, identities: Iterable[tuple[str, Identity]]) -> Findings:
     """Test once for the machine whether sleep can be prevented, unless no peer wants that.
 
     Args:
+        home: The home directory.
         identities: The local peers, each with its directory.
     """
     name = next(
@@ -439,11 +440,12 @@ def _check_sleep_inhibitor(identities: Iterable[tuple[str, Identity]]) -> Findin
     if not name:
         return
     if problem := probe_inhibitor():
+        option = f" --as {name}" if len(list_identities(home, "peers", errors=[])) > 1 else ""
         yield finding_warn(
             "sleep",
             f"tasks cannot keep this machine awake: {problem}",
             "turn off automatic sleep in the system settings, then run "
-            f"`peer config set work.awake no --as {name}`",
+            f"`peer config set work.awake no{option}`",
         )
     else:
         yield finding_ok("sleep", "the system accepts requests to stay awake during tasks")
