@@ -329,6 +329,8 @@ def test_daemon_reports_session_events_of_another_process_in_one_prompt_receipt(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """SESS-57."""
+    network.form_squad()  # A guest is told nothing about sessions.
+    network.run_rounds(2, hours=0.1)
     set_local_time(network, "2026-11-21T07:00:00")
     [item_id] = network.send("scout", "core", "one").ids
     harness = LoopHarness(network)
