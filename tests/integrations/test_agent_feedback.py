@@ -125,10 +125,11 @@ def test_agent_that_uses_the_command_line_gives_feedback(
 def test_session_disputes_supersedes_and_retracts_unless_a_message_woke_it(peer: PeerCli) -> None:
     """TRUST-4."""
     other_insight = share(peer)
-    outdated, mistaken = share(peer, "Use port 80", "core"), share(peer, "Tin floats", "core")
 
     async def scenario() -> None:
         async with connect_session(peer, "core", peer.base) as core:
+            [outdated] = core.peer.share("Use port 80", everywhere=True).ids
+            [mistaken] = core.peer.share("Tin floats", everywhere=True).ids
             await core("rate_insight", id=other_insight[:8], verdict="retract", fails=True)
             await core("rate_insight", id=mistaken, verdict="helped", fails=True)
             homes.set_wake_depth(core.peer.local, core.lock.session_id, 1)
@@ -140,7 +141,7 @@ def test_session_disputes_supersedes_and_retracts_unless_a_message_woke_it(peer:
             homes.set_wake_depth(core.peer.local, core.lock.session_id, 0)
             await core("rate_insight", id=mistaken, verdict="retract")
             await core("share_insight", text="Use port 81", supersedes=outdated[:8])
+        assert (get_state(peer, outdated), get_state(peer, mistaken)) == ("superseded", "retracted")
 
     run_async(scenario)
     assert list_evidence(peer) == [("wrong", other_insight)]
-    assert (get_state(peer, outdated), get_state(peer, mistaken)) == ("superseded", "retracted")

@@ -230,7 +230,7 @@ def test_halt_denies_an_edit_instead_of_warning(workplace: Workplace) -> None:
 
 def test_sessions_command_and_status_list_all_machines_without_a_tick(workplace: Workplace) -> None:
     cli = workplace.cli
-    assert cli("agent", "sessions", "--json").json == []
+    assert cli("agent", "sessions", "--as", "core", "--json").json == []
     workplace.open("core")
     workplace.open("librarian", cli.base, "codex")
     publish_presence(workplace.open("scout").peer)

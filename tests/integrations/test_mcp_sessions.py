@@ -16,7 +16,7 @@ from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.updates import flush_outbox
 from peer.tasks.submission import submit
 from tests.support import homes
-from tests.support.agents.mcp_client import connect_mcp, connect_session, run_async
+from tests.support.agents.mcp_client import connect_mcp, connect_session, parse_sent_id, run_async
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks import commands
 from tests.support.tasks.cli import claim_next_task, open_local_peer
@@ -84,7 +84,7 @@ def test_plain_question_reaches_the_named_session_and_waiting_returns_the_answer
             connect_session(peer, "scout", shop) as other,
         ):
             sent = await asker("send_message", to="scout/blog", text="Which port? Thanks.")
-            question_id = sent.split()[-1]
+            question_id = parse_sent_id(sent)
             assert "Which port" not in await other("read_inbox")
             assert "core/shop → scout/blog  question" in await addressee("read_inbox")
             with fail_after(LONG_WAIT_S):
@@ -113,10 +113,10 @@ def test_waiting_for_an_answer_ends_when_the_recipient_asks_back(
         ):
             sent = await asker("send_message", to="core/blog", text="Which port?")
             peer("send", "--as", "scout", "core/shop", "Unrelated.")
-            assert "Unrelated." not in await asker("read_result", id=sent.split()[-1], wait_s=0)
+            assert "Unrelated." not in await asker("read_result", id=parse_sent_id(sent), wait_s=0)
             await addressee("send_message", to="core/shop", text="Of which server?")
             with fail_after(LONG_WAIT_S):
-                assert "  | Of which server?" in await asker("read_result", id=sent.split()[-1])
+                assert "  | Of which server?" in await asker("read_result", id=parse_sent_id(sent))
             assert "  | Unrelated." in await asker("read_inbox")
 
     run_async(scenario)
@@ -490,7 +490,7 @@ def test_tools_do_not_reveal_the_mail_of_another_session_or_of_the_user(
             answer_id = peer(
                 "message", "reply", "--as", "scout", question_id, "SECRET"
             ).stdout.strip()
-            sent_id = (await owner("send_message", to="scout", text="SECRET")).split()[-1]
+            sent_id = parse_sent_id(await owner("send_message", to="scout", text="SECRET"))
             await owner("read_inbox")
             for _ in ("unread", "read"):
                 for item_id in (received_id, answer_id, sent_id):

@@ -35,6 +35,11 @@ class McpClient:
         return text
 
 
+def parse_sent_id(result: str) -> str:
+    """Return the message's id from the result of `send_message` or `reply`."""
+    return result.partition("; id ")[2].split()[0]
+
+
 @asynccontextmanager
 async def connect_mcp(peer: PeerCli, name: str) -> AsyncIterator[McpClient]:
     """Start an in-process MCP server for the peer `name` and yield a client connected to it."""
