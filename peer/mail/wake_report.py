@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 _PROMPT = "the session sees it at its user's next prompt"
 _CONSEQUENCES = {
-    "untrusted": "only its user sees it, in `peer inbox`",
+    "untrusted": "only its user sees it, in their inbox",
     "offline": "it is delivered when that machine returns",
     "halted": "it waits until a steward runs `peer resume`",
     "disabled": f"{_PROMPT}; see `peer doctor` there",
