@@ -425,7 +425,7 @@ def test_messages_survive_folder_outage_and_agent_hook_announces_each_once(
         options = ("--home", str(tmp_path / "laptop"), "--as", "codex")
         return laptop("hook", event, *options, stdin='{"stop_hook_active": false}').stdout
 
-    laptop("join", str(kay.share), "--code", invite_peer(kay, "codex"))
+    laptop("join", str(kay.share), "--code", invite_peer(kay, "codex", "--mine"))
     kay("send", "codex", "in the evening", "--kind", "question")
     kay.share.rename(away)
     for machine, recipient in ((kay, "codex"), (laptop, "kay")):
