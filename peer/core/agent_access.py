@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import os
 
+FORMER_HOME = "former"  # In a home: the home of a local network that an invitation has replaced.
 # Globs relative to a home, for the agent programs' own rules. A program may apply these to its
 # shell too, so they omit the files that `peer` needs there in order to show messages and tasks.
 SECRET_FILES = ("stewards/*/key*", "peers/*/key*", "connections/**")
 # These files decide which commands run outside any sandbox.
 CONFIGURATION_FILES = ("stewards/**", "peers/*/settings.toml", "plugins/**")
 
-_CLOSED_FOLDERS = ("peers", "stewards", "connections", "plugins", "git")
+_CLOSED_FOLDERS = ("peers", "stewards", "connections", "plugins", "git", FORMER_HOME)
 # In a peer's directory, a task's agent also uses these.
 _TASK_FOLDERS = ("brain", "checks", "mirrors", "repositories")
 

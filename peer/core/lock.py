@@ -23,6 +23,7 @@ DAEMON_LOCK = "run.lock"  # Held by the daemon's supervisor.
 SERVICE_LOCK = "service.lock"  # Held by the service, even while it stands by.
 TAKEOVER_LOCK = "takeover.lock"  # Held while another daemon waits for the service to stand by.
 SIGNING_LOCK = "sign.lock"
+SETUP_LOCK = "setup.lock"  # In the home. Held while a setup creates or joins a network.
 WEB_LOCK = "web.lock"  # Held by the dashboard's server.
 A2A_LOCK = "a2a.lock"  # Held by the server for A2A clients.
 _RETRY_INTERVAL_MS = 50

@@ -16,7 +16,7 @@ import unicodedata
 from contextlib import closing, suppress
 from typing import Literal
 
-from peer.core import keys
+from peer.core import keys, lock
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.git_remote.access import check_push
 from peer.core.shared_folder import fetch_marker
@@ -185,7 +185,21 @@ def enter_network(home: str, choice: NetworkChoice, secret: keys.KeySecret) -> I
         home: The home directory.
         choice: The result of `choose_network`.
         secret: The secret that protects a new steward key.
+
+    Raises:
+        UsageError: Another setup is running, or has made the choice obsolete.
     """
+    check_home_location(home, choice.share)
+    paths.make_private_folder(home)
+    with lock.try_acquire(home, lock.SETUP_LOCK) as is_acquired:
+        if not is_acquired or (choice.action == "create" and paths.list_identities(home, "peers")):
+            raise UsageError(
+                "another `peer setup` started at the same time", "let it finish, then try again"
+            )
+        return _enter_network(home, choice, secret)
+
+
+def _enter_network(home: str, choice: NetworkChoice, secret: keys.KeySecret) -> Identity:
     clock = SystemClock()
     entropy = SystemEntropy()
     share = choice.share
@@ -201,7 +215,6 @@ def enter_network(home: str, choice: NetworkChoice, secret: keys.KeySecret) -> I
     else:
         _discard_unfinished_network(home)
         cluster = name_cluster("team" if is_local_share(home, share) else share, name)
-        paths.make_private_folder(home)
         fields = {"share": share, "name": name, "cluster": cluster}
         paths.write_private(journal, json.dumps(fields).encode())
         try:

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from peer.agents.base.accounts import record_user_environment
 from peer.agents.connect.connector import Connector
 from peer.api.runtime import RuntimeApi
+from peer.core.agent_access import FORMER_HOME
 from peer.core.config.settings import load_settings
 from peer.core.git_remote.access import describe_unattended_problem
 from peer.governance.squads import list_own_machines
@@ -22,7 +23,7 @@ from peer.health.doctor.sandbox import check_sandbox
 from peer.health.doctor.schedule import check_schedules
 from peer.installation.agents import NO_AGENT, check_agents
 from peer.installation.network import NetworkChoice
-from peer.installation.uninstall import FORMER_HOME, set_aside_local_network
+from peer.installation.uninstall import set_aside_local_network
 from peer.integrations.agents.connect import connect_agent
 from peer.integrations.agents.connections import list_installed_agents
 from peer.integrations.agents.manual_steps import check_search_path, list_manual_steps

@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from peer.agents.connect.connector import Connector, list_connectors
 from peer.core import keys, lock
+from peer.core.agent_access import FORMER_HOME
 from peer.core.keychain import KeychainError
 from peer.core.local_peer import open_peer
 from peer.core.task_environment import OPEN_ATTEMPTS
@@ -46,7 +47,6 @@ from peer.tasks.workspace.check_slots import clean_up_checks
 from peer.worker.open_attempts import clean_up_attempts
 from soma_protocol.errors import HomeError, HumanNeededError, SomaError
 
-FORMER_HOME = "former"  # In a home: the home of a local network that an invitation has replaced.
 _HASH = "[0-9a-f]" * 8
 _DATA_PATTERNS = (
     f"peers/*.{_HASH}",
@@ -57,6 +57,7 @@ _DATA_PATTERNS = (
     "connections/state.json*",
     "connections/lock",
     JOURNAL_FILE,
+    lock.SETUP_LOCK,
     MARKER_FILE,
 )
 _STOP_TIMEOUT_MS = 5_000

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import pkgutil
 import shlex
+from contextlib import suppress
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -10,8 +12,10 @@ import pytest
 
 from peer.cli.commands.setup import format_summary
 from peer.health.doctor.findings import finding_warn
+from peer.installation.network import NetworkChoice, enter_network
 from peer.installation.setup import SetupResult
 from peer.storage.paths import Identity, list_identities
+from soma_protocol.errors import UsageError
 from tests.support.peer_cli import PeerCli
 
 SETUP = ("setup", "--yes", "--no-passphrase", "--json")
@@ -78,6 +82,27 @@ def test_interrupted_setup_is_completed_by_the_next(laptop: PeerCli, step: str) 
     laptop(*SETUP)
     assert laptop("status", "--json").json["admitted"]
     assert len(list(laptop.home.glob("*/*/key"))) == 2
+
+
+@pytest.mark.parametrize(
+    "step",
+    ["cli.commands.setup.obtain_new_secret", "installation.network.create_network_with_mailbox"],
+)
+def test_simultaneous_setups_create_one_network(laptop: PeerCli, step: str) -> None:
+    home = str(laptop.home)
+    rival = NetworkChoice("create", str(laptop.base / "drive"), "kay")
+    original = pkgutil.resolve_name(f"peer.{step}")
+
+    def run_rival_first(*arguments: object, **options: object) -> object:
+        patch.undo()
+        with suppress(UsageError):
+            enter_network(home, rival, None)
+        return original(*arguments, **options)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(f"peer.{step}", run_rival_first)
+        laptop.run(list(SETUP))
+    assert len(list_identities(home, "stewards")) == len(list_identities(home, "peers")) == 1
 
 
 def test_broken_agent_fails_the_setup_but_not_the_other_agents(laptop: PeerCli) -> None:

@@ -100,6 +100,7 @@ def test_commands_do_not_open_the_home_for_an_agent(cli: PeerCli, command: str) 
         ("Read", {"file_path": f"{HOME}/peers/kay/tasks/../key"}, True),
         ("read_many_files", {"include": [f"{HOME}/peers/**"]}, True),
         ("grep", {"pattern": "seed", "path": ".."}, True),
+        ("Bash", {"command": "cat $PEER_HOME/former/stewards/*/key"}, True),
         ("Bash", {"command": 'base64 <"$PEER_HOME"/stewards/*/key'}, True),
         ("Bash", {"command": r"cd ../Application\ Support/soma && tar c ."}, True),
         ("Bash", {"command": "cat key", "workdir": f"{HOME}/peers/kay"}, True),
