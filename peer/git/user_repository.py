@@ -165,10 +165,13 @@ class UserRepository:
         obstacles = {path: obstacle for path in paths if (obstacle := _find_obstacle(top, path))}
         if not obstacles:
             return []
-        options = ("-z", "--others", "--ignored", "--exclude-standard")
-        listing = Git.with_user_config(top).run("ls-files", *options)
+        git = Git.with_user_config(top)
+        command = ("ls-files", "-z", "--others", "--exclude-standard")
+        listing = split_paths(git.run(*command, "--ignored"))
+        # Git also overwrites the files that an untracked repository ignores, but never lists them.
+        listing += [path for path in split_paths(git.run(*command)) if path.endswith("/")]
         # The file system may ignore case. A nested repository is listed without its files.
-        ignored = {PurePosixPath(path) for path in split_paths(listing.casefold())}
+        ignored = {PurePosixPath(path.casefold()) for path in listing}
         directories = {parent for path in ignored for parent in path.parents}
         return [
             path

@@ -211,3 +211,22 @@ def test_other_machines_review_change_and_rebase_uncommitted_work(squad: RemoteS
     assert merge_tasks(shop.peer, []).merged == (task.id,)
     assert (shop.repo / "price.txt").read_text() == "right\n"
     assert b"draft" not in read_objects(shop.repo)
+
+
+def test_merge_keeps_a_file_that_a_nested_repository_ignores(shop: RepositoryPeer) -> None:
+    edit(shop, "seq 9 > draft.txt")
+    shop.add_task(uncommitted=True)
+    shop.run_until_idle("mkdir lib; echo new > lib/data; echo ok")
+    edit(shop, "git init -q lib; echo data > lib/.gitignore; echo mine > lib/data")
+    with pytest.raises(MergeError):
+        merge_tasks(shop.peer, [])
+    assert (shop.repo / "lib/data").read_text() == "mine\n"
+
+
+def test_merge_keeps_an_ignored_file_that_appears_during_the_checks(shop: RepositoryPeer) -> None:
+    shop.commit_files({".peer.toml": 'check = "true"\n'})
+    finish_draft(shop)
+    edit(shop, "echo agent.txt >> .gitignore")
+    with pytest.raises(MergeError):
+        merge_tasks(shop.peer, [], log=lambda line: edit(shop, "echo mine > agent.txt"))
+    assert (shop.repo / "agent.txt").read_text() == "mine\n"

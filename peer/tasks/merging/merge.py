@@ -247,6 +247,7 @@ def _check_working_tree(replay: _Replay, committed: Sequence[_Replay]) -> None:
                 f"too, so nothing was merged; run `peer task merge {ids}` first"
             )
     _require_unmoved(branch)
+    _check_overwrites(branch, last)  # An ignored file may have appeared during the checks.
     try:
         update_working_tree(branch.repository, branch.mirror, branch.base, last, dry_run=True)
     except SomaError as error:
@@ -429,9 +430,8 @@ def _describe_conflict(branch: UserBranch, task: Task, paths: Sequence[str], que
     )
 
 
-def _check_paths(peer: LocalPeer, branch: UserBranch, commits: Sequence[TaskCommit]) -> None:
-    """Raise MergeError if the commits would overwrite the user's files or bypass a git filter."""
-    changed = branch.mirror.list_changed_files(branch.base, commits[-1].commit)
+def _check_overwrites(branch: UserBranch, tip: str) -> None:
+    changed = branch.mirror.list_changed_files(branch.base, tip)
     endangered = branch.repository.list_endangered_paths(
         changed, is_checked_out=branch.worktree is not None and not branch.is_uncommitted
     )
@@ -440,6 +440,11 @@ def _check_paths(peer: LocalPeer, branch: UserBranch, commits: Sequence[TaskComm
             f"the merge would overwrite uncommitted or ignored files: {format_paths(endangered)}; "
             "commit or move them first"
         )
+
+
+def _check_paths(peer: LocalPeer, branch: UserBranch, commits: Sequence[TaskCommit]) -> None:
+    """Raise MergeError if the commits would overwrite the user's files or bypass a git filter."""
+    _check_overwrites(branch, commits[-1].commit)
     with _open_staging(peer, branch) as staging:
         for task, parent, commit in commits:
             try:
