@@ -108,6 +108,7 @@ def test_damaged_answer_is_refused_whole(core: LocalPeer, answer: str) -> None:
         "squad = 'other'",
         "after = ['abcdefgh']",
         r'check = "true\u202e"',
+        r'check = "true\U000e0141"',
     ],
 )
 def test_submitter_refuses_a_draft_that_exceeds_the_request(core: LocalPeer, line: str) -> None:

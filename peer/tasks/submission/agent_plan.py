@@ -34,6 +34,7 @@ MAX_DRAFT_BYTES = 23_000  # As JSON. A message between peers would shorten a lon
 MAX_DRAFT_LINES = 1_000
 _STATEMENT = re.compile(r"""\s*(\[\[?[\w. ]+\]\]?\s*(#|$)|[\w"'.-]+\s*=)""")
 _FENCES = ("```", "~~~")
+_INVISIBLE_BLOCK = range(0xE0000, 0xE1000)  # Its variation selectors can encode any text.
 _PERMITTED_CONTROLS = "\n\t\u200c\u200d"  # Some scripts and emoji need the two joiners.
 
 
@@ -156,7 +157,12 @@ def _check_destination(
 
 def _check_visible(text: str) -> None:
     for character in sorted({*text} - {*_PERMITTED_CONTROLS}):
-        if unicodedata.category(character) in ("Cc", "Cf", "Zl", "Zp"):
+        if ord(character) in _INVISIBLE_BLOCK or unicodedata.category(character) in (
+            "Cc",
+            "Cf",
+            "Zl",
+            "Zp",
+        ):
             raise UsageError(
                 f"the character U+{ord(character):04X} is invisible; remove it, and put text with "
                 "backslashes in single quotes"
