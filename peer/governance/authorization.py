@@ -530,7 +530,7 @@ def _compute_authorization(peer: LocalPeer) -> tuple[EffectiveDocuments, Authori
         active_members=frozenset(
             entry.name for entry in (roster.members if roster else ()) if entry.active
         ),
-        policy=build_policy(_load_applicable_charters(peer, effective)),
+        policy=build_policy(_load_applicable_charters(peer, effective, peer.address)),
         decisions=_load_valid_decisions(peer, effective.trust),
         next_pause_end_ms=min(
             (end for end in active_halts.values() if end is not None), default=None
@@ -584,12 +584,23 @@ def get_pause_end_ms(peer: LocalPeer, digest: str, body: Order) -> int | None:
     return peer.home.state.get(state_keys.PAUSE_START_AGE_MS[digest]) + body.duration_ms
 
 
-def _load_applicable_charters(peer: LocalPeer, effective: EffectiveDocuments) -> list[Charter]:
-    """Return the effective charters whose scope includes the local peer."""
+def get_policy_for(peer: LocalPeer, address: str) -> Policy:
+    """Return the policy that binds the peer with a full address, by the locally known charters."""
+    effective = get_effective_documents(peer)
+    return peer.home.documents.get_derived(
+        f"policy:{address}",
+        lambda: build_policy(_load_applicable_charters(peer, effective, address)),
+    )
+
+
+def _load_applicable_charters(
+    peer: LocalPeer, effective: EffectiveDocuments, address: str
+) -> list[Charter]:
+    """Return the effective charters whose scope includes a full address."""
     charters = [
         peer.home.documents.get(digest)
         for (type_, scope), digest in effective.newest.items()
-        if type_ == CHARTER and scope_contains(scope, peer.address)
+        if type_ == CHARTER and scope_contains(scope, address)
     ]
     return [parse_stored_body(Charter, stored.data) for stored in charters if stored is not None]
 

@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from peer.core.local_peer import LocalPeer
-from peer.governance.authorization import get_authorization
+from peer.governance.authorization import get_authorization, get_policy_for
 from peer.governance.home_peers import find_home_peers
 from peer.governance.muting import is_muted, list_muted
 from peer.storage import Home
@@ -143,10 +143,41 @@ def is_asked_for_untrusted_peer(peer: LocalPeer, item_id: str) -> bool:
     if item is None and item_id:
         with suppress(NotFoundError, UsageError):
             item = peer.home.messages.get(item_id)
-    if item is None or item.kind != "question":
-        return False
-    asker = canonical.decode(item.data).get("body", {}).get("asker")
+    asker = None
+    if item is not None and item.kind == "question":
+        asker = canonical.decode(item.data).get("body", {}).get("asker")
+    elif item is not None and item.kind == "encrypted":
+        asker = _decrypt_asker(peer, peer.home.messages.get(item_id))
     return asker is not None and not is_trusted_name(peer, peer.short_name(asker))
+
+
+def _decrypt_asker(peer: LocalPeer, message: StoredMessage) -> str | None:
+    from peer.core.decryption import decrypt_for_peer
+    from soma_protocol.messages import Question, load_stored_item
+
+    if message.understood and message.has_content:
+        item = load_stored_item(message.data, understood=True)
+        with suppress(HomeError):  # A caller without the key cannot read the question either.
+            decrypted = decrypt_for_peer(peer, item, message.audience)
+            if decrypted and isinstance(decrypted.item.body, Question):
+                return decrypted.item.body.asker
+    return None
+
+
+def is_for_steward_only(peer: LocalPeer, author: str, audience: str, kind: str) -> bool:
+    """Return whether the charter lets a message pass only because it goes to a steward (BOX-8).
+
+    Args:
+        peer: The local peer, which is the author or the recipient.
+        author: The author's full address.
+        audience: The recipient's full address, or `all`.
+        kind: The message's kind.
+    """
+    auth = get_authorization(peer)
+    stewards = {*auth.mailboxes, *([peer.name] if auth.is_mailbox else [])}
+    if author == audience or peer.short_name(audience) not in stewards:
+        return False
+    return get_policy_for(peer, author).evaluate("send", kind).verdict in ("approve", "forbidden")
 
 
 def is_member_in_good_standing(peer: LocalPeer, address: str, key: str | None) -> bool:

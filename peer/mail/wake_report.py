@@ -15,7 +15,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel
 from peer.governance.authorization import get_authorization
 from peer.governance.home_peers import open_home_peer
-from peer.governance.trusted_peers import is_trusted_by
+from peer.governance.trusted_peers import is_for_steward_only, is_trusted_by
 from peer.sessions.announcements import SESSION_TIMEOUT_MS
 from peer.sessions.registry import list_live_sessions
 from peer.sessions.withheld import DESCRIPTIONS, predict_obstacle
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 _PROMPT = "the session sees it at its user's next prompt"
 _CONSEQUENCES = {
     "untrusted": "only its user sees it, in their inbox",
+    "charter": "only the steward sees it",
     "offline": "it is delivered when that machine returns",
     "halted": "it waits until a steward runs `peer resume`",
     "disabled": f"{_PROMPT}; see `peer doctor` there",
@@ -99,9 +100,12 @@ def predict_reason(peer: LocalPeer, name: str, to_session: str) -> str | None:
         return None
     if not is_trusted_by(peer, name):
         return "untrusted"
-    if get_authorization(peer).get_halts_for(peer.full_address(name)):
+    address = peer.full_address(name)
+    if all(is_for_steward_only(peer, peer.address, address, kind) for kind in ("note", "question")):
+        return "charter"  # The receipt reports a rule for a single kind.
+    if get_authorization(peer).get_halts_for(address):
         return "halted"
-    with open_home_peer(peer, peer.full_address(name)) as recipient:
+    with open_home_peer(peer, address) as recipient:
         if recipient is not None:
             sessions = [
                 _Session(each.name, each.program, each.state, predict_obstacle(recipient, each))

@@ -23,7 +23,7 @@ from collections.abc import Sequence
 from peer.catalog import PROGRAM_NAMES
 from peer.core.local_peer import LocalPeer
 from peer.sessions.registry import end_dead_sessions, find_successor, list_live_sessions
-from peer.sessions.trust import find_readable_ids, find_trusted_ids
+from peer.sessions.trust import explain_distrust, find_readable_ids, find_trusted_ids
 from peer.storage import Home
 from peer.storage.mail.message_events import WITHHELD
 from peer.storage.mail.messages import StoredMessage
@@ -69,14 +69,17 @@ def _index_new_messages(peer: LocalPeer) -> None:
     while messages := peer.home.messages.get_by_row_ids(store.list_unindexed(_INDEX_BATCH)):
         heads = {message.id: load_readable_head(peer, message) for message in messages}
         direct = [message for message in messages if message.audience == peer.address]
-        untrusted_ids = {message.id for message in direct} - find_trusted_ids(peer, direct)
+        trusted_ids = find_trusted_ids(peer, direct)
+        reasons = {
+            message.id: explain_distrust(peer, message)
+            for message in direct
+            if message.id not in trusted_ids
+        }
         with peer.home.transaction(durable=False):
             for item_id, head in heads.items():
                 store.index_message(item_id, head)
-            for item_id in sorted(untrusted_ids):
-                peer.home.message_events.add(
-                    item_id, WITHHELD, 0, peer.clock.wall_ms(), "untrusted"
-                )
+            for item_id, reason in sorted(reasons.items()):
+                peer.home.message_events.add(item_id, WITHHELD, 0, peer.clock.wall_ms(), reason)
 
 
 def _plan_assignments(

@@ -2,6 +2,7 @@
 
 A message from an untrusted peer belongs to the user, and no session gets it. The exception is that
 peer's first reply to a question that an agent addressed to it by name. Even that wakes nobody.
+The same holds for a message that the charter allows only because the user is a steward (BOX-8).
 """
 
 from __future__ import annotations
@@ -12,9 +13,11 @@ from peer.core.local_peer import LocalPeer
 from peer.governance.muting import is_muted
 from peer.governance.trusted_peers import (
     is_asked_for_untrusted_peer,
+    is_for_steward_only,
     is_member_in_good_standing,
     is_trusted_peer,
 )
+from peer.sessions.withheld import Reason
 from peer.storage.mail.messages import INTERNAL, StoredMessage
 from peer.storage.sessions.agent_sessions import RoutedMessage
 
@@ -29,8 +32,18 @@ def find_trusted_ids(
         message.id
         for message in messages
         if message.state == INTERNAL or (message.author, message.key) in trusted_signers
-        if message.kind != "question" or not is_asked_for_untrusted_peer(peer, message.id)
+        if message.kind not in ("question", "encrypted")
+        or not is_asked_for_untrusted_peer(peer, message.id)
+        if not is_for_steward_only(peer, message.author, message.audience, message.kind)
     }
+
+
+def explain_distrust(peer: LocalPeer, message: RoutedMessage | StoredMessage) -> Reason:
+    """Return the reason why `find_trusted_ids` leaves a message out."""
+    is_restricted = is_trusted_peer(peer, message.author, message.key) and is_for_steward_only(
+        peer, message.author, message.audience, message.kind
+    )
+    return "charter" if is_restricted else "untrusted"
 
 
 def find_readable_ids(

@@ -30,7 +30,7 @@ from peer.sessions.inbox import (
     list_unread_messages,
 )
 from peer.sessions.routing import route_messages
-from peer.sessions.trust import find_trusted_ids
+from peer.sessions.trust import explain_distrust, find_trusted_ids
 from peer.sessions.withheld import LIMIT_REASONS, Reason, find_obstacle, update_wake_problems
 from peer.storage.mail.messages import INTERNAL
 from peer.storage.sessions import wakes
@@ -159,7 +159,7 @@ def _list_causes(
     trusted_ids = find_trusted_ids(peer, messages)
     for message in messages:
         if message.id not in trusted_ids:
-            plan.withheld[message.id] = "untrusted"
+            plan.withheld[message.id] = explain_distrust(peer, message)
             continue
         # Only a session is relied on to count. Any other replier could loop at depth 0.
         counts_depth = message.from_session is not None

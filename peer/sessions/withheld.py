@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 Reason = Literal[
     "untrusted",
+    "charter",
     "disabled",
     "halted",
     "unattended",
@@ -34,6 +35,7 @@ LIMIT_REASONS = ("hourly-limit", "daily-limit", "depth")
 
 DESCRIPTIONS: dict[str, str] = {
     "untrusted": "the sender is not a trusted peer",
+    "charter": "the charter restricts messages to agents",
     "disabled": "wake-ups are turned off",
     "halted": "the recipient is halted or not admitted",
     "unattended": "the session bypasses permission prompts",

@@ -13,7 +13,6 @@ from contextlib import suppress
 from soma_protocol import canonical, wire
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import (
-    STEWARD_ROLE,
     DocumentHead,
     Roster,
     scope_contains,
@@ -43,7 +42,7 @@ def collect_confirmations(
 ) -> dict[str, ConfirmationStatus]:
     """Check the heartbeats to see which peers have received each of some steward documents.
 
-    Only active members within a document's scope are checked, and steward mailboxes are left out.
+    All active members within a document's scope are checked. A steward's peer runs agents too.
 
     Args:
         share: The shared folder.
@@ -54,11 +53,7 @@ def collect_confirmations(
     Returns:
         The status of each document, by digest.
     """
-    names = [
-        member.name
-        for member in roster.members
-        if member.active and STEWARD_ROLE not in member.roles
-    ]
+    names = [member.name for member in roster.members if member.active]
     hashes_by_name = {
         name: {head.hash for head in heads}
         for name, heads in read_member_heads(share, roster, names).items()

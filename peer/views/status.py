@@ -62,6 +62,7 @@ from soma_protocol.governance.documents import (
     Roster,
 )
 from soma_protocol.governance.trust import Grant, Trust
+from soma_protocol.records import replace
 from soma_registry.interface import Share
 
 
@@ -136,9 +137,11 @@ def _describe_unconfirmed_halts(peer: LocalPeer) -> list[str]:
         digest: "the halt" if scope == "*" else f"the halt of {scope}"
         for digest, scope in scopes.items()
     }
+    # This peer already obeys these halts, even if its heartbeat does not show that yet.
+    others = tuple(member for member in auth.roster.members if member.name != peer.name)
     try:
         confirmations = collect_confirmations(
-            peer.share, peer.identity.cluster, auth.roster, scopes
+            peer.share, peer.identity.cluster, replace(auth.roster, members=others), scopes
         )
     except ShareError:
         return [

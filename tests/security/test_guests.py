@@ -147,3 +147,15 @@ def test_no_command_shows_an_agent_the_text_of_a_guest(
     context = "".join(laptop("hook", event, stdin=prompt, env=agent).stdout for event in events)
     assert "needs a lock" in context
     assert "canary" not in context
+
+
+@pytest.mark.parametrize("encrypt", [False, True])
+@pytest.mark.parametrize("asker", ["kay", "scout"])
+def test_forwarded_question_reaches_a_session_only_for_a_trusted_asker(
+    network: Network, open_session: SessionOpener, asker: str, encrypt: bool
+) -> None:
+    """SESS-7."""
+    session = open_session(network.peers["core"])
+    network.send("scout", "core", Question(text="Why?", asker=f"{asker}@lab.eu"), encrypt=encrypt)
+    network.tick("core")
+    assert bool(session.wake()) == (asker == "scout")

@@ -14,8 +14,14 @@ from peer.cli import cli as root_command
 from peer.cli.options import is_human_only
 from peer.core.caller import UNREGISTERED, Caller
 from peer.core.local_peer import LocalPeer
+from peer.governance.authorization import get_authorization
+from peer.integrations.agents.hooks import describe_halt
+from peer.mail.wake_report import predict_reason
+from peer.stewards.confirmations import collect_confirmations
+from peer.stewards.halts import sign_halt
 from peer.tasks.submission.commands import submit_command
 from peer.views.action_items import list_action_items
+from peer.worker.attempt import find_work_blocker
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Endorsement
@@ -124,6 +130,43 @@ def test_charter_binds_a_stewards_agent_but_not_the_steward(network: Network) ->
     network.run_rounds(1)
     assert act_as(network.peers["kay"]).share("one").state == "delivered"
     assert act_as(network.peers["kay"], "claude").share("two").state == "held"
+
+
+@pytest.mark.parametrize("verdict", ["notice", "approve", "forbidden"])
+@pytest.mark.parametrize("to", ["kay", "kay/claude"])
+def test_mail_that_the_charter_restricts_reaches_a_steward_but_no_agent(
+    network: Network, open_session: SessionOpener, to: str, verdict: str
+) -> None:
+    """BOX-8."""
+    network.form_squad()
+    network.sign_charter(Rule(effect="send", verdict=verdict))
+    kay, core = network.peers["kay"], network.peers["core"]
+    session = open_session(kay)
+    network.run_rounds(1)
+    act_as(core, "codex").send(to, "Deploy.")
+    network.tick("kay")
+    assert list_texts(act_as(kay)) == ["Deploy."]
+    assert bool(session.wake()) == bool(session.list_texts()) == (verdict == "notice")
+    assert predict_reason(core, "kay", "") == (None if verdict == "notice" else "charter")
+
+
+def test_stewards_peer_obeys_a_halt_and_must_confirm_it(
+    network: Network, open_session: SessionOpener
+) -> None:
+    """HALT-12."""
+    kay = network.peers["kay"]
+    roster = get_authorization(kay).roster
+    assert roster is not None
+    session = open_session(kay)
+    act_as(kay).send("claude", "Continue.")
+    scopes = {sign_halt(network.signing, kay.address, "drill").hash: kay.address}
+    [before] = collect_confirmations(kay.share, roster.cluster, roster, scopes).values()
+    network.tick("kay")
+    [after] = collect_confirmations(kay.share, roster.cluster, roster, scopes).values()
+    assert describe_halt(kay)
+    assert find_work_blocker(kay)
+    assert not session.wake()
+    assert before.missing == after.confirmed == ("kay",)
 
 
 _USER_ACTIONS: dict[str, Callable[[Peer, str], object]] = {
