@@ -93,7 +93,9 @@ class TaskViewer:
         items = tuple(
             item
             if item.task_id in ids or item.kind in ("merge", "more_tasks")
-            else replace(item, text=item.kind.replace("_", " "), remedy="see `peer status`")
+            else replace(
+                item, text=f"a notice for your user ({item.kind})", remedy="see `peer status`"
+            )
             for item in report.action_items
         )
         report = replace(
