@@ -31,7 +31,7 @@ from peer.scheduling.plan import (
     SchedulerError,
     build_unit_name,
 )
-from peer.storage.paths import Identity, is_same_path
+from peer.storage.paths import Identity, is_same_path, make_private_file
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
@@ -138,6 +138,7 @@ def install_schedule(
         selected, problems = _select_scheduler(scheduler, candidates, host, folder, dry_run)
         steps = select.plan_install_steps(plan, selected, candidates)
         if not dry_run:
+            make_private_file(plan.log)  # The scheduler would create it readable by everyone.
             host.apply_steps(steps)
             _save_schedule_settings(folder, cron)
         if daemon:

@@ -360,3 +360,8 @@ def test_default_schedule_fails_and_removes_a_test_job_that_never_reports(
 def test_launchd_dry_run_starts_no_test_job(peer: PeerCli, tools: FakeSchedulerTools) -> None:
     peer(*INSTALL_WITH_LAUNCHD, "--dry-run")
     assert tools.modifying_calls == []
+
+
+def test_schedule_install_creates_a_private_log_for_cron(peer: PeerCli) -> None:
+    log = Path(peer("config", "schedule", "install", "--scheduler", "cron", "--json").json["log"])
+    assert log.stat().st_mode & 0o777 == 0o600
