@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, TypeVar
 from peer.core.caller import Caller, get_agent_name
 from peer.core.clock import Entropy
 from peer.core.keys import KeychainSecret, encode_secret
+from peer.core.safe_call import call_safely
 from peer.core.text import one_line
 from peer.platform.system import get_user_id
 from peer.platform.terminal import is_terminal
@@ -91,16 +92,11 @@ def _call(operation: Callable[[KeyringBackend], T]) -> T:
     # Cron and some SSH servers do not name the bus of the user's desktop session.
     if os.path.exists(bus := f"/run/user/{get_user_id()}/bus"):
         os.environ.setdefault("DBUS_SESSION_BUS_ADDRESS", f"unix:path={bus}")
-    outcomes: SimpleQueue[tuple[T] | KeychainError] = SimpleQueue()
+    outcomes: SimpleQueue[tuple[T] | Exception] = SimpleQueue()
 
     def run() -> None:
-        try:
-            outcomes.put((operation(_select_backend()),))
-        except KeychainError as error:
-            outcomes.put(error)
-        except Exception as error:  # noqa: BLE001 - Each backend raises its own library's errors.
-            reason = one_line(str(error), 80) or type(error).__name__
-            outcomes.put(KeychainError(f"the keychain is locked or unreachable ({reason})"))
+        # Each backend raises its own library's errors.
+        outcomes.put(call_safely(lambda: (operation(_select_backend()),)))
 
     Thread(target=run, daemon=True).start()
     timeout_s = _TERMINAL_TIMEOUT_S if is_terminal(sys.stdin) else _UNATTENDED_TIMEOUT_S
@@ -110,6 +106,9 @@ def _call(operation: Callable[[KeyringBackend], T]) -> T:
         raise KeychainError(f"the keychain did not answer within {timeout_s:g} s") from None
     if isinstance(outcome, KeychainError):
         raise outcome
+    if isinstance(outcome, Exception):
+        reason = one_line(str(outcome), 80) or type(outcome).__name__
+        raise KeychainError(f"the keychain is locked or unreachable ({reason})")
     return outcome[0]
 
 
