@@ -234,7 +234,8 @@ def _purge_home(home: str) -> list[str]:
     if _is_in_use(home):
         raise HumanNeededError("a session, `peer run` or `peer web` still uses them; close it")
     former_home = os.path.join(home, FORMER_HOME)
-    todo = _purge_home(former_home) if os.path.isdir(former_home) else []
+    has_former_home = os.path.isdir(former_home) and not os.path.islink(former_home)
+    todo = _purge_home(former_home) if has_former_home else []
     try:
         delete_keychain_entries(home)
     except KeychainError as error:

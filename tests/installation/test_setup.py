@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pkgutil
 import shlex
+import shutil
 from contextlib import suppress
 from pathlib import Path
 from unittest.mock import Mock
@@ -179,3 +180,13 @@ def test_doctor_accepts_the_modes_inside_a_private_package_cache(laptop: PeerCli
     (cache / "package").chmod(0o644)
     checks = laptop("doctor", "--json").json["checks"]
     assert {row["severity"] for row in checks if row["check"] == "kay: permissions"} == {"ok"}
+
+
+def test_purge_does_not_follow_a_link_to_another_home(laptop: PeerCli, tmp_path: Path) -> None:
+    laptop(*SETUP)
+    other = shutil.copytree(laptop.home, tmp_path / "other-home")
+    files = set(other.rglob("key"))
+    (laptop.home / "former").symlink_to(other)
+    laptop(*PURGE)
+    assert files
+    assert set(other.rglob("key")) == files
