@@ -222,7 +222,7 @@ def test_plan_is_submitted_whole_and_once_with_a_warning_about_its_specification
     """SESS-45."""
     (shop.repo / "docs").mkdir()
     (shop.repo / "docs/spec.md").write_text("Discount codes.")
-    mistakes = [
+    mistakes: list[dict[str, object]] = [
         {"attach": ["/etc/passwd"]},
         {"method": "shell"},
         {"after": ["typo"]},

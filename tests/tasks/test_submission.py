@@ -80,8 +80,8 @@ def use_dashboard(api: Peer, text: str, on: str = "", engine: str = "") -> str:
     return submit_task(api, {"text": text, "target": f"peer:{on}", "engine": engine}).message
 
 
-def use_session_tool(api: Peer, text: str, **options: str) -> str:
-    return "\n".join(TaskController(TaskAccess()).add_task(api, text, **options))
+def use_session_tool(api: Peer, text: str, on: str = "", engine: str = "") -> str:
+    return "\n".join(TaskController(TaskAccess()).add_task(api, text, on=on, engine=engine))
 
 
 def use_task_tool(api: Peer, text: str, **options: str) -> str:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict, dataclass
 from typing import ClassVar, Literal
 
@@ -133,7 +133,7 @@ class TaskController:
         if action == "cancel_plan":
             tasks = peer.cancel_plan(task_id, text)
         else:
-            change = {
+            change: dict[str, Callable[[str, str], TaskSummary]] = {
                 "tell": peer.tell_task,
                 "answer": peer.answer_task,
                 "cancel": peer.cancel_task,
