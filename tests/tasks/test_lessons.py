@@ -110,6 +110,7 @@ def test_lesson_for_an_untrusted_submitter_is_not_trusted_until_a_person_endorse
     """LESSON-4: librarian trusts the worker, but shares no squad with the submitter."""
     network = make_squad_network("core", "scout", "librarian")
     network.roles |= {"scout": ("squad/dev", "squad/ops"), "librarian": ("squad/ops",)}
+    network.roles["kay"] = ("squad/ops",)
     network.sign_roster(network.members())
     network.run_rounds(2)
     dispatch_task(network, "Report this lesson.", on="scout")

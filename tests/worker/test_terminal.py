@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from pathlib import Path
 
@@ -22,6 +23,7 @@ from tests.agents.programs.terminal import Terminal
 from tests.sandbox.support import stop_workers
 from tests.support.agents.interactive_claude import install_interactive_claude
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.polling import wait_until
 from tests.support.tasks.terminal import (
     RunningTask,
     kill_attach_process,
@@ -252,11 +254,19 @@ def test_idle_terminal_agent_is_reminded_once_and_then_waits_with_a_question(
 ) -> None:
     for name, value in cli.environment.items():
         monkeypatch.setenv(name, value)
-    monkeypatch.setattr("peer.worker.terminal_run.IDLE_MS", 3_000)
-    with closing(Peer.open(name="core")) as peer:
+
+    def shorten_idle_time() -> None:
+        """Wait for the end of the first turn, which a slow machine would take for idleness."""
+        projects = cli.base / "user/.claude/projects"
+        wait_until(lambda: any("end_turn" in log.read_text() for log in projects.rglob("*.jsonl")))
+        monkeypatch.setattr("peer.worker.terminal_run.IDLE_MS", 3_000)
+
+    with closing(Peer.open(name="core")) as peer, ThreadPoolExecutor() as pool:
+        shortened = pool.submit(shorten_idle_time)
         options = TaskOptions(engine="claude", terminal=True)
         task = submit.add_task(peer.local, "Paint", options=options)
         run_worker(peer.local, make_task_runner)
+        shortened.result()
         assert peer.task(task.id).state == "needs_input"
     typed = cli.get_peer_dir("core") / "tasks" / task.id / "work/typed"
     assert typed.read_text().count(REMINDER) == 1
