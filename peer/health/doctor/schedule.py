@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import cache, partial
+from functools import partial
 
 from peer.core.subprocesses import run_command
 from peer.health.doctor.findings import Findings, finding_critical, finding_ok, finding_warn
@@ -38,11 +38,7 @@ def probe_peer_command(command: Sequence[str]) -> str | None:
         return "its command is damaged"
     if not os.path.exists(command[0]):
         return f"{command[0]} no longer exists"
-    return _probe_launcher(tuple(command[: command.index("peer") + 1]))
-
-
-@cache  # Most installed commands start alike, and a fix replaces a command instead of its program.
-def _probe_launcher(launcher: tuple[str, ...]) -> str | None:
+    launcher = command[: command.index("peer") + 1]
     environment = {name: os.environ[name] for name in _ACCOUNT_VARIABLES if name in os.environ}
     environment["PATH"] = os.defpath
     error = run_command([*launcher, "tick", "--help"], _PROBE_TIMEOUT_S, None, environment).error
