@@ -252,7 +252,7 @@ def test_planner_setup_keeps_user_skill_and_think_command_requires_a_goal(
     user_skill = cli.get_peer_dir("core") / "brain/skills/research/SKILL.md"
     user_skill.parent.mkdir(parents=True)
     user_skill.write_text("Ask Kay.")
-    assert len(cli("autonomy", "brain", "--as", "core", "--json").json["skills"]) == 5
+    assert len(cli("autonomy", "brain", "--as", "core", "--json").json["skills"]) == 6
     assert user_skill.read_text() == "Ask Kay."
     assert "GOALS.md" in cli("autonomy", "plan", "--as", "core", code=2).stderr
 

@@ -172,13 +172,18 @@ def test_halt_stops_autonomous_work(team: AutonomousTeam) -> None:
 
 
 @pytest.mark.integration
-def test_session_cannot_turn_autonomy_on_but_can_turn_it_off(team: AutonomousTeam) -> None:
+def test_session_cannot_turn_autonomy_on_or_off(team: AutonomousTeam) -> None:
     """AUTONOMY-1."""
     core = team.peers["core"]
     team.enable("core", budget=1)
+    user = core.caller
     core.caller = Caller(session_id=UNREGISTERED)
     with pytest.raises(HumanNeededError):
         enable_autonomy(core, 100)
+    with pytest.raises(HumanNeededError):
+        disable_autonomy(core)
+    assert describe_autonomy(core).enabled
+    core.caller = user
     disable_autonomy(core)
     status = describe_autonomy(core)
     assert (status.enabled, status.budget) == (False, 1)
