@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from peer.core.config.settings import build_settings
 from peer.core.config.settings_editor import update_settings
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import RESULT_DIR, get_task_dir
@@ -298,6 +299,8 @@ def test_submitter_can_be_the_reviewer(network: Network) -> None:
 
 @pytest.mark.integration
 def test_reviewer_outside_the_squad_waits_for_approval(network: Network) -> None:
+    network.peers["kay"].settings = build_settings({"work.worker": "yes"})
+    network.run_rounds(2)
     core = network.peers["core"]
     task = start_review(network, reviewer="kay", on="scout")
     review = homes.get_task(core, get_summary(network, task)["task"])
