@@ -258,7 +258,7 @@ def test_text_arguments_can_come_from_file_or_stdin(peer: PeerCli) -> None:
 
 
 @pytest.mark.integration
-def test_send_at_a_terminal_defaults_to_the_steward_but_a_script_must_name_the_sender(
+def test_send_defaults_to_the_steward_with_or_without_a_terminal(
     tmp_path: Path,
 ) -> None:
     peer = PeerCli(tmp_path)
@@ -279,7 +279,9 @@ def test_send_at_a_terminal_defaults_to_the_steward_but_a_script_must_name_the_s
     assert process.returncode == 0, process.stderr
     (message,) = peer("inbox", "--as", "core", "--json").json
     assert (message["from"], message["steward"]) == ("kay", True)
-    assert "core, kay, scout" in peer("send", "core", "hello", code=2).stderr
+    peer("send", "scout", "hello")
+    (message,) = peer("inbox", "--as", "scout", "--json").json
+    assert (message["from"], message["steward"]) == ("kay", True)
     leader, follower = os.openpty()
     piped = subprocess.run(
         peer.build_argv("send", "core", "-"), env=peer.environment, input=b"piped", stderr=follower
