@@ -95,7 +95,9 @@ def _retry_declined_tasks(peer: LocalPeer) -> None:
         return
     with home.transaction(durable=False):
         home.state.put(state_keys.WORK_CONDITIONS, json.dumps(current))
-        if previous and _LOCAL_CONDITIONS in changed:
+        if not previous:
+            return  # The first tick has nothing to compare the conditions with.
+        if _LOCAL_CONDITIONS in changed:
             home.state.put(state_keys.WORK_REVISION, home.state.get(state_keys.WORK_REVISION) + 1)
         for task in home.tasks.list_by_state(("waiting",)):
             is_delayed = task.is_coordinated_here and task.not_before_ms
