@@ -400,6 +400,7 @@ def test_stewards_denial_still_applies_after_restoring_backup_from_before_the_re
 def test_insight_held_for_approval_is_not_used_to_answer_questions() -> None:
     """ASK-9."""
     network = make_governed_network(ALLOWED)
+    network.form_squad()
     outage = Fault(name="unavailable", times=-1)
     item_id = network.send("core", "all", make_insight("copper conducts", "copper"), outage).ids[0]
     network.sign_charter(APPROVE)

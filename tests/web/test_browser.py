@@ -252,7 +252,7 @@ def test_draft_is_read_edited_and_accepted(shop: RepositoryPeer) -> None:
     with open_dashboard(shop.cli, "core") as window:
         window.find("a[href^='/plans/']").click()
         window.wait_until(lambda: "grep SAVE10 codes.txt" in window.text)
-        window.find("#draft summary").click()
+        window.find("#draft summary").send_keys("\n")
         window.check_layout("draft")
         window.find("#draft textarea").send_keys("\ncheck = 'test -s guide.md'")
         window.press("Accept and start")  # An unsaved edit is shown before it can be accepted.
