@@ -117,6 +117,10 @@ class CheckSummary:
         command: The command that decided the result.
         sandbox: How the command was confined.
         tree: The git tree that was checked.
+        is_setup: Whether `command` is the setup command, so that no check has run.
+        is_flaky: Whether the same files failed before they passed.
+        base_status: The exit code with the base's versions of `check_inputs`, if those were run.
+        base_output: The end of that run's output, if it failed.
     """
 
     status: int = 0
@@ -125,6 +129,10 @@ class CheckSummary:
     command: Text | None = None
     sandbox: Line | None = None
     tree: Line | None = None
+    is_setup: bool = False
+    is_flaky: bool = False
+    base_status: int | None = None
+    base_output: Text = ""
 
 
 @record(kw_only=True)
