@@ -12,6 +12,7 @@ from soma_protocol.records import record
 
 if TYPE_CHECKING:
     from peer.knowledge.mentoring.relations import MentoringStatus
+    from peer.tasks.lifecycle.evidence import Evidence
 
 
 @record
@@ -127,6 +128,8 @@ class TaskSummary(JsonModel):
             None if the task is in that state because its repository failed the baseline.
         reason: The reason for the current state.
         reason_code: Its code from `soma_protocol.tasks.ReasonCode`, or None if it has none.
+        evidence: How far its result was verified: checked, unchecked, flaky, tests_changed or
+            no_change. It is None without a result, or if there is nothing to check.
         submitter: The peer that wrote the task.
         submitted_by: The same, as `PEER/AGENT` if an agent did.
         coordinator: The peer that owns its state.
@@ -197,6 +200,7 @@ class TaskSummary(JsonModel):
     is_claimable: bool
     engine: str | None = None
     model: str | None = None
+    evidence: Evidence | None = None
 
     @property
     def runner_with_engine(self) -> str:

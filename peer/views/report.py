@@ -21,6 +21,7 @@ from peer.core.text import (
     one_line,
 )
 from peer.tasks.budgets.cluster import ClusterBudget, list_cluster_budgets
+from peer.tasks.lifecycle.evidence import derive_evidence
 from peer.tasks.lifecycle.reviews import find_reviewed_task, list_reviews
 from peer.tasks.merging.diff import read_task_diff
 from peer.tasks.merging.unmerged import UserBranch
@@ -194,6 +195,7 @@ def _list_ready_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
             "id": task.id,
             "text": one_line(task.text, 100),
             "agent": describe_agent(peer, task),
+            "evidence": derive_evidence(task),
             "check": check and check["status"],
             "cost": micro_usd / 1_000_000,
             "reviewer": peer.short_name(review.reviewer) if review and is_accepted else None,
@@ -267,6 +269,7 @@ def _list_task_rows(peer: LocalPeer, since_ms: int) -> Iterator[Row]:
                 "id": task.id,
                 "peer": peer.name,
                 "state": state,
+                "evidence": derive_evidence(task),
                 "since": task.since_ms,
                 "text": one_line(task.text or task.method, 100),
                 "agent": describe_agent(peer, task),

@@ -23,6 +23,7 @@ from peer.storage import statistics
 from peer.storage.tasks.rows import LOCAL_WORKERS, UNASSIGNED, AgentRun, Task
 from peer.tasks.budgets.cluster import find_exhausted_reason
 from peer.tasks.lifecycle.context_files import expand_note
+from peer.tasks.lifecycle.evidence import derive_evidence
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.policy.permissions import is_approved
@@ -77,6 +78,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         reason=reason or None,
         reason_code=task.reason_code or None,
         result=_get_visible_result(peer, task),
+        evidence=derive_evidence(task),
         submitter=_name_peer(peer, task.submitter),
         submitted_by=format_author(_name_peer(peer, task.submitter), task.origin.agent),
         coordinator=_name_peer(peer, task.coordinator),

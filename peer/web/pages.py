@@ -22,6 +22,7 @@ from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.stewards.describe import format_key_fingerprint
 from peer.storage import state_keys
+from peer.tasks.lifecycle.evidence import describe_evidence
 from peer.views.action_items import summarize_action_items
 from peer.views.models import Neighbour, Status
 from peer.web import charts, clusters, filters, merging, plans, stewards, tasks
@@ -122,6 +123,7 @@ def _load_templates() -> Environment:
         "code": filters.render_inline_code,
         "counted": partial(format_count, group_digits=True),
         "state": filters.describe_state,
+        "evidence": describe_evidence,
         "phase": filters.classify_task,
         "fingerprint": format_key_fingerprint,
     }
