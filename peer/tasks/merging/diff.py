@@ -71,6 +71,8 @@ class FileDiff(JsonModel):
         patch: The hunks in unified format, without file headers.
         is_omitted: Whether the patch was left out because the whole change is too large.
         is_restored: Whether the file is added again after a recent commit deleted it.
+        old_blob: The ID of the git object before the change, or "" if the file is new.
+        new_blob: The ID of the git object after the change, or "" if the file is deleted.
     """
 
     path: str
@@ -84,6 +86,8 @@ class FileDiff(JsonModel):
     patch: str = ""
     is_omitted: bool = False
     is_restored: bool = False
+    old_blob: str = ""
+    new_blob: str = ""
 
 
 @record
@@ -307,17 +311,19 @@ def _parse_listing(listing: str, check_command: str) -> Iterator[tuple[FileDiff,
     line_counts = []
     for field in fields:
         if field.startswith(":"):
-            old_mode, new_mode, _, _, status = field[1:].split()
+            old_mode, new_mode, *object_ids, status = field[1:].split()
+            blobs = [blob if blob.strip("0") else "" for blob in object_ids]
             old_path = next(fields)
             path = next(fields) if status.startswith("R") else old_path
-            records.append((status[0], old_path, path, _describe_new_type(old_mode, new_mode)))
+            new_type = _describe_new_type(old_mode, new_mode)
+            records.append((status[0], old_path, path, new_type, blobs))
         else:
             added, removed, path = field.split("\t", 2)
             line_counts.append((added, removed))
             if not path:  # The two paths of a rename follow.
                 next(fields)
                 next(fields)
-    for (status, old_path, path, new_type), (added, removed) in zip(
+    for (status, old_path, path, new_type, blobs), (added, removed) in zip(
         records, line_counts, strict=True
     ):
         file = FileDiff(
@@ -329,6 +335,8 @@ def _parse_listing(listing: str, check_command: str) -> Iterator[tuple[FileDiff,
             removed=0 if removed == "-" else int(removed),
             is_binary=added == "-",
             affects_check=any(affects_check(name, check_command) for name in {path, old_path}),
+            old_blob=blobs[0],
+            new_blob=blobs[1],
         )
         yield file, 2 if status == "T" else 1
 
