@@ -12,6 +12,7 @@ from soma_protocol.records import replace
 from soma_protocol.tasks import PLAN
 
 if TYPE_CHECKING:
+    from peer.tasks.merging.commit_message import CommitMessage, MessageOptions
     from peer.tasks.merging.diff import TaskDiff
     from peer.tasks.merging.merge import MergeOutcome
     from peer.views.models import TaskSummary
@@ -40,6 +41,22 @@ class MergingApi(TasksApi):
         tasks, _ = merge.select_tasks(self.local, ())
         return diff.read_unmerged_diff(self.local, tasks, is_review=is_review)
 
+    def commit_messages(self, id: str) -> list[CommitMessage]:
+        """Return the message of each commit that merging a task would create. This runs git."""
+        from peer.tasks.merging.commit_message import list_commit_messages
+
+        return list_commit_messages(self.local, self.home.tasks.get(id))
+
+    def edit_commit_message(self, id: str, text: str, index: int = 0) -> CommitMessage:
+        """Replace the message at an `index` of `commit_messages`.
+
+        Raises:
+            UsageError: There is no such commit, or the text is empty, too long or has a secret.
+        """
+        from peer.tasks.merging.commit_message import edit_commit_message
+
+        return edit_commit_message(self.local, self.home.tasks.get(id), text, index)
+
     def merge_tasks(
         self,
         ids: Sequence[str] = (),
@@ -47,6 +64,7 @@ class MergingApi(TasksApi):
         pull_request: bool = False,
         recheck: bool = True,
         reviewed: Mapping[str, Sequence[str]] | None = None,
+        messages: MessageOptions | None = None,
         log: Callable[[str], None] = lambda line: None,
     ) -> MergeOutcome:
         """Replay done tasks onto the user's branch, as commits of the user, after checking them.
@@ -60,6 +78,7 @@ class MergingApi(TasksApi):
             recheck: Repeat the checks that another coordinator reports as passed.
             reviewed: The commits that the user has reviewed, by task id, for every task to merge.
                 By default, the latest `task_diff` of each task applies.
+            messages: Whether to edit the commit messages, sign them off and run the hook.
             log: Receives progress messages.
 
         Raises:
@@ -67,6 +86,7 @@ class MergingApi(TasksApi):
                 its review. Nothing was merged.
             UsageError: A task is not done, or its repository is unusable.
         """
+        from peer.tasks.merging.commit_message import MessageOptions
         from peer.tasks.merging.merge import merge_tasks
 
         outcome = merge_tasks(
@@ -75,6 +95,7 @@ class MergingApi(TasksApi):
             pull_request=pull_request,
             recheck=recheck,
             reviewed=reviewed,
+            messages=messages or MessageOptions(),
             log=log,
         )
         self._start_worker_for_all(())

@@ -10,18 +10,24 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.core.local_peer import LocalPeer
-from peer.core.text import one_line
 from peer.git.command import split_paths
 from peer.git.merge_trees import MergeResult, merge_trees
+from peer.git.message_text import (
+    MAX_MESSAGE_BYTES,
+    TRAILER,
+    Message,
+    compose_message,
+    remove_invisible,
+)
 from peer.git.mirror import TaskMirror
+from peer.governance.own_secrets import mask_own_secrets
 from peer.storage.tasks.rows import ResultMetadata, Task
 from soma_protocol.records import record, replace
 from soma_protocol.task_messages import ChangeStat
 from soma_protocol.task_records import MAX_LANDED_COMMITS
 
-TRAILER = "Peer-Task"  # In a commit message, it names the commit's task.
 MAX_LISTED_FILES = 500
-_MAX_SUBJECT_CHARS = 70
+_FOLLOW_UP = " (follow-up)"
 
 
 @record
@@ -97,10 +103,40 @@ def has_task_commit(mirror: TaskMirror, task: Task, commit: str) -> bool:
     return bool(_list_task_commits(mirror, task, commit))
 
 
-def format_commit_message(task: Task) -> str:
-    """Return the message of a task's commit on the integration branch."""
-    subject = one_line(task.text, _MAX_SUBJECT_CHARS).replace(f"{TRAILER}:", TRAILER)
-    return f"{subject}\n\n{_format_trailer(task)}"
+def propose_message(peer: LocalPeer, mirror: TaskMirror, task: Task, tip: str) -> Message:
+    """Return the message with which a task's saved work lands on `tip`.
+
+    If a rebuild combines several commits, the first gives the subject and the others follow in the
+    body. A further commit without a proposal of its own is marked as a follow-up.
+    """
+    saved = task.code.saved
+    former = _list_task_commits(mirror, task, f"{tip}..{saved}") if saved else []
+    parts = [read_message(peer, mirror, task, commit) for commit in former]
+    if saved not in former:
+        parts.append(clean_message(peer, task, task.result_metadata.commit_message or ""))
+    prose = "\n\n".join(
+        dict.fromkeys(
+            [parts[0].prose, *(part.prose for part in parts if not part.prose.endswith(_FOLLOW_UP))]
+        )
+    )
+    if any(read_message(peer, mirror, task, commit).prose == prose for commit in task.code.landed):
+        prose = prose.partition("\n")[0] + _FOLLOW_UP
+    message = Message(prose).add_trailers(line for part in parts for line in part.trailers)
+    return clean_message(peer, task, message.format())
+
+
+def read_message(peer: LocalPeer, mirror: TaskMirror, task: Task, commit: str) -> Message:
+    """Return the cleaned message of a task's commit, which another peer may have written."""
+    return clean_message(peer, task, mirror.git.run("log", "-1", "--format=%B", commit, "--"))
+
+
+def clean_message(peer: LocalPeer, task: Task, proposal: str) -> Message:
+    """Return a message made of an untrusted proposal, or of the task's text if that is empty."""
+    proposal, text = (
+        mask_own_secrets(peer, remove_invisible(part))
+        for part in (proposal[:MAX_MESSAGE_BYTES], task.text)
+    )
+    return compose_message(proposal, text, is_user_text=not task.origin.by_agent)
 
 
 def summarize_changes(mirror: TaskMirror, commits: Sequence[str]) -> ChangeSummary:

@@ -104,6 +104,11 @@ class UserRepository:
                 "ADDRESS`, then merge again",
             )
 
+    def read_identity(self, role: str = "COMMITTER") -> tuple[str, str]:
+        """Return the user's name and email address as `COMMITTER` or as `AUTHOR`."""
+        name, _, rest = self.open_as_user().run("var", f"GIT_{role}_IDENT").partition(" <")
+        return name, rest.partition(">")[0]
+
     def create_user_commits(self, parent: str, changes: Sequence[tuple[str, str]]) -> str:
         """Create a chain of commits with the user's identity and signing, and return the last.
 

@@ -208,6 +208,7 @@ COMMIT_REQUEST_AGE_MS = KeyFamily(IntKey, "commit_request_age_ms")  # By channel
 COMMIT_RESENDS = KeyFamily(TextKey, "commit_resends")  # By channel: a day and a count.
 ACCESS_APPROVAL = KeyFamily(BytesKey, "access_approval")  # By repository key.
 USER_REVIEWS = TextKey("user_reviews")
+EDITED_MESSAGES = TextKey("edited_messages")
 INHIBITOR_REFUSED_AT = IntKey("inhibitor_refused_at")
 
 # Owned by peer.agents and peer.sandbox.

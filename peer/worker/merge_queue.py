@@ -292,7 +292,7 @@ class _Step:
         if tree != mirror.git.resolve_tree(tip):
             attempts = peer.home.tasks.list_attempts(task)
             author = (attempts[-1].worker if attempts else "") or peer.address
-            message = saved_work.format_commit_message(task)
+            message = saved_work.propose_message(peer, mirror, task, tip).format(task.id)
             commit = mirror.git.create_commit(tree, [tip], author, message)
             mirror.keep_commits(queue.id, commit)
         if queue.state.snapshot and commit is None:

@@ -181,6 +181,7 @@ class SharedMetadata:
         unmarked_conflicts: Those of them without markers, such as modified and deleted files.
         files: The names of the files that were submitted with the result.
         sha256: Their hashes.
+        commit_message: The agent's proposal for the message of its commit.
         learned: The start of the agent's lesson.
         sandbox: How the agent was confined.
         accepted: Whether the result has passed its review.
@@ -201,6 +202,7 @@ class SharedMetadata:
     unmarked_conflicts: tuple[Text, ...] = ()
     files: tuple[FileName, ...] = ()
     sha256: tuple[Line, ...] = ()
+    commit_message: Text | None = None
     learned: Text | None = None
     sandbox: Line | None = None
     check: CheckSummary | None = None

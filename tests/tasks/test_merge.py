@@ -53,7 +53,7 @@ def land(
     for name, text in files.items():
         blob = git.run("hash-object", "-w", "--stdin", stdin=text)
         git.run("update-index", "--add", "--cacheinfo", f"100644,{blob},{name}")
-    message = message or f"Work\n\nPeer-Task: {task.id}"
+    message = message or f"{task.text}\n\nPeer-Task: {task.id}"
     commit = git.create_commit(git.run("write-tree"), [queue.state.tip], "scout@lab", message)
     now_ms = shop.peer.clock.wall_ms()
     with shop.peer.home.transaction():

@@ -16,7 +16,6 @@ files change. Repeating such a merge after an interruption changes them no furth
 
 from __future__ import annotations
 
-import re
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -25,17 +24,21 @@ from typing import NamedTuple
 from peer.core import lock
 from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
-from peer.core.text import JsonModel, one_line
+from peer.core.text import JsonModel
 from peer.git.mirror import StagingRepository, open_staging_repository
 from peer.git.read_only import ChangeRefusedError, check_read_only_paths, format_paths
 from peer.git.rules import read_rules
-from peer.git.saved_work import TRAILER
 from peer.git.user_repository import name_integration_branch
 from peer.git.working_tree import update_working_tree
 from peer.platform.temporary import open_temporary_directory
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.assign import sync_tasks
+from peer.tasks.merging.commit_message import (
+    DEFAULT_MESSAGE_OPTIONS,
+    MessageOptions,
+    create_user_commits,
+)
 from peer.tasks.merging.pull_requests import open_pull_request
 from peer.tasks.merging.unmerged import (
     BranchGroup,
@@ -66,8 +69,6 @@ from soma_protocol.task_records import MergeQueueState, RepositoryConfig
 
 _MERGE_LOCK = "merge.lock"  # Held during the checks, which can take minutes.
 _BRANCH_LOCK = "user-branch.lock"
-_MAX_SUBJECT_CHARS = 72
-_MAX_BODY_CHARS = 4_000
 
 Log = Callable[[str], None]
 
@@ -138,6 +139,7 @@ def merge_tasks(
     pull_request: bool = False,
     recheck: bool = True,
     reviewed: ReviewedCommits | None = None,
+    messages: MessageOptions = DEFAULT_MESSAGE_OPTIONS,
     log: Log = lambda line: None,
 ) -> MergeOutcome:
     """Replay done tasks onto the branches from which they were submitted.
@@ -149,6 +151,7 @@ def merge_tasks(
         recheck: Whether to repeat the checks of other coordinators, if this machine can run them.
         reviewed: The commits that the caller has shown of every task to merge. By default, the
             records of `user_review` apply.
+        messages: The user's choices for the commit messages.
         log: Receives progress messages.
 
     Raises:
@@ -176,7 +179,7 @@ def merge_tasks(
             for group in groups
             if (replay := _replay_tasks(peer, group, reviewed, log, recheck=recheck)).commits
         ]
-        heads, urls = _deliver_replays(replays, pull_request=pull_request)
+        heads, urls = _deliver_replays(peer, replays, messages, log, pull_request=pull_request)
         for queue_id in () if pull_request else dict.fromkeys(task.code.queue for task in tasks):
             queue = peer.home.merge_queues.get(queue_id)
             with suppress(SomaError):  # The merge is in effect, and the next refresh records it.
@@ -214,12 +217,20 @@ def _check_snapshots(group: BranchGroup, *, pull_request: bool) -> None:
 
 
 def _deliver_replays(
-    replays: Sequence[_Replay], *, pull_request: bool
+    peer: LocalPeer,
+    replays: Sequence[_Replay],
+    messages: MessageOptions,
+    log: Log,
+    *,
+    pull_request: bool,
 ) -> tuple[list[str], list[str]]:
     """Change the user's branches and files; return the new heads and the pull requests' URLs."""
     committed = [replay for replay in replays if not replay.branch.is_uncommitted]
     uncommitted = [replay for replay in replays if replay.branch.is_uncommitted]
-    heads = [_create_user_commits(replay) for replay in committed]
+    heads = [
+        create_user_commits(peer, replay.branch, replay.commits, messages, log)
+        for replay in committed
+    ]
     for replay in uncommitted:
         _check_working_tree(replay, committed)
     urls = []
@@ -571,23 +582,6 @@ def _build_check_error(branch: UserBranch, task: Task | None, result: CheckResul
     error.check_output = result.output
     error.can_rebase = (task is None or is_behind) and not (argument or branch.is_uncommitted)
     return error
-
-
-def _create_user_commits(replay: _Replay) -> str:
-    """Recreate replayed commits in the user's repository, on no branch, and return the last."""
-    branch, commits, *_ = replay
-    branch.repository.git.fetch(branch.mirror.path, commits[-1].commit)
-    changes = [(f"{commit}^{{tree}}", _write_message(task)) for task, _, commit in commits]
-    return branch.repository.create_user_commits(branch.head, changes)
-
-
-def _write_message(task: Task) -> str:
-    """Return a commit message made of a task's text, which can never add a trailer of its own."""
-    text = re.sub(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]", "", task.text).strip()
-    text = text.replace(f"{TRAILER}:", TRAILER)
-    subject = one_line(text.partition("\n")[0], _MAX_SUBJECT_CHARS) or f"Apply task {task.id[:8]}"
-    body = text.removeprefix(subject).strip()[:_MAX_BODY_CHARS]
-    return "\n\n".join(filter(None, (subject, body, f"{TRAILER}: {task.id}\n")))
 
 
 def _require_unmoved(branch: UserBranch) -> None:

@@ -20,8 +20,9 @@ from typing import NamedTuple
 from peer.core.local_peer import LocalPeer
 from peer.git.command import GitCrashError, GitError
 from peer.git.merge_trees import merge_trees
+from peer.git.message_text import TRAILER
 from peer.git.mirror import TaskMirror
-from peer.git.saved_work import TRAILER, count_landings, has_merged_change
+from peer.git.saved_work import count_landings, has_merged_change
 from peer.git.user_repository import UserRepository, read_status
 from peer.git.working_tree import snapshot_working_tree
 from peer.storage.tasks.merge_queues import MergeQueue
@@ -61,12 +62,14 @@ class UserBranch:
         worktree: The directory in which it is checked out, or None.
         repository: The user's repository, opened in that directory if there is one.
         mirror: The peer's private repository that has the tasks' commits.
+        originals: The landed commit behind each commit that `replay_commits` has created.
     """
 
     def __init__(self, peer: LocalPeer, queue: MergeQueue) -> None:
         """Open the branch, or raise UsageError if it or its repository is gone."""
         self._peer = peer
         self._has_copied_head = False
+        self.originals: dict[str, str] = {}
         self.queue = unpack_queue(peer, queue)
         self.name = queue.state.target
         self.mirror = open_mirror(peer, queue)
@@ -223,6 +226,7 @@ class UserBranch:
             if merged.tree != mirror.git.resolve_tree(tip):
                 replayed = mirror.git.create_commit(merged.tree, [tip], "peer", "Replay a task")
                 commits.append(TaskCommit(task, tip, replayed))
+                self.originals[replayed] = commit
                 tip = replayed
         return commits
 

@@ -1,0 +1,189 @@
+"""Show and edit the messages with which tasks are merged, and complete them for a merge (MORN-20).
+
+Each landed commit carries its agent's proposal. Another peer may have written that commit, so its
+message is cleaned again here. An edit replaces it, and never leaves the submitter. Edits are stored
+by the commit's position in its task, so they outlast a failed merge and a rebase.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Sequence
+
+from peer.core.caller import require_user
+from peer.core.local_peer import LocalPeer
+from peer.core.secret_formats import find_secret, mask_secrets
+from peer.core.text import JsonModel
+from peer.git import saved_work
+from peer.git.message_text import MAX_MESSAGE_BYTES, Message, parse_message, remove_invisible
+from peer.git.user_repository import UserRepository
+from peer.governance.own_secrets import mask_own_secrets
+from peer.storage import state_keys
+from peer.storage.tasks.rows import Task
+from peer.tasks.merging.unmerged import TaskCommit, UserBranch
+from peer.tasks.policy.user_review import list_shown_commits
+from peer.tasks.transfer.artifacts import unpack_received
+from peer.tasks.workspace.repositories import open_mirror
+from soma_protocol.errors import SecretError, SomaError, UsageError
+from soma_protocol.records import record
+
+
+@record
+class CommitMessage(JsonModel):
+    """The message of one commit of a task, before any sign-off and `commit-msg` hook.
+
+    Attributes:
+        task: The task's ID.
+        index: The commit's position in the task, from 0. Most tasks have only one commit.
+        text: The message without the trailer `Peer-Task`. Escape it before displaying it.
+        is_edited: Whether the user has replaced the proposal.
+    """
+
+    task: str
+    index: int
+    text: str
+    is_edited: bool
+
+
+@record(kw_only=True)
+class MessageOptions:
+    """The user's choices for the messages of a merge.
+
+    Attributes:
+        editor: Receives the repository and each message, and returns the edited text.
+        signoff: Whether to add `Signed-off-by`. None follows git's `format.signOff`.
+        verify: Whether to run the `commit-msg` hook.
+    """
+
+    editor: Callable[[UserRepository, CommitMessage], str] | None = None
+    signoff: bool | None = None
+    verify: bool = True
+
+
+DEFAULT_MESSAGE_OPTIONS = MessageOptions()
+
+
+def list_commit_messages(peer: LocalPeer, task: Task) -> list[CommitMessage]:
+    """Return the messages of an own task's commits, unless it is merged or changes nothing.
+
+    Raises:
+        SomaError: The commits have not arrived.
+    """
+    if task.code.queue is None or task.is_foreign or task.is_merged:
+        return []
+    task = unpack_received(peer, task)
+    has_result = task.state == "review" and task.result_metadata.changed
+    commits = list_shown_commits(task) if has_result else task.code.landed
+    return [_load_message(peer, task, index) for index in range(len(commits))]
+
+
+def edit_commit_message(peer: LocalPeer, task: Task, text: str, index: int = 0) -> CommitMessage:
+    """Replace the message with which one of a task's commits will be merged.
+
+    Raises:
+        HumanNeededError: The caller is an agent.
+        SecretError: The text contains a secret.
+        UsageError: The task has no such commit, or the text is empty or too long.
+    """
+    require_user(peer.caller, "edit commit messages")
+    if not 0 <= index < len(list_commit_messages(peer, task)):
+        raise UsageError(
+            f"task {task.id[:8]} has no such commit to merge", f"see `peer task show {task.id[:8]}`"
+        )
+    text = _validate_message(peer, text, f"the commit message of task {task.id[:8]}").format()
+    with peer.home.transaction():
+        edits = _load_edits(peer)
+        edits.setdefault(task.id, {})[str(index)] = text
+        peer.home.state.put(state_keys.EDITED_MESSAGES, json.dumps(edits))
+    return CommitMessage(task.id, index, text, True)
+
+
+def create_user_commits(
+    peer: LocalPeer,
+    branch: UserBranch,
+    commits: Sequence[TaskCommit],
+    options: MessageOptions,
+    log: Callable[[str], None],
+) -> str:
+    """Recreate replayed commits in the user's repository, on no branch, and return the last.
+
+    Args:
+        peer: The local peer.
+        branch: The user's branch.
+        commits: The result of its `replay_commits`.
+        options: The user's choices.
+        log: Receives progress messages.
+
+    Raises:
+        SomaError: The user or the hook refused a message, or the hook cannot run.
+    """
+    repository = branch.repository
+    signoff = options.signoff
+    if signoff is None:
+        signoff = repository.open_as_user().read_setting("format.signOff", "bool") == "true"
+    trailers = ["Signed-off-by: {} <{}>".format(*repository.read_identity())] if signoff else []
+    texts = []
+    for task, _, commit in commits:
+        message = _load_message(peer, task, task.code.landed.index(branch.originals[commit]))
+        if options.editor is not None:
+            log("")
+            message = _save_editor_text(peer, task, message, options.editor(repository, message))
+        texts.append(parse_message(message.text).add_trailers(trailers).format(task.id))
+    repository.git.fetch(branch.mirror.path, commits[-1].commit)
+    trees = [f"{step.commit}^{{tree}}" for step in commits]
+    changes = [(tree, f"{text}\n") for tree, text in zip(trees, texts, strict=True)]
+    return repository.create_user_commits(branch.head, changes)
+
+
+def _load_message(peer: LocalPeer, task: Task, index: int) -> CommitMessage:
+    if edited := _load_edits(peer).get(task.id, {}).get(str(index)):
+        return CommitMessage(task.id, index, edited, True)
+    queue = peer.home.merge_queues.get(task.code.queue)
+    mirror = open_mirror(peer, queue)
+    if index < len(task.code.landed):
+        message = saved_work.read_message(peer, mirror, task, task.code.landed[index])
+    else:
+        message = saved_work.propose_message(peer, mirror, task, queue.state.tip)
+    return CommitMessage(task.id, index, message.format(), False)
+
+
+def _save_editor_text(
+    peer: LocalPeer, task: Task, message: CommitMessage, text: str
+) -> CommitMessage:
+    if not parse_message(text).prose:
+        raise SomaError(f"the commit message of task {task.id[:8]} is empty, so nothing was merged")
+    if text.strip() == message.text:
+        return message
+    try:
+        return edit_commit_message(peer, task, text, message.index)
+    except SecretError as error:
+        masked = mask_own_secrets(peer, mask_secrets(remove_invisible(text)))
+        edit_commit_message(peer, task, masked, message.index)
+        raise SecretError(
+            f"{error.problem}, so nothing was merged",
+            "your text is saved without it, so merge again with --edit",
+        ) from error
+
+
+def _validate_message(peer: LocalPeer, text: str, label: str) -> Message:
+    """Parse a message from the user or a hook. `label` names it in an error."""
+    if len(text.encode(errors="replace")) > MAX_MESSAGE_BYTES:
+        raise UsageError(f"{label} is too long", f"use at most {MAX_MESSAGE_BYTES:,} bytes")
+    message = parse_message(text)
+    if not message.prose:
+        raise UsageError(f"{label} is empty", "it needs at least a subject")
+    text = message.format()
+    if (secret := find_secret(text)) or mask_own_secrets(peer, text) != text:
+        raise SecretError(f"{label} contains {secret or 'a key of a peer network'}", "remove it")
+    return message
+
+
+def _load_edits(peer: LocalPeer) -> dict[str, dict[str, str]]:
+    """Return the edited messages of unmerged tasks, by task ID and index."""
+    store = peer.home.tasks
+    edits = json.loads(peer.home.state.get(state_keys.EDITED_MESSAGES) or "{}")
+    return {
+        task_id: texts
+        for task_id, texts in edits.items()
+        if store.exists(task_id) and not store.get(task_id).is_merged
+    }
