@@ -241,12 +241,11 @@ def _format_facts(task: TaskSummary) -> Iterator[str]:
             f"{sender}{sanitize_line(first_line)}{delivery}"
         )
         yield from format_quoted_text(other_lines) if other_lines else ()
-    if task.question is not None:
-        yield "  question"
-        yield from format_quoted_text(task.question)
-    if task.result is not None:
-        yield "  result"
-        yield from format_quoted_text(task.result)
+    texts = {"question": task.question, "answer": task.pending_answer, "result": task.result}
+    for label, text in texts.items():
+        if text is not None:
+            yield f"  {label}"
+            yield from format_quoted_text(text)
     if task.commit:
         yield f"  commit     {task.commit[:12]}"
     yield from (f"  planned    {other[:ID_CHARS]}" for other in details.get("planned_tasks", ()))
@@ -383,12 +382,12 @@ def _format_attempt(attempt: Row) -> str:
         if attempt["remote"]:
             parts[0] += f" on {attempt['worker']}"
     if attempt["started_at"]:
-        label = "reported " if attempt["reported"] else ""
-        parts.append(f"{label}{format_minute(attempt['started_at'])} UTC")
+        parts.append(f"{format_minute(attempt['started_at'])} UTC")
+    if attempt["engine"]:
         parts.append(format_count(attempt["tokens"], "token"))
     if attempt["cost"]:
         parts.append(format_usd(attempt["cost"]))
-    if attempt["outcome"] == "declined" and attempt["started_at"]:  # A crash or a usage limit.
+    if attempt["outcome"] == "declined" and attempt["engine"]:  # A crash or a usage limit.
         parts.append("interrupted")
     elif attempt["outcome"] not in (None, "done"):
         parts.append(attempt["outcome"].replace("_", " "))

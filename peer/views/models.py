@@ -138,6 +138,7 @@ class TaskSummary(JsonModel):
         commit: Its latest commit on the integration branch, or None if it has changed nothing.
         merged: Whether the user's branch has that commit.
         pending_action: The user's latest command, until the coordinator has confirmed it.
+        pending_answer: The user's answer to `question`, likewise.
         agent: The engine and model that last ran the task, or the address of a peer that has not
             reported them.
         engine: The engine that last ran the task, on whichever peer, or None if it is unknown.
@@ -201,6 +202,7 @@ class TaskSummary(JsonModel):
     engine: str | None = None
     model: str | None = None
     evidence: Evidence | None = None
+    pending_answer: str | None = None
 
     @property
     def runner_with_engine(self) -> str:

@@ -87,6 +87,9 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         commit=code.landed[-1] if code.landed else None,
         merged=task.is_merged and bool(code.landed),
         pending_action=task.pending_action,
+        pending_answer=next(
+            (command.text for command in task.pending_commands if command.action == "answer"), None
+        ),
         agent=str(ran or runs[-1].engine) if runs else None,
         engine=ran.engine if ran else None,
         model=(ran.model or None) if ran else None,
@@ -295,35 +298,33 @@ def _summarize_attempts(peer: LocalPeer, task: Task) -> list[Row]:
     runs = peer.home.tasks.list_runs(task)
     attempts = {attempt.attempt: attempt for attempt in peer.home.tasks.list_attempts(task)}
     choices = peer.home.tasks.get_choices(task)
+    times = peer.home.tasks.get_attempt_times(task)
     return [
         {"attempt": number, "worker": _name_peer(peer, worker), "outcome": outcome}
         | {"choice": choices.get(number), "remote": worker not in ("", peer.address)}
-        # A coordinator's records have no times, so the submitter knows only when they arrived.
-        | {"reported": _is_delegated(task) and worker not in ("", peer.address)}
+        | {
+            name: format_timestamp(time_ms) if time_ms else None
+            for name, time_ms in zip(("started_at", "ended_at"), times[number], strict=True)
+        }
         | _summarize_runs([run for run in runs if run.attempt == number])
         for number, worker, outcome in sorted(attempts.values())
     ]
 
 
 def _summarize_runs(runs: list[AgentRun]) -> Row:
-    """Return the agent, times and total usage of an attempt, which may have had no agent."""
+    """Return the agent and total usage of an attempt, which may have had no agent."""
     usage = {
         "tokens": sum(run.tokens for run in runs),
         "cost": sum(run.micro_usd for run in runs) / 1_000_000,
     }
     if not runs:
-        return (
-            dict.fromkeys(("engine", "model", "session_id", "started_at", "ended_at", "reason"))
-            | usage
-        )
+        return dict.fromkeys(("engine", "model", "session_id", "reason")) | usage
     last = runs[-1]
     engine, model = get_run_engine(last) or (last.engine, "")
     return usage | {
         "engine": engine,
         "model": model,
         "session_id": last.session_id,
-        "started_at": format_timestamp(runs[0].started_at),
-        "ended_at": format_timestamp(last.ended_at) if last.ended_at else None,
         "reason": last.reason or None,
     }
 

@@ -86,6 +86,12 @@ def is_valid_session(home: Home, session: str, clock: Clock) -> bool:
     return clock.wall_ms() < home.state.get(_secret_key(state_keys.WEB_SESSION, session))
 
 
+def revoke_session(home: Home, session: str) -> None:
+    """End a session, so that no copy of its cookie is accepted."""
+    with home.transaction():
+        home.state.delete(_secret_key(state_keys.WEB_SESSION, session))
+
+
 def issue_a2a_token(home: Home, clock: Clock, entropy: Entropy) -> str:
     """Create the bearer token for the Agent2Agent (A2A) endpoint, and revoke the previous one."""
     with home.transaction():

@@ -93,7 +93,7 @@ def classify_task(task: TaskSummary) -> str:
         if it waits for another user, `baseline` if its baseline failed, `unmerged` or `merged` if
         it is done and has a commit, and otherwise its state.
     """
-    if task.pending_action not in (None, "tell", "merged"):
+    if task.pending_answer or task.pending_action not in (None, "tell", "merged"):
         return "pending"
     if not task.is_own and (task.is_unmerged or task.state in ("needs_input", "review")):
         return "foreign"

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from functools import cache, partial
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
@@ -25,11 +26,11 @@ from peer.storage import state_keys
 from peer.tasks.lifecycle.evidence import describe_evidence
 from peer.views.action_items import summarize_action_items
 from peer.views.models import Neighbour, Status
-from peer.web import charts, clusters, filters, merging, plans, stewards, tasks
+from peer.web import charts, clusters, filters, merging, plans, stewards, task_list, tasks
 from peer.web.clusters import build_topology
 from peer.web.models import FormResult, Page, PageBuilder, PageRequest
 from soma_protocol import HOUR_MS, canonical
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import NotFoundError, SomaError
 from soma_protocol.records import replace
 
 MENU = (
@@ -394,8 +395,19 @@ def build_insight_page(peer: Peer, request: PageRequest) -> Page:
             name = "unverified" if opinion["from"].endswith("(unverified)") else opinion["from"]
             side.append((name, OPINION_LABELS[opinion["link"]], weight))
     chart = charts.draw_insight_support(insight.belief, insight.disbelief, supporters, opponents)
-    values = {"insight": insight, "chart": chart}
+    links = dict(_link_items(peer, [*insight.sources, *insight.replaced_by, *insight.derived]))
+    values = {"insight": insight, "chart": chart, "links": links}
     return Page("insight.html", "Knowledge", filters.format_title(insight.text), values)
+
+
+def _link_items(peer: Peer, items: Sequence[Row]) -> Iterator[tuple[str, str]]:
+    """Yield the id and the path of each knowledge item that has a page on this peer."""
+    for item in items:
+        if item["kind"] in RATED_KINDS:
+            yield item["id"], f"/knowledge/{item['id']}"
+        else:
+            with suppress(NotFoundError):
+                yield item["id"], f"/messages/{peer.message(item['id']).id}"
 
 
 PAGE_ROUTES: tuple[tuple[str, PageBuilder], ...] = (
@@ -406,7 +418,7 @@ PAGE_ROUTES: tuple[tuple[str, PageBuilder], ...] = (
     ("/knowledge", build_knowledge_page),
     ("/knowledge/{id}", build_insight_page),
     ("/network", build_network_page),
-    ("/tasks", tasks.build_task_list_page),
+    ("/tasks", task_list.build_task_list_page),
     ("/tasks/{id}", tasks.build_task_page),
     ("/merge", merging.build_merge_page),
     ("/plans/{id}", plans.build_plan_page),

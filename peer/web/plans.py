@@ -8,10 +8,11 @@ from collections.abc import Mapping, Sequence
 from peer.api.peer import Peer
 from peer.core.text import Row, format_count
 from peer.tasks.submission.drafts import edit_draft
-from peer.views.tasks import summarize_task
 from peer.web import filters
 from peer.web.models import Form, FormResult, Page, PageRequest, require_form_text
+from peer.web.task_list import build_task_row
 from peer.web.tasks import build_task_page
+from peer.web.timeline import build_timeline
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.tasks import PLAN
 
@@ -29,7 +30,8 @@ def build_plan_page(peer: Peer, request: PageRequest) -> Page:
     rows = peer.home.tasks.list_by_plan(request.path["id"])
     if not rows:
         return _build_draft_page(peer, request)
-    tasks = [summarize_task(peer.local, row) for row in rows]
+    task_rows = [build_task_row(peer, row) for row in rows]
+    tasks = [row.task for row in task_rows]
     task_ids = {task.id for task in tasks}
     dependencies = {
         row.id: [
@@ -40,6 +42,8 @@ def build_plan_page(peer: Peer, request: PageRequest) -> Page:
     counts = Counter(filters.describe_state(task) for task in tasks)
     values = _lay_out_graph(dependencies) | {
         "tasks": tasks,
+        "rows": task_rows,
+        "timeline": build_timeline(peer.local, rows),
         "summary": ", ".join(f"{count} {state}" for state, count in counts.items()),
         "has_unmerged": any(filters.classify_task(task) == "unmerged" for task in tasks),
         "cost": sum(task.cost for task in tasks),

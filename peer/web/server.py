@@ -6,7 +6,8 @@ session cookie; A2A clients have their own server, `a2a_server`.
 
 A GET only sets read markers and does the bookkeeping of `peer task show`. Each request opens its
 own `Peer` in the thread that serves it. Forms are idempotent: each has an id and is executed only
-once. Pages are built in `pages`, and forms are handled in `actions`.
+once. Pages are built in `pages`, and forms are handled in `actions`. An open event stream also
+keeps the peer in sync; see `sync`.
 """
 
 from __future__ import annotations
@@ -46,6 +47,7 @@ from peer.storage import open_home_in
 from peer.storage.paths import Identity
 from peer.web import actions, auth, json_api, pages, review
 from peer.web.models import FormHandler, FormResult, PageBuilder, PageRequest
+from peer.web.sync import DashboardSync
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
 
 ADDRESS = "127.0.0.1"
@@ -94,6 +96,7 @@ class Dashboard:
         self.address = address
         self.clock = SystemClock()
         self.entropy = SystemEntropy()
+        self.sync = DashboardSync(self.open_peer, self.clock)
         self.server: uvicorn.Server | None = None
         self.form_lock = Lock()  # Serializes forms, so that a double click finds the first result.
         self._form_results: OrderedDict[str, FormResult] = OrderedDict()  # By form id.
@@ -115,6 +118,11 @@ class Dashboard:
         """Exchange a login token for a session secret, or return None if it is used or expired."""
         with closing(open_home_in(self.folder)) as home:
             return auth.redeem_login_token(home, token, self.clock, self.entropy)
+
+    def log_out(self, session: str) -> None:
+        """Invalidate a session cookie."""
+        with closing(open_home_in(self.folder)) as home:
+            auth.revoke_session(home, session)
 
     def accepts_session(self, session: str) -> bool:
         """Return whether a session cookie is valid."""
@@ -202,6 +210,7 @@ def create_app(dashboard: Dashboard) -> ASGIApp:
     ]
     other_routes = [
         Route("/enter", partial(_handle_login, dashboard), methods=["GET"]),
+        Route("/logout", partial(_handle_logout, dashboard), methods=["POST"]),
         Route("/live", partial(_handle_events, dashboard), methods=["GET"]),
     ]
     return AuthMiddleware(
@@ -225,9 +234,22 @@ async def _handle_login(dashboard: Dashboard, request: Request) -> Response:
     return response
 
 
+async def _handle_logout(dashboard: Dashboard, request: Request) -> Response:
+    await run_in_threadpool(dashboard.log_out, request.cookies[_COOKIE])
+    response = PlainTextResponse("You are logged out; run `peer web` to get a new login link")
+    response.delete_cookie(_COOKIE, httponly=True, samesite="strict")
+    return response
+
+
 async def _handle_events(dashboard: Dashboard, request: Request) -> Response:
     page = request.query_params.get("page", "")
-    changes = stream_changes(dashboard.folder, page, dashboard.is_shutting_down)
+    changes = stream_changes(
+        dashboard.folder,
+        page,
+        dashboard.is_shutting_down,
+        dashboard.sync.poll,
+        request.cookies[_COOKIE],
+    )
     return StreamingResponse(changes, media_type="text/event-stream")
 
 
@@ -357,7 +379,11 @@ def serve_dashboard(dashboard: Dashboard, listener: socket) -> None:
 
 
 async def stream_changes(
-    folder: str, page: str, should_stop: Callable[[], bool]
+    folder: str,
+    page: str,
+    should_stop: Callable[[], bool],
+    poll_sync: Callable[[], str] = str,
+    session: str | None = None,
 ) -> AsyncIterator[str]:
     """Yield a server-sent event immediately, and then whenever the home or a task's log changes.
 
@@ -367,12 +393,20 @@ async def stream_changes(
         folder: The identity's directory.
         page: The path of the open page. For a task's page, its log and transcript are watched too.
         should_stop: Returns True once the stream must end.
+        poll_sync: Returns the sync's problem as one line, or "". A change is a `sync` event.
+        session: The session cookie with whose logout or expiry the stream ends.
     """
     task_folder = os.path.join(folder, TASKS_DIR, os.path.basename(page))
     paths = [os.path.join(task_folder, name) for name in (LOG, TRANSCRIPT)]
     with closing(open_home_in(folder)) as home:
         previous = None
+        sent_problem = ""
         while not should_stop():
+            if session is not None and not auth.is_valid_session(home, session, SystemClock()):
+                return
+            if (problem := poll_sync()) != sent_problem:
+                sent_problem = problem
+                yield f"event: sync\ndata: {problem}\n\n"
             current = home.db.get_data_version(), [_get_file_size(path) for path in paths]
             if current != previous:
                 previous = current

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import cast
 
 from peer.api.peer import Peer
-from peer.core.text import Row, format_count
+from peer.core.text import Row
 from peer.formatting.spending import describe_budget, describe_member, format_cost
 from peer.governance.authorization import get_authorization
 from peer.governance.squads import is_owner_squad, list_own_machines
@@ -24,23 +24,11 @@ from peer.web import charts, filters, merging, review
 from peer.web.models import Form, FormResult, Page, PageRequest, require_form_text
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
-from soma_protocol.tasks import SETTLED_STATES, Level
+from soma_protocol.tasks import Level
 
-MAX_LISTED_TASKS = 60
 MAX_LOG_BYTES = 40_000
 USAGE_DAYS = 30
 MAX_USAGE_ROWS = 20
-# The phases are those of `filters.classify_task`.
-_SECTIONS = (
-    ("Needs an answer", ("needs_input",)),
-    ("Cannot start", ("baseline",)),
-    ("Needs review", ("review",)),
-    ("Ready to merge", ("unmerged",)),
-    ("Failed", ("failed",)),
-    ("Running", ("running", "merging", "reviewing")),
-    ("Waiting", ("pending", "foreign", "submitted", "open", "waiting", "scheduled")),
-    ("Finished", ("done", "merged", "cancelled")),
-)
 # The actions available for one of the user's tasks in each phase.
 _BUTTONS = {
     "submitted": ("stop",),
@@ -66,51 +54,6 @@ _ACTION_MESSAGES = {
     "start": "The task will start without a working baseline.",
     "accept": "The result was accepted.",
 }
-
-
-def build_task_list_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the page that lists tasks by state, newest first."""
-    # Finished tasks must not push the others off the page.
-    recent = peer.tasks(everything=True, limit=MAX_LISTED_TASKS)
-    tasks = list({task.id: task for task in recent + peer.tasks(limit=MAX_LISTED_TASKS)}.values())
-    sections = [
-        (title, [task for task in tasks if filters.classify_task(task) in phases])
-        for title, phases in _SECTIONS
-    ]
-    plans: dict[str, list[str]] = {}
-    for task in tasks:
-        if task.plan:
-            plans.setdefault(task.plan, []).append(task.name or task.id[:8])
-    values = {
-        "sections": sections,
-        "plans": plans,
-        "run": merging.load_merge_run(peer),
-        "targets": list_targets(peer, peer.peers()),
-    }
-    return Page("tasks.html", "Tasks", _summarize_tasks(peer, tasks), values)
-
-
-def _summarize_tasks(peer: Peer, tasks: Sequence[TaskSummary]) -> str:
-    """Count the active tasks, and those of the listed tasks that need the user."""
-    states = Counter(peer.home.tasks.count_by_state())
-    phases = Counter(map(filters.classify_task, tasks))
-    running = states["running"] + states["merging"] + states["reviewing"]
-    waiting = states["submitted"] + states["open"] + states["waiting"]
-    waiting += phases["foreign"] + sum(
-        filters.classify_task(task) == "pending" and task.state in SETTLED_STATES for task in tasks
-    )
-    sentences = [f"{running} running, {waiting} waiting."] if running or waiting else []
-    sentences += [
-        f"{format_count(phases[phase], noun)} {need}."
-        for phase, noun, need in (
-            ("needs_input", "question", "to answer"),
-            ("baseline", "task", "cannot start"),
-            ("review", "result", "to review"),
-            ("unmerged", "task", "to merge"),
-        )
-        if phases[phase]
-    ]
-    return " ".join(sentences) or "No pending tasks."
 
 
 def list_targets(peer: Peer, neighbours: Sequence[Neighbour]) -> list[tuple[str, str]]:

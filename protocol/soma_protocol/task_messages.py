@@ -218,6 +218,8 @@ class AttemptRecord:
     worker: AddressText
     outcome: Outcome | None = None
     choice: Line | None = None  # Why the coordinator chose this worker.
+    started_at: Count | None = None  # Unix times in milliseconds, for display only.
+    ended_at: Count | None = None
 
 
 @record(kw_only=True)
@@ -438,6 +440,7 @@ class TaskEvent:
         micro_usd: The cost of those attempts, in millionths of a dollar.
         engine: The last engine that a worker has run in this attempt.
         model: That engine's model.
+        started_at: The Unix time, in milliseconds, at which a worker started this attempt.
         usage: For `usage`, all that the sender knows of.
         allowance: With a command or `sync`, the latest terms of the recipient's allowance.
     """
@@ -456,5 +459,6 @@ class TaskEvent:
     micro_usd: Count = 0
     engine: EngineName | None = None
     model: ModelName | None = None
+    started_at: Count | None = None
     usage: Annotated[tuple[UsageRecord, ...], AtMost(MAX_RECORD_USAGE)] = ()
     allowance: Allowance | None = None

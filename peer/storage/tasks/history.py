@@ -20,11 +20,35 @@ _SELECT_RUNS = (
 class TaskHistory(Store):
     """The tables that record what happened to tasks. Writes require a transaction."""
 
-    def record_attempt(self, task: Task, attempt: TaskAttempt) -> None:
-        """Add or replace an attempt at a task."""
-        sql = "INSERT OR REPLACE INTO task_attempt VALUES (?, ?, ?, ?)"
-        self._db.write(sql, task.row_id, *attempt)
+    def record_attempt(
+        self, task: Task, attempt: TaskAttempt, started_at: int | None, ended_at: int | None = None
+    ) -> None:
+        """Add or replace an attempt at a task, with its Unix times in milliseconds if known."""
+        sql = "INSERT OR REPLACE INTO task_attempt VALUES (?, ?, ?, ?, ?, ?)"
+        self._db.write(sql, task.row_id, *attempt, started_at, ended_at)
         TaskResultStore(self._db).record(task, *attempt)
+
+    def end_attempt(self, task: Task, ended_at: int, started_at: int = 0) -> None:
+        """Record when the work on a task's current attempt ended, unless that is already known.
+
+        Args:
+            task: The task.
+            ended_at: The end, as a Unix time in milliseconds.
+            started_at: The start, if the worker began later than it was assigned.
+        """
+        self._db.write(
+            "UPDATE task_attempt SET started_at = max(started_at, ?), ended_at = max(started_at, ?)"
+            " WHERE task_row_id = ? AND attempt = ? AND ended_at IS NULL",
+            min(started_at, ended_at),
+            ended_at,
+            task.row_id,
+            task.attempt,
+        )
+
+    def get_attempt_times(self, task: Task) -> dict[int, tuple[int | None, int | None]]:
+        """Return the start and end of a task's attempts, in Unix milliseconds, by attempt."""
+        sql = "SELECT attempt, started_at, ended_at FROM task_attempt WHERE task_row_id = ?"
+        return {row[0]: (row[1], row[2]) for row in self._db.read(sql, task.row_id)}
 
     def set_outcome(self, task: Task, outcome: Outcome) -> None:
         """Decide a task's current attempt. Call it before `apply_event` to replace its default."""

@@ -347,7 +347,7 @@ class TaskStore(TaskHistory):
         sql = "UPDATE task SET state = 'running', slot = ?, since_ms = ?, attempt = attempt"
         self._db.write(f"{sql} + (coordinator = '') WHERE row_id = ?", slot, now_ms, *row)
         task = self.get_by_row_id(*row)
-        self.record_attempt(task, TaskAttempt(task.attempt, "", None))
+        self.record_attempt(task, TaskAttempt(task.attempt, "", None), now_ms)
         return task
 
     def count_waiting_for_subtasks(self) -> int:
@@ -448,7 +448,7 @@ class TaskStore(TaskHistory):
             task.attempt,
         )
         if changed:
-            self.record_attempt(task, TaskAttempt(task.attempt + 1, assignee, None))
+            self.record_attempt(task, TaskAttempt(task.attempt + 1, assignee, None), now_ms)
         return bool(changed)
 
     def update(self, row_id: int, **changes: Unpack[TaskChanges]) -> None:
@@ -519,6 +519,8 @@ class TaskStore(TaskHistory):
             task.term,
             task.attempt,
         )
+        if changed and task.state == "running":
+            self.end_attempt(task, now_ms)
         if changed and event in tasks.EVENT_OUTCOMES:
             self.set_outcome(task, tasks.EVENT_OUTCOMES[event])
         if changed:

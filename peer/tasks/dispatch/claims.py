@@ -105,7 +105,7 @@ def _start_claimed_task(peer: LocalPeer, task: Task) -> bool:
         ):
             return False
     task = tasks.get_by_row_id(task.row_id)
-    tasks.record_attempt(task, TaskAttempt(task.attempt, "", None))
+    tasks.record_attempt(task, TaskAttempt(task.attempt, "", None), now_ms)
     tasks.start_run(task, peer.address, "", None, now_ms)
     return True
 

@@ -70,6 +70,7 @@ def report_to_coordinator(
         micro_usd=micro_usd,
         engine=engine,
         model=model,
+        started_at=task.since_ms if task.state == "running" else None,
     )
     send_update(peer, task.coordinator, event, files=metadata.packed)
 

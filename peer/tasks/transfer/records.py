@@ -95,15 +95,19 @@ def _get_progress(source: Task | TaskRecord) -> dict[str, Any]:
 
 
 def _list_attempt_records(peer: LocalPeer, task: Task) -> tuple[AttemptRecord, ...]:
+    attempts = peer.home.tasks.list_attempts(task)[-MAX_RECORD_ATTEMPTS:]
     choices = peer.home.tasks.get_choices(task)
+    times = peer.home.tasks.get_attempt_times(task)
     return tuple(
         AttemptRecord(
             attempt=number,
             worker=worker or peer.address,
             outcome=outcome,
             choice=choices.get(number),
+            started_at=times[number][0],
+            ended_at=times[number][1],
         )
-        for number, worker, outcome in peer.home.tasks.list_attempts(task)[-MAX_RECORD_ATTEMPTS:]
+        for number, worker, outcome in attempts
     )
 
 
@@ -304,9 +308,15 @@ def import_history(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
     The submitter and the coordinator also record what other peers have spent on it.
     """
     store = peer.home.tasks
+    earliest_ms = task.added_at if task.is_own else 0
     for attempt in record.attempts:
         worker = "" if attempt.worker == peer.address else attempt.worker
-        store.record_attempt(task, TaskAttempt(attempt.attempt, worker, attempt.outcome))
+        # Another peer's clock may be wrong.
+        times = [
+            None if time_ms is None else min(max(time_ms, earliest_ms), peer.clock.wall_ms())
+            for time_ms in (attempt.started_at, attempt.ended_at)
+        ]
+        store.record_attempt(task, TaskAttempt(attempt.attempt, worker, attempt.outcome), *times)
         if attempt.choice:
             store.set_choice(task, attempt.attempt, attempt.choice)
     if not (task.is_foreign and task.is_replica):

@@ -32,12 +32,19 @@ async function refresh() {
   if (isRefreshQueued) { isRefreshQueued = false; refresh(); }
 }
 
+function showSyncProblem(problem) {
+  document.getElementById("sync").textContent = problem && `This page may be out of date: ${problem}.`;
+}
+
 // A browser allows only six connections per host, so a hidden page closes its stream.
 function listen() {
   if (document.hidden) { stream?.close(); stream = null; return; }
   if (stream) return;
   stream = new EventSource("/live?page=" + encodeURIComponent(location.pathname));
   stream.onmessage = refresh;
+  stream.onopen = () => showSyncProblem("");
+  stream.onerror = () => showSyncProblem("the dashboard has stopped, or you have logged out; run “peer web”");
+  stream.addEventListener("sync", (event) => showSyncProblem(event.data));
 }
 
 document.addEventListener("visibilitychange", listen);

@@ -1,0 +1,87 @@
+"""Sync with the shared folder while a page of the dashboard is visible.
+
+Each open event stream calls `DashboardSync.poll`, so the work stops with the last page. At most one
+round runs at a time, in a thread, so that a slow folder delays no page. A round ticks if something
+has arrived, and otherwise once a minute. A peer with a daemon leaves the ticks to that daemon.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from threading import Thread
+
+from peer.api.peer import Peer
+from peer.core import lock
+from peer.core.clock import Clock
+from peer.core.safe_call import call_safely
+from peer.core.text import one_line
+from peer.mail.mailbox import poll_for_changes
+from soma_protocol.errors import HomeError, SomaError
+
+THREAD_NAME = "dashboard-sync"
+MIN_PAUSE_MS = 2_000
+RETRY_PAUSE_MS = 10_000
+MAX_PAUSE_MS = 60_000
+STALLED_ROUND_MS = 30_000
+# Each millisecond of a round delays the next by this much, to spare a slow drive or a git host.
+_PAUSE_PER_ROUND_MS = 10
+_MAX_PROBLEM_CHARS = 300
+
+
+class DashboardSync:
+    """Paces the rounds of one dashboard. Only the server's event loop may call `poll`."""
+
+    def __init__(self, open_peer: Callable[[], Peer], clock: Clock) -> None:
+        self._open_peer = open_peer
+        self._clock = clock
+        self._thread: Thread | None = None
+        self._started_ms = self._round_due_ms = self._tick_due_ms = clock.monotonic_ms()
+        self._processed_changes: object = None
+        self._problem = ""
+
+    def poll(self) -> str:
+        """Start a round if one is due, and return why pages may be out of date, or ""."""
+        now_ms = self._clock.monotonic_ms()
+        if self._thread is not None and self._thread.is_alive():
+            if now_ms - self._started_ms > STALLED_ROUND_MS:
+                return "the sync with the shared folder has not finished yet"
+        elif now_ms >= self._round_due_ms:
+            self._started_ms = now_ms
+            self._thread = Thread(target=self._run_round, name=THREAD_NAME, daemon=True)
+            self._thread.start()
+        return self._problem
+
+    def _run_round(self) -> None:
+        try:
+            problem = call_safely(self._sync_peer)
+        except HomeError as error:
+            problem = error
+        self._problem = one_line(str(problem), _MAX_PROBLEM_CHARS)
+        now_ms = self._clock.monotonic_ms()
+        pause_ms = _PAUSE_PER_ROUND_MS * (now_ms - self._started_ms)
+        min_pause_ms = RETRY_PAUSE_MS if problem else MIN_PAUSE_MS
+        self._round_due_ms = now_ms + min(max(pause_ms, min_pause_ms), MAX_PAUSE_MS)
+
+    def _sync_peer(self) -> str:
+        """Bring the home up to date, and return the reason if that is impossible."""
+        with self._open_peer() as peer:
+            is_due = self._started_ms >= self._tick_due_ms
+            if is_due:
+                self._tick_due_ms = self._started_ms + MAX_PAUSE_MS
+                with suppress(SomaError):  # The merge page reports an unusable repository.
+                    peer.refresh_merges()
+            if lock.is_held(peer.folder, lock.DAEMON_LOCK):
+                outage = peer.home.problems.get_outage()
+                return outage.text if outage else ""
+            poll = poll_for_changes(peer.home, peer.identity)
+            if poll.warning:
+                return poll.warning
+            has_news = poll.changes and poll.changes != self._processed_changes
+            if is_due or has_news or self._problem or peer.home.received.count_ready_items():
+                state = peer.tick().state
+                if state == "paused":
+                    return "this peer is paused; see `peer status`"
+                if state != "busy":
+                    self._processed_changes = poll.changes
+            return ""
