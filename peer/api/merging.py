@@ -124,7 +124,7 @@ class MergingApi(TasksApi):
     def refresh_merges(self) -> None:
         """Notice tasks that were merged by hand, and update the `peer/` branches. This runs git."""
         if self.home.merge_queues.list_all():
-            from peer.tasks.merging.merge import refresh_queues
+            from peer.tasks.merging.refresh import refresh_queues
 
             refresh_queues(self.local)
 

@@ -282,7 +282,7 @@ class TasksApi(RuntimeApi):
     def _update_user_branches(self, tasks: Sequence[Task]) -> None:
         """Bring the tasks' commits into the user's repository, which a worker does only later."""
         for queue_id in {task.code.queue for task in tasks if task.code.landed}:
-            from peer.tasks.merging.merge import update_user_branch
+            from peer.tasks.merging.peer_branch import update_user_branch
 
             with suppress(OSError):  # The branch is only a convenience.
                 update_user_branch(self.local, self.home.merge_queues.get(queue_id))
@@ -610,7 +610,7 @@ class TasksApi(RuntimeApi):
 
             return self._start_worker_for(reject_draft(self.local, id, reason))
         if self.home.tasks.get(id).code.landed:
-            from peer.tasks.merging.merge import refresh_queues
+            from peer.tasks.merging.refresh import refresh_queues
 
             refresh_queues(self.local)  # The user may have merged the task by hand.
         return self._start_worker_for(self._submit_command(id, "reject", reason))

@@ -213,7 +213,7 @@ def _count_merged_commits(world: World, queue: MergeQueue, task: Task) -> int:
 
 
 def _refresh_queues(world: World, peer: LocalPeer) -> None:
-    """Record the tasks that the user's branch has, as `merge.refresh_queues` does."""
+    """Record the tasks that the user's branch has, as `refresh_queues` does."""
     for queue in unmerged.list_user_queues(peer):
         for task in unmerged.list_unmerged_tasks(peer, queue):
             if 0 < len(task.code.landed) <= _count_merged_commits(world, queue, task):
@@ -221,7 +221,7 @@ def _refresh_queues(world: World, peer: LocalPeer) -> None:
 
 
 def _record_merged(world: World, peer: LocalPeer, tasks: Sequence[Task]) -> None:
-    ready = [task for task in tasks if merge.is_ready(task)]
+    ready = [task for task in tasks if unmerged.is_ready(task)]
     for task in ready:
         data = {"queue": wire.dump(_describe_head(world, peer, task.coordinator))}
         with peer.home.transaction():

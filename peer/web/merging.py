@@ -20,7 +20,8 @@ from peer.core.clock import SystemEntropy
 from peer.core.text import format_count
 from peer.storage import state_keys
 from peer.storage.paths import Identity
-from peer.tasks.merging.merge import MergeError, MergeOutcome, select_tasks
+from peer.tasks.merging.errors import MergeError
+from peer.tasks.merging.merge import MergeOutcome, select_tasks
 from peer.views.models import TaskSummary
 from peer.views.tasks import summarize_task
 from peer.web import review

@@ -33,7 +33,7 @@ from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.dispatch.launcher import list_free_merge_queues, name_merge_lock
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.merging.diff import affects_check
-from peer.tasks.merging.merge import update_user_branch
+from peer.tasks.merging.peer_branch import update_user_branch
 from peer.tasks.policy import permissions
 from peer.tasks.submission.checkout_warnings import list_missing_dependencies
 from peer.tasks.transfer import artifacts

@@ -13,6 +13,8 @@ from peer.api.peer import Peer
 from peer.governance.refresh import refresh_documents
 from peer.storage.tasks.rows import Task
 from peer.tasks.merging import merge
+from peer.tasks.merging.errors import MergeError
+from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.submission import commands
 from peer.tasks.transfer import artifacts
 from peer.web import merging
@@ -109,7 +111,7 @@ def test_machine_without_a_sandbox_relies_on_the_coordinator_only_for_the_same_f
     monkeypatch.setattr("peer.sandbox.probe.find_srt", lambda: None)
     reload_settings(scout.shop.peer)
     scout.shop.commit_files({"b": ""})
-    with pytest.raises(merge.MergeError) as refusal:
+    with pytest.raises(MergeError) as refusal:
         scout.merge()
     assert refusal.value.exit_code == HumanNeededError.exit_code
     assert (refusal.value.can_rebase, refusal.value.can_skip_recheck) == (True, False)
@@ -274,7 +276,7 @@ def test_branch_with_a_commit_of_no_task_is_not_offered(scout: Coordinator) -> N
     [task] = scout.take_tasks()
     for parent, is_offered in ((scout.commit(ADD_BACKDOOR), False), ("origin/main", True)):
         scout.report(task, scout.commit("touch a", parent, f"Work\n\nPeer-Task: {task.id}"))
-        merge.refresh_queues(scout.shop.peer)
+        refresh_queues(scout.shop.peer)
         assert bool(run_git(scout.shop.repo, "branch", "--list", "peer/*")) == is_offered
 
 

@@ -14,7 +14,8 @@ from peer.git.command import Git
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import NO_METADATA, Task
 from peer.tasks.lifecycle import merge_state
-from peer.tasks.merging import merge
+from peer.tasks.merging import merge, refresh
+from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.submission import submit
 from peer.tasks.workspace.repositories import open_mirror
 from peer.tasks.workspace.runner import CheckBlockedError
@@ -262,7 +263,7 @@ def test_merge_that_was_interrupted_after_the_fast_forward_is_not_repeated(
     def interrupt(*arguments: object, **options: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(merge, "stage_command", interrupt)
+    monkeypatch.setattr(refresh, "stage_command", interrupt)
     with pytest.raises(KeyboardInterrupt):
         merge.merge_tasks(shop.peer, ())
     monkeypatch.undo()
@@ -373,7 +374,7 @@ def test_pull_request_does_not_use_a_planted_branch(
 ) -> None:
     """MORN-5. Every peer that knows the result can compute the branch's name."""
     task = land(shop, {"a": "1\n"})
-    merge.refresh_queues(shop.peer)
+    refresh_queues(shop.peer)
     remote = commit_in_clone(shop.repo, "touch backdoor")
     tree = run_git(shop.repo, "rev-parse", f"{BRANCH}:")
     run_git(remote, "branch", f"peer/{task.id[:8]}-{tree[:8]}")
@@ -450,7 +451,7 @@ def test_check_of_a_merge_is_confined_for_the_tasks_of_every_coordinator(
     queue = homes.get_merge_queue(shop.peer, own)
     shop.commit_files({"mine": "1\n"})
     homes.move_to_merge_queue(shop.peer, foreign, queue, "scout@lab")
-    monkeypatch.setattr(merge, "sync_tasks", lambda *arguments: None)
+    monkeypatch.setattr(refresh, "sync_tasks", lambda *arguments: None)
     monkeypatch.delenv("PEER_WORK_SANDBOX")
     monkeypatch.setattr("peer.sandbox.probe.find_srt", lambda: None)
     reload_settings(shop.peer)
@@ -479,7 +480,7 @@ def test_follow_up_is_not_lost_when_a_rebuild_combines_it_with_a_merged_commit(
     """MORN-2."""
     cancelled = land(shop, {"other": "1\n"})
     task = land(shop, {"a": "1\n"})
-    merge.refresh_queues(shop.peer)
+    refresh_queues(shop.peer)
     homes.apply_task_event(shop.peer, task, "rejected", shop.peer.clock.wall_ms())
     run_git(shop.repo, "cherry-pick", BRANCH)
     land(shop, {"b": "1\n"}, task=task)

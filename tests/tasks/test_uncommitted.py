@@ -10,7 +10,8 @@ import pytest
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.merging.diff import read_task_diff, read_unmerged_diff
-from peer.tasks.merging.merge import MergeError, merge_tasks
+from peer.tasks.merging.errors import MergeError
+from peer.tasks.merging.merge import merge_tasks
 from peer.tasks.merging.rebase import rebase_queues
 from peer.tasks.merging.results import fetch_result
 from peer.tasks.submission.plan_file import read_plan

@@ -8,8 +8,8 @@ from peer.core.text import Row
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
-from peer.tasks.merging.merge import Log, refresh_queues
-from peer.tasks.merging.unmerged import UserBranch, list_unmerged_tasks, list_user_queues
+from peer.tasks.merging.refresh import refresh_queues
+from peer.tasks.merging.unmerged import Log, UserBranch, list_unmerged_tasks, list_user_queues
 from peer.tasks.submission.commands import submit_command
 from peer.tasks.transfer.submissions import is_unaccepted
 from peer.tasks.workspace.repositories import open_mirror, prepare_submission

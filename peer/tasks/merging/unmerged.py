@@ -13,7 +13,8 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import cached_property
 from typing import NamedTuple
 
@@ -21,10 +22,12 @@ from peer.core.local_peer import LocalPeer
 from peer.git.command import GitCrashError, GitError
 from peer.git.merge_trees import merge_trees
 from peer.git.message_text import TRAILER
-from peer.git.mirror import TaskMirror
+from peer.git.mirror import StagingRepository, TaskMirror, open_staging_repository
+from peer.git.rules import read_rules
 from peer.git.saved_work import count_landings, has_merged_change
 from peer.git.user_repository import UserRepository, read_status
 from peer.git.working_tree import snapshot_working_tree
+from peer.platform.temporary import open_temporary_directory
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.transfer.artifacts import unpack_queue, unpack_received
@@ -33,6 +36,8 @@ from soma_protocol.errors import SomaError, UsageError
 
 # `git merge --squash` indents the messages that it combines.
 _TRAILER_LINE = re.compile(rf"^[ \t]*{TRAILER}: ([a-z2-7]{{26}})[ \t\r]*$", re.MULTILINE)
+
+Log = Callable[[str], None]
 
 
 class TaskCommit(NamedTuple):
@@ -304,3 +309,22 @@ def list_user_queues(peer: LocalPeer) -> list[MergeQueue]:
 def list_unmerged_tasks(peer: LocalPeer, queue: MergeQueue) -> list[Task]:
     """Return a queue's tasks, in any state, that are not merged; each after its dependencies."""
     return [task for task in peer.home.tasks.list_by_queue(queue.id) if not task.is_merged]
+
+
+def is_ready(task: Task) -> bool:
+    """Return whether a task is done, and the user has neither returned nor cancelled it since."""
+    actions = {command.action for command in task.pending_commands}
+    return task.state == "done" and actions.isdisjoint(("reject", "cancel"))
+
+
+@contextmanager
+def open_staging(peer: LocalPeer, branch: UserBranch) -> Iterator[StagingRepository]:
+    """Create a temporary repository with the tasks' commits and the user's attribute rules."""
+    repository = branch.repository
+    rules = read_rules(repository.git, repository.git_directory, branch.worktree or repository.path)
+    object_format = repository.git.read_object_format()
+    with (
+        open_temporary_directory("peer-merge-") as folder,
+        open_staging_repository(folder, object_format, rules, branch.mirror) as staging,
+    ):
+        yield staging

@@ -25,7 +25,7 @@ from peer.formatting.tasks import (
 )
 from peer.platform.shell import quote_argument
 from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS
-from peer.tasks.merging.merge import MergeError
+from peer.tasks.merging.errors import MergeError
 from peer.tasks.submission import commands
 from peer.tasks.submission.current_repository import describe_uncommitted_files
 from peer.views.models import TaskSummary

@@ -1,0 +1,82 @@
+"""Keep the branch `peer/COORDINATOR/TARGET` in the user's repository at a merge queue's tip."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from peer.core import lock
+from peer.core.local_peer import LocalPeer
+from peer.git.read_only import check_read_only_paths
+from peer.git.user_repository import name_integration_branch
+from peer.storage.tasks.merge_queues import MergeQueue
+from peer.tasks.merging.unmerged import (
+    UserBranch,
+    list_unmerged_tasks,
+    list_user_queues,
+    open_staging,
+    parse_trailers,
+)
+from peer.tasks.transfer.artifacts import unpack_queue
+from soma_protocol.errors import SomaError
+
+_BRANCH_LOCK = "user-branch.lock"
+
+
+def update_user_branch(peer: LocalPeer, queue: MergeQueue) -> None:
+    """Point `peer/COORDINATOR/TARGET` at a queue's tip, or delete it if nothing is unmerged.
+
+    The branch is only a convenience. It is left alone if it is checked out, if the user has
+    committed on it, or if the repository is unusable at the moment.
+    """
+    if not queue.submitter:
+        with suppress(SomaError):
+            _publish_branch(peer, UserBranch(peer, queue))
+
+
+def _publish_branch(peer: LocalPeer, branch: UserBranch) -> None:
+    if branch.queue.state.snapshot:  # Its history has changes that the user has not committed.
+        return
+    assert peer.folder is not None
+    with lock.wait_for_lock(peer.folder, _BRANCH_LOCK, lambda: None):
+        queue = unpack_queue(peer, peer.home.merge_queues.get(branch.queue.id))
+        tasks = list_unmerged_tasks(peer, queue)
+        tip = queue.state.tip if any(task.code.landed for task in tasks) else ""
+        coordinator = peer.short_name(queue.coordinator or peer.address)
+        name = name_integration_branch(coordinator, branch.name)
+        current = branch.repository.resolve_branch(name)
+        if current == tip or (current and not _is_integration_commit(branch, current)):
+            return
+        if not tip:
+            branch.repository.delete_branch(name, current)
+            return
+        _check_trailers(peer, branch, queue)
+        with open_staging(peer, branch) as staging:
+            # A plain `git merge` would overwrite ignored files without asking.
+            check_read_only_paths(staging, queue.state.root, tip, [], branch.repository)
+        branch.repository.move_branch(name, branch.mirror.path, tip, current)
+
+
+def _is_integration_commit(branch: UserBranch, commit: str) -> bool:
+    """Return whether a commit came from a merge queue, and therefore not from the user."""
+    message = branch.mirror.git.query("rev-list", "--no-walk", "--format=%B", commit, "--")
+    return bool(parse_trailers(message))
+
+
+def _check_trailers(peer: LocalPeer, branch: UserBranch, queue: MergeQueue) -> None:
+    """Raise SomaError if merging a queue's tip by hand would not merge exactly its tasks."""
+    if not branch.repository.git.resolve_commit(queue.state.root):
+        raise SomaError("the integration branch does not start at a commit of the user")
+    tasks = list_unmerged_tasks(peer, queue)
+    unmerged_ids = {
+        task.id for other in list_user_queues(peer) for task in list_unmerged_tasks(peer, other)
+    }
+    owners = {commit: [task.id] for task in tasks for commit in task.code.landed}
+    members = peer.home.tasks.list_by_queue(queue.id)
+    landed = {commit for task in members for commit in task.code.landed}
+    revisions = f"{queue.state.root}..{queue.state.tip}"
+    listing = branch.mirror.git.run("log", "-z", "--format=%H%n%B", revisions, "--")
+    for entry in filter(None, listing.split("\0")):
+        commit, _, message = entry.partition("\n")
+        claimed = [task_id for task_id in parse_trailers(message) if task_id in unmerged_ids]
+        if commit not in landed or claimed != owners.get(commit, []):
+            raise SomaError(f"commit {commit[:12]} does not match the records of the tasks")
