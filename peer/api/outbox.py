@@ -115,7 +115,7 @@ class OutboxApi(PeerBase):
 
         Args:
             sent: The result of `send` or `reply`.
-            is_reply: Whether it is a reply. A reply to a person is not meant to wake anybody.
+            is_reply: Whether it is a reply. A reply to a person is not meant to wake an agent.
         """
         from peer.mail.wake_report import explain_sent
 

@@ -1,7 +1,7 @@
 """Keep secrets in the system's keychain, through the `keyring` package.
 
 The keychain never holds a steward's key, only the random secret that encrypts the key's file. Every
-call has a time limit, because a locked keychain may wait for a dialog that nobody sees.
+call has a time limit, because a locked keychain may wait for a dialog that the user never sees.
 """
 
 from __future__ import annotations

@@ -56,7 +56,7 @@ from soma_registry.layout import PageName
 from soma_registry.peer_folder import try_read_receipt
 
 _FINAL_STATES = ("expired", "cancelled", "dropped")  # The message is no longer resent.
-_UNSENT_STATES = ("held", "dropped", "expired")  # A reply in these states has answered nobody.
+_UNSENT_STATES = ("held", "dropped", "expired")  # A reply in these states was never delivered.
 # The first of these events that a message has is its state, whatever the clocks of two peers say.
 _DECISIVE_EVENTS = ("quarantined", "answered", READ, CONTINUED, WOKEN)
 
@@ -128,7 +128,7 @@ class Trace(JsonModel):
             reported by the last bridge.
         wake_problem: For an unread message, the reason why its idle session cannot be woken.
         unverified: Whether only a bridge vouches for the sender. `route` then marks its name.
-        not_woken: For a sent message, why it has woken nobody, if the shared folder was inspected.
+        not_woken: For a sent message, why it woke no agent, if the shared folder was inspected.
     """
 
     id: str
@@ -272,7 +272,7 @@ def build_full_trace(
 
 
 def explain_trace(peer: LocalPeer, trace: Trace, to_session: str) -> NotWoken | None:
-    """Return why a sent message has woken nobody so far, or None if it has or still may.
+    """Return why a sent message has woken no agent so far, or None if it has or still may.
 
     Args:
         peer: The sender.

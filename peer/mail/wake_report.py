@@ -58,7 +58,7 @@ class NotWoken(JsonModel):
         """Return a line with the reason, and one with the message's fate."""
         if self.reason == "no-session":  # A session may have opened since the last heartbeat.
             return (
-                f"no open session is known on {self.to}, so this may wake nobody;\n"
+                f"no open session is known on {self.to}, so this may wake no agent;\n"
                 "it waits in the inbox there until a session or the user reads it"
             )
         consequence = _CONSEQUENCES.get(self.reason, _PROMPT)
@@ -78,7 +78,7 @@ def explain_sent(peer: LocalPeer, sent: Sent, *, is_reply: bool = False) -> list
     Args:
         peer: The sender.
         sent: The result of sending.
-        is_reply: Whether it is a reply. A reply to a person is not meant to wake anybody.
+        is_reply: Whether it is a reply. A reply to a person is not meant to wake an agent.
     """
     reports = []
     for address in sent.addresses if sent.state == "delivered" else ():
@@ -89,7 +89,7 @@ def explain_sent(peer: LocalPeer, sent: Sent, *, is_reply: bool = False) -> list
 
 
 def predict_reason(peer: LocalPeer, name: str, to_session: str) -> str | None:
-    """Return the code of the reason why a message would wake nobody now, or None if it may.
+    """Return the code of the reason why a message would wake no agent now, or None if it may.
 
     Args:
         peer: The sender.

@@ -1,7 +1,7 @@
 """Decide which received messages an agent may see (SESS-7).
 
 A message from an untrusted peer belongs to the user, and no session gets it. The exception is that
-peer's first reply to a question that an agent addressed to it by name. Even that wakes nobody.
+peer's first reply to a question that an agent addressed to it by name. Even that wakes no agent.
 The same holds for a message that the charter allows only because the user is a steward (BOX-8).
 """
 

@@ -224,7 +224,7 @@ def _describe_runner(peer: LocalPeer, task: Task) -> str:
     if task.assignee == peer.address:
         return "you"
     if _is_claimable(task):
-        return "nobody"
+        return "no worker"
     attempts = peer.home.tasks.list_attempts(task)
     is_pending = not attempts or task.state in ("submitted", "waiting", "open")
     if is_pending and not task.runs_here and (options.on or options.squad):

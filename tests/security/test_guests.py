@@ -1,4 +1,4 @@
-"""A guest reaches the user, but no agent; and senders learn why nobody was woken."""
+"""A guest reaches the user, but no agent; and senders learn why no agent was woken."""
 
 from __future__ import annotations
 

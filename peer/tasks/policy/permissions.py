@@ -513,7 +513,7 @@ def authorize_start(peer: LocalPeer, task: Task) -> bool:
 
 
 def is_sandbox_disabled(peer: LocalPeer, task: Task) -> bool:
-    """Return whether this machine's settings let a task run unconfined, whoever submitted it."""
+    """Return whether this machine's settings let a task run unconfined, for any submitter."""
     return peer.settings.work.sandbox == "off" and not task.origin.by_agent
 
 

@@ -1,7 +1,7 @@
 """Decide whether the user's uncommitted changes may be given to a task, and describe them.
 
-Nobody has reviewed these files for a commit, and even a local task shows them to a model's vendor.
-They are therefore checked for every destination, before anything is stored.
+The user has not reviewed these files for a commit, and even a local task shows them to a model's
+vendor. They are therefore checked for every destination, before anything is stored.
 """
 
 from __future__ import annotations
