@@ -36,10 +36,13 @@ class MergingApi(TasksApi):
         from peer.tasks.merging import diff, merge
 
         if id:
-            return diff.read_task_diff(self.local, self.home.tasks.get(id), is_review=is_review)
-        self.refresh_merges()
-        tasks, _ = merge.select_tasks(self.local, ())
-        return diff.read_unmerged_diff(self.local, tasks, is_review=is_review)
+            change = diff.read_task_diff(self.local, self.home.tasks.get(id), is_review=is_review)
+        else:
+            self.refresh_merges()
+            tasks, _ = merge.select_tasks(self.local, ())
+            change = diff.read_unmerged_diff(self.local, tasks, is_review=is_review)
+        messages = (message for task in change.tasks for message in self.commit_messages(task))
+        return replace(change, messages=tuple(messages))
 
     def commit_messages(self, id: str) -> list[CommitMessage]:
         """Return the message of each commit that merging a task would create. This runs git."""
@@ -147,4 +150,7 @@ class MergingApi(TasksApi):
             if not task.merged:
                 stored = self.home.tasks.get(task.id)
                 conflicts = UserBranch(self.local, queue).find_conflicts(stored)
-        return replace(task, details=task.details | {"conflicts": conflicts})
+        messages = []
+        with suppress(SomaError):  # The commits may not have arrived.
+            messages = [message.to_json() for message in self.commit_messages(task.id)]
+        return replace(task, details=task.details | {"conflicts": conflicts, "messages": messages})

@@ -32,7 +32,9 @@ class Progress:
 
     def update(self, text: str) -> None:
         """Replace the progress line with `text`, truncated to the width of a terminal."""
-        if self.enabled:
+        if not text:
+            self.clear()
+        elif self.enabled:
             text = text[:MAX_COLUMNS]
             click.echo(f"\r{text.ljust(self._last_length)}", err=True, nl=False)
             self._last_length = len(text)

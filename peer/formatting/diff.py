@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from peer.core.text import format_count
 from peer.formatting import output
+from peer.formatting.messages import format_quoted_text
 
 if TYPE_CHECKING:
     from peer.tasks.merging.diff import FileDiff, TaskDiff
@@ -20,6 +21,10 @@ def format_diff(diff: TaskDiff, *, with_patches: bool) -> Iterator[str]:
         yield "no file was changed" if diff.tasks else "nothing is waiting to be merged"
         return
     if with_patches:
+        for message in diff.messages:
+            yield output.bold(f"commit message of {message.task[:8]}")
+            yield from format_quoted_text(message.text)
+            yield ""
         yield from format_patches(diff)
     for file in diff.files:
         counts = f"{f'+{file.added}':>6} {f'-{file.removed}':>6}"

@@ -282,6 +282,9 @@ def _format_option(name: str, value: Any) -> str:
 
 def _format_result_metadata(details: Row) -> Iterator[str]:
     """Yield each fact about a result, with a failed check's output and a reviewer's comments."""
+    for message in details.get("messages", ()):
+        yield "  commit message"
+        yield from format_quoted_text(message["text"])
     for name, value in details["result_metadata"].items():
         if name == "accepted":  # The task's state already shows this.
             continue

@@ -48,8 +48,9 @@ _ATTESTATION = re.compile(
     re.IGNORECASE,
 )
 _AGENT_TRAILER = re.compile(r"(?i)(?:refs|see-also|changelog|breaking-change|fixes|closes): ")
+_CI_NAME = r"(?:ci|cd|actions|azp|azure-?pipelines|travis|appveyor|netlify|builds?|checks?|tests?)"
 _SKIP_CI = re.compile(
-    r"(?i) ?(\[(?:(?:skip|no)[\s_-]+[\w-]{2,20}|[\w-]{2,20}[\s_-]+skip)\]|\*{3}NO_CI\*{3})"
+    rf"(?i) ?(\[(?:(?:skip|no)[\s_-]*{_CI_NAME}|{_CI_NAME}[\s_-]*skip)\]|\*\*\*NO_CI\*\*\*)"
 )
 _ISSUE = r"(?:[\w./-]{0,200}#|GH-|https?://\S{1,200}/(?:issues|pull|work_items)/)\d+"
 # The closing keywords of GitHub and GitLab. GitLab also accepts a list of issues.
@@ -101,14 +102,21 @@ def compose_message(proposal: str, task_text: str, *, is_user_text: bool) -> Mes
     task_text = _normalize(mask_secrets(remove_invisible(task_text)))
     request = _split_trailers(task_text, _CERTAIN_TRAILER)
     user_text = task_text if is_user_text else ""
+    trailers = [
+        trailer
+        for trailer in request.trailers[:_MAX_TRAILERS]
+        if is_user_text and len(trailer) <= _MAX_TRAILER_CHARS
+    ]
+    proposal = _TASK_LINE.sub("", proposal) + "\n"
+    for trailer in trailers:  # The message of a landed commit has them already.
+        proposal = proposal.replace(f"\n{trailer}\n", "\n")
     message = clean_proposal(proposal, user_text)
     if not message.prose:
         prose = re.sub(r"\A(.*\w)\.(?=\n|\Z)", r"\1", _derive_subject(request.prose, _COLUMNS))
         message = clean_proposal(prose, user_text)
     if not message.prose:
         message = Message("Apply the result of a task")
-    trailers = request.trailers[:_MAX_TRAILERS] if is_user_text else ()
-    return message.add_trailers(line for line in trailers if len(line) <= _MAX_TRAILER_CHARS)
+    return message.add_trailers(trailers)
 
 
 def clean_proposal(text: str, user_text: str) -> Message:
@@ -145,13 +153,14 @@ def remove_invisible(text: str) -> str:
 
 
 def _clean_once(text: str, user_text: str) -> Message:
-    lines = _normalize(limit_proposal(text)).split("\n")
-    text = "\n".join(line for line in lines if not _is_attestation(line)).strip()
+    subject, *body = _normalize(limit_proposal(text)).split("\n")
+    if "@" in subject and _is_attestation(subject):  # `group-by: add tests` is a valid subject.
+        subject = ""
+    text = "\n".join([subject, *(line for line in body if not _is_attestation(line))]).strip()
     text = _SUBJECT_MARKUP.sub("", _remove_directives(text, user_text))
     prose, trailers = _split_trailers(text, _CERTAIN_TRAILER)
-    subject, *body = _derive_subject(_PATCH_START.sub("    ", prose), _MAX_SUBJECT_CHARS).split(
-        "\n"
-    )
+    prose = _derive_subject(_PATCH_START.sub("    ", prose), _MAX_SUBJECT_CHARS)
+    subject, *body = prose.split("\n")
     prose = "\n".join([subject, *map(_wrap_line, body)])
     return Message(prose).add_trailers(filter(_AGENT_TRAILER.match, trailers))
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.core.local_peer import LocalPeer
+from peer.core.secret_formats import find_secret, mask_secrets
 from peer.git.command import split_paths
 from peer.git.merge_trees import MergeResult, merge_trees
 from peer.git.message_text import (
@@ -132,11 +133,28 @@ def read_message(peer: LocalPeer, mirror: TaskMirror, task: Task, commit: str) -
 
 def clean_message(peer: LocalPeer, task: Task, proposal: str) -> Message:
     """Return a message made of an untrusted proposal, or of the task's text if that is empty."""
-    proposal, text = (
-        mask_own_secrets(peer, remove_invisible(part))
-        for part in (proposal[:MAX_MESSAGE_BYTES], task.text)
+    return compose_message(
+        mask_message(peer, proposal[:MAX_MESSAGE_BYTES]),
+        mask_message(peer, task.text),
+        is_user_text=not task.origin.by_agent,
     )
-    return compose_message(proposal, text, is_user_text=not task.origin.by_agent)
+
+
+def is_clean_message(peer: LocalPeer, task: Task, text: str) -> bool:
+    """Return whether cleaning would keep every line of the message of a task's commit."""
+    cleaned = clean_message(peer, task, text).format(task.id)
+    return set(text.split("\n")) <= set(cleaned.split("\n"))
+
+
+def mask_message(peer: LocalPeer, text: str) -> str:
+    """Mask the secrets in a message, including those that invisible characters interrupt."""
+    return mask_own_secrets(peer, mask_secrets(remove_invisible(text)))
+
+
+def find_message_secret(peer: LocalPeer, text: str) -> str | None:
+    """Return a description of a secret that `mask_message` would mask, or None."""
+    text = remove_invisible(text)
+    return "a key of a peer network" if mask_own_secrets(peer, text) != text else find_secret(text)
 
 
 def summarize_changes(mirror: TaskMirror, commits: Sequence[str]) -> ChangeSummary:

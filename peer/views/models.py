@@ -156,7 +156,7 @@ class TaskSummary(JsonModel):
         details: Details that only `Peer.task` fills in: `options`, `origin`, `attempts`, `check`,
             `notes`, `result_metadata` and the `folder` with its files and log.
         runner: A label for the past, current or planned runner: an agent, a peer, a squad, "you"
-            or "no worker". It is not part of the JSON.
+            or "none". It is not part of the JSON.
         is_own: Whether the local peer is the submitter. It is not part of the JSON.
         is_claimed_by_user: Whether the local user has claimed the task or asked for it. Likewise.
         is_claimable: Whether another peer has opened its task for anyone to claim. Likewise.

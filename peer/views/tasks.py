@@ -224,7 +224,7 @@ def _describe_runner(peer: LocalPeer, task: Task) -> str:
     if task.assignee == peer.address:
         return "you"
     if _is_claimable(task):
-        return "no worker"
+        return "none"
     attempts = peer.home.tasks.list_attempts(task)
     is_pending = not attempts or task.state in ("submitted", "waiting", "open")
     if is_pending and not task.runs_here and (options.on or options.squad):
@@ -254,7 +254,9 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
     """Return a task's non-default options, attempts, check, notes and result metadata."""
     queue = peer.home.merge_queues.find(task.code.queue)
     # Only the submitter has the branch, and the field `commit` replaces the one in the metadata.
-    shared = project(SharedMetadata, task.result_metadata, branch=None, commit=None)
+    shared = project(
+        SharedMetadata, task.result_metadata, branch=None, commit=None, commit_message=None
+    )
     metadata = dict(sorted(wire.dump_changed(shared).items()))
     if queue is not None and task.is_own and not (task.is_merged or queue.state.snapshot):
         coordinator = _name_peer(peer, queue.coordinator)

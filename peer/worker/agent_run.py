@@ -31,6 +31,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import AGENT_STATE
 from peer.core.text import one_line
 from peer.core.version import PEER_COMMAND
+from peer.git.message_text import MAX_MESSAGE_BYTES
 from peer.platform.shell import split_command
 from peer.sandbox.environment import select_variables
 from peer.sandbox.policy import Sandbox
@@ -523,11 +524,14 @@ class _RunSupervisor:
             return AttemptOutcome(result=task.result, metadata=task.result_metadata)
         return None
 
-    def _parse_answer(self, answer: str) -> AttemptOutcome:
+    def _parse_answer(self, answer: str, event: EngineEvent) -> AttemptOutcome:
         """Take from an agent's last message what it would otherwise have passed to `finish`."""
         report = feedback.parse_closing_report(answer)
         feedback.store_verdicts(self._peer, self._attempt.task, report.helped, report.wrong)
-        metadata = ResultMetadata(gave_up=report.has_failed)
+        message = (
+            event.commit_message[:MAX_MESSAGE_BYTES] if self._attempt.task.options.repo else ""
+        )
+        metadata = ResultMetadata(gave_up=report.has_failed, commit_message=message or None)
         outcome = AttemptOutcome(result=report.text, metadata=metadata)
         return feedback.extract_lesson(outcome) if self._attempt.task.leaves_lesson else outcome
 
@@ -542,7 +546,7 @@ class _RunSupervisor:
         is_paused = self._start_cooldown(event)
         outcome = self._find_submission()
         if outcome is None and answer.strip() and not event.error:
-            outcome = self._parse_answer(answer)
+            outcome = self._parse_answer(answer, event)
         if outcome is not None:
             rate_limits.clear_finished_cooldowns(self._peer, self._choice.name, self._choice.model)
             return outcome

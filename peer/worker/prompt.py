@@ -40,6 +40,7 @@ from peer.tasks.workspace.setup import list_excluded_paths
 from peer.tasks.workspace.worktree import PreparedWorkspace
 from peer.views.task_notes import LIMITS_REMINDER, format_note
 from peer.worker.attempt import SETUP_OUTPUT, SKILL_INPUT, Attempt
+from peer.worker.commit_proposal import describe_commit_style
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.messages import Question
 from soma_protocol.task_records import RepositoryConfig
@@ -273,7 +274,7 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     yield from _describe_input_files(attempt)
     yield from _describe_context_files(attempt)
     if task.options.repo:
-        yield _REPOSITORY
+        yield from (_REPOSITORY, describe_commit_style(attempt, has_tools=has_tools))
         yield from _quote_repository_instructions(attempt.workdir)
     yield from _describe_commands(attempt)
     yield from _describe_insights(attempt, has_tools)

@@ -30,6 +30,7 @@ from peer.tasks.workspace.repositories import join_merge_queue, lacks_merge_queu
 from peer.tasks.workspace.setup import list_modified_paths
 from peer.terminal.state import is_attached
 from peer.worker.attempt import Attempt
+from peer.worker.commit_proposal import select_proposal
 from peer.worker.prompt import REVIEWED_DIFF, UNCOMMITTED_DIFF, describe_refusal, describe_workspace
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError, UsageError
@@ -94,7 +95,7 @@ def _run_until_saved(attempt: Attempt, work: Work) -> AttemptOutcome:
             return _describe_error(error)
         outcome = outcome or _find_kept_submission(attempt) or work(attempt)
         try:
-            return _save_work(attempt, outcome)
+            return _save_work(attempt, outcome, was_refused=bool(refusal))
         except ChangeRefusedError as error:
             attempt.write_log(f"--- {error}")
             if outcome.error:
@@ -154,7 +155,7 @@ def _write_diff(attempt: Attempt) -> None:
     write_private(os.path.join(attempt.inputs_directory, name), patch.encode())
 
 
-def _save_work(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
+def _save_work(attempt: Attempt, outcome: AttemptOutcome, *, was_refused: bool) -> AttemptOutcome:
     """Save the working directory of a task with a repository, and complete the metadata."""
     peer = attempt.peer
     task = attempt.task
@@ -174,8 +175,12 @@ def _save_work(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
             if is_same_attempt and current.state == "running":
                 peer.home.tasks.set_code(current, replace(current.code, saved=saved))
         mirror = open_mirror(peer, peer.home.merge_queues.get(task.code.queue))
+        may_refuse = not (was_refused or outcome.error or outcome.question)
+        may_refuse &= uses_agent(peer, task.method)
+        message = select_proposal(attempt, metadata.commit_message, "", may_refuse=may_refuse)
         metadata = replace(
             add_changes(metadata, summarize_changes(mirror, [saved])),
+            commit_message=message,
             omitted=state.reserved_paths or metadata.omitted,
             changed_by_setup=format_paths(list_modified_paths(attempt.folder))
             or metadata.changed_by_setup,

@@ -109,11 +109,13 @@ def test_finish_stores_result_files_and_lesson(peer: PeerCli, use_attempt: Any) 
     async def scenario() -> None:
         async with connect_mcp(peer, "") as client:
             await client("finish", text=key, fails=True)
+            await client("finish", text="x", commit_message="ghp_" + "a1" * 18, fails=True)
             for outside_path in (peer.base / "secret", workdir / "link", workdir / "copy"):
                 await client("finish", text="x", files=str(outside_path), fails=True)
                 assert not (folder / "result" / outside_path.name).exists()
             arguments: Any = {
                 "files": str(workdir / "table.csv"),
+                "commit_message": "Count the copper",
                 "learned": "Copper is in hall 2.",
             }
             await client("finish", text="One ton.", **arguments)
@@ -124,6 +126,7 @@ def test_finish_stores_result_files_and_lesson(peer: PeerCli, use_attempt: Any) 
     assert (finished.state, finished.result) == ("running", "Two tons.")
     assert wire.dump_changed(finished.result_metadata) == {
         "files": ["table.csv"],
+        "commit_message": "Count the copper",
         "learned": "Copper is in hall 2.",
     }
     assert (folder / "result" / "table.csv").read_text() == "copper,2"

@@ -15,6 +15,7 @@ from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import NO_METADATA, Task
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.merging import merge, refresh
+from peer.tasks.merging.commit_message import edit_commit_message
 from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.submission import submit
 from peer.tasks.workspace.repositories import open_mirror
@@ -226,6 +227,17 @@ def test_merge_runs_no_hook_or_driver_and_drops_foreign_messages(shop: Repositor
     assert call(shop, "task", "merge")["merged"] == [victim.id]
 
 
+@pytest.mark.parametrize("line", ["Signed-off-by: Kay", "ghp_" + "a1" * 18])
+def test_coordinators_unclean_message_reaches_no_branch(shop: RepositoryPeer, line: str) -> None:
+    """MORN-20, MORN-22."""
+    task = add_task(shop)
+    land(shop, {"a": "1\n"}, task=task, message=f"Work\n\n{line}\nPeer-Task: {task.id}")
+    refresh_queues(shop.peer)
+    assert list_branches(shop) == ["main"]
+    assert call(shop, "task", "merge")["merged"] == [task.id]
+    assert line not in run_git(shop.repo, "log")
+
+
 def test_branch_with_a_forged_trailer_is_not_offered_for_a_merge_by_hand(
     shop: RepositoryPeer,
 ) -> None:
@@ -363,6 +375,10 @@ def test_pull_request_pushes_a_branch_and_can_be_repeated_after_gh_failed(
     arguments = Path(f"{gh}.log").read_text()
     assert arguments.startswith(f"pr create --head {name} ")
     assert "--base main" in arguments
+    edit_commit_message(shop.peer, task, "Edited")
+    merge.merge_tasks(shop.peer, (), pull_request=True)
+    _, _, _, name, _, title, *_ = Path(f"{gh}.log").read_text().split()
+    assert title == run_git(remote, "log", "-1", "--format=%s", name) == "Edited"
     assert list_trailers(shop) == []
     assert call(shop, "task", "show", task.id)["merged"] is False
     run_git(shop.repo, "pull", "-q", "origin", name)

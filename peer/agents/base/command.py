@@ -3,7 +3,8 @@
 The prompt replaces `{prompt}` in the command, or is appended as the last argument. The answer is
 the command's stdout. If that is one JSON object, the answer is its field `result`, `response`,
 `answer`, `text` or `output`. Without any of these, the field `question` is a question for the
-task's submitter; it may also be the last line after others.
+task's submitter; it may also be the last line after others. The field `commit_message` proposes the
+message for the answer's commit.
 
 Many programs exit with status 0 after an error, so empty output, a JSON error, a lone error message
 and a lone notice of a usage limit are failures too.
@@ -146,7 +147,10 @@ class CommandEngine(Engine):
         if not any(answers) and isinstance(question, str) and question.strip():
             return EngineEvent(question=question)
         if answer := next(filter(None, answers or [text]), ""):
-            return EngineEvent(answer=answer)
+            message = document.get("commit_message")
+            return EngineEvent(
+                answer=answer, commit_message=message if isinstance(message, str) else ""
+            )
         return EngineEvent(error="the agent exited without a result")
 
 

@@ -136,6 +136,7 @@ class EngineEvent:
         compacted: Whether the agent's context was compacted, so that it may have lost its task.
         lost_session: Whether the session to resume is gone, so that a new one must start.
         answer: The agent's answer.
+        commit_message: The message that an agent without tools proposes with its answer.
         question: The question with which an agent that has no tools ended its turn.
         error: The error that ended the turn. Without `ended`, an error that the program is going to
             retry; if it has an `error_kind` and nothing follows for long, it ends the turn.
@@ -157,6 +158,7 @@ class EngineEvent:
     compacted: bool = False
     lost_session: bool = False
     answer: str = ""
+    commit_message: str = ""
     question: str = ""
     error: str = ""
     error_kind: ErrorKind = ""

@@ -25,6 +25,8 @@ from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.core.validation import validate_text
 from peer.formatting.messages import format_quoted_text, format_search_hit
 from peer.formatting.output import ID_CHARS, sanitize_line
+from peer.git.message_text import MAX_PROPOSAL_BYTES, limit_proposal
+from peer.git.saved_work import find_message_secret
 from peer.integrations.mcp import server
 from peer.integrations.mcp.insight_tools import rate_insight
 from peer.integrations.mcp.mail_tools import send_message
@@ -57,7 +59,7 @@ from peer.tasks.transfer.result_files import collect_result_files
 from peer.tasks.workspace.repositories import identify_task_repository
 from peer.terminal.state import take_pending_prompt
 from peer.views.task_notes import format_note
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import SecretError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import MAX_QUESTION_CHARS, THINK
 
@@ -134,6 +136,7 @@ class AttemptTools:
         files: str = "",
         learned: str = "",
         *,
+        commit_message: str = "",
         helped: str = "",
         wrong: str = "",
         failed: bool = False,
@@ -142,13 +145,20 @@ class AttemptTools:
 
         `files`: regular files in your working directory, one path per line. `learned`: advice for
         similar tasks, in a sentence or two. `helped`, `wrong`: ids of insights that you were shown.
-        `failed`: you could not do the task.
+        `failed`: you could not do the task. `commit_message`: for your changes to a repository.
         """
         task = self.task
         text = validate_text(text)
+        if len(commit_message.encode(errors="replace")) > MAX_PROPOSAL_BYTES:
+            raise UsageError(
+                f"`commit_message` is too long; use {MAX_PROPOSAL_BYTES} bytes at most"
+            )
+        if secret := find_message_secret(peer.local, commit_message):
+            raise SecretError(f"`commit_message` contains {secret}", "finish again without it")
         paths = [line.strip() for line in files.splitlines() if line.strip()]
         metadata = ResultMetadata(
             gave_up=failed,
+            commit_message=limit_proposal(commit_message) or None,
             files=tuple(collect_result_files(peer.local, task, paths)) if paths else (),
             learned=validate_text(learned) if learned.strip() else None,
         )

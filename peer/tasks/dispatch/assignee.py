@@ -117,7 +117,9 @@ def _apply_terms(peer: LocalPeer, task: Task, assignment: Assignment) -> None:
         task.row_id,
         lease_ms=assignment.lease_ms,
         result=None,
-        result_metadata=ResultMetadata(check=check),
+        result_metadata=ResultMetadata(
+            check=check, commit_message=task.result_metadata.commit_message
+        ),
         context_files=assignment.context_files,
     )
     set_local_portion(peer, task, (assignment.tokens, assignment.micro_usd))

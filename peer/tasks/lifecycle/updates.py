@@ -14,6 +14,7 @@ from peer.agents.selection.ranking import format_shared_engine
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.delivery.pending import send_messages
+from peer.git.message_text import limit_proposal
 from peer.governance import approval_requests, policy
 from peer.governance.approval_requests import compose_automatic
 from peer.governance.authorization import get_authorization
@@ -85,6 +86,7 @@ def select_worker_metadata(metadata: SharedMetadata) -> SharedMetadata:
     for name in _WORKER_PATH_LISTS:
         paths = getattr(metadata, name)[:_MAX_LISTED_PATHS]
         values[name] = tuple(one_line(path, 200) for path in paths)
+    values["commit_message"] = limit_proposal(metadata.commit_message or "") or None
     return SharedMetadata(**values)
 
 

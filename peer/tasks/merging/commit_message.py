@@ -12,19 +12,19 @@ from collections.abc import Callable, Sequence
 
 from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
-from peer.core.secret_formats import find_secret, mask_secrets
 from peer.core.text import JsonModel
 from peer.git import saved_work
-from peer.git.message_text import MAX_MESSAGE_BYTES, Message, parse_message, remove_invisible
+from peer.git.message_text import MAX_MESSAGE_BYTES, Message, parse_message
 from peer.git.user_repository import UserRepository
-from peer.governance.own_secrets import mask_own_secrets
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
+from peer.tasks.merging.errors import MergeError
+from peer.tasks.merging.message_hook import HookRejectedError, run_message_hook
 from peer.tasks.merging.unmerged import TaskCommit, UserBranch
 from peer.tasks.policy.user_review import list_shown_commits
 from peer.tasks.transfer.artifacts import unpack_received
 from peer.tasks.workspace.repositories import open_mirror
-from soma_protocol.errors import SecretError, SomaError, UsageError
+from soma_protocol.errors import SecretError, UsageError
 from soma_protocol.records import record
 
 
@@ -126,9 +126,13 @@ def create_user_commits(
     for task, _, commit in commits:
         message = _load_message(peer, task, task.code.landed.index(branch.originals[commit]))
         if options.editor is not None:
-            log("")
+            log("")  # The editor needs the terminal.
             message = _save_editor_text(peer, task, message, options.editor(repository, message))
         texts.append(parse_message(message.text).add_trailers(trailers).format(task.id))
+    if options.verify:
+        tasks = [step.task for step in commits]
+        rewritten = zip(tasks, run_message_hook(peer, branch, tasks, texts, log), strict=True)
+        texts = [_accept_hook_text(peer, task, text) for task, text in rewritten]
     repository.git.fetch(branch.mirror.path, commits[-1].commit)
     trees = [f"{step.commit}^{{tree}}" for step in commits]
     changes = [(tree, f"{text}\n") for tree, text in zip(trees, texts, strict=True)]
@@ -151,17 +155,30 @@ def _save_editor_text(
     peer: LocalPeer, task: Task, message: CommitMessage, text: str
 ) -> CommitMessage:
     if not parse_message(text).prose:
-        raise SomaError(f"the commit message of task {task.id[:8]} is empty, so nothing was merged")
+        raise MergeError(
+            f"the commit message of task {task.id[:8]} is empty, so nothing was merged"
+        )
     if text.strip() == message.text:
         return message
     try:
         return edit_commit_message(peer, task, text, message.index)
     except SecretError as error:
-        masked = mask_own_secrets(peer, mask_secrets(remove_invisible(text)))
+        masked = saved_work.mask_message(peer, text)
         edit_commit_message(peer, task, masked, message.index)
         raise SecretError(
             f"{error.problem}, so nothing was merged",
             "your text is saved without it, so merge again with --edit",
+        ) from error
+
+
+def _accept_hook_text(peer: LocalPeer, task: Task, text: str) -> str:
+    label = f"after the commit-msg hook, the message of task {task.id[:8]}"
+    try:
+        return _validate_message(peer, text, label).format(task.id)
+    except UsageError as error:
+        raise HookRejectedError(
+            f"{error.problem}, so nothing was merged",
+            "correct the hook, or merge again with --no-verify to skip it",
         ) from error
 
 
@@ -172,9 +189,8 @@ def _validate_message(peer: LocalPeer, text: str, label: str) -> Message:
     message = parse_message(text)
     if not message.prose:
         raise UsageError(f"{label} is empty", "it needs at least a subject")
-    text = message.format()
-    if (secret := find_secret(text)) or mask_own_secrets(peer, text) != text:
-        raise SecretError(f"{label} contains {secret or 'a key of a peer network'}", "remove it")
+    if secret := saved_work.find_message_secret(peer, message.format()):
+        raise SecretError(f"{label} contains {secret}", "remove it")
     return message
 
 

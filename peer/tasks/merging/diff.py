@@ -20,6 +20,7 @@ from peer.git.command import Git, GitError, split_paths
 from peer.git.merge_trees import merge_trees
 from peer.git.mirror import TaskMirror
 from peer.storage.tasks.rows import Task
+from peer.tasks.merging.commit_message import CommitMessage
 from peer.tasks.merging.unmerged import (
     ReplayConflictError,
     TaskCommit,
@@ -99,12 +100,14 @@ class TaskDiff(JsonModel):
         base: The commit on which the first change was made, or None if there is no change.
         commit: The commit of the last change, or None.
         files: The changed files. A file is listed twice if its changes cannot be combined.
+        messages: The messages of the commits that a merge would create.
     """
 
     tasks: tuple[str, ...]
     base: str | None
     commit: str | None
     files: tuple[FileDiff, ...]
+    messages: tuple[CommitMessage, ...] = ()
 
 
 def affects_check(path: str, check_command: str) -> bool:

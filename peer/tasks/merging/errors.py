@@ -10,14 +10,16 @@ class MergeError(SomaError):
     """The tasks cannot be merged, and nothing was changed.
 
     Attributes:
-        check_output: The untrusted output of the check that failed, or "".
+        check_output: The untrusted output of the check or hook that failed, or "".
         can_rebase: Whether `peer task rebase` is a way forward.
         can_skip_recheck: Whether the reports of other coordinators could replace the checks.
+        can_skip_hook: Whether the `commit-msg` hook has stopped the merge.
     """
 
     check_output = ""
     can_rebase = False
     can_skip_recheck = False
+    can_skip_hook = False
 
 
 class MergeBlockedError(MergeError, CheckBlockedError):

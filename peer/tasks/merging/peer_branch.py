@@ -7,6 +7,7 @@ from contextlib import suppress
 from peer.core import lock
 from peer.core.local_peer import LocalPeer
 from peer.git.read_only import check_read_only_paths
+from peer.git.saved_work import is_clean_message
 from peer.git.user_repository import name_integration_branch
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.tasks.merging.unmerged import (
@@ -72,7 +73,7 @@ def _check_trailers(peer: LocalPeer, branch: UserBranch, queue: MergeQueue) -> N
     }
     owners = {commit: [task.id] for task in tasks for commit in task.code.landed}
     members = peer.home.tasks.list_by_queue(queue.id)
-    landed = {commit for task in members for commit in task.code.landed}
+    landed = {commit: task for task in members for commit in task.code.landed}
     revisions = f"{queue.state.root}..{queue.state.tip}"
     listing = branch.mirror.git.run("log", "-z", "--format=%H%n%B", revisions, "--")
     for entry in filter(None, listing.split("\0")):
@@ -80,3 +81,5 @@ def _check_trailers(peer: LocalPeer, branch: UserBranch, queue: MergeQueue) -> N
         claimed = [task_id for task_id in parse_trailers(message) if task_id in unmerged_ids]
         if commit not in landed or claimed != owners.get(commit, []):
             raise SomaError(f"commit {commit[:12]} does not match the records of the tasks")
+        if not is_clean_message(peer, landed[commit], message):
+            raise SomaError(f"the message of commit {commit[:12]} has a secret or a forged line")

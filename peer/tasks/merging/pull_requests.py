@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 
 from peer.core.text import one_line
-from peer.git.command import COMMAND_TIMEOUT_S
+from peer.git.command import COMMAND_TIMEOUT_S, split_paths
 from peer.platform.programs import find_program, resolve_command
 from peer.tasks.merging.unmerged import UserBranch
 from soma_protocol.errors import SomaError, UsageError
@@ -17,8 +17,8 @@ _MAX_ERROR_CHARS = 300
 def open_pull_request(branch: UserBranch, head: str, task_id: str) -> str:
     """Push new commits and open a pull request against the user's branch; return its URL.
 
-    The remote branch is named after its content. An existing one with that content is reused, so
-    the command can be repeated after a failure.
+    The remote branch is named after its content. An existing one with that content and the same
+    messages is reused, so the command can be repeated after a failure.
 
     Args:
         branch: The user's branch, which is not changed.
@@ -41,20 +41,28 @@ def open_pull_request(branch: UserBranch, head: str, task_id: str) -> str:
             raise SomaError(
                 f"{remote} already has a branch {name} with other commits; inspect and delete it"
             )
+    messages = _list_messages(branch, head)
+    if existing and _list_messages(branch, existing[0]) != messages:
+        name, existing = f"{name}-{head[:8]}", []
     if not existing:
         options = ("--quiet", "--no-follow-tags", "--recurse-submodules=no")
         git.run("push", *options, "--", remote, f"{head}:refs/heads/{name}")
-    revisions = f"{branch.head}..{head}"
-    subjects = git.run("rev-list", "--reverse", "--oneline", revisions).split("\n")
-    title = subjects[0].partition(" ")[2]
-    if len(subjects) > 1:
-        title += f" (and {len(subjects) - 1} more)"
+    title, _, body = messages[0].partition("\n")
     # With the trailers in the description, even a squashed pull request marks its tasks as merged.
-    body = git.run("log", "--no-show-signature", "--reverse", "--format=%B", revisions, "--")
+    if len(messages) > 1:
+        title += f" (and {len(messages) - 1} more)"
+        body = "\n".join(messages)
     command = [gh, "pr", "create", "--head", name, "--title", title, "--body-file", "-"]
     if branch.name != "HEAD":
         command += ["--base", branch.name]
-    return _run_gh(command, body, branch.repository.path, f"{name} was pushed to {remote}")
+    return _run_gh(
+        command, body.lstrip("\n"), branch.repository.path, f"{name} was pushed to {remote}"
+    )
+
+
+def _list_messages(branch: UserBranch, head: str) -> list[str]:
+    options = ("-z", "--no-show-signature", "--reverse", "--encoding=UTF-8", "--format=%B")
+    return split_paths(branch.repository.git.run("log", *options, f"{branch.head}..{head}", "--"))
 
 
 def _choose_remote(branch: UserBranch) -> str:

@@ -157,6 +157,8 @@ def _shorten_record(record: TaskRecord, detail_bytes: int) -> TaskRecord:
                 metadata.check, output=output, check_inputs=metadata.check.check_inputs[:max_paths]
             ),
         )
+    if metadata.commit_message and len(metadata.commit_message.encode()) > 2 * detail_bytes:
+        metadata = replace(metadata, commit_message=None)  # A landed commit has the message too.
     if metadata.review is not None:
         comments = truncate_for_message(metadata.review.comments, detail_bytes)
         metadata = replace(metadata, review=replace(metadata.review, comments=comments))

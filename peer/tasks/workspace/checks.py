@@ -125,7 +125,7 @@ def run_checks(
     tasks = [*_list_contributing_tasks(peer, queue, task), *included]
 
     def run_once() -> CheckResult:
-        with _open_runner(peer, task, tasks, config, log, should_stop) as (runner, directory):
+        with open_runner(peer, task, tasks, config, log, should_stop) as (runner, directory):
             require_access(runner, queue)
             return _run_in_checkout(runner, directory, queue, commit, commands, copies)
 
@@ -166,7 +166,7 @@ def run_directory_check(
     inputs = [os.path.join(get_task_dir(peer, task.id), "inputs")]
 
     def run_once() -> CheckResult:
-        with _open_runner(peer, task, [task], RepositoryConfig(), log, should_stop) as (runner, _):
+        with open_runner(peer, task, [task], RepositoryConfig(), log, should_stop) as (runner, _):
             end = runner.run_steps([Step(command)], directory, inputs=inputs)
         return CheckResult(end.status, end.output, command, False, runner.sandbox_mode, True)
 
@@ -224,7 +224,7 @@ def _list_contributing_tasks(peer: LocalPeer, queue: MergeQueue, task: Task | No
 
 
 @contextmanager
-def _open_runner(
+def open_runner(
     peer: LocalPeer,
     task: Task | None,
     tasks: Sequence[Task],

@@ -25,7 +25,9 @@ from peer.formatting.tasks import (
 )
 from peer.platform.shell import quote_argument
 from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS
+from peer.tasks.merging.commit_message import MessageOptions
 from peer.tasks.merging.errors import MergeError
+from peer.tasks.merging.message_editor import open_editor
 from peer.tasks.submission import commands
 from peer.tasks.submission.current_repository import describe_uncommitted_files
 from peer.views.models import TaskSummary
@@ -70,7 +72,21 @@ def show_task_diff(invocation: Invocation, id: str, stat: bool) -> None:
 @click.argument("ids", nargs=-1, metavar="[ID]...")
 @click.option("--pr", is_flag=True, help="Push a new branch and open a pull request with `gh`")
 @click.option("--no-recheck", is_flag=True, help="Do not repeat the checks of another coordinator")
-def merge_tasks(invocation: Invocation, ids: tuple[str, ...], pr: bool, no_recheck: bool) -> None:
+@click.option("--edit", is_flag=True, help="Edit each commit message in git's editor")
+@click.option(
+    "--signoff/--no-signoff", default=None, help="Add Signed-off-by (default: git's format.signOff)"
+)
+@click.option("--no-verify", is_flag=True, help="Do not run the commit-msg hook")
+def merge_tasks(
+    invocation: Invocation,
+    ids: tuple[str, ...],
+    *,
+    pr: bool,
+    no_recheck: bool,
+    edit: bool,
+    signoff: bool | None,
+    no_verify: bool,
+) -> None:
     """Merge done tasks into your branch.
 
     Without ID, all done tasks are merged; otherwise these and their predecessors. Their commits are
@@ -80,11 +96,17 @@ def merge_tasks(invocation: Invocation, ids: tuple[str, ...], pr: bool, no_reche
     A task from `peer do --uncommitted` changes only your files, unless you have since committed.
     """
     peer = invocation.open_peer()
+    editor = open_editor if edit else None
+    messages = MessageOptions(editor=editor, signoff=signoff, verify=not no_verify)
     try:
         with Progress() as progress:
             prefixes = [prefix.lower() for prefix in ids]
             outcome = peer.merge_tasks(
-                prefixes, pull_request=pr, recheck=not no_recheck, log=progress.update
+                prefixes,
+                pull_request=pr,
+                recheck=not no_recheck,
+                messages=messages,
+                log=progress.update,
             )
     except MergeError as error:
         for line in format_quoted_text(error.check_output) if error.check_output else ():

@@ -1,0 +1,170 @@
+"""Run the user's `commit-msg` hook on the messages of a merge (MORN-21).
+
+The hook runs like a check, after setup, but in a checkout of the user's own commit. It therefore
+sees no file of a result. All messages for one branch share one checkout, one setup and one sandbox.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from peer.core.local_peer import LocalPeer
+from peer.core.secret_formats import mask_secrets
+from peer.git.command import split_paths
+from peer.git.hooks import HOOK, MessageHook
+from peer.git.message_text import MAX_MESSAGE_BYTES
+from peer.platform.shell import join_posix
+from peer.sandbox.files import open_untrusted_file
+from peer.storage.tasks.merge_queues import MergeQueue
+from peer.storage.tasks.rows import Task
+from peer.tasks.merging.errors import MergeBlockedError, MergeError
+from peer.tasks.merging.unmerged import UserBranch
+from peer.tasks.workspace import checks
+from peer.tasks.workspace.checkout import Checkout, create_checkout, locate_checkout
+from peer.tasks.workspace.copies import install_copies, load_copies
+from peer.tasks.workspace.package_cache import PackageCache
+from peer.tasks.workspace.repo_config import read_repository_config
+from peer.tasks.workspace.runner import TIMEOUT_STATUS, CheckBlockedError, CommandRunner, Step
+from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
+
+_MESSAGE_FILE = "COMMIT_EDITMSG"
+_COPIED_SETTINGS = r"^(gerrit\..*|core\.commentchar)$"
+_FAILURES = {
+    TIMEOUT_STATUS: "it timed out",
+    126: "a program that it needs cannot be started",
+    127: "a program is missing; `setup` in .peer.toml can install it",
+}
+
+
+class HookRejectedError(MergeError):
+    """The `commit-msg` hook has failed on a message."""
+
+    can_skip_hook = True
+
+
+class HookBlockedError(MergeBlockedError):
+    """The `commit-msg` hook cannot run."""
+
+    can_skip_hook = True
+
+    def __init__(self, reason: str, output: str = "") -> None:
+        super().__init__(
+            f"the {HOOK} hook cannot run ({reason}), so nothing was merged",
+            "fix that, or merge again with --no-verify to skip the hook",
+        )
+        self.check_output = output
+
+
+def run_message_hook(
+    peer: LocalPeer,
+    branch: UserBranch,
+    tasks: Sequence[Task],
+    texts: Sequence[str],
+    log: Callable[[str], None],
+) -> list[str]:
+    """Return the messages as the hook leaves them, or unchanged if there is no hook.
+
+    Args:
+        peer: The local peer.
+        branch: The user's branch, whose head is in the mirror.
+        tasks: The task of each message.
+        texts: The complete messages.
+        log: Receives progress messages.
+
+    Raises:
+        HookRejectedError: The hook has failed on a message.
+        HookBlockedError: The hook cannot run.
+    """
+    try:
+        hook = MessageHook(branch.repository, branch.head)
+        if not hook.exists():
+            return list(texts)
+        log(f"running the {HOOK} hook of {branch.name}")
+        config = read_repository_config(branch.repository.git, branch.head)
+        queue = branch.queue._replace(state=replace(branch.queue.state, config=config))
+        slot = checks.open_runner(peer, None, tasks, config, lambda line: None, lambda: False)
+        with slot as (runner, directory):
+            checks.require_access(runner, queue)
+            checkout = locate_checkout(os.path.realpath(directory), "work")
+            _check_out_base(peer, branch, checkout)
+            install_copies(load_copies(peer, queue, *tasks), checkout.directory)
+            for index, text in enumerate(texts):
+                _locate_message(checkout, index).write_bytes(f"{text}\n".encode())
+            _run_hook(runner, queue, hook, checkout, tasks)
+            return [_read_message(checkout, index) for index in range(len(texts))]
+    except HookBlockedError:
+        raise
+    except (CheckBlockedError, OSError, UsageError) as error:
+        raise HookBlockedError(str(error)) from error
+
+
+def _check_out_base(peer: LocalPeer, branch: UserBranch, checkout: Checkout) -> None:
+    """Create a checkout of the branch's head, with its name and the user's identity."""
+    repository = branch.repository
+    git = create_checkout(
+        peer, branch.queue, branch.mirror, branch.head, checkout, depth=checks.HISTORY_DEPTH
+    )
+    if branch.name != "HEAD":  # Some hooks take a ticket's number from the name.
+        git.run("branch", "-M", "--", branch.name)
+    listing = repository.open_as_user().query("config", "-z", "--get-regexp", _COPIED_SETTINGS)
+    settings = dict(entry.partition("\n")[::2] for entry in split_paths(listing))
+    settings["user.name"], settings["user.email"] = repository.read_identity()
+    settings["author.name"], settings["author.email"] = repository.read_identity("AUTHOR")
+    for name, value in settings.items():
+        git.run("config", "--", name, value)
+
+
+def _run_hook(
+    runner: CommandRunner,
+    queue: MergeQueue,
+    hook: MessageHook,
+    checkout: Checkout,
+    tasks: Sequence[Task],
+) -> None:
+    """Run setup, and then the hook on each task's message file; raise if any of them fails."""
+    path, inputs = hook.install(checkout.directory, checkout.git_directory)
+    setup = Step(queue.state.config.setup or ":")
+    if runner.sandbox_mode == "on":
+        cache = PackageCache(runner.peer, queue)
+        inputs.append(cache.directory)
+        setup = replace(setup, before=cache.build_restore_script())
+    steps = [setup]
+    current = Path(checkout.git_directory, _MESSAGE_FILE).as_posix()  # Some hooks assume the name.
+    for index in range(len(tasks)):
+        stored = _locate_message(checkout, index).as_posix()
+        commands = (["mv", stored, current], [path, current], ["mv", current, stored])
+        steps.append(Step(" && ".join(map(join_posix, commands)), before="export GIT_EDITOR=:"))
+    end = runner.run_steps(
+        steps,
+        checkout.directory,
+        git_directory=checkout.git_directory,
+        inputs=inputs,
+        additions=checks.prepare_additions(runner.peer, queue, checkout),
+    )
+    if not end.status:
+        return
+    output = mask_secrets(end.output)
+    if end.index == 0:
+        raise HookBlockedError("setup fails on your branch", output)
+    if end.status in _FAILURES:
+        raise HookBlockedError(_FAILURES[end.status], output)
+    error = HookRejectedError(
+        f"the {HOOK} hook failed on the message of task {tasks[end.index - 1].id[:8]}, so nothing "
+        "was merged",
+        "merge again with --edit to correct the message. If the hook lacks a program, add it to "
+        "`setup` in .peer.toml, or skip the hook with --no-verify",
+    )
+    error.check_output = output
+    raise error
+
+
+def _locate_message(checkout: Checkout, index: int) -> Path:
+    return Path(checkout.git_directory, f"{_MESSAGE_FILE}.{index}")
+
+
+def _read_message(checkout: Checkout, index: int) -> str:
+    with open_untrusted_file(checkout.git_directory, _locate_message(checkout, index).name) as file:
+        return file.read(MAX_MESSAGE_BYTES + 1).decode(errors="replace")
