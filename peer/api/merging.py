@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from peer.api.tasks import TasksApi
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import PLAN
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 class MergingApi(TasksApi):
     """`Peer` methods that review the code of tasks and merge it into the user's branch."""
 
-    def task_diff(self, id: str = "", *, is_review: bool = True) -> TaskDiff:
+    def task_diff(self, id: str = "", *, is_review: bool = True, path: str = "") -> TaskDiff:
         """Return the change of one task, or without `id` all that `merge_tasks` would merge.
 
         Paths and patches are untrusted text; escape them before you display them.
@@ -29,12 +29,17 @@ class MergingApi(TasksApi):
         Args:
             id: The id of a task, or a prefix.
             is_review: Make `merge_tasks` refuse these tasks if they change after this call.
+            path: Return only this file of the task, commit by commit, even if it is large.
 
         Raises:
             NotFoundError: The task is unknown, has no repository or has not started.
         """
         from peer.tasks.merging import diff, merge
 
+        if path and not id:
+            raise UsageError("--path shows a file of one task; add the task's ID")
+        if path:
+            return diff.read_file_diff(self.local, self.home.tasks.get(id), path)
         if id:
             change = diff.read_task_diff(self.local, self.home.tasks.get(id), is_review=is_review)
         else:

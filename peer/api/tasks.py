@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from peer.storage.tasks.options import TaskOptions, TaskOrigin
     from peer.storage.tasks.rows import Task
     from peer.tasks.merging.results import FetchResult
+    from peer.tasks.policy.acceptance import Finding
     from peer.tasks.submission.plan_file import Plan
     from peer.tasks.submission.prepare import PreparedTasks
     from peer.views.models import TaskSummary
@@ -551,15 +552,38 @@ class TasksApi(RuntimeApi):
         return self._start_worker_for(self._submit_command(id, "retry", data=data))
 
     def accept_task(self, id: str) -> TaskSummary:
-        """Accept the result of the task whose id starts with `id`, and return the updated task.
+        """Accept one task's result as `accept_results` does, and return the updated task."""
+        self.accept_results([id])
+        return self.task(id)
+
+    def accept_results(
+        self, ids: Sequence[str], paths: Sequence[str] = (), *, shown: Sequence[str] | None = None
+    ) -> list[Finding]:
+        """Accept results that await review or have weak evidence, and files that are held back.
+
+        Args:
+            ids: The ids of tasks, or prefixes.
+            paths: The `path` of each finding to accept; see `task_diff`.
+            shown: The `digest` of each finding that the user has seen. By default, the latest
+                `task_diff` applies.
+
+        Returns:
+            All findings of the tasks, including those that are still not accepted.
 
         Raises:
-            NotFoundError: The task is unknown.
-            UsageError: The task is not awaiting review, or needs `accept_plan`.
+            NotFoundError: A task is unknown.
+            UsageError: A task has no result or needs `accept_plan`, or a path has no finding.
+            HumanNeededError: The caller is an agent, or a result has changed since it was shown.
         """
+        from peer.tasks.merging.gate import accept_results
+
         require_user(self.caller, "accept a result")
-        task = self._submit_command(id, "accept")
-        return self._start_worker_for(self._mark_seen(task))
+        tasks = list(dict.fromkeys(map(self.home.tasks.get, ids)))
+        findings = accept_results(self.local, tasks, paths, shown)
+        self._update_user_branches(tasks if paths else ())
+        if not all(task.is_finished for task in tasks):
+            self._start_worker_for_all(())
+        return findings
 
     def accept_plan(
         self,

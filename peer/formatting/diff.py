@@ -2,21 +2,66 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from peer.core.text import format_count
 from peer.formatting import output
+from peer.formatting.hints import complete_hints
 from peer.formatting.messages import format_quoted_text
+from peer.platform.shell import quote_argument
+from peer.tasks.lifecycle.evidence import describe_evidence
+from peer.tasks.policy.acceptance import Finding, encode_path
 
 if TYPE_CHECKING:
     from peer.tasks.merging.diff import FileDiff, TaskDiff
 
+_COLUMNS = 80
 _LINE_STYLES = {"+": output.style_success, "-": output.style_error, "@": output.dim}
 
 
 def format_diff(diff: TaskDiff, *, with_patches: bool) -> Iterator[str]:
-    """Yield each file's patch if requested, then a line per file and the totals."""
+    """Yield the patches if requested, a line per file, the totals, the evidence and findings."""
+    yield from _format_files(diff, with_patches)
+    flagged_ids = {finding.task for finding in diff.findings if not finding.path}
+    for task_id, evidence in diff.evidence.items():
+        if task_id not in flagged_ids:
+            yield f"{task_id[:8]}  evidence: {describe_evidence(evidence)}"
+    yield from format_findings(diff.findings)
+    yield from format_accept_command(diff.findings)
+
+
+def format_findings(findings: Sequence[Finding]) -> Iterator[str]:
+    """Yield the accepted findings and then the others, each group under a heading."""
+    for heading, is_accepted in (("accepted:", True), ("needs your acceptance:", False)):
+        group = [finding for finding in findings if finding.is_accepted == is_accepted]
+        if group:
+            yield heading
+        for finding in group:
+            subject = f"  {finding.task[:8]}  {escape_path(finding.path) or 'evidence:'}"
+            if len(line := f"{subject} {finding.description}") <= _COLUMNS:
+                yield output.Verbatim(line)
+            else:
+                yield output.Verbatim(subject)
+                yield from (f"{'':14}{reason}" for reason in finding.description.split("; "))
+
+
+def format_accept_command(findings: Sequence[Finding]) -> Iterator[str]:
+    """Yield the command that accepts the remaining findings, if there are any."""
+    if remaining := [finding for finding in findings if not finding.is_accepted]:
+        yield "to accept this after your review:"
+        paths = [finding.path for finding in remaining if finding.path]
+        yield format_task_command("accept", [finding.task for finding in remaining], paths)
+
+
+def format_task_command(verb: str, ids: Iterable[str], paths: Iterable[str] = ()) -> str:
+    """Return an indented `peer task` command that can be pasted although paths are untrusted."""
+    short_ids = " ".join(dict.fromkeys(task_id[:8] for task_id in ids))
+    options = [f" --path {quote_argument(encode_path(path))}" for path in dict.fromkeys(paths)]
+    return output.Verbatim(complete_hints(f"  peer task {verb} {short_ids}") + "".join(options))
+
+
+def _format_files(diff: TaskDiff, with_patches: bool) -> Iterator[str]:
     if not diff.files:
         yield "no file was changed" if diff.tasks else "nothing is waiting to be merged"
         return
@@ -46,7 +91,11 @@ def format_patches(diff: TaskDiff) -> Iterator[str]:
             style = _LINE_STYLES.get(line[:1], str)
             yield output.Verbatim(style(line[:1] + output.sanitize_text(line[1:])))
         if file.is_omitted:
-            yield "not shown, because the change is too large"
+            owners = [finding.task for finding in diff.findings if finding.path == file.path]
+            yield "not shown, because the file's change is too large; read it with:"
+            yield from (
+                format_task_command("diff", [id], [file.path]) for id in owners or diff.tasks
+            )
         yield ""
 
 
@@ -72,7 +121,7 @@ def describe_file_change(file: FileDiff) -> str:
     if file.new_type:
         facts.append(file.new_type if file.status == "added" else f"new type: {file.new_type}")
     if file.is_binary:
-        facts.append("binary or larger than 1 MiB")
+        facts.append("binary or larger than 16 MiB")
     return ", ".join(facts)
 
 

@@ -207,6 +207,7 @@ TASK_SIGNER = KeyFamily(IntKey, "task_signer")  # By address and key: a flag.
 COMMIT_REQUEST_AGE_MS = KeyFamily(IntKey, "commit_request_age_ms")  # By channel.
 COMMIT_RESENDS = KeyFamily(TextKey, "commit_resends")  # By channel: a day and a count.
 ACCESS_APPROVAL = KeyFamily(BytesKey, "access_approval")  # By repository key.
+ACCEPTANCE = KeyFamily(TextKey, "acceptance")  # By task ID.
 USER_REVIEWS = TextKey("user_reviews")
 EDITED_MESSAGES = TextKey("edited_messages")
 INHIBITOR_REFUSED_AT = IntKey("inhibitor_refused_at")

@@ -6,7 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from peer.git import patches
 from peer.tasks.merging import diff
+from peer.tasks.workspace.repositories import open_mirror
 from tests.support.tasks.git_repositories import RepositoryPeer, global_config, run_attempt, shop
 
 pytestmark = pytest.mark.integration
@@ -51,16 +53,24 @@ def test_diff_reports_every_kind_of_change_and_escapes_control_characters(
     assert "+right" not in summary
 
 
-def test_oversized_diff_lists_all_files_and_marks_omitted_patches(
+def test_large_files_hide_no_other_patch_and_can_be_read_one_by_one(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """GATE-5."""
+    shop.commit_files({"y": "long file\n" * 50_000})
     task = shop.add_task()
-    run_attempt(shop, task, "echo 1 > a; echo 2 > b; seq 100000 > c; echo 3 > d")
-    monkeypatch.setattr(diff, "MAX_DIFF_BYTES", 2_000)
-    files = diff.read_task_diff(shop.peer, task).files
-    assert [file.added for file in files] == [1, 1, 100_000, 1]
-    assert files[0].patch.endswith("+1\n")
-    assert all(file.is_omitted and not file.patch for file in files[2:])
+    script = "for n in a b c; do seq 20000 > $n; done; echo edit >> y; echo new > z"
+    commit = run_attempt(shop, task, script).commit
+    monkeypatch.setattr(patches, "MAX_PATCH_CHARS", 2_000)
+    for total_bytes in (1_000_000, 200_000):
+        monkeypatch.setattr(patches, "MAX_OUTPUT_BYTES", total_bytes)
+        change = diff.read_task_diff(shop.peer, task)
+        assert [file.path for file in change.files if file.is_omitted] == ["a", "b", "c"]
+        assert [finding.path for finding in change.findings] == ["a", "b", "c"]
+        assert [file.patch.split()[-1] for file in change.files[3:]] == ["+edit", "+new"]
+        for_reviewer = diff.read_commit_patch(open_mirror(shop.peer, shop.get_queue(task)), commit)
+        assert {"+edit", "+new"} <= set(for_reviewer.split())
+    assert diff.read_file_diff(shop.peer, task, "b").files[0].patch.endswith("+20000\n")
 
 
 def test_renames_with_the_same_patch_header_do_not_shift_the_patches(shop: RepositoryPeer) -> None:

@@ -12,7 +12,7 @@ import pytest
 
 from peer.git.command import Git
 from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import NO_METADATA, Task
+from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.merging import merge, refresh
 from peer.tasks.merging.commit_message import edit_commit_message
@@ -23,6 +23,7 @@ from peer.tasks.workspace.runner import CheckBlockedError
 from peer.views.models import TaskActionKind
 from peer.worker.methods import reload_settings
 from soma_protocol.errors import SomaError
+from soma_protocol.task_messages import CheckSummary
 from tests.support import homes
 from tests.support.tasks.cli import UNUSED_SLOT
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git
@@ -64,7 +65,8 @@ def land(
         assert running is not None
         assert running.id == task.id
         homes.apply_task_event(shop.peer, running, "enqueued", now_ms, result="ok")
-        assert merge_state.record_landing(shop.peer, queue, shop.reload(task), commit, NO_METADATA)
+        metadata = ResultMetadata(check=CheckSummary(command="true"))
+        assert merge_state.record_landing(shop.peer, queue, shop.reload(task), commit, metadata)
     return shop.reload(task)
 
 

@@ -11,34 +11,33 @@ the caller must escape for its medium.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
-from itertools import islice
+from collections.abc import Callable, Sequence
+from functools import partial
+from urllib.parse import unquote
 
 from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel
-from peer.git.command import Git, GitError, split_paths
-from peer.git.merge_trees import merge_trees
+from peer.git.command import Git, split_paths
 from peer.git.mirror import TaskMirror
+from peer.git.patches import FilePatch, escape_bytes, list_files, read_patches, read_whole_patch
 from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.evidence import Evidence, derive_evidence
 from peer.tasks.merging.commit_message import CommitMessage
+from peer.tasks.merging.gate import list_findings
+from peer.tasks.merging.ranges import Range, list_ranges
 from peer.tasks.merging.unmerged import (
     ReplayConflictError,
     TaskCommit,
     group_by_branch,
     read_commit,
 )
+from peer.tasks.policy.acceptance import Finding, record_shown
 from peer.tasks.policy.user_review import list_shown_commits, record_diff
 from peer.tasks.transfer.artifacts import unpack_received
 from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.records import record, replace
+from soma_protocol.records import record
 
-MAX_DIFF_BYTES = 4 << 20  # For the patches of all files together, and for the list of files.
-_DIFF_COMMAND = (
-    *("-c", "core.bigFileThreshold=1m"),  # Git treats larger files as binary.
-    *("diff-tree", "-r", "--find-renames", "--no-ext-diff", "--no-textconv", "--no-color"),
-)
-_Range = tuple[str, str]  # A commit, and the commit or tree to compare with it.
 _STATUSES = {"A": "added", "D": "deleted", "R": "renamed"}
 _MODE_NAMES = {"100644": "file", "100755": "executable", "120000": "symbolic link"}
 _ABSENT_MODE = "000000"
@@ -67,10 +66,10 @@ class FileDiff(JsonModel):
             a new file is not a plain one, otherwise None.
         added: The number of added lines.
         removed: The number of removed lines.
-        is_binary: Whether the file is binary or larger than 1 MiB, so that it has no patch.
+        is_binary: Whether the file is binary or larger than 16 MiB, so that it has no patch.
         affects_check: Whether it is a test, a build file or a file that the check command names.
         patch: The hunks in unified format, without file headers.
-        is_omitted: Whether the patch was left out because the whole change is too large.
+        is_omitted: Whether the patch was left out for its size; see `read_file_diff`.
         is_restored: Whether the file is added again after a recent commit deleted it.
         old_blob: The ID of the git object before the change, or "" if the file is new.
         new_blob: The ID of the git object after the change, or "" if the file is deleted.
@@ -101,12 +100,16 @@ class TaskDiff(JsonModel):
         commit: The commit of the last change, or None.
         files: The changed files. A file is listed twice if its changes cannot be combined.
         messages: The messages of the commits that a merge would create.
+        evidence: The evidence of each task that has a result, by ID.
+        findings: The gate's findings in the tasks, accepted or not.
     """
 
     tasks: tuple[str, ...]
     base: str | None
     commit: str | None
     files: tuple[FileDiff, ...]
+    evidence: dict[str, Evidence]
+    findings: tuple[Finding, ...]
     messages: tuple[CommitMessage, ...] = ()
 
 
@@ -127,6 +130,34 @@ def read_task_diff(
         NotFoundError: The task has no repository or has not started.
         SomaError: Git failed, or even the list of changed files is too large.
     """
+    task, mirror, commits = _open_commits(peer, task)
+    read = read_patches if with_patches else list_files
+    files = _read_files(peer, mirror, commits, list_ranges(peer, mirror, commits), read)
+    diff = _build_diff([task], commits, files, list_findings(peer, [task]))
+    if is_review:
+        record_diff(peer, [task], is_combined=False)
+        record_shown(peer, diff.evidence, diff.findings)
+    return diff
+
+
+def read_file_diff(peer: LocalPeer, task: Task, path: str) -> TaskDiff:
+    """Return each commit's change of one file, even a large one, without any findings.
+
+    Raises:
+        NotFoundError: The task has no repository or has not started.
+    """
+    task, mirror, commits = _open_commits(peer, task)
+    ranges = [(step.parent, step.commit) for step in commits]
+    for name in dict.fromkeys((path, unquote(path))):
+        if files := _read_files(
+            peer, mirror, commits, ranges, partial(read_whole_patch, path=name)
+        ):
+            break
+    return _build_diff([task], commits, files, ())
+
+
+def _open_commits(peer: LocalPeer, task: Task) -> tuple[Task, TaskMirror, list[TaskCommit]]:
+    """Return a task's verified row, its mirror and the commits of its diff."""
     short_id = task.id[:8]
     if task.code.queue is None:
         raise NotFoundError(
@@ -139,10 +170,7 @@ def read_task_diff(
         raise NotFoundError(f"task {short_id} has no commits yet; try again after it has run")
     mirror = open_mirror(peer, peer.home.merge_queues.get(code.queue))
     commits = [read_commit(mirror, task, commit) for commit in hashes]
-    files = _read_files(peer, mirror, commits, _list_ranges(peer, mirror, commits), with_patches)
-    if is_review:
-        record_diff(peer, [task], is_combined=False)
-    return _build_diff([task], commits, files)
+    return task, mirror, commits
 
 
 def read_unmerged_diff(
@@ -158,126 +186,106 @@ def read_unmerged_diff(
     """
     commits = []
     files = []
+    findings: list[Finding] = []
     for group in group_by_branch(peer, [task for task in tasks if task.code.landed]):
         branch = group[0][0]
         missing = [step for view, members in group for step in view.list_missing_commits(members)]
         try:
             ranges = [(branch.base, last.commit) for last in branch.replay_commits(missing)[-1:]]
         except (ReplayConflictError, UsageError):  # The working tree may be in a git merge.
-            ranges = _list_ranges(peer, branch.mirror, missing)
+            ranges = list_ranges(peer, branch.mirror, missing)
         commits += missing
-        files += _read_files(peer, branch.mirror, missing, ranges, with_patches=True)
+        findings += list_findings(peer, list(dict.fromkeys(step.task for step in missing)))
+        combined = _read_files(peer, branch.mirror, missing, ranges, read_patches)
+        omitted = {file.path for file in combined if file.is_omitted and file.new_blob}
+        if omitted - {finding.path for finding in findings if finding.reason == "too_large"}:
+            # The changes are too large only together, so the gate would not hold them back.
+            ranges = [(step.parent, step.commit) for step in missing]
+            combined = _read_files(peer, branch.mirror, missing, ranges, read_patches)
+        files += combined
+    diff = _build_diff([commit.task for commit in commits], commits, files, findings)
     if is_review:
         record_diff(peer, tasks, is_combined=True)
-    return _build_diff([commit.task for commit in commits], commits, files)
+        record_shown(peer, diff.evidence, diff.findings)
+    return diff
 
 
 def read_commit_patch(mirror: TaskMirror, commit: str) -> str:
-    """Return a commit's change as a list of files and a unified diff, which may be cut off.
+    """Return a commit's change for an agent: a list of files, then the patches, shortest first.
 
     Raises:
         SomaError: Git failed.
     """
-    command = (*_DIFF_COMMAND, "--numstat", "--patch", f"{commit}^", commit)
-    output = mirror.git.run_bounded(*command, max_bytes=MAX_DIFF_BYTES)
-    if output.error and len(output.stdout) <= MAX_DIFF_BYTES:
-        raise GitError(f"cannot read the changes: {output.error}")
-    ending = "\n… the diff is too large, and was cut off here\n" if output.error else ""
-    return _decode(output.stdout) + ending
+    listing = []
+    sections = []
+    for file in read_patches(mirror.git, f"{commit}^", commit):
+        old_path, path = (name.replace("\n", "\\n") for name in (file.old_path, file.path))
+        remark = " (binary or too large; not shown)" if file.is_binary or file.is_omitted else ""
+        listing.append(f"{file.added}\t{file.removed}\t{path}{remark}\n")
+        header = f"diff --git a/{old_path} b/{path}\n"
+        if file.old_mode != file.new_mode:
+            header += f"old mode {file.old_mode}\nnew mode {file.new_mode}\n"
+        header += f"--- a/{old_path}\n" if file.old_blob else "--- /dev/null\n"
+        header += f"+++ b/{path}\n" if file.new_blob else "+++ /dev/null\n"
+        sections.append(header + file.patch)
+    return escape_bytes("".join([*listing, "\n", *sorted(sections, key=len)])) if listing else ""
 
 
 def _build_diff(
-    tasks: Sequence[Task], commits: Sequence[TaskCommit], files: Sequence[FileDiff]
+    tasks: Sequence[Task],
+    commits: Sequence[TaskCommit],
+    files: Sequence[FileDiff],
+    findings: Sequence[Finding],
 ) -> TaskDiff:
     return TaskDiff(
         tasks=tuple(dict.fromkeys(task.id for task in tasks)),
         base=commits[0].parent if commits else None,
         commit=commits[-1].commit if commits else None,
         files=tuple(files),
+        evidence={task.id: evidence for task in tasks if (evidence := derive_evidence(task))},
+        findings=tuple(findings),
     )
-
-
-def _list_ranges(
-    peer: LocalPeer, mirror: TaskMirror, commits: Sequence[TaskCommit]
-) -> list[_Range]:
-    """Combine the changes of some commits as far as possible, leaving out any between them."""
-    if not commits:
-        return []
-    if len(commits) > 1 and any(step.task.coordinator for step in commits):
-        return _list_untrusted_ranges(peer, mirror, commits)
-    ranges = [(commits[0].parent, commits[0].commit)]
-    for _, parent, commit in commits[1:]:
-        base, tip = ranges[-1]
-        if tip == parent:
-            ranges[-1] = (base, commit)
-        elif (merged := merge_trees(mirror, parent, tip, commit)).conflicts:
-            ranges.append((parent, commit))
-        else:
-            ranges[-1] = (base, mirror.git.create_commit(merged.tree, [tip], peer.address, "Diff"))
-    return ranges
-
-
-def _list_untrusted_ranges(
-    peer: LocalPeer, mirror: TaskMirror, commits: Sequence[TaskCommit]
-) -> list[_Range]:
-    """Combine another coordinator's commits only if they start from the user's files (MORN-5).
-
-    On a parent of that coordinator's choice, two changes can cancel out that would not do so on
-    the user's branch.
-    """
-    separate = [(step.parent, step.commit) for step in commits]
-    origin = peer.home.merge_queues.find_submitted_state(commits[0].task.code.queue)
-    if origin is None or not mirror.git.resolve_commit(origin.root):
-        return separate
-    tip = origin.root
-    for parent, commit in separate:
-        paths = set(mirror.list_changed_files(parent, commit))
-        merged = merge_trees(mirror, parent, tip, commit)
-        if merged.conflicts or paths.intersection(mirror.list_changed_files(tip, parent)):
-            return separate
-        tip = merged.tree
-    return [(origin.root, tip)]
 
 
 def _read_files(
     peer: LocalPeer,
     mirror: TaskMirror,
     commits: Sequence[TaskCommit],
-    ranges: Sequence[_Range],
-    with_patches: bool,
+    ranges: Sequence[Range],
+    read: Callable[[Git, str, str], list[FilePatch]],
 ) -> list[FileDiff]:
     """Return the files that change in the ranges into which some commits were combined."""
     if not ranges:
         return []
     checks = {commit.task.options.check for commit in commits}
     checks.add(peer.home.merge_queues.get(commits[0].task.code.queue).state.config.check)
-    return [
-        file
-        for base, tip in ranges
-        for file in _compare_commits(mirror.git, base, tip, " ".join(checks), with_patches)
-    ]
-
-
-def _compare_commits(
-    git: Git, base: str, tip: str, check_command: str, with_patches: bool
-) -> list[FileDiff]:
-    command = (*_DIFF_COMMAND, base, tip)
-    listing = git.run_bounded(*command, "-z", "--raw", "--numstat", max_bytes=MAX_DIFF_BYTES)
-    if listing.error:
-        raise GitError(f"cannot list the changed files: {listing.error}")
-    entries = list(_parse_listing(_decode(listing.stdout), check_command))
-    has_new_files = any(file.status == "added" for file, _ in entries)
-    deleted = _list_recently_deleted(git, base) if has_new_files else set()
-    sections = iter(_read_sections(git, command) if with_patches else ())
     files = []
-    for file, section_count in entries:
-        parts = list(islice(sections, section_count))
-        is_omitted = with_patches and len(parts) < section_count
-        is_restored = file.status == "added" and file.path in deleted
-        files.append(
-            replace(file, patch="".join(parts), is_omitted=is_omitted, is_restored=is_restored)
-        )
+    for base, tip in ranges:
+        changes = read(mirror.git, base, tip)
+        has_new_files = any(change.status == "A" for change in changes)
+        deleted = _list_recently_deleted(mirror.git, base) if has_new_files else set()
+        files += [_describe_file(change, " ".join(checks), deleted) for change in changes]
     return files
+
+
+def _describe_file(file: FilePatch, check_command: str, deleted: set[str]) -> FileDiff:
+    return FileDiff(
+        path=escape_bytes(file.path),
+        old_path=escape_bytes(file.old_path),
+        status=_STATUSES.get(file.status, "modified"),
+        new_type=_describe_new_type(file.old_mode, file.new_mode),
+        added=file.added,
+        removed=file.removed,
+        is_binary=file.is_binary,
+        affects_check=any(
+            affects_check(name, check_command) for name in (file.path, file.old_path)
+        ),
+        patch=escape_bytes(file.patch),
+        is_omitted=file.is_omitted,
+        is_restored=file.status == "A" and file.path in deleted,
+        old_blob=file.old_blob,
+        new_blob=file.new_blob,
+    )
 
 
 def _list_recently_deleted(git: Git, commit: str) -> set[str]:
@@ -290,72 +298,7 @@ def _list_recently_deleted(git: Git, commit: str) -> set[str]:
     return set(split_paths(git.run("diff-tree", "--stdin", *options, stdin=f"{history}\n")))
 
 
-def _read_sections(git: Git, command: Sequence[str]) -> list[str]:
-    output = git.run_bounded(*command, "--patch", max_bytes=MAX_DIFF_BYTES)
-    if output.error and len(output.stdout) <= MAX_DIFF_BYTES:
-        raise GitError(f"cannot read the changes: {output.error}")
-    sections = _split_sections(_decode(output.stdout))
-    return sections[:-1] if output.error else sections  # The last one was cut off.
-
-
-def _decode(data: bytes) -> str:
-    return data.decode(errors="backslashreplace")
-
-
-def _parse_listing(listing: str, check_command: str) -> Iterator[tuple[FileDiff, int]]:
-    """Parse the output of `-z --raw --numstat`: all raw records, then all line counts.
-
-    Yields:
-        Each file, and its number of sections in a patch. A file that became a link, or the reverse,
-        has two.
-    """
-    fields = iter(listing.split("\0")[:-1])
-    records = []
-    line_counts = []
-    for field in fields:
-        if field.startswith(":"):
-            old_mode, new_mode, *object_ids, status = field[1:].split()
-            blobs = [blob if blob.strip("0") else "" for blob in object_ids]
-            old_path = next(fields)
-            path = next(fields) if status.startswith("R") else old_path
-            new_type = _describe_new_type(old_mode, new_mode)
-            records.append((status[0], old_path, path, new_type, blobs))
-        else:
-            added, removed, path = field.split("\t", 2)
-            line_counts.append((added, removed))
-            if not path:  # The two paths of a rename follow.
-                next(fields)
-                next(fields)
-    for (status, old_path, path, new_type, blobs), (added, removed) in zip(
-        records, line_counts, strict=True
-    ):
-        file = FileDiff(
-            path=path,
-            old_path=old_path,
-            status=_STATUSES.get(status, "modified"),
-            new_type=new_type,
-            added=0 if added == "-" else int(added),
-            removed=0 if removed == "-" else int(removed),
-            is_binary=added == "-",
-            affects_check=any(affects_check(name, check_command) for name in {path, old_path}),
-            old_blob=blobs[0],
-            new_blob=blobs[1],
-        )
-        yield file, 2 if status == "T" else 1
-
-
 def _describe_new_type(old_mode: str, new_mode: str) -> str | None:
     if new_mode in (old_mode, _ABSENT_MODE) or (old_mode, new_mode) == (_ABSENT_MODE, "100644"):
         return None
     return _MODE_NAMES.get(new_mode, "submodule")
-
-
-def _split_sections(output: str) -> list[str]:
-    """Return the hunks of each `diff --git` section in a patch.
-
-    Content cannot imitate a header, because git prefixes every line of it and quotes newlines in
-    paths. Headers do not identify files, since two renames can have the same one.
-    """
-    sections = f"\n{output}".removesuffix("\n").split("\ndiff --git ")[1:]
-    hunks = (section.partition("\n@@ ")[2] for section in sections)
-    return [f"@@ {text}\n" if text else "" for text in hunks]

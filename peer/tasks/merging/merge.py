@@ -16,7 +16,7 @@ files change. Repeating such a merge after an interruption changes them no furth
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from peer.core import lock
@@ -32,6 +32,7 @@ from peer.tasks.merging.commit_message import (
     create_user_commits,
 )
 from peer.tasks.merging.errors import MergeError
+from peer.tasks.merging.gate import require_acceptance
 from peer.tasks.merging.peer_branch import update_user_branch
 from peer.tasks.merging.pull_requests import open_pull_request
 from peer.tasks.merging.recheck import Replay, check_replay
@@ -264,6 +265,16 @@ def select_tasks(peer: LocalPeer, ids: Sequence[str]) -> tuple[list[Task], list[
     return sorted(selected.values(), key=lambda task: task.row_id), skipped
 
 
+def list_unaffected_tasks(peer: LocalPeer, ids: Sequence[str], held: Collection[str]) -> list[Task]:
+    """Return the tasks with commits that `ids` selects and that need none of the `held` tasks."""
+    return [
+        task
+        for task in select_tasks(peer, ids)[0]
+        if task.code.landed
+        if not any(other.id in held for other in _list_unmerged_predecessors(peer, task))
+    ]
+
+
 def _list_unmerged_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
     """Return the unmerged repository tasks among a task and all that it depends on."""
     visited = {task.id: task}
@@ -294,6 +305,7 @@ def _replay_tasks(
         branch.repository.require_identity()  # The checks can take minutes.
     _check_reviewed(branch, commits[-1].commit, originals, reviewed)
     _check_paths(peer, branch, commits)
+    require_acceptance(peer, list(dict.fromkeys(step.task for step in commits)), commits)
     return check_replay(peer, branch, commits, originals, log, recheck=recheck)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from itertools import takewhile
 
 from peer.core import lock
 from peer.core.local_peer import LocalPeer
@@ -10,6 +11,7 @@ from peer.git.read_only import check_read_only_paths
 from peer.git.saved_work import is_clean_message
 from peer.git.user_repository import name_integration_branch
 from peer.storage.tasks.merge_queues import MergeQueue
+from peer.tasks.merging.gate import AcceptanceNeededError, require_acceptance
 from peer.tasks.merging.unmerged import (
     UserBranch,
     list_unmerged_tasks,
@@ -17,7 +19,9 @@ from peer.tasks.merging.unmerged import (
     open_staging,
     parse_trailers,
 )
+from peer.tasks.policy.acceptance import list_unaccepted_paths
 from peer.tasks.transfer.artifacts import unpack_queue
+from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol.errors import SomaError
 
 _BRANCH_LOCK = "user-branch.lock"
@@ -36,12 +40,13 @@ def update_user_branch(peer: LocalPeer, queue: MergeQueue) -> None:
 
 def _publish_branch(peer: LocalPeer, branch: UserBranch) -> None:
     if branch.queue.state.snapshot:  # Its history has changes that the user has not committed.
+        _find_offered_commit(peer, branch.queue)  # The views still need the findings.
         return
     assert peer.folder is not None
     with lock.wait_for_lock(peer.folder, _BRANCH_LOCK, lambda: None):
         queue = unpack_queue(peer, peer.home.merge_queues.get(branch.queue.id))
         tasks = list_unmerged_tasks(peer, queue)
-        tip = queue.state.tip if any(task.code.landed for task in tasks) else ""
+        tip = _find_offered_commit(peer, queue) if any(task.code.landed for task in tasks) else ""
         coordinator = peer.short_name(queue.coordinator or peer.address)
         name = name_integration_branch(coordinator, branch.name)
         current = branch.repository.resolve_branch(name)
@@ -83,3 +88,22 @@ def _check_trailers(peer: LocalPeer, branch: UserBranch, queue: MergeQueue) -> N
             raise SomaError(f"commit {commit[:12]} does not match the records of the tasks")
         if not is_clean_message(peer, landed[commit], message):
             raise SomaError(f"the message of commit {commit[:12]} has a secret or a forged line")
+
+
+def _find_offered_commit(peer: LocalPeer, queue: MergeQueue) -> str:
+    """Return a queue's last commit before any task with an unaccepted file, or "" if none is.
+
+    Each version of a result is inspected once, which also tells the views about its findings.
+    """
+    revisions = f"{queue.state.root}..{queue.state.tip}"
+    options = ("--reverse", "--topo-order")
+    history = open_mirror(peer, queue).git.run("rev-list", *options, revisions, "--").split()
+    passed = set[str]()
+    for task in peer.home.tasks.list_by_queue(queue.id):
+        if any(commit in history for commit in task.code.landed):
+            with suppress(AcceptanceNeededError):
+                if list_unaccepted_paths(peer, task) is None:
+                    require_acceptance(peer, [task], is_side_branch=True)
+            if list_unaccepted_paths(peer, task) == []:
+                passed.update(task.code.landed)
+    return ["", *takewhile(passed.__contains__, history)][-1]

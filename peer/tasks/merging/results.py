@@ -1,6 +1,6 @@
 """Copy a task's result out of the home: commits to a git branch, files to a directory.
 
-An existing file or branch is never overwritten.
+An existing file or branch is never overwritten, and files that need acceptance are held back.
 """
 
 from __future__ import annotations
@@ -11,12 +11,20 @@ import shutil
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import RESULT_DIR, get_task_dir
 from peer.core.text import JsonModel
+from peer.git.read_only import format_paths
 from peer.git.user_repository import UserRepository, name_branch
 from peer.governance.own_secrets import refuse_closed_path
 from peer.storage.paths import expand_user_path
+from peer.storage.tasks.rows import Task
+from peer.tasks.merging.gate import (
+    list_gated_files,
+    require_acceptance,
+)
+from peer.tasks.merging.unmerged import read_commit
+from peer.tasks.policy.user_review import list_shown_commits
 from peer.tasks.transfer.artifacts import unpack_received
 from peer.tasks.workspace.repositories import open_mirror
-from soma_protocol.errors import HomeError, NotFoundError, UsageError
+from soma_protocol.errors import HomeError, HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import record
 
 
@@ -50,6 +58,7 @@ def fetch_result(peer: LocalPeer, prefix: str, into: str | None, branch: str | N
     Raises:
         NotFoundError: The task has produced neither files nor commits.
         UsageError: A target file or branch already exists.
+        HumanNeededError: The result, or a commit below it, has a file that needs acceptance.
     """
     task = unpack_received(peer, peer.home.tasks.get(prefix))
     metadata = task.result_metadata
@@ -78,14 +87,16 @@ def fetch_result(peer: LocalPeer, prefix: str, into: str | None, branch: str | N
             raise UsageError(f"{target} already exists; choose another directory with --into")
     target_repo = ""
     target_branch = ""
-    if commit is not None:
+    if commit is None:
+        require_acceptance(peer, [task], is_side_branch=True)
+    else:
         mirror = open_mirror(peer, peer.home.merge_queues.get(task.code.queue))
         # Another peer's task has no repository of this user, so the default is the current one.
         target_repo = folder if into or task.is_foreign else repo
         target_branch = branch or name_branch(task.id)
-        UserRepository(target_repo).create_branch(
-            mirror.path, commit, target_branch, may_advance=not branch
-        )
+        repository = UserRepository(target_repo)
+        _check_history(peer, task, commit, repository)
+        repository.create_branch(mirror.path, commit, target_branch, may_advance=not branch)
     for source, target in copies:
         try:
             with open(source, "rb") as source_file, open(target, "xb") as target_file:
@@ -93,3 +104,24 @@ def fetch_result(peer: LocalPeer, prefix: str, into: str | None, branch: str | N
         except OSError as error:
             raise HomeError(f"cannot write {target} ({error.strerror})") from error
     return FetchResult(task.id, target_repo, target_branch, tuple(target for _, target in copies))
+
+
+def _check_history(peer: LocalPeer, task: Task, tip: str, repository: UserRepository) -> None:
+    """Pass a task's commit through the gate, with the unmerged commits on which it builds."""
+    queue = peer.home.merge_queues.get(task.code.queue)
+    mirror = open_mirror(peer, queue)
+    root = (peer.home.merge_queues.find_submitted_state(queue.id) or queue.state).root
+    members = [*peer.home.tasks.list_by_queue(queue.id), task]
+    owners = {commit: member for member in members for commit in list_shown_commits(member)}
+    history = mirror.git.run("rev-list", tip, f"^{root}", "--").split()
+    tasks = [task, *(owners[commit] for commit in history if commit in owners)]
+    require_acceptance(peer, list(dict.fromkeys(tasks)), is_side_branch=True)
+    for commit in history:
+        if commit in owners or repository.git.resolve_commit(commit):
+            continue
+        if findings := list_gated_files(peer, read_commit(mirror, task, commit)):
+            raise HumanNeededError(
+                f"task {task.id[:8]} builds on withdrawn changes to "
+                f"{format_paths([finding.path for finding in findings])}",
+                f"read its own change with `peer task diff {task.id[:8]}`",
+            )

@@ -16,6 +16,7 @@ from peer.platform.deletion import delete_tree
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.launcher import name_merge_lock
 from peer.tasks.lifecycle.merge_state import has_unmerged_commits
+from peer.tasks.policy.acceptance import forget_task
 from peer.tasks.workspace import worktree
 from peer.tasks.workspace.repositories import open_mirror, release_unused_commits
 from peer.tasks.workspace.repository_data import prune_repository_data
@@ -39,7 +40,10 @@ def delete_old_tasks(peer: LocalPeer) -> None:
     reasons = [reason for reason in blockers.values() if reason]
     with peer.home.transaction():
         now_ms = peer.clock.wall_ms()
-        peer.home.tasks.delete(task for task, reason in blockers.items() if not reason)
+        deleted = [task for task, reason in blockers.items() if not reason]
+        peer.home.tasks.delete(deleted)
+        for task in deleted:
+            forget_task(peer, task)
         unused_queues = [
             queue.id
             for queue in peer.home.merge_queues.list_all()

@@ -21,7 +21,7 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.tasks.dispatch import assign, assignee
 from peer.tasks.lifecycle import merge_state, transitions, updates
-from peer.tasks.policy import permissions, user_review
+from peer.tasks.policy import acceptance, permissions, user_review
 from peer.tasks.transfer import artifacts, submissions
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HomeError, HumanNeededError, UsageError
@@ -104,6 +104,7 @@ def stage_command(
         return
     _check_draft(peer, task, action)
     user_review.record_command(peer, task, action)
+    acceptance.record_command(peer, task, action)
     if task.is_coordinated_here:
         apply_command(peer, task, action, text, data, sender)
         if "queue" in data:  # The tasks continue from this commit if they move.

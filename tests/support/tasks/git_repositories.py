@@ -18,7 +18,8 @@ from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.merge_state import rebase_queue
-from peer.tasks.merging import retention
+from peer.tasks.merging import gate, retention
+from peer.tasks.merging.merge import select_tasks
 from peer.tasks.submission import submit
 from peer.tasks.submission.commands import submit_command
 from peer.tasks.workspace.repositories import open_mirror, prepare_submission
@@ -41,6 +42,14 @@ def run_git(folder: Path, *arguments: str) -> str:
     )
     assert process.returncode == 0, process.stderr
     return process.stdout.strip()
+
+
+def accept_done_tasks(peer: LocalPeer) -> None:
+    """Accept the evidence and every file of the unmerged results, as the user."""
+    for task in select_tasks(peer, ())[0]:
+        if findings := gate.list_findings(peer, [task]):
+            paths = [finding.path for finding in findings if finding.path]
+            gate.accept_results(peer, [task], paths, [finding.digest for finding in findings])
 
 
 class RepositoryPeer:

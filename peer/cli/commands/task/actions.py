@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import click
 
 from peer.api.peer import Peer
+from peer.cli.acceptance import ask_about_findings, print_refusal, suggest_other_tasks
 from peer.cli.arguments import id_argument, require_text, text_options
 from peer.cli.commands.task import group
 from peer.cli.invocation import Invocation
@@ -16,7 +17,7 @@ from peer.cli.progress import Progress
 from peer.cli.task_log import follow_task, get_log_path, read_last_lines
 from peer.core.text import format_count
 from peer.formatting import output
-from peer.formatting.diff import format_diff
+from peer.formatting.diff import format_accept_command, format_diff, format_findings
 from peer.formatting.messages import format_quoted_text
 from peer.formatting.tasks import (
     describe_task_state,
@@ -27,7 +28,9 @@ from peer.platform.shell import quote_argument
 from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS
 from peer.tasks.merging.commit_message import MessageOptions
 from peer.tasks.merging.errors import MergeError
+from peer.tasks.merging.gate import AcceptanceNeededError
 from peer.tasks.merging.message_editor import open_editor
+from peer.tasks.policy.acceptance import record_shown
 from peer.tasks.submission import commands
 from peer.tasks.submission.current_repository import describe_uncommitted_files
 from peer.views.models import TaskSummary
@@ -53,13 +56,18 @@ def show_task(invocation: Invocation, id: str) -> None:
 @group.command("diff", examples=["peer task diff", "peer task diff k3vab2c7 --stat"])
 @click.argument("id", default="")
 @click.option("--stat", is_flag=True, help="List the changed files without their patches")
-def show_task_diff(invocation: Invocation, id: str, stat: bool) -> None:
+@click.option("--path", default="", metavar="PATH", help="Only this file, even if it is large")
+def show_task_diff(invocation: Invocation, id: str, stat: bool, path: str) -> None:
     """Show the change of one task, or of all tasks that can be merged.
 
-    Changed tests and build files are named at the end. Control characters appear as codes such as
-    <1b>, so the output is for reading, not for `git apply`.
+    The end has the evidence, changed tests and the files that need your acceptance. Control
+    characters appear as codes such as <1b>, so the output is for reading, not for `git apply`.
     """
-    diff = _open_synced_peer(invocation).task_diff(id.lower(), is_review=not stat)
+    peer = _open_synced_peer(invocation)
+    diff = peer.task_diff(id.lower(), is_review=not stat, path=path)
+    if not path:
+        shown_ids = {*diff.evidence, *(finding.task for finding in diff.findings)}
+        record_shown(peer.local, shown_ids, diff.findings)
     document = diff.to_json()
     for file in document["files"] if stat else ():
         del file["patch"]
@@ -91,16 +99,18 @@ def merge_tasks(
 
     Without ID, all done tasks are merged; otherwise these and their predecessors. Their commits are
     replayed with your identity and checked. Nothing is merged after a conflict or a failed check,
-    or if the tasks have changed since `peer task diff` showed them.
+    or if the tasks have changed since `peer task diff` showed them. Weak evidence and some files
+    need your acceptance; at a terminal, you are asked about each.
 
     A task from `peer do --uncommitted` changes only your files, unless you have since committed.
     """
     peer = invocation.open_peer()
     editor = open_editor if edit else None
     messages = MessageOptions(editor=editor, signoff=signoff, verify=not no_verify)
+    prefixes = [prefix.lower() for prefix in ids]
+    ask_about_findings(peer, prefixes)
     try:
         with Progress() as progress:
-            prefixes = [prefix.lower() for prefix in ids]
             outcome = peer.merge_tasks(
                 prefixes,
                 pull_request=pr,
@@ -108,6 +118,11 @@ def merge_tasks(
                 messages=messages,
                 log=progress.update,
             )
+    except AcceptanceNeededError as error:
+        print_refusal(peer, error.findings)
+        suggest_other_tasks(peer, prefixes, error.findings)
+        output.print_result(invocation, {"merged": [], "findings": error.findings}, list)
+        raise
     except MergeError as error:
         for line in format_quoted_text(error.check_output) if error.check_output else ():
             click.echo(line, err=True)
@@ -314,21 +329,35 @@ def _format_sync_note(task: TaskSummary) -> str:
     return "" if task.is_own else f"; {coordinator} is notified at its next tick"
 
 
-@group.command("accept", examples=["peer task accept k3vab2c7"])
-@id_argument
+@group.command(
+    "accept", examples=["peer task accept k3vab2c7", "peer task accept k3va --path .envrc"]
+)
+@click.argument("ids", nargs=-1, required=True, metavar="ID...")
+@click.option("--path", "paths", multiple=True, metavar="PATH", help="Also accept this file")
 @allow_secret_option
-def accept_result(invocation: Invocation, id: str) -> None:
-    """Accept a result or a plan that is waiting for your review.
+def accept_results(invocation: Invocation, ids: tuple[str, ...], paths: tuple[str, ...]) -> None:
+    """Accept results or a plan after your review.
+
+    A result needs this if it waits for review, or if its evidence is not "checked". A file that
+    runs by itself, or that a diff cannot show, must also be named with --path.
 
     Accepting a drafted plan submits its tasks. If you have not seen its current text, it is shown
     first.
     """
     peer = invocation.open_peer()
-    if peer.home.tasks.get(id).method == PLAN:
-        accept_plan(invocation, peer, id)
+    prefixes = [prefix.lower() for prefix in ids]
+    if len(ids) == 1 and not paths and peer.home.tasks.get(prefixes[0]).method == PLAN:
+        accept_plan(invocation, peer, prefixes[0])
         return
-    task = peer.accept_task(id)
-    _print_task_change(invocation, task, describe_task_state(task))
+    findings = peer.accept_results(prefixes, paths)
+    tasks = [peer.task(prefix) for prefix in prefixes]
+    record_shown(peer.local, {finding.task for finding in findings}, findings)
+    lines = [_format_change(task, describe_task_state(task)) for task in tasks]
+    lines += [*format_findings(findings), *format_accept_command(findings)]
+    document = tasks[0].to_json() if len(tasks) == 1 else {}
+    output.print_committed(
+        invocation, document | {"tasks": tasks, "findings": findings}, lambda: lines
+    )
 
 
 @group.command("reject", examples=['peer task reject k3vab2c7 "the second table is missing"'])
@@ -382,7 +411,11 @@ def fetch_task_result(
     overwritten.
     """
     with invocation.open_peer() as peer:
-        fetched = peer.fetch(id, into, branch)
+        try:
+            fetched = peer.fetch(id, into, branch)
+        except AcceptanceNeededError as error:
+            print_refusal(peer, error.findings)
+            raise
 
     def format_fetched() -> Iterator[str]:
         yield from fetched.files

@@ -1,0 +1,84 @@
+"""Show the findings of the gate, and ask the user about them or print the accepting command."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+
+import click
+
+from peer.api.peer import Peer
+from peer.core.caller import get_agent_name
+from peer.core.text import one_line
+from peer.formatting import output
+from peer.formatting.diff import (
+    format_accept_command,
+    format_findings,
+    format_patches,
+    format_task_command,
+)
+from peer.platform.shell import quote_argument
+from peer.platform.terminal import is_terminal
+from peer.tasks.merging.gate import list_findings
+from peer.tasks.merging.merge import list_unaffected_tasks, select_tasks
+from peer.tasks.policy.acceptance import Finding, encode_path, record_shown
+from soma_protocol.errors import SomaError
+
+_MAX_PREVIEW_LINES = 40
+_MAX_PREVIEW_CHARS = 4_000
+
+
+def ask_about_findings(peer: Peer, ids: Sequence[str]) -> None:
+    """At a terminal, ask about each finding that would hold back a merge of some tasks.
+
+    The first refusal ends the questions. The tasks before it stay accepted.
+    """
+    if not (is_terminal(sys.stdin) and is_terminal(sys.stderr)) or get_agent_name(peer.caller):
+        return
+    peer.refresh_merges()
+    for task in select_tasks(peer.local, ids)[0]:
+        findings = []
+        with suppress(SomaError):  # The merge reports the error.
+            findings = list_findings(peer.local, [task] if task.code.landed else [])
+        if not (shown := [finding for finding in findings if not finding.is_accepted]):
+            continue
+        title = output.sanitize_line(one_line(task.text, 70))
+        click.echo(output.bold(f"{task.id[:8]}  {title}"), err=True)
+        if not all(_confirm_finding(peer, finding) for finding in shown):
+            return
+        paths = [encode_path(finding.path) for finding in shown if finding.path]
+        peer.accept_results([task.id], paths, shown=[finding.digest for finding in shown])
+
+
+def _confirm_finding(peer: Peer, finding: Finding) -> bool:
+    if not finding.path:
+        return click.confirm(f"Evidence: {finding.description}. Accept?", err=True)
+    lines = list(format_patches(peer.task_diff(finding.task, path=finding.path)))
+    if len(lines) > _MAX_PREVIEW_LINES or sum(map(len, lines)) > _MAX_PREVIEW_CHARS:
+        command = format_task_command("diff", [finding.task], [finding.path])
+        lines = [lines[0], "the change is long; read it with:", command]
+    click.echo("\n".join(lines).rstrip(), err=True)
+    return click.confirm(f"This file {finding.description}. Accept?", err=True)
+
+
+def print_refusal(peer: Peer, findings: Sequence[Finding]) -> None:
+    """Print findings and the command that accepts exactly these, on stderr."""
+    record_shown(peer.local, {finding.task for finding in findings}, findings)
+    for line in (*format_findings(findings), *format_accept_command(findings)):
+        click.echo(line, err=True)
+
+
+def suggest_other_tasks(peer: Peer, ids: Sequence[str], findings: Sequence[Finding]) -> None:
+    """Print the command that merges those of the selected tasks that need no acceptance."""
+    if others := list_unaffected_tasks(peer.local, ids, {finding.task for finding in findings}):
+        command = format_task_command("merge", [task.id for task in others])
+        context = click.get_current_context()
+        for option in context.command.params:  # Without --pr, for example, it would do more.
+            if isinstance(option, click.Option) and (
+                value := context.params.get(option.name or "")
+            ):
+                command += f" {option.opts[0]}" + (
+                    "" if option.is_flag else f" {quote_argument(value)}"
+                )
+        click.echo(f"to merge only the other tasks:\n{command}", err=True)

@@ -1,0 +1,271 @@
+"""Recognize files that take effect outside the sandbox without the user starting them.
+
+A file does so because of its name, because a symbolic link gives it such a name, or because a hook
+or a setting names it as a script. The files that such a script loads in turn are not followed.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import posixpath
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from itertools import islice
+from pathlib import Path
+
+from peer.git.command import Git, GitError, split_paths
+from peer.git.patches import EXECUTABLE_MODE, LINK_MODE, FilePatch
+from peer.git.user_repository import UserRepository
+from peer.tasks.merging.hidden_content import fold_path, list_prefixes
+from peer.tasks.policy.acceptance import FileReason
+
+# Each name matches a file or a directory at any depth, in any case. `*` does not match a slash.
+_NAMES: dict[FileReason, str] = {
+    "hook": """
+        .git/hooks .githooks .git-hooks .hooks .husky .huskyrc* husky.config.* .cargo-husky
+        lefthook.* lefthook-local.* .lefthook* .pre-commit-config.y*ml prek.toml .overcommit.yml
+        .git_hooks .simple-git-hooks.* simple-git-hooks.* .lintstagedrc* lint-staged.config.*
+        commitlint.config.* .commitlintrc*""",
+    "ci": """
+        .github/workflows .github/actions action.yml action.yaml .github/dependabot.y*ml
+        *.gitlab-ci.y*ml .gitlab/ci .gitea/workflows .gitea/actions .forgejo/workflows
+        .forgejo/actions .circleci .buildkite .woodpecker* .drone.* .travis.yml .cirrus.* .ci
+        jenkinsfile* *azure-pipelines*.y*ml .azure-pipelines bitbucket-pipelines.yml *appveyor.yml
+        .build.yml .builds .semaphore .tekton .teamcity cloudbuild.y*ml buildspec.y*ml
+        .readthedocs.y*ml netlify.toml vercel.json""",
+    "environment": """
+        .envrc .envrc.local .direnv .autoenv* mise.toml mise.*.toml .mise .mise.*toml .config/mise
+        mise/config*.toml .rtx.toml devbox.json devenv.nix .devcontainer .devcontainer.json
+        .gitpod.y*ml .replit""",
+    "editor": """
+        .vscode/tasks.json .vscode/settings.json *.code-workspace .idea/workspace.xml
+        .idea/*tasks.xml .idea/runconfigurations .zed .helix .dir-locals*.el .exrc .nvim.lua
+        .nvimrc .lvimrc .lazy.lua""",
+    "agent": """
+        .claude .claude-plugin claude.md claude.local.md .codex agents.md agents.override.md
+        .agent .agents .gemini gemini.md .opencode opencode.json* .mcp.json .vscode/mcp.json
+        .cursor .cursorrules .windsurf .windsurfrules .clinerules .roo .roomodes .continue .kiro
+        .amazonq .junie .qwen .goosehints .aider.conf.yml .github/copilot-instructions.md
+        .github/instructions .github/prompts .github/agents .github/hooks .github/skills""",
+    "install": """
+        .npmrc .yarnrc .yarnrc.yml .yarn/plugins .yarn/releases .pnpmfile.* .pnp.*js bunfig.toml
+        binding.gyp node_modules/.bin .cargo/config .cargo/config.toml .bundle/config pip.conf
+        uv.toml .mvn/extensions.xml .mvn/*.config sitecustomize.py usercustomize.py *.pth""",
+    "configuration": ".peer.toml .gitmodules .gitconfig .lfsconfig",
+}
+_NAME_PATTERN = re.compile(
+    "(?:^|/)(?:{})(?:/|$)".format(
+        "|".join(
+            f"(?P<{reason}>{'|'.join(map(re.escape, names.split()))})".replace(r"\*", "[^/]*")
+            for reason, names in _NAMES.items()
+        )
+    )
+)
+_MANIFEST = "package.json"
+_INSTALL_SCRIPT = re.compile(r"(pre|post)?(install|prepare|dependencies)|prepublish|pnpm:\w+")
+_MANIFEST_HOOKS = ("husky", "simple-git-hooks", "lint-staged", "gitHooks", "pre-commit")
+_SCRIPT_NAME = re.compile(r"(\.((ba|z|fi)?sh|py|[cm]?[jt]s|rb|pl|php|lua|ps1|bat|cmd|nix|env))$")
+# Comments and file filters name files without running them.
+_INERT_LINE = re.compile(r"^[ \t]*(#|//|(exclude|files|glob):).*", re.MULTILINE)
+_WORD = re.compile(r"[\w./@+-]{1,300}")
+_QUOTED_TEXT = re.compile(r"""(?=["']([\w./@+ $-]{1,300})\\?["'])""")
+_MAX_SETTINGS_BYTES = 1 << 20
+_MAX_TOTAL_BYTES = 64 << 20
+_MAX_LOCAL_FILES = 1_000
+_MAX_ALIASES = 100
+
+
+def classify_name(path: str) -> FileReason | None:
+    """Return the kind of program that acts on a file because of its name, or None."""
+    match = _NAME_PATTERN.search(fold_path(path))
+    return next(reason for reason in _NAMES if match[reason]) if match else None
+
+
+class Triggers:
+    """The links, hooks and settings of a repository that make further files run.
+
+    All stored paths are folded, and relative to the top of the repository.
+    """
+
+    def __init__(self) -> None:
+        self._links: dict[str, set[str]] = {}  # The links by their target.
+        self._mentioned: set[str] = set()  # These run if they are scripts.
+        self._included: set[str] = set()  # These take effect whatever their type is.
+        self._read_blobs: set[tuple[str, str]] = set()
+
+    def classify(self, file: FilePatch) -> FileReason | None:
+        """Return why a changed file runs by itself under its old or new name, or None."""
+        names = [*self._list_aliases(file.path), *self._list_aliases(file.old_path)]
+        for name in names:
+            if reason := classify_name(name):
+                return reason
+        is_executable = EXECUTABLE_MODE in (file.old_mode, file.new_mode)
+        for name in names:
+            is_script = is_executable or _SCRIPT_NAME.search(name) or not Path(name).suffix
+            if name in self._included or (is_script and name in self._mentioned):
+                return "script"
+        return None
+
+    def add_link(self, path: str, target: str) -> None:
+        """Record that the file or directory `target` can also be reached as `path`."""
+        self._links.setdefault(fold_path(posixpath.normpath(target)), set()).add(fold_path(path))
+
+    def add_settings(self, path: str, text: str) -> None:
+        """Record the files that a hook, a settings file or an instruction file names."""
+        name = posixpath.basename(fold_path(path))
+        if name.endswith((".md", ".mdc", "rules")):  # Prose names many files, but imports few.
+            self._included.update(_resolve_words(path, re.findall(r"(?<!\S)@(\S{1,300})", text)))
+            return
+        if name == _MANIFEST:
+            text = json.dumps(read_install_steps(text, with_callees=False), ensure_ascii=False)
+        text = _INERT_LINE.sub("", text)
+        included = re.findall(
+            r"(?:\b(?:local:|template:|source|source_env|dotenv)|(?m:^)\.) +[\"']?([\w./-]{1,300})",
+            text,
+        )
+        self._included.update(_resolve_words(path, included))
+        # A workflow runs all of the project's code, so the scripts that it names are not special.
+        if classify_name(path) != "ci" or name.startswith("action."):
+            words = _WORD.findall(text) + _QUOTED_TEXT.findall(text)
+            self._mentioned.update(_resolve_words(path, words))
+        if name == ".envrc" and re.search(r"\buse[ _](flake|nix)\b", text):
+            self._included.update(_resolve_words(path, ["flake.nix", "shell.nix", "default.nix"]))
+
+    def add_tree(self, git: Git, commit: str) -> list[str]:
+        """Record the links and settings of a commit, and return the paths of all of its files."""
+        links = {}
+        files = {}
+        for entry in split_paths(git.run("ls-tree", "-r", "-z", "--full-tree", commit)):
+            header, _, path = entry.partition("\t")
+            mode, kind, blob = header.split()
+            if mode == LINK_MODE:
+                links[path] = blob
+            elif kind == "blob":
+                files[path] = blob
+        for path, target in read_texts(git, self._select_unread(links)).items():
+            self.add_link(path, posixpath.join(posixpath.dirname(path), target))
+        unread = self._select_unread(files)
+        settings = {path: blob for path, blob in unread.items() if self._is_settings(path)}
+        for path, text in read_texts(git, settings).items():
+            self.add_settings(path, text)
+        return [*links, *files]
+
+    def add_checkout(self, repository: UserRepository) -> None:
+        """Record the user's installed hooks, and the settings at the top of the working tree."""
+        top = Path(repository.find_working_tree() or repository.path).resolve()
+        directories = [Path(repository.git_directory, "hooks")]
+        fields = split_paths(repository.git.run("config", "--list", "--show-scope", "-z"))
+        for scope, setting in zip(fields[::2], fields[1::2], strict=True):
+            name, _, value = setting.partition("\n")
+            if name == "core.hookspath" and scope != "command":  # `Git` itself overrides it.
+                directories.append(top / os.path.expanduser(value))
+            elif re.fullmatch(r"include(if\..*)?\.path", name):
+                self._included.update(_resolve_words(".git/config", [value]))
+            elif re.search(r"\.(fsmonitor|command|clean|smudge|process|textconv|driver)$", name):
+                self.add_settings(".git/config", value)
+        files = [(f".git/hooks/{path.name}", path) for d in directories for path in d.glob("*")]
+        files += [(".git/hooks", directory) for directory in directories]
+        for path in (*top.glob("*"), *top.glob(".*/*")):
+            if classify_name(name := path.relative_to(top).as_posix()):
+                files.append((name, path))
+        main_top = Path(repository.git_directory).resolve().parent
+        for name, path in islice(files, _MAX_LOCAL_FILES):
+            target = Path(os.path.realpath(path))
+            for root in {top, main_top}.intersection((target, *target.parents)):
+                self.add_link(name, target.relative_to(root).as_posix())
+            if os.path.isfile(target) and path.suffix != ".sample":
+                # A file that the user cannot read does not run either.
+                with suppress(OSError), target.open(encoding="utf-8", errors="replace") as file:
+                    self.add_settings(name, file.read(_MAX_SETTINGS_BYTES))
+
+    def _select_unread(self, blobs: Mapping[str, str]) -> dict[str, str]:
+        unread = dict(blobs.items() - self._read_blobs)
+        self._read_blobs.update(unread.items())
+        return unread
+
+    def _is_settings(self, path: str) -> bool:
+        return is_manifest(path) or any(map(classify_name, self._list_aliases(path)))
+
+    def _list_aliases(self, path: str) -> list[str]:
+        """Return a path, and the other paths under which links lead to the same file."""
+        names = [fold_path(path)]
+        if "/" not in path:  # A link, or `core.hooksPath`, can name the top directory.
+            names += [f"{link}/{names[0]}" for link in sorted(self._links.get("", ()))]
+        for name in islice(names, _MAX_ALIASES):  # The list grows, and links can form a cycle.
+            for prefix in list_prefixes(name):
+                aliases = {link + name[len(prefix) :] for link in self._links.get(prefix, ())}
+                names.extend(sorted(aliases.difference(names)))
+        return names
+
+
+def _resolve_words(source: str, words: list[str]) -> Iterator[str]:
+    """Yield the paths that words in the file `source` may mean. Any prefix may be a variable."""
+    for word in set(words):
+        parts = word.split("/")
+        for suffix in ("/".join(parts[start:]) for start in range(len(parts))):
+            for directory in ("", *list_prefixes(source)[:-1]):
+                yield fold_path(posixpath.normpath(posixpath.join(directory, suffix)))
+
+
+def is_manifest(path: str) -> bool:
+    """Return whether a file describes an npm package."""
+    return posixpath.basename(fold_path(path)) == _MANIFEST
+
+
+def read_install_steps(manifest: str, *, with_callees: bool = True) -> object:
+    """Return the parts of a `package.json` that run at an installation or a commit.
+
+    Args:
+        manifest: The file's text. If it is invalid, all of it counts.
+        with_callees: Whether to include the package's other scripts that those parts name.
+    """
+    try:
+        package = json.loads(manifest.removeprefix("\ufeff"))
+        scripts = dict(package.get("scripts", {}).items())
+    except (ValueError, AttributeError, RecursionError):
+        return manifest
+    hooks = {name: package[name] for name in _MANIFEST_HOOKS if name in package}
+    steps = {}
+    pending = list(filter(_INSTALL_SCRIPT.fullmatch, scripts))
+    while pending:
+        name = pending.pop()
+        if name in scripts:
+            steps[name] = scripts.pop(name)
+            words = re.findall(r"[\w:.-]+", str(steps[name])) if with_callees else []
+            pending += [prefix + word for word in words for prefix in ("", "pre", "post")]
+    return [hooks, steps]
+
+
+def changes_install_steps(git: Git, file: FilePatch) -> bool:
+    """Return whether a change of a `package.json` changes what an installation runs."""
+    if not (is_manifest(file.path) and file.new_blob):
+        return False
+    blobs = {"new": file.new_blob} | ({"old": file.old_blob} if file.status == "M" else {})
+    texts = read_texts(git, blobs)
+    if len(texts) < len(blobs):
+        return True
+    return read_install_steps(texts["new"]) != read_install_steps(texts.get("old", "{}"))
+
+
+def read_texts(git: Git, blobs: Mapping[str, str]) -> dict[str, str]:
+    """Return the text of each named git object, leaving out those that are larger than 1 MiB."""
+    if not blobs:
+        return {}
+    listing = git.run("cat-file", "--batch-check=%(objectsize)", stdin="\n".join(blobs.values()))
+    sizes = {
+        name: int(size)
+        for name, size in zip(blobs, listing.split("\n"), strict=True)
+        if size.isdigit() and int(size) <= _MAX_SETTINGS_BYTES
+    }
+    if sum(sizes.values()) > _MAX_TOTAL_BYTES:
+        raise GitError("the hooks and settings are too large to inspect; remove some of them")
+    output = git.run_binary("cat-file", "--batch", stdin="\n".join(blobs[name] for name in sizes))
+    texts = {}
+    end = -1
+    for name, size in sizes.items():
+        start = output.index(b"\n", end + 1) + 1
+        end = start + size
+        texts[name] = output[start:end].decode(errors="replace")
+    return texts

@@ -1,0 +1,195 @@
+"""Remember the findings of each result, and those that the user has seen and accepted (GATE-4).
+
+`peer.tasks.merging.gate` computes the findings. These records never leave this peer, and reading
+them runs no git, so ticks and views can use them.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Sequence
+from hashlib import sha256
+from typing import Literal, NamedTuple
+from urllib.parse import quote
+
+from peer.core.caller import get_agent_name, require_user
+from peer.core.local_peer import LocalPeer
+from peer.core.text import JsonModel
+from peer.storage import state_keys
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.evidence import Evidence, derive_evidence
+from peer.tasks.policy.user_review import list_shown_commits
+from soma_protocol.records import record, replace
+
+FileReason = Literal[
+    "hook",
+    "ci",
+    "environment",
+    "editor",
+    "agent",
+    "install",
+    "configuration",
+    "script",
+    "binary",
+    "too_large",
+    "long_line",
+    "symbolic_link",
+    "submodule",
+    "invalid_encoding",
+    "hidden_characters",
+    "misleading_name",
+    "name_collision",
+    "attributes",
+]
+
+
+@record
+class Finding(JsonModel):
+    """A fact about a result that the user has to accept: its evidence, or one of its files.
+
+    Attributes:
+        task: The task's ID.
+        path: The file's untrusted path, or "" if the finding is the evidence.
+        reason: The evidence, or the main reason for which the file is held back.
+        description: All reasons, for people.
+        digest: Identifies the change, also after a rebase. If several commits change the file, a
+            dot and a digest of those steps follow.
+        is_accepted: Whether the user has accepted exactly this.
+    """
+
+    task: str
+    path: str
+    reason: Evidence | FileReason
+    description: str
+    digest: str
+    is_accepted: bool = False
+
+
+class _Record(NamedTuple):
+    """The state of one task's acceptance.
+
+    Attributes:
+        version: Identifies the commits and the evidence that were last inspected.
+        findings: The path and the digest of each finding of that version.
+        accepted: The digests that the user has accepted.
+        shown: The digests that the user was last shown, or None if the result was never shown.
+    """
+
+    version: str = ""
+    findings: Sequence[Sequence[str]] = ()
+    accepted: Sequence[str] = ()
+    shown: Sequence[str] | None = None
+
+
+def encode_path(path: str) -> str:
+    """Return a name for `--path` that can be printed and pasted, with `%1B` for odd characters."""
+    is_plain = path.isprintable() and "%" not in path
+    return path if is_plain else quote(path)
+
+
+def compute_digest(*values: object) -> str:
+    """Return a hash of JSON values."""
+    return sha256(json.dumps(values).encode()).hexdigest()
+
+
+def digest_empty_result(task: Task, evidence: Evidence) -> str:
+    """Return the digest of the evidence for a result without code."""
+    return compute_digest(task.id, task.attempt, evidence)
+
+
+def needs_acceptance(peer: LocalPeer, task: Task) -> bool:
+    """Return whether the user still has to accept a result's evidence or a known finding."""
+    return has_unaccepted_evidence(peer, task) or bool(list_unaccepted_paths(peer, task))
+
+
+def has_unaccepted_evidence(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a result of the user is not `checked`, and the user has not accepted that.
+
+    A merge settles only results that have code. After a rebase, an acceptance counts again once the
+    gate has inspected the new commits.
+    """
+    evidence = derive_evidence(task)
+    if evidence is None or evidence == "checked" or task.is_foreign:
+        return False
+    entry = _load_record(peer, task.id)
+    if evidence == "no_change" or not list_shown_commits(task):
+        return digest_empty_result(task, evidence) not in entry.accepted
+    paths = _list_open_paths(entry, task)
+    return not task.is_merged and (paths is None or "" in paths)
+
+
+def list_unaccepted_paths(peer: LocalPeer, task: Task) -> list[str] | None:
+    """Return the files that await acceptance, or None if the gate has not inspected this result."""
+    paths = _list_open_paths(_load_record(peer, task.id), task)
+    return None if paths is None else list(filter(None, paths))
+
+
+def record_findings(peer: LocalPeer, task: Task, findings: Sequence[Finding]) -> list[Finding]:
+    """Store all findings of a task's result, and return them with `is_accepted` set."""
+    version = _identify_version(task)
+    pairs = [[finding.path, finding.digest] for finding in findings]
+    entry = _load_record(peer, task.id)
+    if (entry.version, entry.findings) != (version, pairs):  # Each write refreshes open pages.
+        with peer.home.transaction(durable=False):
+            entry = _load_record(peer, task.id)._replace(version=version, findings=pairs)
+            _store_record(peer, task.id, entry)
+    accepted = set(entry.accepted)
+    return [replace(finding, is_accepted=finding.digest in accepted) for finding in findings]
+
+
+def record_shown(peer: LocalPeer, task_ids: Iterable[str], findings: Sequence[Finding]) -> None:
+    """Record that the user saw these findings of some tasks. An agent's reading does not count."""
+    if get_agent_name(peer.caller):
+        return
+    with peer.home.transaction():
+        for task_id in task_ids:
+            shown = _add_net_digests(item.digest for item in findings if item.task == task_id)
+            _store_record(peer, task_id, _load_record(peer, task_id)._replace(shown=shown))
+
+
+def load_shown_digests(peer: LocalPeer, task: Task) -> Sequence[str] | None:
+    """Return the digests of the findings that the user last saw, or None if there was no view."""
+    return _load_record(peer, task.id).shown
+
+
+def record_acceptance(peer: LocalPeer, task: Task, digests: Iterable[str]) -> None:
+    """Record the user's acceptance of findings. Must be called inside a transaction."""
+    require_user(peer.caller, "accept a result")
+    entry = _load_record(peer, task.id)
+    accepted = _add_net_digests([*entry.accepted, *digests])
+    _store_record(peer, task.id, entry._replace(accepted=accepted))
+
+
+def record_command(peer: LocalPeer, task: Task, action: str) -> None:
+    """Start afresh if the user asks for another result. Must be called inside a transaction."""
+    if action in ("answer", "reject", "retry") and not get_agent_name(peer.caller):
+        forget_task(peer, task)
+
+
+def forget_task(peer: LocalPeer, task: Task) -> None:
+    """Drop all that the user saw and accepted of a task. Must be called inside a transaction."""
+    peer.home.state.delete(state_keys.ACCEPTANCE[task.id])
+
+
+def _add_net_digests(digests: Iterable[str]) -> list[str]:
+    """Add the digests that findings have after a rebase has combined their commits."""
+    return sorted({form for digest in digests for form in (digest, digest.partition(".")[0])})
+
+
+def _list_open_paths(entry: _Record, task: Task) -> list[str] | None:
+    if entry.version != _identify_version(task):
+        return None
+    accepted = set(entry.accepted)
+    return [path for path, digest in entry.findings if digest not in accepted]
+
+
+def _identify_version(task: Task) -> str:
+    return compute_digest(list_shown_commits(task), derive_evidence(task))
+
+
+def _load_record(peer: LocalPeer, task_id: str) -> _Record:
+    return _Record(*json.loads(peer.home.state.get(state_keys.ACCEPTANCE[task_id]) or "[]"))
+
+
+def _store_record(peer: LocalPeer, task_id: str, entry: _Record) -> None:
+    peer.home.state.put(state_keys.ACCEPTANCE[task_id], json.dumps(entry))

@@ -1,0 +1,197 @@
+"""No way out of the peer's private repository passes code that the user still has to accept."""
+
+from __future__ import annotations
+
+import io
+import shlex
+from typing import Any
+
+import pytest
+
+from peer.api.peer import Peer
+from peer.cli import acceptance as prompts
+from peer.storage.paths import select_identity
+from peer.storage.tasks.rows import ResultMetadata, Task
+from peer.tasks.merging import diff, gate
+from peer.tasks.merging.merge import merge_tasks
+from peer.tasks.merging.results import fetch_result
+from peer.tasks.policy.acceptance import needs_acceptance
+from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.task_messages import CheckSummary
+from tests.support import homes
+from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+
+pytestmark = pytest.mark.integration
+
+__all__ = ["shop"]
+
+BRANCH = "peer/core/main"
+FINISH = """echo '{"result": "ok"}'"""
+
+
+@pytest.fixture(autouse=True)
+def identity(shop: RepositoryPeer) -> None:
+    run_git(shop.repo, "config", "user.name", "Kay")
+    run_git(shop.repo, "config", "user.email", "kay@example.org")
+
+
+def run_task(shop: RepositoryPeer, script: str, check: str = "true", **options: Any) -> Task:
+    task = shop.add_task(check=check, **options)
+    shop.run_until_idle(f"{script}; {FINISH}")
+    return shop.reload(task)
+
+
+def list_open_findings(shop: RepositoryPeer, task: Task) -> dict[str, str]:
+    findings = gate.list_findings(shop.peer, [shop.reload(task)])
+    return {finding.path: finding.reason for finding in findings if not finding.is_accepted}
+
+
+def test_refused_merge_prints_commands_that_accept_it_or_merge_the_rest(
+    shop: RepositoryPeer,
+) -> None:
+    clean = run_task(shop, "echo 1 > clean")
+    task = run_task(shop, r"""echo 1 > .envrc; echo 1 > "$(printf 'a `b`\033')" """, check="")
+    refusal = shop.cli("task", "merge", "--json", "--as", "core", code=6)
+    reasons = [finding["reason"] for finding in refusal.json["findings"]]
+    assert reasons == ["unchecked", "environment", "misleading_name"]
+    assert "\x1b" not in refusal.stderr
+    lines = [line for line in refusal.stderr.split("\n") if line.startswith("  peer task")]
+    accept, merge_rest = (shlex.split(line)[1:] for line in lines)
+    assert shop.cli(*merge_rest, "--json").json["merged"] == [clean.id]
+    shop.cli(*accept)
+    assert merge_tasks(shop.peer, ()).merged == (task.id,)
+
+
+def test_workflow_leaves_by_no_way_until_the_user_names_it(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """GATE-1."""
+    path = ".github/workflows/a.yml"
+    earlier = run_task(shop, "echo 1 > earlier")
+    task = run_task(shop, f"mkdir -p .github/workflows; echo 'on: push' > {path}")
+    later = run_task(shop, "echo 1 > later")
+    assert needs_acceptance(shop.peer, task)
+    gate.accept_results(shop.peer, [task])
+    with pytest.raises(UsageError):
+        gate.accept_results(shop.peer, [task], [".github/*"])
+    with monkeypatch.context() as patch:
+        patch.setenv("PEER_AGENT", "1")
+        with pytest.raises(HumanNeededError):
+            gate.accept_results(shop.peer, [task], [path])
+    for pull_request in (False, True):
+        with pytest.raises(gate.AcceptanceNeededError):
+            merge_tasks(shop.peer, (), pull_request=pull_request)
+    with pytest.raises(gate.AcceptanceNeededError):
+        fetch_result(shop.peer, later.id, None, None)
+    assert path not in run_git(shop.repo, "log", "--all", "--name-only")
+    assert run_git(shop.repo, "rev-parse", BRANCH) == earlier.code.landed[0]
+
+    shop.cli("task", "accept", task.id, "--path", path, "--as", "core")
+
+    assert run_git(shop.repo, "rev-parse", BRANCH) == later.code.landed[0]
+    assert len(merge_tasks(shop.peer, ()).merged) == 3
+
+
+def test_merge_into_uncommitted_changes_passes_the_gate(shop: RepositoryPeer) -> None:
+    (shop.repo / ".envrc").write_text("written by the user\n")
+    task = run_task(shop, "echo {} > .mcp.json", uncommitted=True)
+    assert needs_acceptance(shop.peer, task)
+    with pytest.raises(gate.AcceptanceNeededError):
+        merge_tasks(shop.peer, ())
+    gate.accept_results(shop.peer, [task], [".mcp.json"])
+    assert merge_tasks(shop.peer, ()).working_trees
+
+
+def test_installed_hooks_links_and_install_scripts_are_found(shop: RepositoryPeer) -> None:
+    """GATE-3."""
+    (shop.repo / "AGENTS.md").symlink_to("notes.md")
+    run_git(shop.repo, "add", ".")
+    shop.commit_files({"tools/pre-push": "sh lint.sh\n", "package.json": "{}"})
+    run_git(shop.repo, "config", "core.hooksPath", "tools")
+    (shop.repo / ".git/hooks/post-merge").symlink_to("../../update")
+    script = """echo '{"scripts": {"install": "x"}}' > package.json
+        touch tools/post-checkout lint.sh update notes.md plain.sh PRICE.txt"""
+    assert list_open_findings(shop, run_task(shop, script)) == {
+        "PRICE.txt": "name_collision",
+        "lint.sh": "script",
+        "notes.md": "agent",
+        "package.json": "install",
+        "tools/post-checkout": "hook",
+        "update": "hook",
+    }
+
+
+def test_file_that_a_follow_up_removes_still_needs_acceptance(shop: RepositoryPeer) -> None:
+    task = run_task(shop, "echo 1 > .envrc; echo 2 > a")
+    shop.command(task, "reject", "remove it")
+    shop.run_until_idle(f"rm .envrc; {FINISH}")
+    assert list_open_findings(shop, task) == {".envrc": "environment"}
+    files = diff.read_file_diff(shop.peer, task, ".envrc").files
+    assert [file.status for file in files] == ["added", "deleted"]
+
+
+def test_change_that_follows_the_users_rename_into_a_hook_is_held_back(
+    shop: RepositoryPeer,
+) -> None:
+    run_task(shop, "echo run >> price.txt")
+    run_git(shop.repo, "mv", "price.txt", ".envrc")
+    run_git(shop.repo, "commit", "-qm", "rename")
+    with pytest.raises(HumanNeededError):
+        merge_tasks(shop.peer, ())
+
+
+def test_acceptance_survives_a_rebase_but_not_other_evidence(shop: RepositoryPeer) -> None:
+    """GATE-4."""
+    shop.commit_files({".envrc": "1\n2\n3\n"})
+    task = run_task(shop, "echo 4 >> .envrc", check="")
+    gate.accept_results(shop.peer, [task], [".envrc"])
+    shop.advance_branch({".envrc": "0\n1\ntwo\n3\n"})
+    shop.run_until_idle("exit 1")
+    rebased = shop.reload(task)
+    assert rebased.code.landed not in ((), task.code.landed)
+    assert not needs_acceptance(shop.peer, rebased)
+    flaky = rebased._replace(result_metadata=ResultMetadata(check=CheckSummary(is_flaky=True)))
+    with pytest.raises(gate.AcceptanceNeededError):
+        gate.require_acceptance(shop.peer, [flaky])
+
+
+def test_content_that_is_swapped_after_it_was_shown_is_not_accepted(shop: RepositoryPeer) -> None:
+    """GATE-4."""
+    task = run_task(shop, "echo harmless > .envrc", check="")
+    other = run_task(shop, "echo harmful > .envrc")
+    diff.read_task_diff(shop.peer, task, is_review=True)
+    gate.accept_results(shop.peer, [task], [".envrc"])
+    homes.update_task_code(shop.peer, task, landed=other.code.landed)
+    assert needs_acceptance(shop.peer, shop.reload(task))
+    with pytest.raises(HumanNeededError):
+        gate.accept_results(shop.peer, [shop.reload(task)], [".envrc"])
+    assert list_open_findings(shop, task) == {"": "unchecked", ".envrc": "environment"}
+
+
+def test_one_acceptance_covers_a_review_and_its_weak_evidence(shop: RepositoryPeer) -> None:
+    task = run_task(shop, "echo 1 > a", check="", review=True)
+    assert [finding.reason for finding in gate.accept_results(shop.peer, [task])] == ["unchecked"]
+    shop.run_merge_queues()
+    assert merge_tasks(shop.peer, ()).merged == (task.id,)
+
+
+def test_result_without_a_change_blocks_no_merge_and_outlasts_it(shop: RepositoryPeer) -> None:
+    idle = run_task(shop, "true")
+    task = run_task(shop, "echo 1 > a")
+    assert merge_tasks(shop.peer, ()).merged == (task.id,)
+    assert needs_acceptance(shop.peer, shop.reload(idle))
+    gate.accept_results(shop.peer, [shop.reload(idle)])
+    assert not needs_acceptance(shop.peer, shop.reload(idle))
+
+
+def test_terminal_asks_about_each_finding_and_defaults_to_no(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    task = run_task(shop, "echo 1 > .envrc", check="")
+    monkeypatch.setattr(prompts, "is_terminal", lambda stream: True)
+    with Peer(*select_identity(str(shop.cli.home), "peers", "core", None)) as peer:
+        for answers, remaining in (("y\n\n", 2), ("y\ny\n", 0)):
+            monkeypatch.setattr("sys.stdin", io.StringIO(answers))
+            prompts.ask_about_findings(peer, ())
+            findings = peer.task_diff(task.id).findings
+            assert sum(not finding.is_accepted for finding in findings) == remaining
