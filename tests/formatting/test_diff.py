@@ -16,6 +16,6 @@ def test_repeated_path_is_explained_and_not_counted_as_two_files(
         FileDiff(path, path, "modified", None, 1, 0, is_binary=False, affects_check=False)
         for path in ("a", second_path)
     )
-    diff = TaskDiff(("first", "second"), None, None, files)
+    diff = TaskDiff(("first", "second"), None, None, files, {}, ())
     assert ("2 files" in summarize_diff(diff)) != is_repeated
     assert ("may conflict" in "".join(format_diff(diff, with_patches=False))) == is_repeated
