@@ -94,11 +94,11 @@ def test_workflow_leaves_by_no_way_until_the_user_names_it(
 
 def test_merge_into_uncommitted_changes_passes_the_gate(shop: RepositoryPeer) -> None:
     (shop.repo / ".envrc").write_text("written by the user\n")
-    task = run_task(shop, "echo {} > .mcp.json", uncommitted=True)
+    task = run_task(shop, "echo {} > .npmrc", uncommitted=True)
     assert needs_acceptance(shop.peer, task)
     with pytest.raises(gate.AcceptanceNeededError):
         merge_tasks(shop.peer, ())
-    gate.accept_results(shop.peer, [task], [".mcp.json"])
+    gate.accept_results(shop.peer, [task], [".npmrc"])
     assert merge_tasks(shop.peer, ()).working_trees
 
 

@@ -231,7 +231,7 @@ class UserBranch:
             if merged.tree != mirror.git.resolve_tree(tip):
                 replayed = mirror.git.create_commit(merged.tree, [tip], "peer", "Replay a task")
                 commits.append(TaskCommit(task, tip, replayed))
-                self.originals[replayed] = commit
+                self.originals.setdefault(replayed, commit)  # A later replay can repeat a hash.
                 tip = replayed
         return commits
 
