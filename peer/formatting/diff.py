@@ -63,7 +63,8 @@ def format_task_command(verb: str, ids: Iterable[str], paths: Iterable[str] = ()
 
 def _format_files(diff: TaskDiff, with_patches: bool) -> Iterator[str]:
     if not diff.files:
-        yield "no file was changed" if diff.tasks else "nothing is waiting to be merged"
+        if diff.tasks or not diff.failures:
+            yield "no file was changed" if diff.tasks else "nothing is waiting to be merged"
         return
     if with_patches:
         for message in diff.messages:

@@ -410,12 +410,12 @@ def format_merge(outcome: MergeOutcome, tasks: Sequence[TaskSummary]) -> Iterato
         yield from map(sanitize_line, outcome.pull_requests)
     elif tasks:
         yield f"merged {count} into {sanitize_line(outcome.describe_targets())}"
-    else:
+    elif not outcome.failures:
         yield "nothing to merge"
     for name in outcome.checked_by:
         yield f"{sanitize_line(name)} reports that the checks passed; they were not repeated here"
     for task_id in outcome.skipped:
-        yield f"{task_id[:ID_CHARS]} was left out, because a task that it depends on is not done"
+        yield f"{task_id[:ID_CHARS]} was left out: it depends on an unfinished or reverted task"
 
 
 def format_claimed_task(task: TaskSummary) -> Iterator[str]:

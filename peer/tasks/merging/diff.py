@@ -23,11 +23,13 @@ from peer.git.patches import FilePatch, escape_bytes, list_files, read_patches, 
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.evidence import Evidence, derive_evidence
 from peer.tasks.merging.commit_message import CommitMessage
+from peer.tasks.merging.errors import QueueFailure, collect_failure
 from peer.tasks.merging.gate import list_findings
 from peer.tasks.merging.ranges import Range, list_ranges
 from peer.tasks.merging.unmerged import (
     ReplayConflictError,
     TaskCommit,
+    describe_target,
     group_by_branch,
     read_commit,
 )
@@ -36,7 +38,7 @@ from peer.tasks.policy.user_review import list_shown_commits, record_diff
 from peer.tasks.transfer.artifacts import unpack_received
 from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 
 _STATUSES = {"A": "added", "D": "deleted", "R": "renamed"}
 _MODE_NAMES = {"100644": "file", "100755": "executable", "120000": "symbolic link"}
@@ -102,6 +104,7 @@ class TaskDiff(JsonModel):
         messages: The messages of the commits that a merge would create.
         evidence: The evidence of each task that has a result, by ID.
         findings: The gate's findings in the tasks, accepted or not.
+        failures: The tasks whose change cannot be shown, by branch.
     """
 
     tasks: tuple[str, ...]
@@ -111,6 +114,7 @@ class TaskDiff(JsonModel):
     evidence: dict[str, Evidence]
     findings: tuple[Finding, ...]
     messages: tuple[CommitMessage, ...] = ()
+    failures: tuple[QueueFailure, ...] = ()
 
 
 def affects_check(path: str, check_command: str) -> bool:
@@ -174,40 +178,43 @@ def _open_commits(peer: LocalPeer, task: Task) -> tuple[Task, TaskMirror, list[T
 
 
 def read_unmerged_diff(
-    peer: LocalPeer, tasks: Sequence[Task], *, is_review: bool = False
+    peer: LocalPeer, tasks: Sequence[Task], *, into: str = "", is_review: bool = False
 ) -> TaskDiff:
     """Return the combined change of those commits of some tasks that the user's branches lack.
 
     Unless they conflict, this is exactly what merging them would change. If `is_review` is true, a
-    later merge accepts only this change.
-
-    Raises:
-        SomaError: A repository is unusable, or even the list of changed files is too large.
+    later merge accepts only this change. A branch that cannot be read is listed in `failures`.
     """
     commits = []
     files = []
     findings: list[Finding] = []
-    for group in group_by_branch(peer, [task for task in tasks if task.code.landed]):
+    failures: list[QueueFailure] = []
+    landed = [task for task in tasks if task.code.landed]
+    for group in group_by_branch(peer, landed, into, failures):
         branch = group[0][0]
-        missing = [step for view, members in group for step in view.list_missing_commits(members)]
-        try:
-            ranges = [(branch.base, last.commit) for last in branch.replay_commits(missing)[-1:]]
-        except (ReplayConflictError, UsageError):  # The working tree may be in a git merge.
-            ranges = list_ranges(peer, branch.mirror, missing)
-        commits += missing
-        findings += list_findings(peer, list(dict.fromkeys(step.task for step in missing)))
-        combined = _read_files(peer, branch.mirror, missing, ranges, read_patches)
-        omitted = {file.path for file in combined if file.is_omitted and file.new_blob}
-        if omitted - {finding.path for finding in findings if finding.reason == "too_large"}:
-            # The changes are too large only together, so the gate would not hold them back.
-            ranges = [(step.parent, step.commit) for step in missing]
+        members = [task for _, queued in group for task in queued]
+        with collect_failure(failures, members, describe_target(peer, members[0], branch.name)):
+            missing = [step for view, queued in group for step in view.list_missing_commits(queued)]
+            try:
+                replayed = branch.replay_commits(missing)
+                ranges = [(branch.base, last.commit) for last in replayed[-1:]]
+            except (ReplayConflictError, UsageError):  # The working tree may be in a git merge.
+                ranges = list_ranges(peer, branch.mirror, missing)
+            findings += list_findings(peer, list(dict.fromkeys(step.task for step in missing)))
             combined = _read_files(peer, branch.mirror, missing, ranges, read_patches)
-        files += combined
+            omitted = {file.path for file in combined if file.is_omitted and file.new_blob}
+            if omitted - {finding.path for finding in findings if finding.reason == "too_large"}:
+                # The changes are too large only together, so the gate would not hold them back.
+                ranges = [(step.parent, step.commit) for step in missing]
+                combined = _read_files(peer, branch.mirror, missing, ranges, read_patches)
+            files += combined
+            commits += missing
     diff = _build_diff([commit.task for commit in commits], commits, files, findings)
     if is_review:
-        record_diff(peer, tasks, is_combined=True)
+        unseen_ids = {task_id for failure in failures for task_id in failure.tasks}
+        record_diff(peer, [task for task in tasks if task.id not in unseen_ids], is_combined=True)
         record_shown(peer, diff.evidence, diff.findings)
-    return diff
+    return replace(diff, failures=tuple(failures))
 
 
 def read_commit_patch(mirror: TaskMirror, commit: str) -> str:

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+from peer.core.text import JsonModel, Row, format_count
+from peer.storage.tasks.rows import Task
 from peer.tasks.workspace.runner import CheckBlockedError
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.records import record
 
 
 class MergeError(SomaError):
-    """The tasks cannot be merged, and nothing was changed.
+    """The tasks of a branch cannot be merged, and that branch was not changed.
 
     Attributes:
         check_output: The untrusted output of the check or hook that failed, or "".
@@ -24,3 +30,49 @@ class MergeError(SomaError):
 
 class MergeBlockedError(MergeError, CheckBlockedError):
     """The tasks cannot be merged, because a necessary check cannot run on this machine."""
+
+
+class StrandedError(UsageError):
+    """The branch or the repository into which tasks are to be merged is gone."""
+
+
+@record
+class QueueFailure(JsonModel):
+    """Tasks that a command has left out, while it continued with those of other branches.
+
+    Attributes:
+        tasks: The tasks' IDs.
+        target: Their branch, as `NAME in DIRECTORY`.
+        error: The problem and its fix.
+    """
+
+    tasks: tuple[str, ...]
+    target: str
+    error: SomaError
+
+    def describe(self) -> str:
+        """Name the branch, the problem and its fix."""
+        return f"left out {format_count(len(self.tasks), 'task')} for {self.target}: {self.error}"
+
+    def to_json(self) -> Row:
+        """Return the JSON object that the command line prints with `--json`."""
+        return {
+            "tasks": list(self.tasks),
+            "target": self.target,
+            "error": str(self.error),
+            "exit_code": self.error.exit_code,
+        }
+
+
+@contextmanager
+def collect_failure(
+    failures: list[QueueFailure] | None, tasks: Sequence[Task], target: str
+) -> Iterator[None]:
+    """Append an error of the block to `failures`, or let it propagate if that is None."""
+    try:
+        yield
+    except (OSError, SomaError) as error:
+        if failures is None:
+            raise
+        cause = error if isinstance(error, SomaError) else SomaError(str(error))
+        failures.append(QueueFailure(tuple(task.id for task in tasks), target, cause))

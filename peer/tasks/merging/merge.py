@@ -1,6 +1,6 @@
 """Merge finished tasks into the user's branch.
 
-`merge_tasks` works in three steps, of which only the last changes anything that the user sees:
+`merge_tasks` takes each branch through three steps, of which only the last changes anything:
 
 1. Replay each task's commits onto the user's branch in the mirror, where no hook, filter or merge
    driver exists, compare the result with what the user has reviewed, and run the checks on it.
@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from contextlib import suppress
+from typing import NamedTuple
 
 from peer.core import lock
 from peer.core.caller import require_user
@@ -31,7 +32,7 @@ from peer.tasks.merging.commit_message import (
     MessageOptions,
     create_user_commits,
 )
-from peer.tasks.merging.errors import MergeError
+from peer.tasks.merging.errors import MergeError, QueueFailure, StrandedError, collect_failure
 from peer.tasks.merging.gate import require_acceptance
 from peer.tasks.merging.peer_branch import update_user_branch
 from peer.tasks.merging.pull_requests import open_pull_request
@@ -49,6 +50,7 @@ from peer.tasks.merging.unmerged import (
     list_user_queues,
     open_staging,
     read_commit,
+    split_by_target,
 )
 from peer.tasks.policy.user_review import (
     ReviewedCommits,
@@ -75,6 +77,7 @@ class MergeOutcome(JsonModel):
         checked_by: The other coordinators whose reports of passed checks were not verified here.
         working_trees: The directories whose files were changed without a commit.
         is_failing: Whether a check fails in one of them, as it did without the tasks.
+        failures: The tasks that could not be merged, by branch.
     """
 
     merged: tuple[str, ...]
@@ -85,6 +88,7 @@ class MergeOutcome(JsonModel):
     checked_by: tuple[str, ...]
     working_trees: tuple[str, ...] = ()
     is_failing: bool = False
+    failures: tuple[QueueFailure, ...] = ()
 
     def describe_targets(self) -> str:
         """Name the branches and the working trees that were changed."""
@@ -93,10 +97,27 @@ class MergeOutcome(JsonModel):
         return " and ".join([*self.branches, *trees]) + warning
 
 
+class _Batch(NamedTuple):
+    """The tasks for one branch and its working tree, which are merged together or not at all."""
+
+    groups: list[BranchGroup]
+    tasks: list[Task]
+    target: str
+
+
+class _Delivery(NamedTuple):
+    """The replays of a merged batch, with the new heads and the URLs of any pull requests."""
+
+    replays: list[Replay]
+    heads: list[str]
+    urls: list[str]
+
+
 def merge_tasks(
     peer: LocalPeer,
     ids: Sequence[str],
     *,
+    into: str = "",
     pull_request: bool = False,
     recheck: bool = True,
     reviewed: ReviewedCommits | None = None,
@@ -105,9 +126,13 @@ def merge_tasks(
 ) -> MergeOutcome:
     """Replay done tasks onto the branches from which they were submitted.
 
+    A branch gets all its tasks or none, and its failure stops no other branch. The outcome lists
+    the failures, except that a single one is raised if no task was merged.
+
     Args:
         peer: The local peer.
         ids: Task IDs or prefixes, to which the predecessors are added. Empty selects all tasks.
+        into: The branch to merge into instead.
         pull_request: Whether to push the commits and open a pull request instead.
         recheck: Whether to repeat the checks of other coordinators, if this machine can run them.
         reviewed: The commits that the caller has shown of every task to merge. By default, the
@@ -126,28 +151,100 @@ def merge_tasks(
         refresh_queues(peer)
         tasks, skipped = select_tasks(peer, ids)
         landed = [task for task in tasks if task.code.landed]
-        if reviewed is None:
-            if problem := find_missing_review(peer, landed, is_all=not ids):
-                raise _build_review_error(problem)
-            reviewed = load_reviewed_commits(peer)
-        elif reviewed.keys() != {task.id for task in landed}:
+        if reviewed is not None and reviewed.keys() != {task.id for task in landed}:
             raise _build_review_error("the tasks have changed since you reviewed them")
-        groups = group_by_branch(peer, landed)
-        for group in groups:
-            _check_snapshots(group, pull_request=pull_request)
-        replays = [
-            replay
-            for group in groups
-            if (replay := _replay_tasks(peer, group, reviewed, log, recheck=recheck)).commits
-        ]
-        heads, urls = _deliver_replays(peer, replays, messages, log, pull_request=pull_request)
-        for queue_id in () if pull_request else dict.fromkeys(task.code.queue for task in tasks):
-            queue = peer.home.merge_queues.get(queue_id)
-            with suppress(SomaError):  # The merge is in effect, and the next refresh records it.
-                record_merged(peer, queue, [task for task in tasks if task.code.queue == queue_id])
-            update_user_branch(peer, queue)
+        failures: list[QueueFailure] = []
+        batches = _list_batches(group_by_branch(peer, landed, into, failures))
+        if reviewed is None:
+            batches = _select_reviewed(peer, batches, failures, is_all=not ids)
+            reviewed = load_reviewed_commits(peer)
+        deliveries = []
+        for groups, members, target in batches:
+            with collect_failure(failures, members, target):
+                for group in groups:
+                    _check_snapshots(group, pull_request=pull_request)
+                replays = [
+                    _replay_tasks(peer, group, reviewed, log, recheck=recheck) for group in groups
+                ]
+                replays = [replay for replay in replays if replay.commits]
+                heads, urls = _deliver_replays(
+                    peer, replays, messages, log, pull_request=pull_request
+                )
+                deliveries.append(_Delivery(replays, heads, urls))
+                if not pull_request:
+                    _record_batch(peer, groups)
+        if not pull_request:
+            _record_unchanged(peer, tasks)
+    outcome = _build_outcome(peer, deliveries, skipped, failures)
+    if len(failures) == 1 and not outcome.merged:
+        raise failures[0].error
+    return outcome
+
+
+def _list_batches(groups: Sequence[BranchGroup]) -> list[_Batch]:
+    """Combine the group of each branch with that of its uncommitted changes."""
+    batches: dict[tuple[str, str], _Batch] = {}
+    for group in groups:
+        branch = group[0][0]
+        empty = _Batch([], [], f"{branch.name} in {branch.repository.path}")
+        batch = batches.setdefault((branch.queue.state.repository, branch.name), empty)
+        batch.groups.append(group)
+        batch.tasks.extend(task for _, tasks in group for task in tasks)
+    return list(batches.values())
+
+
+def _select_reviewed(
+    peer: LocalPeer, batches: Sequence[_Batch], failures: list[QueueFailure], *, is_all: bool
+) -> list[_Batch]:
+    """Return the batches that need no further diff, and add the others to `failures`."""
+    # A task that has left the reviewed diff matters only if it may belong to the same branch.
+    placed_ids = {task.id for batch in batches for task in batch.tasks}
+    for failure in failures:
+        if isinstance(failure.error, StrandedError):
+            placed_ids.update(failure.tasks)
+    selected = []
+    for batch in batches:
+        repository = batch.groups[0][0][0].queue.state.repository
+        elsewhere = placed_ids | {
+            task.id
+            for queue in list_user_queues(peer)
+            if queue.state.repository != repository
+            for task in list_unmerged_tasks(peer, queue)
+        }
+        with collect_failure(failures, batch.tasks, batch.target):
+            if problem := find_missing_review(
+                peer, batch.tasks, is_all=is_all, elsewhere=elsewhere
+            ):
+                raise _build_review_error(problem)
+            selected.append(batch)
+    return selected
+
+
+def _record_batch(peer: LocalPeer, groups: Sequence[BranchGroup]) -> None:
+    for branch, tasks in (entry for group in groups for entry in group):
+        with suppress(OSError, SomaError):  # The merge is in effect; the next refresh records it.
+            record_merged(peer, branch.queue, tasks)
+            update_user_branch(peer, branch.queue)
+
+
+def _record_unchanged(peer: LocalPeer, tasks: Sequence[Task]) -> None:
+    """Let the coordinators delete the working directories of the tasks that have no commits."""
+    for members in split_by_target(peer, [task for task in tasks if not task.code.landed]):
+        with suppress(SomaError):
+            record_merged(peer, peer.home.merge_queues.get(members[0].code.queue), members)
+
+
+def _build_outcome(
+    peer: LocalPeer,
+    deliveries: Sequence[_Delivery],
+    skipped: Sequence[Task],
+    failures: Sequence[QueueFailure],
+) -> MergeOutcome:
+    replays = [replay for delivery in deliveries for replay in delivery.replays]
+    heads = [head for delivery in deliveries for head in delivery.heads]
+    urls = [url for delivery in deliveries for url in delivery.urls]
     targets = [replay.branch for replay in replays]
-    moved = [branch for branch in targets if not (pull_request or branch.is_uncommitted)]
+    moved = [branch for branch in targets if not (urls or branch.is_uncommitted)]
     coordinators = {address for replay in replays for address in replay.checked_by}
     return MergeOutcome(
         merged=tuple(dict.fromkeys(step.task.id for replay in replays for step in replay.commits)),
@@ -158,6 +255,7 @@ def merge_tasks(
         checked_by=tuple(sorted(map(peer.short_name, coordinators))),
         working_trees=tuple(branch.repository.path for branch in targets if branch.is_uncommitted),
         is_failing=any(replay.is_failing for replay in replays),
+        failures=tuple(failures),
     )
 
 

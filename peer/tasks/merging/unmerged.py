@@ -30,6 +30,8 @@ from peer.git.working_tree import snapshot_working_tree
 from peer.platform.temporary import open_temporary_directory
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.merge_records import get_target, load_merge_record
+from peer.tasks.merging.errors import QueueFailure, collect_failure
 from peer.tasks.transfer.artifacts import unpack_queue, unpack_received
 from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol.errors import SomaError, UsageError
@@ -70,13 +72,13 @@ class UserBranch:
         originals: The landed commit behind each commit that `replay_commits` has created.
     """
 
-    def __init__(self, peer: LocalPeer, queue: MergeQueue) -> None:
-        """Open the branch, or raise UsageError if it or its repository is gone."""
+    def __init__(self, peer: LocalPeer, queue: MergeQueue, name: str = "") -> None:
+        """Open the queue's target or the branch `name`, or raise StrandedError if it is gone."""
         self._peer = peer
         self._has_copied_head = False
         self.originals: dict[str, str] = {}
         self.queue = unpack_queue(peer, queue)
-        self.name = queue.state.target
+        self.name = name or queue.state.target
         self.mirror = open_mirror(peer, queue)
         self.repository = UserRepository(queue.path)
         if queue.state.snapshot:
@@ -256,16 +258,46 @@ class UserBranch:
 BranchGroup = list[tuple[UserBranch, list[Task]]]  # The queues of one branch, with their tasks.
 
 
-def group_by_branch(peer: LocalPeer, tasks: Sequence[Task]) -> list[BranchGroup]:
-    """Group tasks by merge queue, and the queues of several coordinators by the user's branch."""
+def open_task_branch(peer: LocalPeer, task: Task, into: str = "") -> UserBranch:
+    """Open the branch into which a task is merged, or the branch `into` of its repository."""
+    queue = peer.home.merge_queues.get(task.code.queue)
+    return UserBranch(peer, queue, into or load_merge_record(peer, task).branch)
+
+
+def describe_target(peer: LocalPeer, task: Task, into: str = "") -> str:
+    """Name a task's branch, or the branch `into` of its repository, as `NAME in DIRECTORY`."""
+    return f"{into or get_target(peer, task)} in {peer.home.merge_queues.get(task.code.queue).path}"
+
+
+def split_by_target(peer: LocalPeer, tasks: Sequence[Task], into: str = "") -> list[list[Task]]:
+    """Group the tasks that have the same merge queue and branch, without running git."""
+    groups: dict[tuple[str | None, str], list[Task]] = {}
+    for task in tasks:
+        groups.setdefault((task.code.queue, into or get_target(peer, task)), []).append(task)
+    return list(groups.values())
+
+
+def group_by_branch(
+    peer: LocalPeer,
+    tasks: Sequence[Task],
+    into: str = "",
+    failures: list[QueueFailure] | None = None,
+) -> list[BranchGroup]:
+    """Group tasks by merge queue, and the queues of several coordinators by the user's branch.
+
+    Args:
+        peer: The local peer.
+        tasks: The tasks.
+        into: The branch that replaces the tasks' own.
+        failures: Receives the queues that cannot be opened. Without it, their errors are raised.
+    """
     groups: dict[tuple[str, str, str | None], BranchGroup] = {}
-    for queue_id in dict.fromkeys(task.code.queue for task in tasks):
-        queue = peer.home.merge_queues.get(queue_id)
-        members = [task for task in tasks if task.code.queue == queue_id]
-        branch = UserBranch(peer, queue)
-        working_tree = branch.worktree if branch.is_uncommitted else None
-        key = (queue.state.repository, branch.name, working_tree)
-        groups.setdefault(key, []).append((branch, members))
+    for members in split_by_target(peer, tasks, into):
+        with collect_failure(failures, members, describe_target(peer, members[0], into)):
+            branch = open_task_branch(peer, members[0], into)
+            working_tree = branch.worktree if branch.is_uncommitted else None
+            key = (branch.queue.state.repository, branch.name, working_tree)
+            groups.setdefault(key, []).append((branch, members))
     return list(groups.values())
 
 

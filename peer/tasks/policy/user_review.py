@@ -7,7 +7,7 @@ applying it. These entries never leave the submitter, and only the user's own co
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Literal, NamedTuple
 
 from peer.core.caller import get_agent_name
@@ -76,18 +76,21 @@ def load_reviewed_commits(peer: LocalPeer) -> ReviewedCommits:
     return {task_id: review.commits for task_id, review in _load_reviews(peer).items()}
 
 
-def find_missing_review(peer: LocalPeer, tasks: Sequence[Task], *, is_all: bool) -> str | None:
+def find_missing_review(
+    peer: LocalPeer, tasks: Sequence[Task], *, is_all: bool, elsewhere: Collection[str] = ()
+) -> str | None:
     """Return why the user has to read a diff before some tasks are merged, or None.
 
     Args:
         peer: The local peer.
         tasks: The done tasks that have commits to merge.
         is_all: Whether the user has asked for all tasks, instead of naming some.
+        elsewhere: The IDs of tasks for other branches, which may be missing from `tasks`.
     """
     reviews = _load_reviews(peer)
     combined_ids = _list_combined_ids(reviews) if is_all and tasks else set()
     # In a combined diff, one task can undo the change of another and so hide it.
-    if withdrawn_ids := combined_ids - {task.id for task in tasks}:
+    if withdrawn_ids := combined_ids.difference(elsewhere, (task.id for task in tasks)):
         return f"task {min(withdrawn_ids)[:8]} was in the diff that you saw, but is not ready now"
     for task in tasks:
         short_id = task.id[:8]

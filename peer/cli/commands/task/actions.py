@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import click
 
@@ -10,6 +10,7 @@ from peer.api.peer import Peer
 from peer.cli.acceptance import ask_about_findings, print_refusal, suggest_other_tasks
 from peer.cli.arguments import id_argument, require_text, text_options
 from peer.cli.commands.task import group
+from peer.cli.errors import print_error
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option
 from peer.cli.plans import accept_plan, print_task
@@ -27,7 +28,7 @@ from peer.formatting.tasks import (
 from peer.platform.shell import quote_argument
 from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS
 from peer.tasks.merging.commit_message import MessageOptions
-from peer.tasks.merging.errors import MergeError
+from peer.tasks.merging.errors import MergeError, QueueFailure
 from peer.tasks.merging.gate import AcceptanceNeededError
 from peer.tasks.merging.message_editor import open_editor
 from peer.tasks.policy.acceptance import record_shown
@@ -72,6 +73,7 @@ def show_task_diff(invocation: Invocation, id: str, stat: bool, path: str) -> No
     for file in document["files"] if stat else ():
         del file["patch"]
     output.print_result(invocation, document, lambda: format_diff(diff, with_patches=not stat))
+    _exit_with_failures(diff.failures)
 
 
 @group.command(
@@ -124,11 +126,26 @@ def merge_tasks(
         output.print_result(invocation, {"merged": [], "findings": error.findings}, list)
         raise
     except MergeError as error:
-        for line in format_quoted_text(error.check_output) if error.check_output else ():
-            click.echo(line, err=True)
+        _print_check_output(error)
         raise
     tasks = [peer.task(task_id) for task_id in outcome.merged]
     output.print_committed(invocation, outcome, lambda: format_merge(outcome, tasks))
+    _exit_with_failures(outcome.failures)
+
+
+def _print_check_output(error: MergeError) -> None:
+    for line in format_quoted_text(error.check_output) if error.check_output else ():
+        click.echo(line, err=True)
+
+
+def _exit_with_failures(failures: Sequence[QueueFailure]) -> None:
+    """Print the failures, if there are any, and exit with the highest of their codes."""
+    for failure in failures:
+        if isinstance(failure.error, MergeError):
+            _print_check_output(failure.error)
+        print_error(failure.describe(), failure.error.exit_code)
+    if failures:
+        raise click.exceptions.Exit(max(failure.error.exit_code for failure in failures))
 
 
 @group.command("rebase", examples=["peer task rebase"])

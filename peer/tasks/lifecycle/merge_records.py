@@ -1,0 +1,61 @@
+"""Store the latest comparison of each task with the user's branch, for views that run no git.
+
+These records never leave the submitter. `peer.tasks.merging.refresh` keeps them up to date.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from peer.core.local_peer import LocalPeer
+from peer.storage import state_keys
+from peer.storage.tasks.rows import Task
+
+
+class MergeRecord(NamedTuple):
+    """The place of a task's commits in the user's repository.
+
+    Attributes:
+        branch: The branch to which the task has moved, or "" for the target of its merge queue.
+        head: The user's commit with which it was compared.
+        arrivals: For each landed commit, the user's commit that brought its change, or "".
+        reverted: The landed commits whose change was undone after its arrival.
+        is_stranded: Whether it cannot be merged, because its branch or repository is unusable.
+    """
+
+    branch: str = ""
+    head: str = ""
+    arrivals: Mapping[str, str] = {}
+    reverted: Sequence[str] = []
+    is_stranded: bool = False
+
+    @property
+    def has_arrived(self) -> bool:
+        """Whether the branch's history has all the task's commits, reverted or not."""
+        return bool(self.arrivals) and all(self.arrivals.values())
+
+
+def load_merge_record(peer: LocalPeer, task: Task) -> MergeRecord:
+    """Return a task's record, which is empty before the first comparison."""
+    stored = peer.home.state.get(state_keys.MERGE_RECORD[task.id])
+    return MergeRecord(*json.loads(stored or "[]"))
+
+
+def store_merge_record(peer: LocalPeer, task: Task, record: MergeRecord) -> None:
+    """Replace a task's record, inside or outside a transaction."""
+    if record != load_merge_record(peer, task):
+        with peer.home.db.atomic():
+            peer.home.state.put(state_keys.MERGE_RECORD[task.id], json.dumps(record))
+
+
+def get_target(peer: LocalPeer, task: Task) -> str:
+    """Return the name of a repository task's branch, which may have been renamed or deleted."""
+    moved_to = load_merge_record(peer, task).branch
+    return moved_to or peer.home.merge_queues.get(task.code.queue).state.target
+
+
+def is_reverted(peer: LocalPeer, task: Task) -> bool:
+    """Return whether the user has merged a task and then undone a commit of it."""
+    return task.is_merged and bool(task.code.landed and load_merge_record(peer, task).reverted)
