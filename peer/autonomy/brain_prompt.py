@@ -37,6 +37,9 @@ from peer.tasks.budgets.limits import format_dollars
 from peer.tasks.dispatch.team_work import list_active_work
 from peer.tasks.learning.feedback import record_shown_insights
 from peer.tasks.lifecycle import transitions
+from peer.tasks.lifecycle.evidence import (
+    qualify_state,
+)
 from peer.tasks.lifecycle.methods import list_automatic_skills
 from peer.tasks.policy import permissions
 from peer.voting.electorate import get_votable_keys
@@ -133,7 +136,8 @@ def _list_recent_proposals(peer: LocalPeer) -> Iterator[str]:
         (*transitions.OPEN_STATES, *FINISHED_STATES), LABEL, 10
     ):
         if task.is_own:
-            yield f"{task.id[:8]} {task.state}: {one_line(task.text, 100)}{_format_outcome(task)}"
+            title = one_line(task.text, 100)
+            yield f"{task.id[:8]} {qualify_state(task)}: {title}{_format_outcome(task)}"
     for task in peer.home.tasks.list_by_state(("done",), THINK, 5):
         if task.method == THINK:
             yield one_line(task.result or "", 300)

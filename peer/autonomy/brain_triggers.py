@@ -31,6 +31,9 @@ from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import daily
 from peer.tasks.lifecycle import transitions
+from peer.tasks.lifecycle.evidence import (
+    qualify_state,
+)
 from peer.tasks.policy import permissions
 from peer.tasks.submission import submit
 from soma_protocol.errors import HumanNeededError, UsageError
@@ -146,7 +149,7 @@ def _list_triggers(
         and _is_result_of_interest(peer, task)
     ]
     for task in ended[:_MAX_TRIGGERS]:
-        text = f"{task.id[:8]} {task.state}: {one_line(task.text, 80)}"
+        text = f"{task.id[:8]} {qualify_state(task)}: {one_line(task.text, 80)}"
         yield _Trigger(text, is_progress=task.is_autonomous and task.state == "done")
     if current.goals_hash != last.goals_hash:
         yield _Trigger("the goals changed", is_progress=True)

@@ -124,6 +124,9 @@ def accept_plan(invocation: Invocation, peer: Peer, id: str) -> None:
 
 
 def _report_next_step(invocation: Invocation, tasks: list[TaskSummary], *, has_ended: bool) -> None:
+    if count := sum(task.needs_acceptance for task in tasks):
+        subject = format_count(count, "result needs", "results need")
+        output.print_note(f"{subject} your acceptance; see `peer status report`")
     if has_ended:
         _require_all_done(tasks)
     elif any(task.awaiting_approval and task.state not in FINISHED_STATES for task in tasks):

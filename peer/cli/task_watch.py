@@ -119,7 +119,7 @@ class TaskWatch:
                 return tail.splitlines()[-1] if tail else ""
         if task.question is not None:
             return f"asks: {task.question}"
-        if task.state == "done" and not task.is_unmerged:
+        if task.state == "done" and task.evidence is None:
             return task.result or ""
         return describe_task_state(task)
 

@@ -38,8 +38,7 @@ class LiveTask(NamedTuple):
     @property
     def state(self) -> str:
         """The task's state as users see it."""
-        is_to_merge = self.task.is_unmerged and self.task.is_own
-        return "to merge" if is_to_merge else self.task.state
+        return self.task.state_label
 
     @property
     def cost(self) -> str:

@@ -171,6 +171,7 @@ def _format_task_counts(status: Status) -> str:
         "submitted": current.get("submitted", 0),
         "to answer": recent["to_answer"],
         "to review": recent["to_review"],
+        "to accept": recent["to_accept"],
         "to merge": recent["to_merge"],
     }
     counts = ", ".join(f"{count} {label}" for label, count in unfinished.items() if count)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime
+from textwrap import wrap
 from typing import TYPE_CHECKING, Any
 
 from peer.core.clock import SystemClock
@@ -18,6 +19,10 @@ from peer.formatting.output import (
     sanitize_line,
 )
 from peer.formatting.terminal import truncate_line
+from peer.tasks.lifecycle.evidence import (
+    describe_evidence,
+    describe_result,
+)
 from soma_protocol.records import replace
 from soma_protocol.tasks import PLAN, SETTLED_STATES
 
@@ -66,8 +71,13 @@ def _describe_confirmed_state(task: TaskSummary) -> str:
     if task.state == "open":
         return _describe_open(task)
     reason = f": {sanitize_line(task.reason)}" if task.reason else ""
+    evidence = f" ({describe_evidence(task.evidence)})" if task.evidence else ""
+    if task.needs_acceptance:
+        return f"is done{evidence}, but not accepted yet{reason}"
     if task.state == "done" and task.commit:
-        return "is done and merged" if task.merged else f"is done, but not merged yet{reason}"
+        ending = " and merged" if task.merged else f", but not merged yet{reason}"
+        return f"is done{evidence}{ending}"
+    reason = evidence + reason
     if task.state == "needs_input" and task.question is None:
         return f"cannot start: {sanitize_line(task.reason or 'the baseline failed')}"
     activity = _LIFECYCLE_TEXTS.get(task.lifecycle or "", "is running it")
@@ -151,7 +161,7 @@ def format_task_table(tasks: Sequence[TaskSummary]) -> list[str]:
     cells = [
         (
             task.id[:ID_CHARS],
-            "to merge" if task.is_unmerged and task.is_own else task.state,
+            task.state_label,
             _format_assignee(task),
             format_age(_seconds_since(task.since)),
             task.text or task.method,
@@ -160,6 +170,16 @@ def format_task_table(tasks: Sequence[TaskSummary]) -> list[str]:
     ]
     header = ("ID", "STATE", "RUN BY", "SINCE", "TASK")
     return [truncate_line(line, _COLUMNS) for line in format_table(header, cells)]
+
+
+def format_weak_evidence(tasks: Sequence[TaskSummary]) -> Iterator[str]:
+    """Yield a line with the IDs of the tasks for each kind of evidence other than `checked`."""
+    for evidence in dict.fromkeys(task.evidence for task in tasks):
+        if evidence is not None and evidence != "checked":
+            ids = " ".join(task.id[:ID_CHARS] for task in tasks if task.evidence == evidence)
+            yield from wrap(
+                f"{describe_evidence(evidence)}: {ids}", _COLUMNS, subsequent_indent="  "
+            )
 
 
 def _format_assignee(task: TaskSummary) -> str:
@@ -249,6 +269,8 @@ def _format_facts(task: TaskSummary) -> Iterator[str]:
     if task.commit:
         yield f"  commit     {task.commit[:12]}"
     yield from (f"  planned    {other[:ID_CHARS]}" for other in details.get("planned_tasks", ()))
+    if task.evidence:
+        yield f"  evidence   {sanitize_line(describe_result(task.evidence, task.changed_tests))}"
     yield from _format_result_metadata(details)
     if conflicts := details.get("conflicts"):
         yield f"  conflicts  with your branch in {sanitize_line(', '.join(conflicts))}"
@@ -291,6 +313,8 @@ def _format_result_metadata(details: Row) -> Iterator[str]:
         yield f"  {sanitize_line(name):<9}  {sanitize_line(_format_metadata(name, value))}"
         if name == "check" and details["check"] and details["check"]["status"]:
             yield from format_quoted_text(details["check"]["output"])
+        elif name == "check" and value.get("base_output"):
+            yield from format_quoted_text(value["base_output"])
         elif name == "review" and value.get("comments"):
             yield from format_quoted_text(value["comments"])
 
@@ -311,6 +335,8 @@ def format_task_outcome(task: TaskSummary, start: int, max_chars: int) -> list[s
     lines = [f"{short_id}  task: {state}", *format_quoted_text(one_line(task.text, _COLUMNS))]
     has_ended = task.state in SETTLED_STATES and task.question is None
     parts = [task.reason, task.result or ""] if has_ended else [task.reason, task.question or ""]
+    if task.evidence and task.changed_tests:
+        parts.insert(0, f"evidence: {describe_result(task.evidence, task.changed_tests)}")
     for name, value in metadata.items() if has_ended else ():
         parts.append(f"{name}: {_format_metadata(name, value)}")
         if name == "check" and task.details["check"] and task.details["check"]["status"]:
@@ -331,6 +357,8 @@ def format_task_outcome(task: TaskSummary, start: int, max_chars: int) -> list[s
         )
     elif task.state == "needs_input" and task.question is None:
         lines.append(f"its setup or check fails before any change; see `peer task show {short_id}`")
+    elif task.needs_acceptance:
+        lines.append(f"tell your user that it needs their acceptance: `peer task show {short_id}`")
     elif task.is_unmerged:
         lines.append(
             f"read_tasks shows its diff; your user merges it: `peer task merge {short_id}`"
@@ -361,11 +389,14 @@ def _format_metadata(name: str, value: Any) -> str:
         if isinstance(value, list):
             return ", ".join(map(str, value)) or "nothing"
         return str(value)
-    outcome = f"failed with status {value['status']}" if value.get("status") else "passed"
+    # Only the evidence says what a pass is worth.
+    outcome = f"failed with status {value['status']}" if value.get("status") else "exit status 0"
+    if value.get("is_setup"):
+        outcome = f"only the setup ran; {outcome}"
+    if value.get("base_status"):
+        outcome += f", but {value['base_status']} with the original tests"
     if value.get("sandbox", "on") != "on":
         outcome += " (ran unconfined)"
-    if paths := value.get("check_inputs"):
-        outcome += f"; the task changed files that affect the check: {_format_metadata('', paths)}"
     return outcome
 
 
@@ -435,6 +466,8 @@ def _format_next_actions(task: TaskSummary) -> Iterator[str]:
         actions = ("peer task done {} TEXT", "peer task fail {} WHY")
     elif not task.is_own:
         actions = () if task.state in SETTLED_STATES else _ACTIONS_BY_STATE["open"]
+    elif task.needs_acceptance:
+        actions = (*["peer task diff {}"] * task.is_unmerged, *_ACTIONS_BY_STATE["review"])
     elif task.is_unmerged:
         actions = ("peer task diff {}", "peer task merge {}", "peer task reject {} WHY")
     elif task.state == "needs_input" and task.question is None:

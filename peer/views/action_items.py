@@ -43,9 +43,12 @@ from peer.views.models import (
     ActionKind,
     make_action_item,
 )
-from peer.views.questions import is_awaiting_user, list_agent_messages, list_direct_questions
+from peer.views.questions import list_agent_messages, list_direct_questions
+from peer.views.results import (
+    list_result_items,
+)
 from peer.views.skills import list_skill_items
-from peer.views.tasks import list_task_items, list_tasks_to_merge
+from peer.views.tasks import list_task_items
 from peer.voting.proposals import list_proposals
 from soma_protocol.errors import HomeError, ShareError
 from soma_protocol.governance.documents import (
@@ -127,10 +130,7 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Acti
     yield from list_direct_questions(peer, summarize=summarize)
     yield from list_agent_messages(peer)
     yield from list_task_items(peer, summarize=summarize)
-    if ready := list(filter(is_awaiting_user, list_tasks_to_merge(peer))):
-        text = f"{format_count(len(ready), 'task is', 'tasks are')} ready to merge"
-        remedy = "review with `peer task diff`, then run `peer task merge`"
-        yield make_action_item(peer, "merge", "", text, remedy, ready[0].since_ms, "info")
+    yield from list_result_items(peer, summarize=summarize)
     for vote in list_proposals(peer):
         if vote.state == "open" and peer.name in vote.missing:
             text = f"a proposal by {vote.sender} is open for your vote"

@@ -22,6 +22,11 @@ from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.storage.problems import Problem
 from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.evidence import (
+    derive_evidence,
+    qualify_state,
+    summarize_evidence,
+)
 from soma_protocol.records import record
 from soma_protocol.tasks import THINK
 
@@ -154,10 +159,11 @@ def _summarize_tasks(peer: LocalPeer, since_ms: int) -> RankedEntries:
     for (state, _), tasks in _group_by(finished, _get_outcome_key):
         latest = tasks[0]
         if state == "done":
+            counts = summarize_evidence(map(derive_evidence, tasks))
             text = (
-                "a task finished"
+                qualify_state(latest, "a task finished")
                 if len(tasks) == 1
-                else f"{len(tasks)} tasks finished, most recently"
+                else f"{len(tasks)} tasks finished{counts}, most recently"
             )
             quote = latest.text or latest.method
         else:

@@ -423,9 +423,10 @@ class _EntryCollector:
         for item in list_action_items(self._peer, offline=True):
             if item.kind in ("awaiting_approval", "question", "vote"):
                 continue  # These have sections of their own.
-            urgency = "needs a human" if item.severity == "critical" else item.severity
+            is_result = item.kind == "unaccepted"
+            urgency = "needs a human" if item.severity == "critical" or is_result else item.severity
             label = " ".join(filter(None, (item.kind, item.task_id)))
-            quote = "" if item.task_id else _to_single_line(item.text)
+            quote = "" if item.task_id or is_result else _to_single_line(item.text)
             text = f"{label}: {urgency}, since {item.since[:16]}"
             yield BriefingEntry(text, "", item.sender, quote)
 

@@ -130,6 +130,8 @@ class TaskSummary(JsonModel):
         reason_code: Its code from `soma_protocol.tasks.ReasonCode`, or None if it has none.
         evidence: How far its result was verified: checked, unchecked, flaky, tests_changed or
             no_change. It is None without a result, or if there is nothing to check.
+        changed_tests: The existing tests and other files of the check that it edited or deleted.
+        needs_acceptance: Whether it is done, and the user has yet to accept its evidence or a file.
         submitter: The peer that wrote the task.
         submitted_by: The same, as `PEER/AGENT` if an agent did.
         coordinator: The peer that owns its state.
@@ -202,6 +204,8 @@ class TaskSummary(JsonModel):
     engine: str | None = None
     model: str | None = None
     evidence: Evidence | None = None
+    changed_tests: tuple[str, ...] = ()
+    needs_acceptance: bool = False
     pending_answer: str | None = None
 
     @property
@@ -209,6 +213,15 @@ class TaskSummary(JsonModel):
         """The `runner`, with the engine if that is another peer, such as `codex on core`."""
         is_remote = self.engine and self.runner == self.worker != self.agent
         return f"{self.agent} on {self.runner}" if is_remote else self.runner
+
+    @property
+    def state_label(self) -> str:
+        """The state for a table. A done task has the user's next step instead, if there is one."""
+        if self.needs_acceptance:
+            return "to accept"
+        if self.state == "done" and self.evidence == "no_change":
+            return "no change"
+        return "to merge" if self.is_unmerged and self.is_own else self.state
 
     @property
     def is_unmerged(self) -> bool:
@@ -231,6 +244,7 @@ TaskActionKind = Literal[
     "failed_task",
     "review",
     "task_question",
+    "unaccepted",
 ]
 ActionKind = Literal[
     ProblemKind,
@@ -279,7 +293,12 @@ class ActionItem(JsonModel):
     @property
     def needs_user(self) -> bool:
         """Whether the user has to act, as opposed to only being informed."""
-        return self.severity == "critical" or self.kind in ("merge", "question", "vote")
+        return self.severity == "critical" or self.kind in (
+            "merge",
+            "question",
+            "unaccepted",
+            "vote",
+        )
 
     @property
     def task_id(self) -> str:

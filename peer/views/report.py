@@ -20,22 +20,35 @@ from peer.core.text import (
     format_usd,
     one_line,
 )
+from peer.git.read_only import format_paths
 from peer.tasks.budgets.cluster import ClusterBudget, list_cluster_budgets
-from peer.tasks.lifecycle.evidence import derive_evidence
+from peer.tasks.lifecycle.evidence import (
+    derive_evidence,
+    describe_evidence,
+    describe_result,
+    list_changed_tests,
+    summarize_evidence,
+)
 from peer.tasks.lifecycle.reviews import find_reviewed_task, list_reviews
 from peer.tasks.merging.diff import read_task_diff
+from peer.tasks.merging.gate import list_findings
 from peer.tasks.merging.unmerged import UserBranch
 from peer.tasks.policy import permissions
 from peer.views.action_items import list_action_items, summarize_action_items
 from peer.views.activity import ROUTINE_METHODS, ActivityEntry, summarize_activity
 from peer.views.models import ActionItem
 from peer.views.questions import is_awaiting_user
+from peer.views.results import (
+    is_unmerged,
+    list_gated_paths,
+    list_open_results,
+    needs_acceptance,
+)
 from peer.views.tasks import (
     describe_agent,
     get_check_result,
     get_displayed_state,
     is_hidden_task,
-    list_tasks_to_merge,
 )
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
@@ -54,11 +67,14 @@ class WorkReport(JsonModel):
 
     Attributes:
         action_items: The open problems, questions and requests, each with a suggested command.
-        ready: The tasks that can be merged, however old. Each has an `id`, `text`, `cost`, the
+        ready: The done, unmerged tasks, however old. Each has an `id`, `text`, `cost`, the
             exit status of its `check`, its numbers of `files` and of `added` and `removed` lines,
             and the files in which it `conflicts` with the user's branch. Unknown values are None.
+            `evidence`, `changed_tests` and `needs_acceptance` are as in a task, and `gated_paths`
+            are the files that the user has yet to accept.
         done: The completed tasks, oldest first. Each has an `id`, `peer`, `text`, the start of its
             `result`, and `brain`, which is true if the peer's planning agent proposed it.
+            `evidence` is as in a task.
             `pending_action` is the user's last command that the coordinator has not confirmed.
         open: The other tasks in the same format, with the reason for their state as `result`.
         events: Other recent events.
@@ -85,21 +101,9 @@ class WorkReport(JsonModel):
         title = summarize_action_items(self.action_items)
         yield from _make_item_section(title, urgent, "! ").format_lines(*_INDENTS)
 
-        if self.ready:
+        for section in self._list_task_sections():
             yield ""
-            entries = [_describe_ready_task(task) for task in self.ready[:MAX_READY_ENTRIES]]
-            omitted_count = len(self.ready) - len(entries)
-            section = Section(
-                "Ready to merge", entries, omitted_count, "peer task list --limit 1000"
-            )
             yield from section.format_lines(*_INDENTS)
-
-        ready_ids = {task["id"] for task in self.ready}
-        others = tuple(task for task in self.done if task["id"] not in ready_ids)
-        for title, tasks in (("Done", others), ("Not done yet", self.open)):
-            if tasks:
-                yield ""
-                yield from self._make_task_section(title, tasks).format_lines(*_INDENTS)
 
         warnings = [item for item in self.action_items if not item.needs_user]
         events = [event.to_entry() for event in self.events]
@@ -124,9 +128,25 @@ class WorkReport(JsonModel):
             yield ""
             yield f"Task details: `peer task show {latest['id'][:8]}`"
 
+    def _list_task_sections(self) -> Iterator[Section]:
+        for title, is_unaccepted in (("Needs your acceptance", True), ("Ready to merge", False)):
+            if tasks := [task for task in self.ready if task["needs_acceptance"] == is_unaccepted]:
+                entries = [_describe_ready_task(task) for task in tasks[:MAX_READY_ENTRIES]]
+                omitted_count = len(tasks) - len(entries)
+                yield Section(title, entries, omitted_count, "peer task list --limit 1000")
+        ready_ids = {task["id"] for task in self.ready}
+        others = [task for task in self.done if task["id"] not in ready_ids]
+        groups = {
+            "No change": [task for task in others if task["evidence"] == "no_change"],
+            "Done": [task for task in others if task["evidence"] != "no_change"],
+            "Not done yet": list(self.open),
+        }
+        yield from (self._make_task_section(title, rows) for title, rows in groups.items() if rows)
+
     def _format_summary(self) -> str:
         done = format_count(len(self.done), "task") if self.done else "no tasks"
         summary = f"Since {format_minute(self.since)} UTC: {done} done"
+        summary += summarize_evidence(task["evidence"] for task in self.done)
         if self.tokens or self.cost:
             cost = f"{format_usd(self.cost)} and " if self.cost else ""
             summary += f"; agents used {cost}{self.tokens:,} tokens"
@@ -144,6 +164,8 @@ class WorkReport(JsonModel):
                 labels.append(task["agent"])
             if task["state"] != "done":
                 labels.append(task["state"])
+            if task["evidence"]:
+                labels.append(describe_evidence(task["evidence"]))
             if task["pending_action"] not in (None, "merged"):
                 labels.append(f'"{task["pending_action"]}" is not confirmed')
             quote = f"| {task['result']}" if task["result"] else ""
@@ -157,7 +179,9 @@ def _describe_ready_task(task: Row) -> Entry:
     facts = []
     if task["files"] is not None:
         facts.append(f"{format_count(task['files'], 'file')}, +{task['added']} -{task['removed']}")
-    facts.append({None: "no check", 0: "check passed"}.get(task["check"], "check failed"))
+    facts.append(describe_result(task["evidence"], task["changed_tests"]))
+    if task["gated_paths"]:
+        facts.append(f"accept by name: {format_paths(task['gated_paths'])}")
     if task["agent"]:
         facts.append(f"by {task['agent']}")
     if task["reviewer"]:
@@ -171,7 +195,7 @@ def _describe_ready_task(task: Row) -> Entry:
 
 def _list_ready_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
     branches: dict[str, UserBranch] = {}
-    for task in filter(is_awaiting_user, list_tasks_to_merge(peer)):
+    for task in filter(is_awaiting_user, filter(is_unmerged, list_open_results(peer))):
         check = get_check_result(task)
         micro_usd = sum(
             run.micro_usd
@@ -183,6 +207,7 @@ def _list_ready_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
         row: Row = dict.fromkeys(("files", "added", "removed", "conflicts"))
         with suppress(SomaError):  # The report is needed even if a repository is unusable.
             if with_changes:
+                list_findings(peer, [task])
                 files = read_task_diff(peer, task, with_patches=False).files
                 row["files"] = len(files)
                 row["added"] = sum(file.added for file in files)
@@ -196,6 +221,9 @@ def _list_ready_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
             "text": one_line(task.text, 100),
             "agent": describe_agent(peer, task),
             "evidence": derive_evidence(task),
+            "changed_tests": list_changed_tests(task),
+            "gated_paths": list_gated_paths(peer, task),
+            "needs_acceptance": needs_acceptance(peer, task),
             "check": check and check["status"],
             "cost": micro_usd / 1_000_000,
             "reviewer": peer.short_name(review.reviewer) if review and is_accepted else None,
@@ -225,6 +253,7 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
             must not.
     """
     since_ms = peer.clock.wall_ms() - round(hours * HOUR_MS)
+    ready = tuple(_list_ready_rows(peer, with_changes))  # The action items use its findings.
     action_items = list_action_items(peer)
     tasks = [*_list_task_rows(peer, since_ms)]
 
@@ -236,7 +265,7 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
         peer=peer.name,
         since=format_timestamp(since_ms),
         action_items=tuple(action_items),
-        ready=tuple(_list_ready_rows(peer, with_changes)),
+        ready=ready,
         done=tuple(row for row in tasks if row["state"] == "done"),
         open=tuple(row for row in tasks if row["state"] != "done"),
         events=tuple(summarize_activity(peer, since_ms, omit_current=True)),

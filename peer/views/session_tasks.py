@@ -9,7 +9,14 @@ from peer.core.local_peer import LocalPeer
 from peer.sessions.registry import find_successor, list_live_sessions
 from peer.sessions.repository import find_repository
 from peer.storage.tasks.rows import Task
-from peer.views.tasks import HIDDEN_STATES, get_displayed_state, list_tasks_to_merge
+from peer.tasks.lifecycle.evidence import (
+    qualify_state,
+)
+from peer.views.results import (
+    is_unmerged,
+    needs_acceptance,
+)
+from peer.views.tasks import HIDDEN_STATES, get_displayed_state
 from soma_protocol import DAY_MS
 
 
@@ -35,16 +42,17 @@ def list_session_tasks(peer: LocalPeer) -> list[tuple[Task, str]]:
             is_open = successor and successor.id == session.id
             labels[session.id] = f", from the session {session.name}" if is_open else ""
     unseen_ids = {task.id for task in store.list_finished_tasks()}
-    unmerged_ids = {task.id for task in list_tasks_to_merge(peer)}
     current, ended = [], []
     for task_id, session_id in submitter_ids.items():
         if session_id not in labels:
             continue
         task = peer.home.tasks.get(task_id)
-        state = (
-            "done, not merged" if task_id in unmerged_ids else get_displayed_state(peer, task)[0]
-        )
-        entry = (task, state + labels[session_id])
+        state: str = get_displayed_state(peer, task)[0]
+        if needs_acceptance(peer, task):
+            state = "done, not accepted"
+        elif is_unmerged(task):
+            state = "done, not merged"
+        entry = (task, qualify_state(task, state) + labels[session_id])
         if state not in HIDDEN_STATES:
             current.append(entry)
         elif task_id in unseen_ids or task.since_ms > peer.clock.wall_ms() - DAY_MS:

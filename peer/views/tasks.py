@@ -23,7 +23,11 @@ from peer.storage import statistics
 from peer.storage.tasks.rows import LOCAL_WORKERS, UNASSIGNED, AgentRun, Task
 from peer.tasks.budgets.cluster import find_exhausted_reason
 from peer.tasks.lifecycle.context_files import expand_note
-from peer.tasks.lifecycle.evidence import derive_evidence
+from peer.tasks.lifecycle.evidence import (
+    derive_evidence,
+    list_changed_tests,
+    qualify_state,
+)
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.policy.permissions import is_approved
@@ -31,13 +35,17 @@ from peer.terminal.state import is_attached
 from peer.views import models
 from peer.views.models import ActionItem, ActionKind, make_action_item
 from peer.views.questions import is_awaiting_user, list_task_questions
+from peer.views.results import (
+    list_open_results,
+    needs_acceptance,
+)
 from soma_protocol import DAY_MS, wire
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.records import project, replace
 from soma_protocol.task_messages import SharedMetadata
 from soma_protocol.tasks import PLAN, Lifecycle, State
 
-HIDDEN_STATES = ("done", "cancelled")  # `peer task list` omits these, unless they are to be merged.
+HIDDEN_STATES = ("done", "cancelled")  # `peer task list` omits these, unless they need the user.
 MAX_LISTED_TASKS = 5  # Further tasks that need attention are summarized in one item.
 
 
@@ -79,6 +87,8 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         reason_code=task.reason_code or None,
         result=_get_visible_result(peer, task),
         evidence=derive_evidence(task),
+        changed_tests=list_changed_tests(task),
+        needs_acceptance=needs_acceptance(peer, task),
         submitter=_name_peer(peer, task.submitter),
         submitted_by=format_author(_name_peer(peer, task.submitter), task.origin.agent),
         coordinator=_name_peer(peer, task.coordinator),
@@ -151,7 +161,7 @@ def list_tasks(peer: LocalPeer, everything: bool, label: str, limit: int) -> lis
     states = [state for state in get_args(State) if everything or state not in HIDDEN_STATES]
     tasks = peer.home.tasks.list_by_state(states, parse_label(label), limit)
     if not everything:
-        tasks += list_tasks_to_merge(peer, label)
+        tasks += list_open_results(peer, label)
     tasks = [task for task in tasks if not is_hidden_task(peer, task)]
     return sorted(tasks, key=lambda task: -task.row_id)[:limit]
 
@@ -161,18 +171,6 @@ def is_hidden_task(peer: LocalPeer, task: Task) -> bool:
     parties = (task.submitter, task.coordinator) if task.is_foreign else ()
     is_untrusted = any(is_hidden_from_caller(peer, address) for address in parties)
     return is_untrusted and not is_approved(peer, task)
-
-
-def list_tasks_to_merge(peer: LocalPeer, label: str = "") -> list[Task]:
-    """Return the user's done tasks whose commits are not merged, optionally only with a label."""
-    return [
-        task
-        for queue in peer.home.merge_queues.list_all()
-        if not queue.submitter
-        for task in peer.home.tasks.list_by_queue(queue.id)
-        if task.state == "done" and task.code.landed and not task.is_merged
-        if not label or parse_label(label) in task.options.labels
-    ]
 
 
 def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[State, str]:
@@ -341,10 +339,12 @@ def summarize_last_day(peer: LocalPeer) -> Row:
     )
     stopped = peer.home.tasks.list_by_state(("needs_input", "review"))
     states = Counter(task.state for task in stopped if is_awaiting_user(task))
+    is_unaccepted = [needs_acceptance(peer, task) for task in list_open_results(peer)]
     return {
         "to_answer": states["needs_input"],
         "to_review": states["review"],
-        "to_merge": len(list_tasks_to_merge(peer)),
+        "to_accept": is_unaccepted.count(True),
+        "to_merge": is_unaccepted.count(False),
         "done": finished.get("done", 0),
         "failed": finished.get("failed", 0),
         "tokens": tokens,
@@ -374,7 +374,8 @@ def list_task_items(peer: LocalPeer, *, summarize: bool = True) -> list[ActionIt
             text = f"task {short_id}{by_agent} has drafted a plan for you to review: {title}"
             remedy = f"read it with `peer task show {short_id}`, then accept, edit or reject it"
         elif task.state == "review":
-            text = f"the result of task {short_id}{by_agent} needs your review: {title}"
+            need = qualify_state(task, "needs your review")
+            text = f"the result of task {short_id}{by_agent} {need}: {title}"
             remedy = (
                 f"review it with `peer task show {short_id}`, then run `peer task accept "
                 f"{short_id}` or `peer task reject {short_id} REASON`"

@@ -91,7 +91,8 @@ def classify_task(task: TaskSummary) -> str:
     Returns:
         `pending` if the coordinator has not confirmed a command that changes the task, `foreign`
         if it waits for another user, `baseline` if its baseline failed, `unmerged` or `merged` if
-        it is done and has a commit, and otherwise its state.
+        it is done and has a commit, `unaccepted` if it has none and needs acceptance, and otherwise
+        its state.
     """
     if task.pending_answer or task.pending_action not in (None, "tell", "merged"):
         return "pending"
@@ -101,7 +102,7 @@ def classify_task(task: TaskSummary) -> str:
         return "baseline"
     if task.state == "done" and task.commit:
         return "merged" if task.merged else "unmerged"
-    return task.state
+    return "unaccepted" if task.needs_acceptance else task.state
 
 
 def describe_state(task: TaskSummary) -> str:
@@ -109,6 +110,8 @@ def describe_state(task: TaskSummary) -> str:
     phase = classify_task(task)
     if phase == "pending":
         return f"“{task.pending_action}” sent"
+    if task.needs_acceptance:
+        return "needs your acceptance"
     if task.awaiting_approval and phase == "waiting":
         return "waiting for approval"
     return _PHASE_LABELS.get(phase, phase)

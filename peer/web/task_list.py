@@ -28,6 +28,7 @@ _SECTIONS = {
     "question": ("Needs an answer", ("needs_input",)),
     "baseline": ("Cannot start", ("baseline",)),
     "review": ("Needs review", ("review",)),
+    "unaccepted": ("Needs your acceptance", ("unaccepted",)),
     "unmerged": ("Ready to merge", ("unmerged",)),
     "failed": ("Failed", ("failed",)),
     "running": ("Running", ("running", "merging", "reviewing")),
@@ -98,8 +99,13 @@ def build_task_list_page(peer: Peer, request: PageRequest) -> Page:
 def build_task_row(peer: Peer, task: Task) -> TaskRow:
     """Return the values of a task's row in a table."""
     summary = summarize_task(peer.local, task)
-    section = _SECTION_BY_PHASE[filters.classify_task(summary)]
+    section = _SECTION_BY_PHASE[_classify_row(summary)]
     return TaskRow(summary, section, _name_repository(task), task.result_metadata.stat)
+
+
+def _classify_row(task: TaskSummary) -> str:
+    phase = filters.classify_task(task)
+    return "unaccepted" if phase == "unmerged" and task.needs_acceptance else phase
 
 
 def _name_repository(task: Task) -> str:
@@ -124,7 +130,7 @@ def _filter_tasks(peer: Peer, tasks: Sequence[Task], query: TaskFilter) -> Itera
 def _summarize_tasks(peer: Peer, tasks: Sequence[TaskSummary]) -> str:
     """Count the active tasks, and those of the listed tasks that need the user."""
     states = Counter(peer.home.tasks.count_by_state())
-    phases = Counter(map(filters.classify_task, tasks))
+    phases = Counter(map(_classify_row, tasks))
     running = states["running"] + states["merging"] + states["reviewing"]
     waiting = states["submitted"] + states["open"] + states["waiting"]
     waiting += phases["foreign"] + sum(
@@ -137,6 +143,7 @@ def _summarize_tasks(peer: Peer, tasks: Sequence[TaskSummary]) -> str:
             ("needs_input", "question", "to answer"),
             ("baseline", "task", "cannot start"),
             ("review", "result", "to review"),
+            ("unaccepted", "result", "to accept"),
             ("unmerged", "task", "to merge"),
         )
         if phases[phase]

@@ -38,6 +38,7 @@ _BUTTONS = {
     "reviewing": ("accept", "reject", "stop"),
     "review": ("accept", "reject", "stop"),
     "unmerged": ("merge", "reject", "stop"),
+    "unaccepted": ("accept", "reject"),
     "failed": ("retry", "stop"),
     "cancelled": ("retry",),
     "running": ("tell", "stop"),

@@ -25,6 +25,9 @@ from peer.sandbox.policy import Sandbox
 from peer.sandbox.probe import update_sandbox_problem
 from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.dispatch.select_engine import reject_task
+from peer.tasks.lifecycle.evidence import (
+    qualify_state,
+)
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy.confinement import describe_missing_sandbox
@@ -133,7 +136,9 @@ def _run_aggregate(peer: LocalPeer, task: Task) -> AttemptOutcome:
             if dependency.state == "done"
             else f"no result ({dependency.state}): {dependency.reason}"
         )
-        sections.append(f"## {one_line(dependency.text, 80)}\n\n{body}\n")
+        sections.append(
+            f"## {qualify_state(dependency, one_line(dependency.text, 80))}\n\n{body}\n"
+        )
     return AttemptOutcome(result="\n".join(sections)[:MAX_RESULT_CHARS])
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 import click
@@ -19,6 +20,9 @@ from peer.formatting.messages import format_quoted_text
 from peer.formatting.tasks import SANDBOX_MODES, describe_task_state
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
+from peer.tasks.lifecycle.evidence import (
+    describe_result,
+)
 from peer.tasks.submission.prepare import (
     prepare_tasks,
 )
@@ -265,6 +269,22 @@ def _format_submission(task: TaskSummary, assignee: str | None) -> str:
     return " · ".join([*parts, f"`peer task tell {short_id} TEXT`"] if assignee else parts)
 
 
+def _list_result_notes(task: TaskSummary) -> Iterator[str]:
+    """Yield the lines that follow a result: its runner, its evidence and the next commands."""
+    short_id = task.id[: output.ID_CHARS]
+    if task.reason:
+        yield task.reason
+    if task.engine:
+        yield f"run by {task.runner_with_engine}"
+    if task.evidence:
+        yield f"evidence: {describe_result(task.evidence, task.changed_tests)}"
+    if task.is_unmerged:
+        ending = " asks you to accept it" if task.needs_acceptance else ""
+        yield f"`peer task diff {short_id}` · `peer task merge {short_id}`{ending}"
+    elif task.needs_acceptance:
+        yield f"`peer task accept {short_id}` · `peer task reject {short_id} WHY`"
+
+
 def _print_result(invocation: Invocation, peer: Peer, task: TaskSummary) -> None:
     """Print a finished task's result, or raise the error that explains why it has none."""
     short_id = task.id[: output.ID_CHARS]
@@ -273,12 +293,8 @@ def _print_result(invocation: Invocation, peer: Peer, task: TaskSummary) -> None
     elif task.state == "done":
         # The result is untrusted, so commands in it are not completed.
         click.echo(output.sanitize_text(task.result or ""))
-        if task.reason:
-            output.print_note(output.sanitize_line(task.reason))
-        if task.engine:
-            output.print_note(f"run by {output.sanitize_line(task.runner_with_engine)}")
-        if task.is_unmerged:
-            output.print_note(f"`peer task diff {short_id}` · `peer task merge {short_id}`")
+        for note in _list_result_notes(task):
+            output.print_note(output.sanitize_line(note))
     elif task.question is not None:
         click.echo("\n".join(format_quoted_text(task.question)), err=True)
     require_baseline(peer, task)

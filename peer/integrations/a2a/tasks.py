@@ -26,6 +26,10 @@ from peer.core.text import Row, format_timestamp
 from peer.integrations.a2a.ledger import Entry
 from peer.sandbox.files import open_untrusted_file
 from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.evidence import (
+    derive_evidence,
+    qualify_state,
+)
 from peer.tasks.transfer.artifacts import unpack_pending
 from peer.views.tasks import get_displayed_state
 from soma_protocol.errors import UsageError
@@ -81,7 +85,7 @@ def _map_task_state(peer: Peer, task: Task) -> tuple[str, str]:
     state, reason = get_displayed_state(peer.local, task)
     pending_actions = {command.action for command in task.pending_commands}
     if state == "done":
-        return "COMPLETED", ""
+        return "COMPLETED", f"The task is {qualify_state(task)}." if derive_evidence(task) else ""
     if state == "cancelled":
         return "CANCELED", reason
     if state == "failed":

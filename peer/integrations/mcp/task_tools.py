@@ -47,6 +47,9 @@ from peer.storage.tasks.private_records import RECORD_KINDS
 from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.learning import feedback
 from peer.tasks.lifecycle.context_files import collect_context_files
+from peer.tasks.lifecycle.evidence import (
+    qualify_state,
+)
 from peer.tasks.lifecycle.methods import find_skill, list_automatic_skills, list_skill_problems
 from peer.tasks.policy import confinement
 from peer.tasks.policy.permissions import get_access_level
@@ -205,7 +208,7 @@ class AttemptTools:
             yield f"{name}.txt"
             yield from format_quoted_text(text[:MAX_RESULT_CHARS])
         for subtask in subtasks:
-            yield f"{subtask.id[:ID_CHARS]}  {subtask.state}"
+            yield f"{subtask.id[:ID_CHARS]}  {qualify_state(subtask)}"
             if subtask.reason:
                 yield from format_quoted_text(subtask.reason)
             yield from format_quoted_text((subtask.result or "")[:MAX_RESULT_CHARS])

@@ -28,6 +28,9 @@ from peer.tasks.merging.diff import TaskDiff, read_unmerged_diff
 from peer.tasks.merging.merge import select_tasks
 from peer.tasks.transfer.attempt_logs import read_log_tail
 from peer.views.report import build_report
+from peer.views.results import (
+    list_open_results,
+)
 from peer.views.tasks import list_tasks, summarize_task
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
@@ -90,9 +93,12 @@ class TaskViewer:
             tuple(row for row in rows if row["id"][:ID_CHARS] in ids)
             for rows in (report.ready, report.done, report.open)
         )
+        may_read_results = all(task.id[:ID_CHARS] in ids for task in list_open_results(peer.local))
         items = tuple(
             item
-            if item.task_id in ids or item.kind in ("merge", "more_tasks")
+            if item.task_id in ids
+            or item.kind in ("merge", "more_tasks")
+            or (item.kind == "unaccepted" and may_read_results)
             else replace(
                 item, text=f"a notice for your user ({item.kind})", remedy="see `peer status`"
             )

@@ -31,6 +31,9 @@ from peer.mail.replies import send_reply
 from peer.storage import state_keys
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.evidence import (
+    qualify_state,
+)
 from peer.tasks.submission import submit
 from peer.tasks.submission.commands import submit_command
 from peer.tasks.submission.prepare import prepare_tasks
@@ -261,7 +264,7 @@ def add_chat_notifications(peer: LocalPeer, common: Sequence[Notification]) -> l
 
 def _format_task(peer: LocalPeer, task: Task) -> str:
     outcome = task.question if task.state == "needs_input" else task.result or task.reason
-    state = f"{task.state} ({agent})" if (agent := describe_agent(peer, task)) else task.state
+    state = qualify_state(task) + (f" ({agent})" if (agent := describe_agent(peer, task)) else "")
     return f"{task.id[:8]} {state}: {one_line(task.text, 80)}{quote_text(outcome or '')}"
 
 

@@ -62,11 +62,13 @@ class TaskHistory(Store):
         if is_decided or outcome == "rejected":  # Even a task that is done can be rejected.
             self.record_verdict(task, outcome)
 
-    def record_verdict(self, task: Task, outcome: Outcome) -> None:
+    def record_verdict(self, task: Task, outcome: Outcome, *, is_verified: bool = False) -> None:
         """Add an outcome to the record of the worker of a task's current attempt."""
         for attempt in self.list_attempts(task):
             if attempt.attempt == task.attempt:
-                TaskResultStore(self._db).record(task, attempt.attempt, attempt.worker, outcome)
+                TaskResultStore(self._db).record(
+                    task, attempt.attempt, attempt.worker, outcome, is_verified=is_verified
+                )
 
     def list_attempts(self, task: Task) -> list[TaskAttempt]:
         """Return the attempts at a task, oldest first."""

@@ -53,7 +53,15 @@ class TaskResult(NamedTuple):
 class TaskResultStore(Store):
     """The table `task_result`. Writes require a transaction."""
 
-    def record(self, task: Task, attempt: int, worker: str, outcome: Outcome | None) -> None:
+    def record(
+        self,
+        task: Task,
+        attempt: int,
+        worker: str,
+        outcome: Outcome | None,
+        *,
+        is_verified: bool = False,
+    ) -> None:
         """Store the outcome of an attempt if it says something about the worker (REP-10).
 
         A rejection replaces an acceptance of the same attempt, but not the other way round.
@@ -63,10 +71,14 @@ class TaskResultStore(Store):
             attempt: The attempt's number.
             worker: The worker's full address, or "" for the local peer.
             outcome: The reason why the attempt ended, or None if it has not.
+            is_verified: Whether the result is checked or merged. Otherwise, a task with a
+                repository or a check earns no credit.
         """
         if outcome not in (*ACCEPTED_OUTCOMES, *REJECTED_OUTCOMES) or not _is_evidence(task):
             return
         options = task.options
+        if outcome in ACCEPTED_OUTCOMES and (task.code.queue or options.check) and not is_verified:
+            return
         is_judged = options.check or options.review_event or outcome != "done"
         if task.method in BUILTIN_METHODS and not is_judged:
             return

@@ -464,6 +464,14 @@ class TaskStore(TaskHistory):
         """Return the tasks of a merge queue, each after its dependencies."""
         return self._select("json_extract(code, '$.queue') = ? ORDER BY row_id", queue_id)
 
+    def list_checkable_results(self) -> list[Task]:
+        """Return the user's done tasks that have a repository or a check, oldest first."""
+        return self._select(
+            f"{_FINISHED} AND state = 'done' AND submitter = '' AND coalesce(json_extract(code,"
+            " '$.queue'), json_extract(options, '$.check')) IS NOT NULL ORDER BY row_id",
+            cached=True,
+        )
+
     def list_awaiting_merge_queue(self) -> list[Task]:
         """Return the coordinated tasks that are `merging` or ready for a baseline, oldest first."""
         return self._select(

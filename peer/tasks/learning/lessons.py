@@ -24,6 +24,9 @@ from peer.mail.publication import flush_feed, queue_publication, withdraw_insigh
 from peer.reputation.scores import ReputationScorer
 from peer.storage.tasks.lessons import Lesson
 from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.evidence import (
+    derive_evidence,
+)
 from peer.tasks.lifecycle.topics import derive_task_topics
 from peer.tasks.policy.readers import list_readers
 from peer.tasks.workspace.repositories import identify_task_repository
@@ -70,6 +73,9 @@ def settle_lessons(peer: LocalPeer) -> list[str]:
 
 
 def _publish_lesson(peer: LocalPeer, task: Task, lesson: Lesson) -> None:
+    if derive_evidence(task) in ("flaky", "tests_changed"):
+        peer.home.lessons.delete(lesson)  # It could teach other agents to get around a check.
+        return
     sources = _list_source_tasks(peer, task)
     contributors = _list_contributors(peer, sources)
     if len(contributors) > limits.contributors_max:

@@ -9,11 +9,17 @@ from __future__ import annotations
 from peer.core.local_peer import LocalPeer
 from peer.core.untrusted import quote_untrusted
 from peer.storage.tasks.rows import Task, TaskNote
+from peer.tasks.lifecycle.evidence import (
+    derive_evidence,
+    describe_result,
+    list_changed_tests,
+)
 from peer.tasks.lifecycle.reviews import find_reviewed_task
 from soma_protocol.tasks import is_method_name
 
 CHECK_OUTPUT = "check-output"
 REVIEWED_RESULT = "reviewed-result"
+REVIEWED_EVIDENCE = "reviewed-evidence"
 REVIEWED_NOTES = "reviewed-notes"
 
 
@@ -21,23 +27,34 @@ def collect_context_files(peer: LocalPeer, task: Task) -> dict[str, str]:
     """Return the texts that a task's agent gets as files, keyed by a safe name without suffix.
 
     They are the results of the tasks that it depends on, and the output of its last failed check.
-    A review gets the result and the notes of the reviewed task.
+    A review gets the result, the notes and the evidence of the reviewed task.
     """
     if task.is_replica:
         received = peer.home.task_sync.get_context(task.row_id)
         return {name: text for name, text in received.items() if is_method_name(name)}
     if (reviewed := find_reviewed_task(peer, task)) is not None:
         notes = "\n\n".join(expand_note(note) for note in peer.home.tasks.list_notes(reviewed))
-        texts = {REVIEWED_RESULT: reviewed.result or "", REVIEWED_NOTES: notes}
+        texts = {
+            REVIEWED_RESULT: reviewed.result or "",
+            REVIEWED_NOTES: notes,
+            REVIEWED_EVIDENCE: _format_evidence(reviewed),
+        }
         return {name: text for name, text in texts.items() if text}
     files = {
-        f"result-{predecessor.id[:8]}": f"Task: {predecessor.text}\n\n{predecessor.result or ''}"
+        f"result-{predecessor.id[:8]}": (
+            f"{_format_evidence(predecessor)}Task: {predecessor.text}\n\n{predecessor.result or ''}"
+        )
         for predecessor in peer.home.tasks.list_dependencies(task)
     }
     check = task.result_metadata.check
     if check is not None and check.status:
         files[CHECK_OUTPUT] = check.output
     return files
+
+
+def _format_evidence(task: Task) -> str:
+    evidence = derive_evidence(task)
+    return f"Evidence: {describe_result(evidence, list_changed_tests(task))}\n" if evidence else ""
 
 
 def expand_note(note: TaskNote) -> str:

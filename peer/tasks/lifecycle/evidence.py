@@ -5,8 +5,11 @@ Every view takes its wording from this module. An agent's own account of its wor
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Iterable, Sequence
 from typing import Literal
 
+from peer.git.read_only import format_paths
 from peer.storage.tasks.rows import Task
 
 Evidence = Literal["checked", "unchecked", "flaky", "tests_changed", "no_change"]
@@ -29,6 +32,8 @@ def derive_evidence(task: Task) -> Evidence | None:
     """
     if task.state not in ("done", "review", "reviewing") or task.discards_changes:
         return None
+    if task.is_foreign and task.is_replica and task.state != "done":
+        return None  # A worker is not told what a result under review has changed.
     if not (task.code.queue or task.options.check):
         return None
     if task.code.queue and not (task.code.landed or task.result_metadata.changed):
@@ -44,3 +49,31 @@ def derive_evidence(task: Task) -> Evidence | None:
 def describe_evidence(evidence: Evidence) -> str:
     """Return the phrase that follows a task's state or title in a view."""
     return _DESCRIPTIONS[evidence]
+
+
+def qualify_state(task: Task, state: str = "") -> str:
+    """Return a task's state, or another label for it, with its evidence: "done (unchecked)"."""
+    evidence = derive_evidence(task)
+    return (state or task.state) + (f" ({describe_evidence(evidence)})" if evidence else "")
+
+
+def list_changed_tests(task: Task) -> tuple[str, ...]:
+    """Return the untrusted paths of the existing tests and check files that a result changed."""
+    check = task.result_metadata.check
+    return check.check_inputs if check and derive_evidence(task) else ()
+
+
+def describe_result(evidence: Evidence, changed_tests: Sequence[str]) -> str:
+    """Return the phrase for some evidence, followed by the first of `list_changed_tests`."""
+    phrase = describe_evidence(evidence)
+    if not changed_tests:
+        return phrase
+    label = "" if evidence == "tests_changed" else "; changes existing tests or their setup"
+    return f"{phrase}{label}: {format_paths(changed_tests)}"
+
+
+def summarize_evidence(values: Iterable[Evidence | None]) -> str:
+    """Count results by evidence, as in " (2 checked; 1 unchecked)", or return "" without any."""
+    counts = Counter(values)
+    parts = [f"{counts[name]} {phrase}" for name, phrase in _DESCRIPTIONS.items() if counts[name]]
+    return f" ({'; '.join(parts)})" if parts else ""

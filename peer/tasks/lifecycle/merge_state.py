@@ -24,6 +24,7 @@ from peer.core.text import one_line
 from peer.core.untrusted import quote_untrusted
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import NO_METADATA, ResultMetadata, Task, TaskChanges
+from peer.tasks.lifecycle.credit import credit_verified_result
 from soma_protocol import limits, tasks
 from soma_protocol.records import replace
 from soma_protocol.task_messages import CheckSummary
@@ -231,6 +232,7 @@ def mark_merged(peer: LocalPeer, task: Task) -> None:
     )
     if task.code.queue is not None and (task.state == "done" or is_rebuilding):
         _update_code(peer, task, merged=True)
+        credit_verified_result(peer, task)
 
 
 def detach_from_queue(code: TaskCode, queue_id: str) -> TaskCode:
@@ -372,7 +374,9 @@ def record_landing(
         if not code.landed:
             changes |= {"first_revision": revision, "parent": queue.state.tip}
     current = _update_code(peer, current, **changes)
-    return _apply_event(peer, current, "done" if commit is None else "landed", **columns)
+    is_done = _apply_event(peer, current, "done" if commit is None else "landed", **columns)
+    credit_verified_result(peer, current)
+    return is_done
 
 
 def may_have_landed_elsewhere(peer: LocalPeer, task: Task) -> bool:

@@ -29,6 +29,7 @@ from peer.storage.tasks.rows import (
 )
 from peer.tasks.budgets import limits
 from peer.tasks.lifecycle import merge_state
+from peer.tasks.lifecycle.credit import credit_verified_result
 from peer.tasks.lifecycle.updates import report_to_coordinator
 from soma_protocol import DAY_MS, tasks
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
@@ -434,6 +435,7 @@ def apply_acceptance(peer: LocalPeer, task: Task) -> None:
     now_ms = peer.clock.wall_ms()
     if not task.options.repo or task.discards_changes:
         peer.home.tasks.apply_event(task, "accepted", now_ms, reason="")
+        credit_verified_result(peer, task)
         return
     metadata = replace(task.result_metadata, accepted=True)
     peer.home.tasks.apply_event(task, "enqueued", now_ms, result_metadata=metadata, reason="")

@@ -18,6 +18,7 @@ from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import LOCAL_PEER, UNASSIGNED, Task, TaskChanges
 from peer.tasks.dispatch import assignee
 from peer.tasks.lifecycle import merge_state, reviews, updates
+from peer.tasks.lifecycle.credit import credit_verified_result
 from peer.tasks.policy import permissions
 from peer.tasks.policy.workers import (
     accepts_tasks,
@@ -77,6 +78,7 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
     current = store.get_by_row_id(task.row_id)
     purpose: artifacts.Purpose = "assignment" if is_assigned else "replica"
     artifacts.record_received(peer, current, item, purpose, keeps_code=keeps_state)
+    credit_verified_result(peer, current)
     if message.assignment is not None and is_new_attempt:
         was_claimed = (task.state, task.assignee) == ("open", peer.address)
         return assignee.start_assignment(peer, current, message.assignment, was_claimed=was_claimed)

@@ -306,6 +306,18 @@ def list_config_warnings(options: TaskOptions) -> list[str]:
     return warnings
 
 
+def list_missing_check_warnings(options: TaskOptions) -> list[str]:
+    """Warn if neither a task nor the last commit of its repository has a check."""
+    with suppress(SomaError):  # Submitting the task reports an unusable repository.
+        git = Git.with_user_config(options.repo)
+        if not (options.check or read_repository_config(git, "HEAD").check):
+            return [
+                f"without a check, a result stays unchecked and needs your acceptance; commit a "
+                f'{CONFIG_FILE} with a line such as check = "make test", or pass --check COMMAND'
+            ]
+    return []
+
+
 def list_missing_file_warnings(options: TaskOptions, text: str) -> list[str]:
     """Warn a session about the files that its tasks will not see, naming those that they mention.
 

@@ -48,6 +48,7 @@ from peer.tasks.submission.checkout_warnings import (
     list_access_warnings,
     list_checkout_warnings,
     list_config_warnings,
+    list_missing_check_warnings,
 )
 from peer.tasks.submission.current_repository import describe_uncommitted_files, select_repository
 from peer.tasks.submission.destination import choose_destinations, list_ready_machines
@@ -364,6 +365,8 @@ def _list_warnings(
             if omitted and not options.uncommitted:
                 hint = "" if options.every or prepared.parent else "; --uncommitted includes them"
                 warnings.append(omitted + hint)
+    if options.repo and task.method != PLAN:
+        warnings += list_missing_check_warnings(options)
     runs_agent = uses_agent(peer, task.method)
     if (runs_agent or task.method == SHELL or options.check) and _may_run_here(peer, options):
         warnings.append(describe_missing_confinement(peer, options, prepared.origin))

@@ -27,7 +27,7 @@ from soma_protocol import limits
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Attachment
 from soma_protocol.records import replace
-from soma_protocol.task_messages import Assignment, SharedMetadata, TaskState
+from soma_protocol.task_messages import Assignment, CheckSummary, SharedMetadata, TaskState
 
 THROTTLE_PAGES = limits.stream_pages_unreceipted_max // 2
 THROTTLED_INTERVAL_MS = 30 * 60_000
@@ -165,7 +165,17 @@ def _build_message(peer: LocalPeer, task: Task, address: str) -> TaskState:
     record = records.build_record(peer, task)
     assignment = _build_assignment(peer, task, address) if _is_assigned(task, address) else None
     if assignment is None and address != task.submitter:
-        record = replace(record, result=None, result_metadata=SharedMetadata(), notes=())
+        # The worker needs the evidence for its lesson, but gets no output and no paths.
+        check = record.result_metadata.check
+        verdict = check and CheckSummary(
+            status=check.status,
+            is_setup=check.is_setup,
+            is_flaky=check.is_flaky,
+            base_status=check.base_status,
+        )
+        record = replace(
+            record, result=None, result_metadata=SharedMetadata(check=verdict), notes=()
+        )
     if address != task.submitter:
         record = replace(record, usage=())
     return TaskState(task=record, epoch=peer.home.state.task_epoch, assignment=assignment)

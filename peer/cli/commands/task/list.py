@@ -14,9 +14,12 @@ from peer.core.labels import parse_label
 from peer.core.text import one_line
 from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
-from peer.formatting.tasks import describe_task_state, format_task_table
+from peer.formatting.tasks import describe_task_state, format_task_table, format_weak_evidence
 from peer.views.models import TaskSummary
-from peer.views.tasks import HIDDEN_STATES, list_tasks_to_merge
+from peer.views.results import (
+    list_open_results,
+)
+from peer.views.tasks import HIDDEN_STATES
 from soma_protocol.errors import UsageError
 
 _MAX_QUESTION_CHARS = 300
@@ -63,7 +66,7 @@ def command(
         number for state, number in counts.items() if include_all or state not in HIDDEN_STATES
     )
     if not include_all:
-        total += len(list_tasks_to_merge(peer.local, label))
+        total += len(list_open_results(peer.local, label))
     output.print_result(
         invocation, tasks, lambda: _format_tasks(tasks, total, include_finished=include_all)
     )
@@ -75,6 +78,7 @@ def _format_tasks(tasks: list[TaskSummary], total: int, *, include_finished: boo
         yield "No tasks; `peer do TEXT` adds one" if include_finished else "No unfinished tasks"
         return
     yield from format_task_table(tasks)
+    yield from format_weak_evidence(tasks)
     for task in tasks:
         is_stuck = task.state == "needs_input" and task.question is None
         if task.state == "waiting" or is_stuck or task.pending_action not in (None, "merged"):
@@ -87,5 +91,7 @@ def _format_tasks(tasks: list[TaskSummary], total: int, *, include_finished: boo
         yield "claim an unassigned task with `peer task claim ID`"
     if any(task.is_unmerged and task.is_own for task in tasks):
         yield "review with `peer task diff`, then run `peer task merge`"
+    if any(task.needs_acceptance and not task.is_unmerged for task in tasks):
+        yield "read a result with `peer task show ID`, then run `peer task accept ID`"
     if total > len(tasks):
         yield f"and {total - len(tasks)} more; --limit shows them"
