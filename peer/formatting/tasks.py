@@ -72,11 +72,8 @@ def _describe_confirmed_state(task: TaskSummary) -> str:
         return _describe_open(task)
     reason = f": {sanitize_line(task.reason)}" if task.reason else ""
     evidence = f" ({describe_evidence(task.evidence)})" if task.evidence else ""
-    if task.needs_acceptance:
-        return f"is done{evidence}, but not accepted yet{reason}"
-    if task.state == "done" and task.commit:
-        ending = " and merged" if task.merged else f", but not merged yet{reason}"
-        return f"is done{evidence}{ending}"
+    if task.state == "done":
+        return f"is done{evidence}{_describe_remaining_step(task, reason)}"
     reason = evidence + reason
     if task.state == "needs_input" and task.question is None:
         return f"cannot start: {sanitize_line(task.reason or 'the baseline failed')}"
@@ -104,6 +101,14 @@ def _describe_confirmed_state(task: TaskSummary) -> str:
         reason=reason,
         coordinator=sanitize_line(task.coordinator),
     )
+
+
+def _describe_remaining_step(task: TaskSummary, reason: str) -> str:
+    if task.needs_acceptance:
+        return f", but not accepted yet{reason}"
+    if task.is_unmerged:
+        return f", but not merged yet{reason}"
+    return " and merged" if task.merged else reason
 
 
 def _describe_open(task: TaskSummary) -> str:
@@ -134,7 +139,6 @@ _STATE_TEXTS = {
     "needs_input": "has a question and waits for the answer",
     "reviewing": "has a result for its reviewer{reason}",
     "review": "has a result for you to review{reason}",
-    "done": "is done{reason}",
     "failed": "failed{reason}",
     "cancelled": "was cancelled{reason}",
 }
@@ -261,6 +265,11 @@ def _format_facts(task: TaskSummary) -> Iterator[str]:
             f"{sender}{sanitize_line(first_line)}{delivery}"
         )
         yield from format_quoted_text(other_lines) if other_lines else ()
+    yield from _format_result(task)
+
+
+def _format_result(task: TaskSummary) -> Iterator[str]:
+    details = task.details
     texts = {"question": task.question, "answer": task.pending_answer, "result": task.result}
     for label, text in texts.items():
         if text is not None:

@@ -19,7 +19,8 @@ from peer.tasks.replication import takeover
 from peer.tasks.submission import commands, submit
 from peer.tasks.transfer import records
 from peer.tasks.workspace import repositories
-from peer.views.tasks import list_tasks_to_merge, summarize_task
+from peer.views.results import list_open_results
+from peer.views.tasks import summarize_task
 from peer.worker.methods import make_task_runner
 from soma_protocol import limits
 from soma_protocol.messages import Body
@@ -211,7 +212,7 @@ def test_coordinator_cannot_show_a_task_as_merged(squad: Network) -> None:
     send_record(squad, task, 1_000, state="done", code=code)
     task = send_record(squad, task, 1_001, state="done", code=replace(code, landed=(COMMIT,)))
     assert not summarize_task(core, task).merged
-    assert list_tasks_to_merge(core) == [task]
+    assert list_open_results(core) == [task]
 
 
 def test_former_coordinator_counts_as_an_author_of_its_commits(squad: Network) -> None:

@@ -157,6 +157,23 @@ def test_steward_can_halt_and_resume_peer_with_keyboard_only(
     assert halts == []
 
 
+def test_open_page_syncs_shows_an_outage_and_logs_out(tmp_path: Path) -> None:
+    cli = make_network(tmp_path)
+    with open_dashboard(cli, "core") as window:
+        window.visit("/messages")
+        cli("send", "core", "The kiln is hot.", "--as", "scout")
+        window.wait_until(lambda: window.read("nav [href='/messages'] .attention"))
+        unmounted = cli.share.rename(tmp_path / "unmounted")
+        window.wait_until(lambda: window.read("#sync"))
+        window.check_layout("sync-failed")
+        unmounted.rename(cli.share)
+        window.wait_until(lambda: not window.read("#sync"))
+        window.find(".logout button").click()
+        window.wait_until(lambda: window.driver.current_url.endswith("/logout"))
+        window.visit("/messages")
+        assert not window.read("nav")
+
+
 def test_nine_open_dashboard_tabs_do_not_stop_a_tenth_from_loading(browser: Browser) -> None:
     """A browser allows six connections per host, and each visible page holds one."""
     first = browser.driver.current_window_handle
@@ -224,6 +241,7 @@ def test_user_reviews_comments_answers_and_merges_the_tasks_of_other_peers(
         browser.find("#question textarea").send_keys("Use euros.")
         browser.check_layout("review-question")
         browser.press("Answer")
+        assert "Use euros." in browser.read("#question")
         squad.run_night(price, currency)
         browser.wait_until(lambda: "EUR" in browser.read(".diff"))
         browser.check_layout("review-answered")

@@ -7,6 +7,7 @@ import json
 import re
 import signal
 import subprocess
+import threading
 import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -20,7 +21,7 @@ from peer.api.runtime import RuntimeApi
 from peer.core import lock
 from peer.core.text import JsonModel
 from peer.views.models import Neighbour, Status
-from peer.web import auth, json_api, pages, server
+from peer.web import auth, json_api, pages, server, sync
 from peer.web.server import POLL_INTERVAL_S, stream_changes
 from soma_protocol.records import replace
 from tests.support import homes
@@ -584,3 +585,59 @@ def test_forms_without_an_id_are_each_executed(kay: WebClient, core: Peer) -> No
 def test_queued_message_is_not_reported_as_sent(cli: PeerCli, kay: WebClient) -> None:
     cli.share.rename(cli.base / "away")
     assert "Your message to core is queued" in kay.post("/messages", to="core", text="hello")
+
+
+def test_logout_ends_only_its_own_session_and_that_sessions_streams(
+    cli: PeerCli, kay: WebClient
+) -> None:
+    """WEB-20."""
+    other = WebClient(cli).log_in()
+    session = kay.client.cookies["peer"]
+    kay.get("/logout", 405)
+    assert kay.client.post("/logout", headers={"origin": "http://evil.example"}).status_code == 403
+
+    async def listen() -> None:
+        changes = stream_changes(kay.site.folder, "/", lambda: False, session=session)
+        await anext(changes)
+        kay.post("/logout", 200)
+        assert await asyncio.wait_for(anext(changes, None), 30) is None
+
+    asyncio.run(listen())
+    assert kay.client.get("/api/tasks", headers={"cookie": f"peer={session}"}).status_code == 403
+    other.get("/api/tasks")
+
+
+def run_sync_round(client: WebClient) -> str:
+    """Run the first round of a new dashboard, and return the problem that its pages would show."""
+    dashboard_sync = sync.DashboardSync(client.site.open_peer, client.site.clock)
+    for _ in range(2):
+        problem = dashboard_sync.poll()
+        for thread in threading.enumerate():
+            if thread.name == sync.THREAD_NAME:
+                thread.join()
+    return problem
+
+
+@pytest.mark.integration
+def test_dashboard_syncs_unless_a_daemon_does_and_reports_a_failure(
+    cli: PeerCli, kay: WebClient, core: Peer
+) -> None:
+    core.send("kay", "copper")
+    with lock.try_acquire(kay.site.folder, lock.DAEMON_LOCK):
+        assert not run_sync_round(kay)
+    assert kay.json("inbox") == []
+    assert not run_sync_round(kay)
+    assert [message["text"] for message in kay.json("inbox")] == ["copper"]
+    cli.share.rename(cli.base / "unmounted")
+    assert run_sync_round(kay)
+
+
+@pytest.mark.integration
+def test_insight_links_to_the_question_from_which_it_derives(
+    cli: PeerCli, kay: WebClient, core: Peer
+) -> None:
+    question = cli("knowledge", "ask", "What conducts?", "--as", "core", "--json").json["ids"][0]
+    insight = core.share("copper conducts", derived_from=[question]).ids[0]
+    tick_peer(cli)
+    [path] = re.findall(rf'href="([^"]*{question})"', kay.get(f"/knowledge/{insight}"))
+    assert "What conducts?" in kay.get(path)

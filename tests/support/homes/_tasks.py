@@ -269,3 +269,11 @@ def list_recorded_outcomes(owner: HomeOwner, task: Task) -> list[Outcome]:
     """Return the outcomes of a task that count for or against its workers."""
     results = _get_home(owner).task_results.list_all()
     return [result.outcome for result in results if result.task_id == task.id]
+
+
+def update_task(owner: HomeOwner, task: Task, **changes: Unpack[TaskChanges]) -> Task:
+    """Set columns of a task, bypassing the state machine, and return the new row."""
+    home = _get_home(owner)
+    with home.transaction():
+        home.tasks.update(task.row_id, **changes)
+    return home.tasks.get(task.id)
