@@ -23,7 +23,7 @@ from peer.tasks.submission.request import NewTask
 from peer.views.action_items import list_action_items
 from peer.views.report import build_report
 from tests.support import homes
-from tests.support.tasks.git_repositories import RepositoryPeer, shop
+from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
 from tests.support.tasks.lessons import recall
 from tests.support.tasks.network import make_governed_network
 from tests.support.tasks.results import CHANGED_TEST, add_result
@@ -104,8 +104,14 @@ def test_item_ends_when_the_result_is_accepted_or_rejected(shop: RepositoryPeer)
     assert list_kinds(shop.peer) == ["unaccepted", "unaccepted"]
     accept_results(shop.peer, [shop.reload(changed), shop.reload(accepted)])
     assert list_kinds(shop.peer) == ["unaccepted", "merge"]
+    run_git(shop.repo, "config", "user.name", "Me")
+    run_git(shop.repo, "config", "user.email", "me@example.org")
+    shop.cli("task", "merge", "--as", "core")
+    assert list_kinds(shop.peer) == ["unaccepted"]
     shop.command(rejected, "reject", "It is not.")
-    assert list_kinds(shop.peer) == ["merge"]
+    assert list_kinds(shop.peer) == []
+    shop.run_until_idle("echo exact > price.txt; echo ok")
+    assert [row["id"] for row in build_report(shop.peer, 24).ready] == [rejected.id]
 
 
 @pytest.mark.integration

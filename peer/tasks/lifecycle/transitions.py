@@ -30,6 +30,7 @@ from peer.storage.tasks.rows import (
 from peer.tasks.budgets import limits
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.lifecycle.credit import credit_verified_result
+from peer.tasks.lifecycle.evidence import derive_evidence
 from peer.tasks.lifecycle.updates import report_to_coordinator
 from soma_protocol import DAY_MS, tasks
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
@@ -475,6 +476,8 @@ def apply_cancellation(
 
 def is_allowed(task: Task, event: Event) -> bool:
     """Return whether an event applies to a task. A done task is final unless it is unmerged."""
+    if event == "rejected" and task.state == "done" and not (task.code.landed or task.is_merged):
+        return derive_evidence(task) not in (None, "checked")  # The user may doubt "no change".
     is_final = task.state == "done" and not merge_state.has_unmerged_commits(task)
     return not is_final and tasks.next_state(task.state, event) is not None
 

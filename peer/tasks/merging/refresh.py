@@ -17,6 +17,7 @@ from peer.tasks.merging.unmerged import (
     list_user_queues,
 )
 from peer.tasks.policy import permissions
+from peer.tasks.policy.acceptance import has_unaccepted_evidence
 from peer.tasks.submission.commands import stage_command
 from peer.tasks.workspace.repo_config import read_repository_config
 from soma_protocol import wire
@@ -51,6 +52,8 @@ def record_merged(peer: LocalPeer, queue: MergeQueue, tasks: Sequence[Task]) -> 
     with peer.home.transaction():
         for task in tasks:
             current = peer.home.tasks.get_by_row_id(task.row_id)
+            if not current.code.landed and has_unaccepted_evidence(peer, current):
+                continue  # The user can still reject it.
             # If the task has gained a commit meanwhile, the trailers decide at the next refresh.
             is_unchanged = is_ready(current) and current.code.landed == task.code.landed
             if is_unchanged and not current.is_merged:
