@@ -388,6 +388,8 @@ SANDBOX_MODES = {
 
 def _format_metadata(name: str, value: Any) -> str:
     """Format one field of a result's metadata, such as its files or the check's outcome."""
+    if name == "unfinished":
+        return str(value).replace("_", " ")
     if name == "sandbox":
         return SANDBOX_MODES.get(value, str(value))
     if name == "stat" and isinstance(value, dict):
@@ -481,6 +483,8 @@ def _format_next_actions(task: TaskSummary) -> Iterator[str]:
         actions = ("peer task diff {}", "peer task merge {}", "peer task reject {} WHY")
     elif task.state == "needs_input" and task.question is None:
         actions = ("peer task rebase {}", "peer task retry {} --no-baseline", "peer task cancel {}")
+    elif task.state == "needs_input" and task.details["result_metadata"].get("unfinished"):
+        actions = ("peer task answer {} TEXT", "peer task accept {}", "peer task cancel {}")
     elif task.state == "failed" and task.waits_for:
         # It can be retried only together with its dependency.
         yield dim(f"peer task show {task.waits_for[0][:ID_CHARS]} · peer task cancel {short_id}")

@@ -1,6 +1,6 @@
 """Turn an agent's working directory into a git tree, or bring it to another one.
 
-Only this module runs git on paths that an agent can write, and always as a confined process. That
+Only `ConfinedReader` runs git on paths that an agent can write, always as a confined process. That
 process uses the peer's git directory and index, never the agent's. For a snapshot it can write only
 to a scratch directory, which is deleted unread: the new objects come back as a pack on standard
 output and are checked like those of another peer.
@@ -149,7 +149,7 @@ class Snapshot:
 
 
 @record
-class _ConfinedReader:
+class ConfinedReader:
     """Runs scripts that read an agent's files. `prefix` is the command that starts the sandbox."""
 
     staging: StagingRepository
@@ -166,7 +166,15 @@ class _ConfinedReader:
         with open(os.path.join(self.scratch, name), "xb") as file:
             file.write(encode_losslessly(text))
 
-    def run(self, script: str, working_tree: str, index_name: str, **variables: str) -> bytes:
+    def run(
+        self,
+        script: str,
+        working_tree: str,
+        index_name: str,
+        max_bytes: int | None = None,
+        /,
+        **variables: str,
+    ) -> bytes:
         """Run a script in a directory, with an index in the scratch directory; return its output.
 
         Raises:
@@ -186,7 +194,8 @@ class _ConfinedReader:
             SNAPSHOT_SCRATCH=self.scratch,
             **variables,
         )
-        output = git.run_bounded("snapshot", max_bytes=MAX_SNAPSHOT_BYTES, prefix=self.prefix)
+        max_bytes = max_bytes or MAX_SNAPSHOT_BYTES
+        output = git.run_bounded("snapshot", max_bytes=max_bytes, prefix=self.prefix)
         if not output.stdout.startswith(_STARTED):
             raise SomaError(f"cannot start git to save the working directory: {output.error}")
         # Git only warns about a directory that it cannot read, whose files would be lost silently.
@@ -231,7 +240,7 @@ def take_snapshot(
         raise ChangeRefusedError("the working directory was deleted or replaced; redo the work")
     content = list_external_content(staging.git, parent)
     files = FileMatcher(directory)
-    with _open_reader(directory, mirror, staging, confine) as reader:
+    with open_reader(directory, mirror, staging, confine) as reader:
         staging.git.run("read-tree", parent, GIT_INDEX_FILE=os.path.join(reader.scratch, "index"))
         submodule_files = _verify_submodules(reader, files, directory, content.submodules)
         # Mode 0 removes an entry.
@@ -305,7 +314,7 @@ def move_working_directory(
     def confine_writer(readable: Sequence[str], writable: Sequence[str]) -> Sequence[str]:
         return confine(readable, [*writable, directory])
 
-    with _open_reader(directory, mirror, staging, confine_writer) as writer:
+    with open_reader(directory, mirror, staging, confine_writer) as writer:
         variables = {"SNAPSHOT_PARENT": current, "SNAPSHOT_TARGET": target}
         writer.run(_MOVE_SCRIPT, directory, "index", **variables)
 
@@ -323,22 +332,23 @@ def _refuse_unreadable(reason: str) -> ChangeRefusedError:
 
 
 @contextmanager
-def _open_reader(
+def open_reader(
     directory: str, mirror: TaskMirror, staging: StagingRepository, confine: Confine
-) -> Iterator[_ConfinedReader]:
+) -> Iterator[ConfinedReader]:
+    """Yield a reader for an agent's working directory, and delete its scratch files afterwards."""
     scratch = os.path.join(os.path.dirname(staging.path), _SCRATCH)
     delete_tree(scratch)
     try:
         borrow_objects(os.path.join(scratch, "objects"), mirror)
         # `git submodule update` stores the objects of a submodule in the clone's git directory.
         readable = [directory, f"{directory}.git", staging.path, mirror.objects, find_git()]
-        yield _ConfinedReader(staging, scratch, confine(readable, [scratch]))
+        yield ConfinedReader(staging, scratch, confine(readable, [scratch]))
     finally:
         delete_tree(scratch)
 
 
 def _verify_submodules(
-    reader: _ConfinedReader, files: FileMatcher, directory: str, submodules: Sequence[TreeEntry]
+    reader: ConfinedReader, files: FileMatcher, directory: str, submodules: Sequence[TreeEntry]
 ) -> list[TreeEntry]:
     """Verify the files of the submodules that are checked out, including nested ones.
 
@@ -369,7 +379,7 @@ def _verify_submodules(
 
 
 def _list_submodule(
-    reader: _ConfinedReader, directory: str, submodule: TreeEntry
+    reader: ConfinedReader, directory: str, submodule: TreeEntry
 ) -> list[tuple[TreeEntry, bool]] | None:
     """Return a submodule's entries and whether git finds each modified, or None if it is absent."""
     path = os.path.normpath(os.path.join(os.path.realpath(directory), submodule.path))

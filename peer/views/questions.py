@@ -39,6 +39,8 @@ def list_task_questions(peer: LocalPeer) -> Iterator[ActionItem]:
         remedy = (
             f"read it with `peer task show {short_id}`, then run `peer task answer {short_id} TEXT`"
         )
+        if task.is_stopped_short:
+            remedy += f", or take it as it is with `peer task accept {short_id}`"
         yield make_action_item(peer, "task_question", short_id, text, remedy, task.since_ms)
 
 

@@ -278,7 +278,7 @@ class _RunSupervisor:
         )
         exit_code = process.stop()
         if interruption is not None and interruption is not _TURN_OVER:
-            return interruption
+            return self._mark_cut_off(interruption)
         if (event := progress.get_final_event(exit_code)) is None:
             event = progress.explain_exit(clean_event(engine.handle_exit(exit_code)))
             self._record_event(event)
@@ -286,7 +286,13 @@ class _RunSupervisor:
         self._final_event = replace(event, lost_session=is_lost)
         if event.question:
             return self._build_question_outcome(event.question)
-        return self._build_outcome(event.answer or progress.answer, event)
+        outcome = self._build_outcome(event.answer or progress.answer, event)
+        return self._mark_cut_off(outcome) if event.error or event.is_cut_off else outcome
+
+    def _mark_cut_off(self, outcome: AttemptOutcome) -> AttemptOutcome:
+        """Mark the result of an aborted turn if its agent had gone back to work after `finish`."""
+        is_outdated = outcome.result and self._progress.has_call_after_finish
+        return replace(outcome, ending="cut_off") if is_outdated else outcome
 
     def _handle_line(self, process: TaskProcess, line: str) -> None:
         engine = self._choice.engine
@@ -547,6 +553,8 @@ class _RunSupervisor:
         outcome = self._find_submission()
         if outcome is None and answer.strip() and not event.error:
             outcome = self._parse_answer(answer, event)
+            if event.is_cut_off or not event.is_submitted:
+                outcome = replace(outcome, ending="cut_off" if event.is_cut_off else "message")
         if outcome is not None:
             rate_limits.clear_finished_cooldowns(self._peer, self._choice.name, self._choice.model)
             return outcome

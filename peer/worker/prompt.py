@@ -56,8 +56,13 @@ _REPOSITORY = (
     "You are in a private git clone, which has the accepted work of earlier tasks. The files that"
     " you leave in it are committed for you, except those that git ignores; your own commits are"
     " not kept. Submodules and files with a git filter (git-crypt, LFS) are read-only, and"
-    " their content may be missing or encrypted; say so if the task needs it."
+    " their content may be missing or encrypted; say so if the task needs it.\n\n"
+    "Work on another branch, in a stash or in another directory is not kept. Ending your turn does"
+    " not finish the task, and a question in plain text is not sent. To finish, also if no change"
+    " is needed, {}."
 )
+_FINISH_WITH_TOOL = "call the tool `finish`"
+_FINISH_WITH_OUTPUT = 'output nothing but the JSON object {"result": "..."}'
 _UNCOMMITTED = (
     "Your files include the submitter's uncommitted change. In this clone it is a commit, so `git"
     " status` and `git diff` do not show it. Read it with `git show {commit}` or in {path} (empty"
@@ -276,8 +281,7 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     yield from _describe_input_files(attempt)
     yield from _describe_context_files(attempt)
     if task.options.repo:
-        yield from (_REPOSITORY, describe_commit_style(attempt, has_tools=has_tools))
-        yield from _quote_repository_instructions(attempt.workdir)
+        yield from _describe_repository(attempt, has_tools)
     yield from _describe_commands(attempt)
     yield from _describe_insights(attempt, has_tools)
     if attempt.sandbox_mode in _CONFINEMENT:
@@ -288,6 +292,12 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
         yield _LESSON.format(_LESSON_WITH_TOOL if has_tools else _LESSON_WITH_OUTPUT)
     closing = _CLOSING if has_tools else _CLOSING_WITHOUT_TOOLS
     yield f"{questions if task.can_ask else _NO_QUESTIONS} {closing} {failure}"
+
+
+def _describe_repository(attempt: Attempt, has_tools: bool) -> Iterator[str]:
+    yield _REPOSITORY.format(_FINISH_WITH_TOOL if has_tools else _FINISH_WITH_OUTPUT)
+    yield describe_commit_style(attempt, has_tools=has_tools)
+    yield from _quote_repository_instructions(attempt.workdir)
 
 
 def _describe_review(attempt: Attempt, has_tools: bool) -> Iterator[str]:

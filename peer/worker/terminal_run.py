@@ -24,7 +24,7 @@ from peer.core.clock import sleep_ms
 from peer.core.text import one_line
 from peer.sandbox.launch import Launch
 from peer.storage.paths import write_private
-from peer.storage.tasks.rows import NO_METADATA, Task
+from peer.storage.tasks.rows import NO_METADATA, ResultMetadata, Task
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.workspace.runner import resolve_launch
@@ -377,9 +377,11 @@ class _InterfaceRun:
         short_id = self._attempt.task.id[:8]
         assert self._tmux is not None
         last_words = self._answer or " ".join(self._tmux.read_screen().split())
+        has_code = self._attempt.task.options.repo and not self._attempt.task.discards_changes
         return AttemptOutcome(
             question="The agent is waiting for input and has not finished; step in with "
-            f"`peer task attach {short_id}`. Its last output:\n\n{last_words[-_MAX_QUOTED_CHARS:]}"
+            f"`peer task attach {short_id}`. Its last output:\n\n{last_words[-_MAX_QUOTED_CHARS:]}",
+            metadata=ResultMetadata(unfinished="question" if has_code else None),
         )
 
     def _handle_lost_viewer(self) -> AttemptOutcome | None:

@@ -34,12 +34,14 @@ class TurnProgress:
         answer: The agent's latest answer.
         final_event: The event that ended the turn, or None while the agent is working.
         accepts_notes: Whether the program still reads notes from stdin.
+        has_call_after_finish: Whether the agent has used another tool since it called `finish`.
     """
 
     def __init__(self, clock: Clock, *, accepts_notes: bool) -> None:
         self.answer = ""
         self.final_event: EngineEvent | None = None
         self.accepts_notes = accepts_notes
+        self.has_call_after_finish = self._has_called_finish = False
         self._has_notes = False
         # A note reaches the model with the next tool result, so the call after that follows it.
         self._note_stage: Literal["sent", "shown", "handled"] = "handled"
@@ -55,6 +57,11 @@ class TurnProgress:
     def add_event(self, event: EngineEvent) -> None:
         """Take note of an event. The caller decides whether one with `ended` ends the run."""
         self.answer = event.answer or self.answer
+        for entry in event.transcript:
+            if entry.kind == "call":
+                is_finish = "finish" in entry.tool  # Each program adds the name of the server.
+                self.has_call_after_finish = self._has_called_finish and not is_finish
+                self._has_called_finish |= is_finish
         if not event.error or event.ended:
             self._retried_error = None
         elif event.error_kind:

@@ -2,7 +2,8 @@
 
 In a repository, the work of every attempt is saved, even after a question or an error. A change
 that cannot be saved, or an invalid plan, goes back to the agent within the same attempt, so it
-never leaves this machine. Checks are left to the merge queue of the task's coordinator.
+never leaves this machine. So does a turn that ends short of a result (`peer.worker.unfinished`).
+Checks are left to the merge queue of the task's coordinator.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from peer.git.read_only import ChangeRefusedError, format_paths
 from peer.git.saved_work import add_changes, limit_file_list, summarize_changes
 from peer.governance.own_secrets import mask_own_secrets
 from peer.storage.paths import make_private_folder, write_private
-from peer.storage.tasks.rows import NO_METADATA, ResultMetadata
+from peer.storage.tasks.rows import NO_METADATA, ResultMetadata, TaskAttempt
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.lifecycle.updates import truncate_for_message
@@ -32,6 +33,7 @@ from peer.terminal.state import is_attached
 from peer.worker.attempt import Attempt
 from peer.worker.commit_proposal import select_proposal
 from peer.worker.prompt import REVIEWED_DIFF, UNCOMMITTED_DIFF, describe_refusal, describe_workspace
+from peer.worker.unfinished import build_question, describe_reminder, find_shortfall
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
@@ -60,13 +62,7 @@ def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
         return AttemptOutcome(error=str(error), retry_at_ms=peer.clock.wall_ms() + HOUR_MS)
     except (OSError, SomaError) as error:
         return _describe_error(error)
-    outcome = _run_until_saved(attempt, work)
-    # A command's output and an agent's last message have not passed through a tool's check.
-    outcome = replace(
-        outcome,
-        result=mask_own_secrets(peer, outcome.result),
-        error=mask_own_secrets(peer, outcome.error),
-    )
+    outcome = _mask_secrets(attempt, _run_until_finished(attempt, work))
     if attempt.task.is_coordinated_here and attempt.task.is_own:
         return outcome
     try:
@@ -81,15 +77,78 @@ def _describe_error(error: Exception) -> AttemptOutcome:
     return AttemptOutcome(error=one_line(str(error), 500), is_permanent=is_permanent)
 
 
-def _run_until_saved(attempt: Attempt, work: Work) -> AttemptOutcome:
+def _mask_secrets(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
+    """Mask a command's output or an agent's last message, which no tool has checked."""
+    return replace(
+        outcome,
+        result=mask_own_secrets(attempt.peer, outcome.result),
+        error=mask_own_secrets(attempt.peer, outcome.error),
+        question=mask_own_secrets(attempt.peer, outcome.question),
+    )
+
+
+def _run_until_finished(attempt: Attempt, work: Work) -> AttemptOutcome:
+    """Remind a repository's agent once if it stops short of a result, then ask the submitter."""
+    first = _run_until_saved(attempt, work)
+    task = attempt.task
+    is_result = not (first.error or first.question or first.metadata.gave_up)
+    if not is_result or not uses_agent(attempt.peer, task.method):
+        return first
+    # Plans, reviews and tasks without a repository have no checkout at this point.
+    state = worktree.load_state(attempt.folder)
+    earlier = _list_earlier_attempts(attempt)
+    if state is None or (shortfall := find_shortfall(first, state, earlier)) is None:
+        return first
+    attempt.write_log(f"--- reminding the agent to finish ({shortfall.replace('_', ' ')})")
+    _store_result(attempt, None, NO_METADATA)
+    proposal = replace(task.result_metadata, commit_message=first.metadata.commit_message)
+    attempt.task = task._replace(result_metadata=proposal)  # The agent need not repeat it.
+    reminder = describe_reminder(shortfall, state)
+    second = attempt.check_interrupt() or _run_until_saved(attempt, work, reminder)
+    if second.retry_at_ms is not None or second.question or second.metadata.gave_up:
+        return second
+    state = worktree.load_state(attempt.folder) or state
+    if second.error:  # The first turn's words matter more than, say, an exhausted budget.
+        if state.has_unsaved_work:
+            return second
+        if second.metadata.stat is None:
+            second = replace(second, metadata=first.metadata)
+    remaining = find_shortfall(second, state, earlier, reminded_of=shortfall)
+    if remaining is None:
+        return second
+    # A secret would no longer be recognised once the text has been shortened.
+    return build_question(
+        remaining, state, [_mask_secrets(attempt, turn) for turn in (first, second)]
+    )
+
+
+def _list_earlier_attempts(attempt: Attempt) -> list[TaskAttempt]:
+    """Return a task's earlier attempts, with `rejected` for those sent back after they landed."""
+    task = attempt.task
+    # Any other cause of a further attempt has withdrawn the task's commits.
+    return [
+        other._replace(outcome="rejected")
+        if other.outcome == "landed" and task.code.landed
+        else other
+        for other in attempt.peer.home.tasks.list_attempts(task)
+        if other.attempt < task.attempt
+    ]
+
+
+def _run_until_saved(attempt: Attempt, work: Work, reminder: str = "") -> AttemptOutcome:
     """Run the agent again for as long as its change is refused, up to `MAX_REFUSALS` times."""
     refusal = ""
     for _ in range(MAX_REFUSALS):
         try:
-            outcome = _prepare_directory(attempt, refusal)
+            outcome = _prepare_directory(
+                attempt, describe_refusal(refusal) if refusal else reminder
+            )
             if outcome is None:
                 if (failure := attempt.run_setup()) is not None:
                     return failure
+                if attempt.task.options.repo:
+                    with attempt.confine_snapshot() as confine:
+                        worktree.save_setup_changes(attempt.peer, attempt.task, confine)
                 worktree.mark_unsaved(attempt.folder)
         except (OSError, SomaError) as error:
             return _describe_error(error)
@@ -119,12 +178,12 @@ def _find_kept_submission(attempt: Attempt) -> AttemptOutcome | None:
     )
 
 
-def _prepare_directory(attempt: Attempt, refusal: str) -> AttemptOutcome | None:
+def _prepare_directory(attempt: Attempt, correction: str) -> AttemptOutcome | None:
     """Prepare the inputs and the workspace. Return the result if the agent has finished already."""
     task = attempt.task
     # If there is already a result, only saving it was interrupted.
-    is_finished = task.result is not None and not refusal and not is_attached(attempt.peer, task)
-    attempt.remarks = [describe_refusal(refusal)] if refusal else []
+    is_finished = task.result is not None and not correction and not is_attached(attempt.peer, task)
+    attempt.remarks = [correction] if correction else []
     if task.options.repo:
         with attempt.confine_snapshot() as confine:
             prepared = worktree.prepare_workspace(attempt.peer, task, confine)
@@ -174,6 +233,8 @@ def _save_work(attempt: Attempt, outcome: AttemptOutcome, *, was_refused: bool) 
             is_same_attempt = (current.term, current.attempt) == (task.term, task.attempt)
             if is_same_attempt and current.state == "running":
                 peer.home.tasks.set_code(current, replace(current.code, saved=saved))
+        # After a crash in a further turn, the checkout must be recognised as the latest work.
+        attempt.task = task._replace(code=replace(task.code, saved=saved))
         mirror = open_mirror(peer, peer.home.merge_queues.get(task.code.queue))
         may_refuse = not (was_refused or outcome.error or outcome.question)
         may_refuse &= uses_agent(peer, task.method)

@@ -177,6 +177,8 @@ class SharedMetadata:
         changed: The paths that the task changed.
         omitted: The new files that were left out of the commit.
         changed_by_setup: The tracked files that the repository's setup changed.
+        unfinished: Why the worker ended the attempt with a question that the agent had not
+            submitted: `no_change`, `question`, `cut_off` or `stray_work`.
         conflicts: The paths that conflicted in the worktree.
         unmarked_conflicts: Those of them without markers, such as modified and deleted files.
         files: The names of the files that were submitted with the result.
@@ -198,6 +200,7 @@ class SharedMetadata:
     stat: ChangeStat | None = None
     omitted: Text | None = None
     changed_by_setup: Text | None = None
+    unfinished: Line | None = None
     conflicts: tuple[Text, ...] = ()
     unmarked_conflicts: tuple[Text, ...] = ()
     files: tuple[FileName, ...] = ()

@@ -109,7 +109,7 @@ TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("merging", "failed"): "waiting",  # The result cannot be read.
     ("waiting", "baseline failed"): "needs_input",
     ("merging", "baseline failed"): "needs_input",  # The user's new commit is broken.
-    ("needs_input", "enqueued"): "merging",  # The baseline is run again, or skipped.
+    ("needs_input", "enqueued"): "merging",  # A new baseline, or unfinished work was accepted.
     ("open", "baseline pending"): "waiting",
     ("done", "rejected"): "open",  # Only until the user has merged the task.
     ("done", "cancelled"): "cancelled",  # Likewise.

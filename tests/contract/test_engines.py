@@ -69,7 +69,9 @@ def test_engine_edits_a_file_until_the_check_passes(rig: EngineRig) -> None:
         output = re.search(r"/\S+/check-output.txt", request.user)
         if output and not request.tool_results:
             return rig.call_shell(f"grep 'the price is off' {output[0]} && echo right > price")
-        return "Fixed." if request.tool_results else "All tests pass."
+        if not request.tool_results:
+            return rig.call_shell("echo closer > price")
+        return "Fixed." if output else "All tests pass."
 
     with rig.use_model(script):
         task_id = rig.submit("Fix the price.", "--repo", str(shop), "--check", "sh test.sh")
@@ -79,6 +81,29 @@ def test_engine_edits_a_file_until_the_check_passes(rig: EngineRig) -> None:
     assert {attempt["engine"] for attempt in task["attempts"]} == {rig.engine}
     assert task["result_metadata"]["changed"] == ["price"]
     assert run_git(shop, "show", f"{task['result_metadata']['branch']}:price") == "right"
+
+
+@for_all_engines
+def test_engine_recovers_a_stash_when_reminded_and_its_question_reaches_the_user(
+    rig: EngineRig,
+) -> None:
+    shop = rig.account.base / "shop"
+    shop.mkdir()
+    (shop / "price").write_text("wrong\n")
+    commit_all(shop)
+
+    def script(request: ModelRequest) -> ModelResponse:
+        if request.tool_results:
+            return "Before or after tax?"
+        is_reminded = "the stash" in request.user
+        return rig.call_shell("git stash pop" if is_reminded else "echo right > price; git stash")
+
+    with rig.use_model(script):
+        task_id = rig.submit("Fix the price.", "--repo", str(shop))
+        task = rig.wait_for(task_id, lambda task: task["state"] in ("done", "needs_input"))
+    assert task["result_metadata"].get("unfinished") == "question", rig.read_log(task_id)
+    assert task["question"].endswith("Before or after tax?")
+    assert task["result_metadata"]["changed"] == ["price"]
 
 
 @for_engines_with_sessions

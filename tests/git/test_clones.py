@@ -250,7 +250,7 @@ def test_task_work_can_be_committed_in_a_sandbox_that_exposes_only_declared_path
     (directory / "d").chmod(0o700)
     result = save_work(shop, task, confine)
     assert result.changed_files == ("d/new", "price.txt", "test.sh")
-    assert writable_paths == [str(shop.get_task_dir(task) / "snapshot")] * 2
+    assert writable_paths == [str(shop.get_task_dir(task) / "snapshot")] * 3
 
 
 @pytest.mark.parametrize("is_refused", [False, True])

@@ -307,7 +307,7 @@ def test_remote_draft_leaves_no_change_and_its_tasks_pass_both_checks(
       *"Draft a plan"*) echo '{{"question": "Combine codes?"}}';;
       *"not accepted"*) rm junk; echo corrected;;
       *"Store discount"*) cp ../inputs/files/spec.md codes.txt; touch junk; echo stored;;
-      *) ls *.txt;;
+      *) touch guide.md; ls *.txt;;
     esac""")
     options = TaskOptions(squad="dev", on="librarian", engine="hand", repo=str(squad.shop.repo))
     task = submit.add_task(core, "Add codes", method=PLAN, options=options, files=[str(spec)])

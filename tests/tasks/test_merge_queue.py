@@ -18,7 +18,12 @@ from peer.tasks.submission import submit
 from peer.tick.phases import run_tick
 from peer.worker.merge_queue import run_merge_queues
 from tests.support import homes
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.tasks.git_repositories import (
+    FINISH,
+    RepositoryPeer,
+    run_git,
+    shop,
+)
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 pytestmark = pytest.mark.integration
@@ -27,7 +32,7 @@ __all__ = ["shop", "squad"]
 
 BRANCH = "peer/core/main"
 # A task's text is the first line of its prompt. This agent runs it as a shell command.
-OBEY = 'eval "$(printf "%s\\n" "$1" | head -n 1)"; echo ok'
+OBEY = 'eval "$(printf "%s\\n" "$1" | head -n 1)"; ' + FINISH
 RESOLVE = "grep -v '^[<=>]' price.txt > merged; mv merged price.txt; echo ok"
 
 
@@ -102,7 +107,7 @@ def test_conflict_returns_to_the_same_directory_with_markers_and_ignored_files(
 def test_leftover_conflict_markers_never_land(shop: RepositoryPeer, script: str) -> None:
     """MERGE-3, MERGE-5."""
     left, right = run_in_parallel(shop, "echo left > price.txt", "echo right > price.txt")
-    shop.run_until_idle(f"{script}; echo ok")
+    shop.run_until_idle(f"{script}; {FINISH}")
     assert shop.list_outcomes(right) == ["conflict"] * merge_state.MAX_CONFLICTS
     assert shop.reload(right).state == "failed"
     assert list_branch_tasks(shop) == [left.id]
@@ -117,7 +122,7 @@ def test_conflict_without_markers_is_named_in_the_prompt_and_the_result(
     shop: RepositoryPeer,
 ) -> None:
     _, task = run_in_parallel(shop, "rm test.sh", "echo true >> test.sh")
-    shop.run_until_idle("echo ok")
+    shop.run_until_idle(FINISH)
     assert shop.list_outcomes(task) == ["conflict", "landed"]
     assert shop.list_prompts()[-1].endswith("| test.sh")
     assert shop.get_metadata(task)["unmarked_conflicts"] == ["test.sh"]

@@ -16,7 +16,13 @@ from peer.storage.tasks.rows import ResultMetadata
 from peer.tasks.merging.results import fetch_result
 from soma_protocol.errors import SomaError, UsageError
 from tests.support import homes
-from tests.support.tasks.git_repositories import GIT_IDENTITY, RepositoryPeer, run_git, shop
+from tests.support.tasks.git_repositories import (
+    FINISH,
+    GIT_IDENTITY,
+    RepositoryPeer,
+    run_git,
+    shop,
+)
 
 pytestmark = pytest.mark.integration
 
@@ -148,7 +154,7 @@ def test_retention_keeps_unmerged_work_and_finally_deletes_the_git_mirror(
 ) -> None:
     """MERGE-9."""
     idle = shop.add_task()
-    shop.run_until_idle("echo nothing to do")
+    shop.run_until_idle(FINISH)
     failed = shop.add_task(check="false")
     shop.run_until_idle("touch attempt; echo ok")
     task = shop.add_task()
@@ -356,7 +362,7 @@ def test_programs_configured_in_a_repository_never_run(
     shop.add_task()
     shop.run_worker("touch other; echo ok")
     shop.command(task, "reject", "once more")
-    shop.run_worker("ls other")
+    shop.run_worker("touch follow-up; ls other")
     assert shop.reload(task).result == "other"
     shop.command(task, "cancel")
     shop.delete_finished_tasks()

@@ -18,7 +18,14 @@ from peer.tasks.submission.plan_file import read_plan
 from peer.tasks.submission.prepare import prepare_tasks
 from peer.tasks.submission.submit import submit_tasks
 from soma_protocol.errors import SecretError, UsageError
-from tests.support.tasks.git_repositories import RepositoryPeer, read_objects, run_git, shop
+from tests.support.tasks.git_repositories import (
+    FINISH,
+    RepositoryPeer,
+    finish_with_output,
+    read_objects,
+    run_git,
+    shop,
+)
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 pytestmark = pytest.mark.integration
@@ -66,8 +73,10 @@ def test_review_sees_every_kind_of_change_and_ends_done_despite_failing_tests(
     before = read_files(shop.repo / ".git")
     task = shop.add_task(uncommitted=True)
     shop.run_until_idle(
-        "test -x test.sh -a -L folder -a -f file/b -a -f binary -a ! -e gone -a ! -e debug.log &&"
-        ' cat $(printf %s "$1" | grep -o "/[^ ]*uncommitted-change.diff")'
+        finish_with_output(
+            "test -x test.sh -a -L folder -a -f file/b -a -f binary -a ! -e gone -a ! -e debug.log"
+            ' && cat $(printf %s "$1" | grep -o "/[^ ]*uncommitted-change.diff")'
+        )
     )
     task = shop.reload(task)
     assert (task.state, task.attempt, task.code.landed) == ("done", 1, ())
@@ -82,7 +91,7 @@ def test_changed_files_and_the_tasks_own_check_are_still_checked(
 ) -> None:
     shop.commit_files(CHECK)
     task = shop.add_task(uncommitted=True, check=check)
-    shop.run_agents(f"{script}; echo ok")
+    shop.run_agents(f"{script}; {FINISH}")
     shop.run_merge_queues()
     assert shop.list_outcomes(task) == ["check_failed"]
 
@@ -115,7 +124,7 @@ def test_ordinary_task_is_separate_and_the_snapshots_refs_are_deleted(shop: Repo
     task = shop.add_task(uncommitted=True)
     with pytest.raises(UsageError):
         shop.add_task("next", task)
-    shop.run_until_idle("grep draft fixture || touch new; echo ok")
+    shop.run_until_idle(f"grep draft fixture || touch new; {FINISH}")
     assert shop.read_branch_file(ordinary, "fixture") == TOKEN
     root = shop.get_queue(task).state.root
     shop.delete_finished_tasks()
@@ -199,7 +208,9 @@ def test_other_machines_review_change_and_rebase_uncommitted_work(squad: RemoteS
     shop = squad.shop
     shop.commit_files(CHECK)
     edit(shop, "echo draft > draft.txt")
-    review = squad.submit("cat ../inputs/uncommitted-change.diff", uncommitted=True)
+    review = squad.submit(
+        finish_with_output("cat ../inputs/uncommitted-change.diff"), uncommitted=True
+    )
     task = squad.submit("echo right > price.txt", uncommitted=True)
     squad.run_night(review, task)
     assert "+draft" in (shop.reload(review).result or "")

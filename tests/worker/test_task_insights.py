@@ -11,7 +11,12 @@ from peer.core.local_peer import LocalPeer
 from peer.mail.replies import retract_item
 from peer.mail.send import build_insight, send_items
 from peer.tick.phases import run_tick
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.tasks.git_repositories import (
+    FINISH,
+    RepositoryPeer,
+    run_git,
+    shop,
+)
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 pytestmark = pytest.mark.integration
@@ -33,10 +38,10 @@ def test_local_task_gets_the_relevant_insights_of_its_repository(shop: Repositor
     share(shop.peer, "ELSEWHERE", repository="example.org/team/firmware")
     for text, repo in ((TASK, str(shop.repo)), ("Rename the sidebar.", str(shop.repo)), (TASK, "")):
         shop.add_task(text, repo=repo)
-        shop.run_until_idle("echo done")
+        shop.run_until_idle(FINISH)
     update_settings(shop.peer.folder or "", {"memory.inject": "no"})
     shop.add_task(TASK)
-    shop.run_until_idle("echo done")
+    shop.run_until_idle(FINISH)
     prompts = shop.list_prompts()
     assert ["needs HERE" in prompt for prompt in prompts] == [True, False, False, False]
     assert not any("ELSEWHERE" in prompt for prompt in prompts)
@@ -56,7 +61,9 @@ def test_remote_worker_adds_only_insights_that_the_readers_of_the_result_may_see
     direct = build_insight("Upgrading the payment webhook needs DIRECT.", (), 0.5)
     send_items(squad.coordinator, [worker.address], [direct])
     retract_item(worker, share(worker, "RETRACTED"), "")
-    squad.run_night(squad.submit(f'echo {TASK}; printf %s "${{1}}" > {squad.shop.prompts}'))
+    squad.run_night(
+        squad.submit(f'echo {TASK}; printf %s "${{1}}" > {squad.shop.prompts}; {FINISH}')
+    )
     prompt = squad.shop.prompts.read_text()
     assert "needs HERE" in prompt
     assert not any(flag in prompt for flag in ("ELSEWHERE", "PRIVATE", "DIRECT", "RETRACTED"))

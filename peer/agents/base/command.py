@@ -6,6 +6,9 @@ the command's stdout. If that is one JSON object, the answer is its field `resul
 task's submitter; it may also be the last line after others. The field `commit_message` proposes the
 message for the answer's commit.
 
+The object `{"result": ...}` takes the place of the tool `finish`. The other forms, and an event
+with a `type`, are wrappers that programs put around any last message.
+
 Many programs exit with status 0 after an error, so empty output, a JSON error, a lone error message
 and a lone notice of a usage limit are failures too.
 """
@@ -26,7 +29,14 @@ from peer.agents.base.error_kinds import (
     is_engine_notice,
     select_cause,
 )
-from peer.agents.base.event_fields import Json, clean_text, parse_object, read_object, read_text
+from peer.agents.base.event_fields import (
+    Json,
+    clean_text,
+    has_early_stop,
+    parse_object,
+    read_object,
+    read_text,
+)
 from peer.platform.programs import MAX_ARGUMENT_BYTES
 from peer.platform.shell import split_command
 from peer.sandbox.launch import Launch, launch_in_sandbox
@@ -149,7 +159,10 @@ class CommandEngine(Engine):
         if answer := next(filter(None, answers or [text]), ""):
             message = document.get("commit_message")
             return EngineEvent(
-                answer=answer, commit_message=message if isinstance(message, str) else ""
+                answer=answer,
+                commit_message=message if isinstance(message, str) else "",
+                is_submitted="result" in document and "type" not in document,
+                is_cut_off=has_early_stop(document),
             )
         return EngineEvent(error="the agent exited without a result")
 
@@ -167,6 +180,7 @@ def _parse_document(text: str) -> Json:
     event = parse_object(text[text.rfind("\n{") + 1 :])
     is_envelope = "type" not in event and event.keys() <= _ENVELOPE_KEYS
     is_final = is_envelope and bool(event.keys() & {"response", "error", "question"})
+    is_final = is_final or event.keys() - {"commit_message"} == {"result"}
     return event if is_final or event.get("type") in _FINAL_TYPES else {}
 
 

@@ -137,6 +137,8 @@ class EngineEvent:
         lost_session: Whether the session to resume is gone, so that a new one must start.
         answer: The agent's answer.
         commit_message: The message that an agent without tools proposes with its answer.
+        is_submitted: Whether an agent that has no tools has marked the answer as its result.
+        is_cut_off: Whether a limit or a refusal ended the answer, although no error is reported.
         question: The question with which an agent that has no tools ended its turn.
         error: The error that ended the turn. Without `ended`, an error that the program is going to
             retry; if it has an `error_kind` and nothing follows for long, it ends the turn.
@@ -159,6 +161,8 @@ class EngineEvent:
     lost_session: bool = False
     answer: str = ""
     commit_message: str = ""
+    is_submitted: bool = False
+    is_cut_off: bool = False
     question: str = ""
     error: str = ""
     error_kind: ErrorKind = ""

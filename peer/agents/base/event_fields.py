@@ -18,6 +18,11 @@ Json = dict[str, Any]
 # Larger counts are nonsense, and their sums would overflow. Unix times in milliseconds are smaller.
 _MAX_NUMBER = 10**13
 _MAX_WINDOWS = 10
+_STOP_REASON_KEYS = ("stop_reason", "stopReason", "finish_reason")
+_EARLY_STOP_REASONS = (
+    *("length", "max_tokens", "model_context_window_exceeded", "max_turns", "max_turn_requests"),
+    *("refusal", "content_filter"),
+)
 _EMPTY_EVENT = EngineEvent()
 # ECMA-48: control sequences, operating system commands and short escape sequences; and NUL.
 _CONTROL_CODES = re.compile(
@@ -87,6 +92,11 @@ def list_objects(message: object, *path: str) -> list[Json]:
 def clean_text(text: str) -> str:
     """Remove terminal codes and NUL characters from a text, and replace lone surrogates."""
     return _CONTROL_CODES.sub("", text).encode(errors="replace").decode()
+
+
+def has_early_stop(document: Json) -> bool:
+    """Return whether a program's final JSON object names a limit or a refusal as its end."""
+    return any(document.get(name) in _EARLY_STOP_REASONS for name in _STOP_REASON_KEYS)
 
 
 def clean_event(event: EngineEvent) -> EngineEvent:

@@ -17,6 +17,7 @@ from peer.agents.base.engine import Engine, EngineEvent, ErrorKind, Turn, UsageW
 from peer.agents.base.error_kinds import classify_status
 from peer.agents.base.event_fields import (
     Json,
+    has_early_stop,
     list_objects,
     parse_object,
     read_number,
@@ -228,7 +229,7 @@ class ClaudeEngine(Engine):
         if _OLD_LIMIT_RESULT.fullmatch(result.answer):
             result = replace(result, answer="", error=result.answer)
         if not result.error:
-            return result
+            return replace(result, is_cut_off=bool(cause) or has_early_stop(event))
         kind = _ERROR_KINDS.get(cause, "")
         if status := event.get("api_error_status"):
             kind = kind or classify_status(status, result.error)

@@ -298,6 +298,11 @@ def _print_result(invocation: Invocation, peer: Peer, task: TaskSummary) -> None
     elif task.question is not None:
         click.echo("\n".join(format_quoted_text(task.question)), err=True)
     require_baseline(peer, task)
+    if peer.home.tasks.get(task.id).is_stopped_short:
+        raise HumanNeededError(
+            f"task {short_id} is unfinished; continue it with `peer task answer {short_id} TEXT`,"
+            f" or take it as it is with `peer task accept {short_id}`"
+        )
     if task.state == "needs_input":
         raise HumanNeededError(
             f"task {short_id} has a question; answer it with `peer task answer {short_id} TEXT`"

@@ -62,6 +62,11 @@ class TaskHistory(Store):
         if is_decided or outcome == "rejected":  # Even a task that is done can be rejected.
             self.record_verdict(task, outcome)
 
+    def clear_outcome(self, task: Task) -> None:
+        """Make a task's current attempt undecided again."""
+        sql = "UPDATE task_attempt SET outcome = NULL WHERE task_row_id = ? AND attempt = ?"
+        self._db.write(sql, task.row_id, task.attempt)
+
     def record_verdict(self, task: Task, outcome: Outcome, *, is_verified: bool = False) -> None:
         """Add an outcome to the record of the worker of a task's current attempt."""
         for attempt in self.list_attempts(task):

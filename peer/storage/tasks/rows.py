@@ -195,6 +195,13 @@ class Task(NamedTuple):
         return bool(self.origin.review_of) or self.method == tasks.PLAN
 
     @property
+    def is_stopped_short(self) -> bool:
+        """Whether it waits because its agent did not finish, so that its files can be accepted."""
+        has_code = bool(self.options.repo) and not self.discards_changes
+        has_question = self.state == "needs_input" and not self.code.needs_baseline
+        return has_code and has_question and bool(self.result_metadata.unfinished)
+
+    @property
     def is_autonomous(self) -> bool:
         """Whether the local peer's autonomy started the task or an ancestor, and pays for it."""
         return self.is_own and self.origin.autonomous

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Literal
+
 from peer.storage.tasks.rows import NO_METADATA, ResultMetadata
 from soma_protocol.records import record
 from soma_protocol.tasks import ReasonCode
@@ -19,6 +21,8 @@ class AttemptOutcome:
         is_permanent: Whether a retry would not help.
         retry_at_ms: If set, the task is requeued for this Unix time and no failure is counted.
         question: The agent's question for the submitter, which takes the place of a result.
+        ending: Whether the result was submitted (`finish`), is only an agent's last `message`, or
+            comes from an agent that was `cut_off` while it worked.
     """
 
     result: str = ""
@@ -28,3 +32,4 @@ class AttemptOutcome:
     is_permanent: bool = False
     retry_at_ms: int | None = None
     question: str = ""
+    ending: Literal["finish", "message", "cut_off"] = "finish"

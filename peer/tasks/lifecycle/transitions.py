@@ -434,6 +434,10 @@ def end_assignment(
 def apply_acceptance(peer: LocalPeer, task: Task) -> None:
     """Finish a reviewed task, or let its result land. Must be called inside a transaction."""
     now_ms = peer.clock.wall_ms()
+    if task.is_stopped_short:  # Its checks and any review are still to come.
+        peer.home.tasks.clear_outcome(task)
+        peer.home.tasks.apply_event(task, "enqueued", now_ms, result=task.question, reason="")
+        return
     if not task.options.repo or task.discards_changes:
         peer.home.tasks.apply_event(task, "accepted", now_ms, reason="")
         credit_verified_result(peer, task)
@@ -478,6 +482,8 @@ def is_allowed(task: Task, event: Event) -> bool:
     """Return whether an event applies to a task. A done task is final unless it is unmerged."""
     if event == "rejected" and task.state == "done" and not (task.code.landed or task.is_merged):
         return derive_evidence(task) not in (None, "checked")  # The user may doubt "no change".
+    if event == "accepted" and task.is_stopped_short:
+        return True
     is_final = task.state == "done" and not merge_state.has_unmerged_commits(task)
     return not is_final and tasks.next_state(task.state, event) is not None
 

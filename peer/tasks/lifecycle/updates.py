@@ -29,7 +29,15 @@ from soma_protocol.tasks import ReasonCode
 from soma_registry.batch import get_batching
 
 # A worker reports these fields with its result. The coordinator determines all others.
-_WORKER_TEXTS = ("command", "status", "learned", "sandbox", "omitted", "changed_by_setup")
+_WORKER_TEXTS = (
+    "command",
+    "status",
+    "learned",
+    "sandbox",
+    "omitted",
+    "changed_by_setup",
+    "unfinished",
+)
 _WORKER_PATH_LISTS = ("conflicts", "unmarked_conflicts")
 _MAX_LISTED_PATHS = 20
 

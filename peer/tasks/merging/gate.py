@@ -190,12 +190,12 @@ def _accept_result(
             f"task {task.id[:8]} has changed since you saw it, so nothing was accepted",
             f"review it with `peer task diff {task.id[:8]}`",
         )
-    is_undecided = task.state in ("review", "reviewing") or task.state == "needs_input"
+    is_undecided = task.state in ("review", "reviewing") or task.is_stopped_short
     is_undecided = is_undecided and task.is_own and task.pending_action != "accept"
     has_result = task.is_own and task.state == "done" and derive_evidence(task) is not None
     if is_undecided or not (has_result or any(finding.path for finding in findings)):
         stage_command(peer, task, "accept")  # This raises the error for any other state.
-    if task.state == "needs_input" and not task.result_metadata.changed:
+    if task.is_stopped_short and not task.result_metadata.changed:
         digests.add(acceptance.digest_empty_result(task, "no_change"))
     acceptance.record_acceptance(peer, task, digests)
 

@@ -146,6 +146,7 @@ def _create_git_directory(
         f"--object-format={infer_object_format(commit)}",
         f"--separate-git-dir={checkout.git_directory}",
         checkout.directory,
+        GIT_DEFAULT_REF_FORMAT="files",  # `peer.git.stray_work` reads the refs without git.
     )
     rules = mirror.read_rules()
     placeholders = "".join(f"/{name}\n" for name in PLACEHOLDERS)

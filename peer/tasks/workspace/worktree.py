@@ -2,9 +2,9 @@
 
 1. `prepare_workspace` brings the checkout to the attempt's base, with the task's saved work applied
    as uncommitted changes. An existing checkout is moved in place, so it keeps its ignored files.
-2. `mark_unsaved` follows once setup has run, just before the agent starts.
+2. `save_setup_changes` and `mark_unsaved` follow once setup has run, just before the agent starts.
 3. `save_workspace` snapshots the working directory as one commit on that base. The agent's own
-   commits are ignored.
+   commits are ignored, but the places with work that the snapshot lacks are recorded.
 
 Both need only the task's record and the mirror. Once an agent has run, all directories of its
 checkout are hostile: git never runs with that git directory again, and only confined processes
@@ -32,18 +32,27 @@ from peer.git.mirror import open_staging_repository
 from peer.git.read_only import ChangeRefusedError, check_read_only_paths, format_paths
 from peer.git.saved_work import merge_saved_work
 from peer.git.snapshot import Confine, move_working_directory, take_snapshot
+from peer.git.stray_work import find_stray_work
 from peer.platform.deletion import delete_tree, is_real_directory, make_accessible
 from peer.platform.encoding import encode_losslessly
 from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.workspace.checkout import create_checkout, delete_checkout, replace_git_directory
 from peer.tasks.workspace.repositories import find_user_repository, require_mirror
-from peer.tasks.workspace.setup import list_excluded_paths, locate_workspace, refuse_copied_content
+from peer.tasks.workspace.setup import (
+    has_saved_changes,
+    list_excluded_paths,
+    list_modified_paths,
+    locate_workspace,
+    refuse_copied_content,
+)
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import field_names, record, replace
 
 _STATE_FILE = "workspace.json"
+_JUDGED_OUTCOMES = ("landed", "conflict", "check_failed", "rejected")
 _SAVED_MESSAGE = "Save the work of an attempt"
 
 
@@ -63,6 +72,9 @@ class WorkspaceState:
         reserved_paths: The same for only those that git does not ignore.
         conflicts: All paths that have had a conflict.
         unmarked_conflicts: Those in which git could not mark it, such as deleted or binary files.
+        saved: The commit that `save_workspace` last returned, or "".
+        changed_in_attempt: The last attempt in which an agent changed a file here, or 0.
+        stray_work: A short list of the places, such as branches, with work that `commit` lacks.
     """
 
     mirror: str
@@ -75,6 +87,9 @@ class WorkspaceState:
     reserved_paths: str = ""
     conflicts: Sequence[str] = ()
     unmarked_conflicts: Sequence[str] = ()
+    saved: str = ""
+    changed_in_attempt: int = 0
+    stray_work: str = ""
 
 
 @record
@@ -107,6 +122,12 @@ def prepare_workspace(peer: LocalPeer, task: Task, confine: Confine) -> Prepared
         SomaError: Git failed.
     """
     return _Workspace(peer, task, confine).prepare()
+
+
+def save_setup_changes(peer: LocalPeer, task: Task, confine: Confine) -> None:
+    """Snapshot the tracked files that setup has changed, so that they do not count as work."""
+    if list_modified_paths(get_task_dir(peer, task.id)):
+        _Workspace(peer, task, confine).save_setup_changes()
 
 
 def mark_unsaved(task_folder: str) -> None:
@@ -200,6 +221,11 @@ class _Workspace:
             except ChangeRefusedError:
                 self._repair_checkout()
                 return PreparedWorkspace(directory)  # The agent corrects it on the old base.
+        is_current = is_latest or self.state.saved == source
+        if has_directory and is_current and self._must_keep_git_directory():
+            self._update(source=source)
+            self._repair_checkout()
+            return PreparedWorkspace(directory)
         work = self.state.commit if is_latest else code.saved
         commit, result = self._apply_work(work)
         previous = self.state
@@ -219,12 +245,32 @@ class _Workspace:
     def save(self) -> str:
         if self.state.has_unsaved_work:
             self._commit_files()
-        if self.state.base == self._base:
-            return self.state.commit
-        commit, result = self._apply_work(self.state.commit)
-        self._record_conflicts(result)
-        self._update()
+        commit = self.state.commit
+        if self._has_only_setup_changes():
+            commit, _ = self._apply_work(None)
+        elif self.state.base != self._base:
+            commit, result = self._apply_work(commit)
+            self._record_conflicts(result)
+        self._update(saved=commit)
         return commit
+
+    def save_setup_changes(self) -> None:
+        if not self.state.has_unsaved_work:
+            with suppress(ChangeRefusedError):  # The agent is told when its own work is saved.
+                self._commit_files(is_by_setup=True)
+
+    def _has_only_setup_changes(self) -> bool:
+        if self.state.changed_in_attempt or not list_modified_paths(self._folder):
+            return False
+        return not has_saved_changes(self._peer, self._queue, self._task)
+
+    def _must_keep_git_directory(self) -> bool:
+        """Return whether a new base would erase stray work that the user has not given up."""
+        # A result with stray work reaches the merge queue only after the user has accepted it.
+        return bool(self.state.stray_work) and not any(
+            attempt.attempt == self._task.attempt - 1 and attempt.outcome in _JUDGED_OUTCOMES
+            for attempt in self._peer.home.tasks.list_attempts(self._task)
+        )
 
     def _update(self, **changes: Any) -> None:
         self.state = replace(self.state, **changes)
@@ -256,7 +302,7 @@ class _Workspace:
         )
         return unmarked
 
-    def _commit_files(self) -> None:
+    def _commit_files(self, *, is_by_setup: bool = False) -> None:
         """Snapshot the working directory, check the result and make it the state's commit."""
         state = self.state
         mirror = self._mirror
@@ -281,8 +327,16 @@ class _Workspace:
                 )
                 mirror.fetch_from_staging(staging, commit)
                 mirror.keep_commits(self._task.id, commit)
+            places = []
+            if uses_agent(self._peer, self._task.method) and not self._task.discards_changes:
+                places = find_stray_work(
+                    directory, commit, mirror, staging, self._confine, excluded
+                )
+        has_changed = commit != state.commit and not is_by_setup
         self._update(
             commit=commit,
+            changed_in_attempt=self._task.attempt if has_changed else state.changed_in_attempt,
+            stray_work=format_paths(places),
             has_unsaved_work=False,
             omitted_paths=format_paths(snapshot.ignored_paths + snapshot.reserved_paths),
             reserved_paths=format_paths(snapshot.reserved_paths),

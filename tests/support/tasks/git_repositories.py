@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -33,6 +34,14 @@ from tests.support import homes
 from tests.support.peer_cli import make_network
 
 GIT_IDENTITY = ("-c", "user.name=Me", "-c", "user.email=me@example.org")
+# Without this, a scripted agent that has changed nothing has only ended its turn.
+FINISH = """echo '{"result": "ok"}'"""
+
+
+def finish_with_output(script: str) -> str:
+    """Return an agent that submits a script's output as its result."""
+    encode = "import json, sys; print(json.dumps(dict(result=sys.stdin.read())))"
+    return f"({script}) | {sys.executable} -ISc '{encode}'"
 
 
 def run_git(folder: Path, *arguments: str) -> str:
