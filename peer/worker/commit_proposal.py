@@ -14,7 +14,7 @@ from peer.worker.attempt import Attempt
 _MAX_SUBJECTS = 10
 _MAX_SUBJECT_CHARS = 100
 _REQUEST = (
-    "If you change files, {}. Describe all of your changes that are not accepted yet: a subject of"
+    "If you change files, {}. Describe all of your changes that have not landed yet: a subject of"
     " at most 72 characters, a blank line, then the reason. Leave out secrets and trailers."
 )
 _WITH_TOOL = "pass `finish` a `commit_message`"
