@@ -53,7 +53,8 @@ def ask_about_findings(peer: Peer, ids: Sequence[str]) -> None:
 
 def _confirm_finding(peer: Peer, finding: Finding) -> bool:
     if not finding.path:
-        return click.confirm(f"Evidence: {finding.description}. Accept?", err=True)
+        detail = " (no check has run on this result)" if finding.reason == "unchecked" else ""
+        return click.confirm(f"Evidence: {finding.description}{detail}. Accept?", err=True)
     lines = list(format_patches(peer.task_diff(finding.task, path=finding.path)))
     if len(lines) > _MAX_PREVIEW_LINES or sum(map(len, lines)) > _MAX_PREVIEW_CHARS:
         command = format_task_command("diff", [finding.task], [finding.path])

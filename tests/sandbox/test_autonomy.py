@@ -49,5 +49,6 @@ def test_goal_ends_as_code_from_another_peer_whose_unreported_cost_is_charged(
     assert (repo / "price.txt").read_text() == "wrong\n"
     run_git(repo, "config", "user.name", "Kay")
     run_git(repo, "config", "user.email", "kay@example.org")
+    account("task", "accept", goal["id"])
     account("task", "merge", goal["id"])
     assert (repo / "price.txt").read_text() == "right\n"

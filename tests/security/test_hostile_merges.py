@@ -14,6 +14,7 @@ from peer.governance.refresh import refresh_documents
 from peer.storage.tasks.rows import Task
 from peer.tasks.merging import merge
 from peer.tasks.merging.errors import MergeError
+from peer.tasks.merging.gate import AcceptanceNeededError
 from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.submission import commands
 from peer.tasks.transfer import artifacts
@@ -22,7 +23,7 @@ from peer.worker.methods import reload_settings
 from soma_protocol.errors import HumanNeededError, SomaError
 from tests.support import homes
 from tests.support.polling import wait_until
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, run_git, shop
 from tests.support.tasks.transfers import bundle_commits, commit_in_clone, receive_attachments
 from tests.support.web_client import WebClient
 
@@ -70,6 +71,7 @@ class Coordinator:
         homes.set_replica_state(peer, task, state)
         bundle = bundle_commits(self.clone, "--tags", "^origin/main")
         receive_attachments(peer, task, "replica", {"commits/a/0": bundle})
+        accept_done_tasks(peer)  # These defences must hold although the gate is passed.
 
     def show(self, task: Task | None = None) -> str:
         """Return the patches that the user sees for one task, or for all."""
@@ -77,8 +79,9 @@ class Coordinator:
 
     def refuse_merge(self, *ids: str, **options: Any) -> None:
         head = run_git(self.shop.repo, "rev-parse", "main")
-        with pytest.raises(SomaError):
+        with pytest.raises(SomaError) as refusal:
             merge.merge_tasks(self.shop.peer, ids, **options)
+        assert not isinstance(refusal.value, AcceptanceNeededError)
         assert run_git(self.shop.repo, "rev-parse", "main") == head
 
     def merge(self, **options: Any) -> merge.MergeOutcome:

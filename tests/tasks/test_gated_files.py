@@ -84,6 +84,8 @@ def test_scripts_that_settings_name_and_targets_of_links_run_too() -> None:
     triggers.add_settings("AGENTS.md", "Edit src/app.py, and read @docs/rules.md.")
     triggers.add_settings(".github/workflows/test.yml", "run: pytest test_app.py")
     triggers.add_settings("package.json", '{"scripts": {"prepare": "node i.js", "a": "node a.js"}}')
+    triggers.add_settings(".peer.toml", 'check = "python test_app.py"')
+    triggers.add_settings(".claude/settings.local.json", '{"allow": ["Bash(python src/app.py)"]}')
     triggers.add_link(".github", "meta")
     triggers.add_link("meta/loop", "meta")
     for path in ("bin/lint", "tools/my hook.py", "docs/rules.md", "i.js", "meta/workflows/a.yml"):

@@ -26,7 +26,7 @@ from soma_protocol.errors import SomaError
 from soma_protocol.task_messages import CheckSummary
 from tests.support import homes
 from tests.support.tasks.cli import UNUSED_SLOT
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, run_git
 from tests.support.tasks.git_repositories import shop as plain_shop
 from tests.support.tasks.transfers import commit_in_clone
 
@@ -159,6 +159,7 @@ def test_rebase_has_the_agent_resolve_a_conflict_with_the_users_commit(
     shop.script.write_text("grep -q '^<<<<<<<' price.txt && echo 25 > price.txt; echo ok\n")
     assert call(shop, "task", "rebase")["coordinators"] == ["core"]
     shop.cli("task", "log", "--follow", task.id, "--as", "core")
+    accept_done_tasks(shop.peer)
     assert call(shop, "task", "merge")["merged"] == [task.id]
     assert (shop.repo / "price.txt").read_text() == "25\n"
 
@@ -170,6 +171,7 @@ def test_check_runs_only_on_a_new_tree_and_a_failure_names_the_task(shop: Reposi
     culprit = land(shop, {"b": "1\n"})
     land(shop, {"c": "1\n"})
     shop.commit_files({"mine": "1\n"})
+    accept_done_tasks(shop.peer)
     error = refuse_merge(shop)
     assert culprit.id[:8] in error
     assert first.id[:8] not in error
@@ -453,6 +455,7 @@ def test_pass_in_the_queue_does_not_count_for_a_check_that_was_merged_since(
     """MORN-1. The second task's tree has passed only the former check."""
     first = land(shop, {".peer.toml": 'check = "test ! -e b"\n'})
     second = land(shop, {"b": "1\n"})
+    accept_done_tasks(shop.peer)
     call(shop, "task", "merge", first.id)
     assert second.id[:8] in refuse_merge(shop)
 
@@ -509,6 +512,7 @@ def test_follow_up_is_not_lost_when_a_rebuild_combines_it_with_a_merged_commit(
     if is_rebased:
         call(shop, "task", "rebase")
         shop.cli("task", "log", "--follow", task.id, "--as", "core")
+    accept_done_tasks(shop.peer)
     assert call(shop, "task", "merge")["merged"] == [task.id]
     assert (shop.repo / "b").exists()
     assert call(shop, "task", "show", task.id)["merged"] is True

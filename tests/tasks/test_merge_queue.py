@@ -21,6 +21,7 @@ from tests.support import homes
 from tests.support.tasks.git_repositories import (
     FINISH,
     RepositoryPeer,
+    accept_done_tasks,
     run_git,
     shop,
 )
@@ -464,6 +465,7 @@ def test_remote_worker_resolves_a_conflict_and_deletes_its_clone_after_the_merge
     squad.run_night(*tasks)
     clones = [Path(get_task_dir(squad.worker, task.id), "repo") for task in tasks]
     assert all(clone.exists() for clone in clones)
+    accept_done_tasks(squad.submitter)
     merge.merge_tasks(squad.submitter, ())
     assert (squad.shop.repo / "price.txt").read_text() == "both\n"
     for _ in range(2):

@@ -29,7 +29,13 @@ from peer.views.tasks import list_task_items
 from peer.worker.methods import reload_settings
 from soma_protocol.errors import UsageError
 from tests.support import homes
-from tests.support.tasks.git_repositories import global_config, read_objects, run_git, shop
+from tests.support.tasks.git_repositories import (
+    accept_done_tasks,
+    global_config,
+    read_objects,
+    run_git,
+    shop,
+)
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["global_config", "shop", "squad"]
@@ -52,6 +58,7 @@ def delete_mirrors(peer: LocalPeer) -> None:
 
 def merge_and_read(squad: RemoteSquad, name: str) -> str:
     """Merge all finished tasks, and return the content of a file on the user's branch."""
+    accept_done_tasks(squad.submitter)
     merge.merge_tasks(squad.submitter, ())
     return run_git(squad.shop.repo, "show", f"main:{name}")
 

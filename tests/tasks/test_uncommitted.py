@@ -21,6 +21,7 @@ from soma_protocol.errors import SecretError, UsageError
 from tests.support.tasks.git_repositories import (
     FINISH,
     RepositoryPeer,
+    accept_done_tasks,
     finish_with_output,
     read_objects,
     run_git,
@@ -58,6 +59,7 @@ def finish_draft(shop: RepositoryPeer) -> Task:
     task = shop.add_task(uncommitted=True)
     shop.run_until_idle("echo 10 >> draft.txt; echo new > agent.txt; echo ok")
     assert shop.reload(task).state == "done"
+    accept_done_tasks(shop.peer)
     return shop.reload(task)
 
 

@@ -141,5 +141,6 @@ def test_repository_task_is_completed_and_merged_in_each_direction(
                 break
         assert task["state"] == "done", json.dumps(task)
         with chdir(file.parent):
+            submitter.run_peer("task", "accept", task["id"])
             submitter.run_peer("task", "merge")
         assert file.read_text() == f"start\n{worker.name}\n"

@@ -174,6 +174,9 @@ def accept_results(
         for task in tasks:
             chosen = [item for item in findings if item.task == task.id and item.path in selected]
             _accept_result(peer, task, chosen, shown)
+    # The caller reports the remaining findings, but that does not replace an earlier view.
+    unseen = {task.id for task in tasks if acceptance.load_shown_digests(peer, task) is None}
+    acceptance.record_shown(peer, unseen & {item.task for item in findings if item.path}, findings)
     sync_tasks(peer, [task for task in tasks if not task.is_finished])
     return [replace(item, is_accepted=True) if item.path in selected else item for item in findings]
 

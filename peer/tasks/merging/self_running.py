@@ -67,14 +67,17 @@ _MANIFEST = "package.json"
 _INSTALL_SCRIPT = re.compile(r"(pre|post)?(install|prepare|dependencies)|prepublish|pnpm:\w+")
 _MANIFEST_HOOKS = ("husky", "simple-git-hooks", "lint-staged", "gitHooks", "pre-commit")
 _SCRIPT_NAME = re.compile(r"(\.((ba|z|fi)?sh|py|[cm]?[jt]s|rb|pl|php|lua|ps1|bat|cmd|nix|env))$")
-# Comments and file filters name files without running them.
-_INERT_LINE = re.compile(r"^[ \t]*(#|//|(exclude|files|glob):).*", re.MULTILINE)
+# Comments, file filters and an agent's permission rules name files without running them.
+_INERT_TEXT = re.compile(
+    r'^[ \t]*(#|//|(exclude|files|glob):).*|"(Bash|Read|Edit|Write)\([^"\n]*', re.MULTILINE
+)
 _WORD = re.compile(r"[\w./@+-]{1,300}")
 _QUOTED_TEXT = re.compile(r"""(?=["']([\w./@+ $-]{1,300})\\?["'])""")
 _MAX_SETTINGS_BYTES = 1 << 20
 _MAX_TOTAL_BYTES = 64 << 20
 _MAX_LOCAL_FILES = 1_000
 _MAX_ALIASES = 100
+_MAX_SCRIPT_DEPTH = 12
 
 
 def classify_name(path: str) -> FileReason | None:
@@ -115,12 +118,16 @@ class Triggers:
     def add_settings(self, path: str, text: str) -> None:
         """Record the files that a hook, a settings file or an instruction file names."""
         name = posixpath.basename(fold_path(path))
+        is_manual = name == "tasks.json" and "folderOpen" not in text
+        # Checks run in the sandbox, and an IDE's workspace lists the files that were open.
+        if is_manual or name in (".peer.toml", "workspace.xml"):
+            return
         if name.endswith((".md", ".mdc", "rules")):  # Prose names many files, but imports few.
             self._included.update(_resolve_words(path, re.findall(r"(?<!\S)@(\S{1,300})", text)))
             return
         if name == _MANIFEST:
             text = json.dumps(read_install_steps(text, with_callees=False), ensure_ascii=False)
-        text = _INERT_LINE.sub("", text)
+        text = _INERT_TEXT.sub("", text)
         included = re.findall(
             r"(?:\b(?:local:|template:|source|source_env|dotenv)|(?m:^)\.) +[\"']?([\w./-]{1,300})",
             text,
@@ -202,10 +209,11 @@ class Triggers:
 
 def _resolve_words(source: str, words: list[str]) -> Iterator[str]:
     """Yield the paths that words in the file `source` may mean. Any prefix may be a variable."""
+    directories = ["", *list_prefixes(source)[-3:-1]]
     for word in set(words):
-        parts = word.split("/")
+        parts = word.split("/")[-_MAX_SCRIPT_DEPTH:]
         for suffix in ("/".join(parts[start:]) for start in range(len(parts))):
-            for directory in ("", *list_prefixes(source)[:-1]):
+            for directory in directories:
                 yield fold_path(posixpath.normpath(posixpath.join(directory, suffix)))
 
 

@@ -79,6 +79,7 @@ def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
     assert attempts == [("scout", "question"), ("scout", "landed"), ("scout", "landed")]
     assert [row["id"] for row in call("status", "report")["ready"]] == [task_id]
     assert call("status", "report", name="scout")["ready"] == []
+    call("task", "accept", task_id)
     assert call("task", "merge")["merged"] == [task_id]
     assert (repo / "colour").read_text() == "navy\n"
     assert call("task", "show", task_id)["merged"] is True

@@ -368,7 +368,6 @@ def accept_results(invocation: Invocation, ids: tuple[str, ...], paths: tuple[st
         return
     findings = peer.accept_results(prefixes, paths)
     tasks = [peer.task(prefix) for prefix in prefixes]
-    record_shown(peer.local, {finding.task for finding in findings}, findings)
     lines = [_format_change(task, describe_task_state(task)) for task in tasks]
     lines += [*format_findings(findings), *format_accept_command(findings)]
     document = tasks[0].to_json() if len(tasks) == 1 else {}
