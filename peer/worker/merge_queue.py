@@ -16,6 +16,7 @@ import os
 import shutil
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 from peer.core import lock
 from peer.core.local_peer import LocalPeer
@@ -32,13 +33,14 @@ from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.dispatch.launcher import list_free_merge_queues, name_merge_lock
 from peer.tasks.lifecycle import merge_state
-from peer.tasks.merging.diff import affects_check
 from peer.tasks.merging.peer_branch import update_user_branch
 from peer.tasks.policy import permissions
 from peer.tasks.submission.checkout_warnings import list_missing_dependencies
 from peer.tasks.transfer import artifacts
 from peer.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.tasks.transfer.result_files import locate_working_directory
+from peer.tasks.verification.base_run import BaseRunner, Landing, Log, remove_commits
+from peer.tasks.verification.fingerprints import fingerprint_change, fingerprint_directory
 from peer.tasks.workspace import checks
 from peer.tasks.workspace.repositories import (
     find_user_repository,
@@ -57,7 +59,6 @@ from soma_protocol.records import project, replace
 from soma_protocol.task_messages import CheckSummary
 from soma_protocol.tasks import ReasonCode
 
-_CANNOT_RUN_STATUSES = (126, 127)  # A shell's: the program is not executable, or not found.
 _POLL_INTERVAL_MS = 250
 _HALT_CHECK_INTERVAL_MS = 5_000
 
@@ -274,7 +275,7 @@ class _Step:
                     f"the check failed without the ignored directory {format_paths(missing)},"
                     " which `setup` in .peer.toml must install"
                 )
-            elif result.status in _CANNOT_RUN_STATUSES:
+            elif result.status in checks.CANNOT_RUN_STATUSES:
                 failure = result.describe()
         with peer.home.transaction():
             merge_state.record_task_baseline(
@@ -303,22 +304,47 @@ class _Step:
         result = self._run_checks(queue, commit or tip, task)
         commits = [*task.code.landed, commit] if commit else task.code.landed
         summary = saved_work.summarize_changes(mirror, commits)
-        check = None
-        if result.command:
+        check = project(CheckSummary, result, tree=tree) if result.command else None
+        if check and commits and not result.is_setup:
             config = queue.state.config
-            commands = f"{config.setup} {config.check} {task.options.check}"
-            check_inputs = [path for path in summary.paths if affects_check(path, commands)]
-            check = project(
-                CheckSummary,
-                result,
-                check_inputs=saved_work.limit_file_list(check_inputs),
-                tree=tree,
-            )
+            commands = (config.setup, config.check, task.options.check)
+            base = remove_commits(mirror, tip, task.code.landed)
+            fingerprint = fingerprint_change(mirror.git, base, tree, commands)
+            check = replace(check, is_flaky=self._track_failures(result, fingerprint))
+            if not result.status:
+                runner = BaseRunner(mirror, commands, partial(self._run_variant, queue), self._log)
+                check = runner.verify(
+                    check, base, commit or tip, self._list_landings(queue, mirror)
+                )
         branch = name_integration_branch(peer.name, queue.state.target)
         metadata = replace(
             saved_work.add_changes(task.result_metadata, summary), branch=branch, check=check
         )
         self._record_verdict(result, commit, metadata)
+
+    def _run_variant(self, queue: MergeQueue, commit: str, log: Log) -> checks.CheckResult:
+        return checks.run_checks(
+            self._peer, queue, commit, self.task, log=log, should_stop=self._should_stop
+        )
+
+    def _list_landings(self, queue: MergeQueue, mirror: TaskMirror) -> list[Landing]:
+        """Return the other tasks' commits on the integration branch, oldest first."""
+        owners = {
+            commit: other
+            for other in self._peer.home.tasks.list_by_queue(queue.id)
+            if other.id != self.task.id
+            for commit in other.code.landed
+        }
+        history = mirror.git.run("rev-list", "--reverse", f"{queue.state.root}..{queue.state.tip}")
+        return [Landing(owners[commit], commit) for commit in history.split() if commit in owners]
+
+    def _track_failures(self, result: checks.CheckResult, *fingerprints: str) -> bool:
+        """Remember work that has failed, and return whether it has passed only on repeat."""
+        if result.has_failed_check or result.is_flaky:
+            with self._peer.home.transaction():
+                merge_state.record_failed_work(self._peer, self.task, fingerprints)
+        has_failed = result.is_flaky or fingerprints[0] in self.task.code.failed_work
+        return has_failed and not result.status
 
     def _merge_result(self, queue: MergeQueue, mirror: TaskMirror) -> str | None:
         """Return the tip's tree with the task's work, or None after recording why there is none."""
@@ -383,10 +409,13 @@ class _Step:
             make_private_folder(directory)
         result = checks.CheckResult()
         if self.task.options.check:
+            fingerprint = fingerprint_directory(directory)
             result = checks.run_directory_check(
                 self._peer, self.task, directory, log=self._log, should_stop=self._should_stop
             )
-            metadata = replace(metadata, check=project(CheckSummary, result))
+            # The next attempt starts with any files that the check has left behind.
+            is_flaky = self._track_failures(result, fingerprint, fingerprint_directory(directory))
+            metadata = replace(metadata, check=project(CheckSummary, result, is_flaky=is_flaky))
         self._record_verdict(result, None, metadata)
 
     def _record_verdict(

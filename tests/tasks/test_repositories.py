@@ -108,7 +108,7 @@ def test_task_verification_command_sees_only_the_committed_files(shop: Repositor
         "echo true > test.sh; touch helps.log; mkdir -p .github; echo > .github/ci; echo ok"
     )
     assert shop.reload(task).state == "done"
-    assert shop.get_metadata(task)["check"]["check_inputs"] == [".github/ci", "test.sh"]
+    assert shop.get_metadata(task)["check"]["check_inputs"] == ["test.sh"]
 
 
 def test_task_verification_command_that_closes_its_output_runs_to_completion(

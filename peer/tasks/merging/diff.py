@@ -10,7 +10,6 @@ the caller must escape for its medium.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Sequence
 from functools import partial
 from urllib.parse import unquote
@@ -20,6 +19,7 @@ from peer.core.text import JsonModel
 from peer.git.command import Git, split_paths
 from peer.git.mirror import TaskMirror
 from peer.git.patches import FilePatch, escape_bytes, list_files, read_patches, read_whole_patch
+from peer.git.trees import Tree
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.evidence import Evidence, derive_evidence
 from peer.tasks.merging.commit_message import CommitMessage
@@ -36,6 +36,7 @@ from peer.tasks.merging.unmerged import (
 from peer.tasks.policy.acceptance import Finding, record_shown
 from peer.tasks.policy.user_review import list_shown_commits, record_diff
 from peer.tasks.transfer.artifacts import unpack_received
+from peer.tasks.verification.check_inputs import InputChanges
 from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import record, replace
@@ -44,16 +45,6 @@ _STATUSES = {"A": "added", "D": "deleted", "R": "renamed"}
 _MODE_NAMES = {"100644": "file", "100755": "executable", "120000": "symbolic link"}
 _ABSENT_MODE = "000000"
 _RECENT_COMMITS = 100  # The history that is searched for the deletion of an added file.
-# Matches the files that can influence the result of a check.
-_AFFECTS_CHECK = re.compile(
-    r"(^|/)(\.github|\.gitlab|\.circleci|\.ci|tests?|spec|__tests__)/"
-    r"|(^|/)(test|conftest|(GNU)?makefile|justfile|dockerfile|jenkinsfile|\.gitlab-ci|CMakeLists"
-    r"|\.peer\.toml"
-    r"|package(-lock)?\.json|pyproject|setup\.|tox\.|noxfile|pytest\.|Cargo\.|build\.|go\.mod|pom\."
-    r"|meson\.build|jest\.|vitest\.|tsconfig)[^/]*$"
-    r"|[._-](test|spec)s?\.\w+$|\.mk$",
-    re.IGNORECASE,
-).search
 
 
 @record
@@ -69,7 +60,7 @@ class FileDiff(JsonModel):
         added: The number of added lines.
         removed: The number of removed lines.
         is_binary: Whether the file is binary or larger than 16 MiB, so that it has no patch.
-        affects_check: Whether it is a test, a build file or a file that the check command names.
+        affects_check: Whether it is a test, or a setting or script of the check.
         patch: The hunks in unified format, without file headers.
         is_omitted: Whether the patch was left out for its size; see `read_file_diff`.
         is_restored: Whether the file is added again after a recent commit deleted it.
@@ -115,12 +106,6 @@ class TaskDiff(JsonModel):
     findings: tuple[Finding, ...]
     messages: tuple[CommitMessage, ...] = ()
     failures: tuple[QueueFailure, ...] = ()
-
-
-def affects_check(path: str, check_command: str) -> bool:
-    """Return whether a file is a test, a build file or a file that a check command names."""
-    command_tokens = re.findall(r"[\w.-]+", check_command)
-    return bool(_AFFECTS_CHECK(path)) or path.rpartition("/")[2] in command_tokens
 
 
 def read_task_diff(
@@ -271,11 +256,12 @@ def _read_files(
         changes = read(mirror.git, base, tip)
         has_new_files = any(change.status == "A" for change in changes)
         deleted = _list_recently_deleted(mirror.git, base) if has_new_files else set()
-        files += [_describe_file(change, " ".join(checks), deleted) for change in changes]
+        inputs = InputChanges(Tree(mirror.git, base), Tree(mirror.git, tip), "\n".join(checks))
+        files += [_describe_file(change, inputs, deleted) for change in changes]
     return files
 
 
-def _describe_file(file: FilePatch, check_command: str, deleted: set[str]) -> FileDiff:
+def _describe_file(file: FilePatch, inputs: InputChanges, deleted: set[str]) -> FileDiff:
     return FileDiff(
         path=escape_bytes(file.path),
         old_path=escape_bytes(file.old_path),
@@ -284,9 +270,7 @@ def _describe_file(file: FilePatch, check_command: str, deleted: set[str]) -> Fi
         added=file.added,
         removed=file.removed,
         is_binary=file.is_binary,
-        affects_check=any(
-            affects_check(name, check_command) for name in (file.path, file.old_path)
-        ),
+        affects_check=any(map(inputs.classify, (file.path, file.old_path))),
         patch=escape_bytes(file.patch),
         is_omitted=file.is_omitted,
         is_restored=file.status == "A" and file.path in deleted,

@@ -404,7 +404,9 @@ def _replay_tasks(
     _check_reviewed(branch, commits[-1].commit, originals, reviewed)
     _check_paths(peer, branch, commits)
     require_acceptance(peer, list(dict.fromkeys(step.task for step in commits)), commits)
-    return check_replay(peer, branch, commits, originals, log, recheck=recheck)
+    replay = check_replay(peer, branch, commits, originals, log, recheck=recheck)
+    require_acceptance(peer, replay.downgraded)
+    return replay
 
 
 def _check_reviewed(

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.rows import Task
 from peer.tasks.merging.errors import MergeBlockedError, MergeError
+from peer.tasks.merging.local_evidence import revise_evidence
 from peer.tasks.merging.unmerged import (
     Log,
     TaskCommit,
@@ -23,12 +24,16 @@ from soma_protocol.task_records import RepositoryConfig
 
 
 class Replay(NamedTuple):
-    """The commits to add to one branch. They exist only in the mirror."""
+    """The commits to add to one branch. They exist only in the mirror.
+
+    `downgraded` has the tasks whose evidence has turned out weaker here than it was reported.
+    """
 
     branch: UserBranch
     commits: list[TaskCommit]
     checked_by: frozenset[str] = frozenset()
     is_failing: bool = False
+    downgraded: Sequence[Task] = ()
 
 
 def check_replay(
@@ -152,7 +157,9 @@ def _check_results(
         if command and not has_passed(commit, command) and is_broken(commit, task):
             raise _build_check_error(branch, task, check(commit, task))
     is_failing = any(result.status for result in results.values())
-    return Replay(branch, list(commits), frozenset(filter(None, coordinators)), is_failing)
+    downgraded = revise_evidence(peer, branch, queue, commits, results)
+    checked_by = frozenset(filter(None, coordinators))
+    return Replay(branch, list(commits), checked_by, is_failing, downgraded)
 
 
 def _collect_passes(

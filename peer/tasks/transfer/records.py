@@ -150,15 +150,13 @@ def _shorten_record(record: TaskRecord, detail_bytes: int) -> TaskRecord:
     max_paths = detail_bytes // 256
     note_bytes = max(detail_bytes // max(len(record.notes), 1), 2 * _MIN_DETAIL_BYTES)
     if metadata.check is not None:
-        output = metadata.check.output[-detail_bytes:]
-        metadata = replace(
-            metadata,
-            check=replace(
-                metadata.check, output=output, check_inputs=metadata.check.check_inputs[:max_paths]
-            ),
+        check = replace(
+            metadata.check,
+            output=metadata.check.output[-detail_bytes:],
+            base_output=metadata.check.base_output[-detail_bytes:],
+            check_inputs=metadata.check.check_inputs[: max(max_paths, 1)],
         )
-    if metadata.commit_message and len(metadata.commit_message.encode()) > 2 * detail_bytes:
-        metadata = replace(metadata, commit_message=None)  # A landed commit has the message too.
+        metadata = replace(metadata, check=check)
     if metadata.review is not None:
         comments = truncate_for_message(metadata.review.comments, detail_bytes)
         metadata = replace(metadata, review=replace(metadata.review, comments=comments))

@@ -2,8 +2,8 @@
 
 Every run gets a fresh checkout, so no file that an agent or an earlier run left behind can affect
 it. The order is: copy the ignored files, run setup, run the repository's check, run the task's own.
-A failed run is repeated once, in case it is flaky. A pass is remembered for its tree, commands and
-copied files.
+A failed run is repeated once. Passes and failures are remembered for their tree, commands and
+copied files, and a check that has done both is flaky.
 
 The commands come from the submitter's commit, but they run code that an agent wrote. They are
 therefore confined as strictly as the least trusted task whose code they may run (`confinement`).
@@ -13,14 +13,16 @@ from __future__ import annotations
 
 import hashlib
 import os
+import shutil
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
 from peer.core.local_peer import LocalPeer
-from peer.core.task_paths import get_task_dir
+from peer.core.task_paths import FILES, get_task_dir
 from peer.core.text import one_line
+from peer.platform.deletion import delete_tree
 from peer.sandbox.policy import SandboxAdditions
 from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks.merge_queues import MergeQueue
@@ -47,6 +49,7 @@ from soma_protocol.task_records import RepositoryConfig
 
 HISTORY_DEPTH = 50  # Commits. As in most CI systems, a check does not get the whole history.
 MAX_REMEMBERED_PASSES = 500  # Per repository.
+CANNOT_RUN_STATUSES = (126, 127)  # A shell's: the program is not executable, or not found.
 
 
 @record
@@ -60,6 +63,7 @@ class CheckResult:
         is_setup: Whether that is the setup command.
         sandbox: The sandbox mode in which it ran, or "" if nothing ran.
         is_task_check: Whether it is the task's own check.
+        is_flaky: Whether a check has failed on the same files before this pass.
     """
 
     status: int = 0
@@ -68,6 +72,12 @@ class CheckResult:
     is_setup: bool = False
     sandbox: str = ""
     is_task_check: bool = False
+    is_flaky: bool = False
+
+    @property
+    def has_failed_check(self) -> bool:
+        """Whether a check ran and failed, unlike a failed setup or a missing program."""
+        return self.status not in (0, *CANNOT_RUN_STATUSES) and not self.is_setup
 
     def describe(self) -> str:
         """Return the reason for a failure as one line."""
@@ -117,9 +127,10 @@ def run_checks(
         raise CheckBlockedError(str(error)) from error
     tree = require_mirror(peer, queue).git.resolve_tree(commit)
     locate_pass = partial(_locate_pass, peer, queue, tree, copies)
+    failures = [locate_pass(command).with_suffix(".failed") for command in ("", task_check)]
     if (passed := _load_pass(locate_pass(task_check), commands)) is not None:
         log("--- these files have passed already")
-        return passed
+        return replace(passed, is_flaky=passed.is_flaky or any(map(Path.exists, failures)))
     if is_baseline and task_check and locate_pass("").exists():
         commands = (config.setup, "", task_check)
     tasks = [*_list_contributing_tasks(peer, queue, task), *included]
@@ -127,16 +138,21 @@ def run_checks(
     def run_once() -> CheckResult:
         with open_runner(peer, task, tasks, config, log, should_stop) as (runner, directory):
             require_access(runner, queue)
-            return _run_in_checkout(runner, directory, queue, commit, commands, copies)
+            outcome = _run_in_checkout(runner, directory, queue, commit, commands, copies)
+        if outcome.has_failed_check and not is_baseline:
+            _store_result(failures[outcome.is_task_check], CheckResult())
+        return outcome
 
     result = run_once()
     # A task's own check usually fails before the task is done.
     if not (is_baseline and result.is_task_check):
         result = _repeat_failure(result, run_once, log)
     if result.status == 0:
-        _store_pass(locate_pass(task_check), result)
+        is_flaky = not is_baseline and (result.is_flaky or any(map(Path.exists, failures)))
+        result = replace(result, is_flaky=is_flaky)
+        _store_result(locate_pass(task_check), result)
     if result.is_task_check and (result.status == 0 or is_baseline):
-        _store_pass(locate_pass(""), CheckResult(sandbox=result.sandbox))
+        _store_result(locate_pass(""), CheckResult(sandbox=result.sandbox))
     return result
 
 
@@ -164,6 +180,10 @@ def run_directory_check(
     """
     command = task.options.check
     inputs = [os.path.join(get_task_dir(peer, task.id), "inputs")]
+    # An agent without a sandbox can have rewritten its copy of an attached script.
+    if os.path.isdir(attached := os.path.join(get_task_dir(peer, task.id), FILES)):
+        delete_tree(os.path.join(inputs[0], FILES))
+        shutil.copytree(attached, os.path.join(inputs[0], FILES))
 
     def run_once() -> CheckResult:
         with open_runner(peer, task, [task], RepositoryConfig(), log, should_stop) as (runner, _):
@@ -212,7 +232,8 @@ def _repeat_failure(
     if result.status in (0, TIMEOUT_STATUS):
         return result
     log(f"--- {result.describe()}; repeating it once")
-    return run_again()
+    repeat = run_again()
+    return replace(repeat, is_flaky=not (repeat.status or result.is_setup))
 
 
 def _list_contributing_tasks(peer: LocalPeer, queue: MergeQueue, task: Task | None) -> list[Task]:
@@ -318,17 +339,19 @@ def _locate_pass(
 
 def _load_pass(path: Path, commands: Sequence[str]) -> CheckResult | None:
     try:
-        sandbox, _, output = path.read_bytes().decode(errors="replace").partition("\n")
+        header, _, output = path.read_bytes().decode(errors="replace").partition("\n")
     except OSError:
         return None
     last = max(position for position, command in enumerate(commands) if command)
-    return _build_result(commands, last, 0, output, sandbox)
+    sandbox, _, flag = header.partition(" ")
+    return replace(_build_result(commands, last, 0, output, sandbox), is_flaky=bool(flag))
 
 
-def _store_pass(path: Path, result: CheckResult) -> None:
+def _store_result(path: Path, result: CheckResult) -> None:
     with suppress(OSError, HomeError):  # The check only has to run again.
         make_private_folder(str(path.parent))
-        write_private(str(path), f"{result.sandbox}\n{result.output}".encode())
+        flag = " flaky" if result.is_flaky else ""
+        write_private(str(path), f"{result.sandbox}{flag}\n{result.output}".encode())
         passes = sorted(path.parent.iterdir(), key=os.path.getmtime)
         for old_pass in passes[:-MAX_REMEMBERED_PASSES]:
             old_pass.unlink()

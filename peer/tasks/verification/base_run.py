@@ -1,0 +1,166 @@
+"""Run the base's tests on a result that has passed with its own (MERGE-12, MERGE-13).
+
+1. If the result touches inputs of the check, run the check with all inputs as they were before.
+2. That run lacks the result's new tests. If it fails only for that reason, because of a coverage
+   threshold or a command that names a new test, a run with those tests decides.
+3. Do the same with the inputs from before each earlier task that may have weakened them. Such a
+   failure counts only if the code without this task passes.
+
+The merge queue and the recheck on the submitter's machine both use this module.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from functools import lru_cache, partial
+from typing import NamedTuple
+
+from peer.git.merge_trees import merge_trees
+from peer.git.mirror import TaskMirror
+from peer.git.saved_work import limit_file_list
+from peer.git.trees import Tree
+from peer.storage.tasks.rows import Task
+from peer.tasks.verification.check_inputs import InputChanges
+from peer.tasks.workspace.checks import CheckResult
+from peer.tasks.workspace.runner import TIMEOUT_STATUS
+from soma_protocol.records import replace
+from soma_protocol.task_messages import CheckSummary
+
+MAX_EARLIER_BASES = 4  # Each costs a run of the check: the oldest one, and the latest ones.
+_MAX_LINE_CHARS = 500
+_COLOR = re.compile(r"\x1b\[[\d;]*m")
+_SIGNS = {
+    "failed_test": re.compile(
+        r"\b[1-9]\d* (tests? )?(failed|failing|failures?|errors?)\b|^\W*(not ok|FAILED|fail +[1-9])"
+        r"|AssertionError|^--- FAIL"
+    ),
+    "low_coverage": re.compile(
+        r"(?i)^(?!--- )(?=.*coverage).*(not (met|meet|reached)|less than|below|too low)"
+    ),
+    "no_tests": re.compile(r"(?i)\bno test(s| files) (ran|found)|^Ran 0 tests"),
+}
+
+Log = Callable[[str], None]
+
+
+class Landing(NamedTuple):
+    """A commit on a branch, and the task that made it."""
+
+    task: Task
+    commit: str
+
+
+def remove_commits(mirror: TaskMirror, tip: str, commits: Sequence[str]) -> str:
+    """Return a branch's tree without some commits, or from before them if others build on them."""
+    tree = mirror.git.resolve_tree(tip)
+    for commit in reversed(commits):
+        reverted = merge_trees(mirror, commit, tree, f"{commit}^", attributes_from=tip)
+        if reverted.conflicts:
+            return mirror.git.resolve_tree(f"{commits[0]}^")
+        tree = reverted.tree
+    return tree
+
+
+class BaseRunner:
+    """Runs one check on new code with earlier versions of the check's inputs.
+
+    Args:
+        mirror: The repository that has the commits.
+        commands: Setup, the repository's check and the task's check; each may be empty.
+        run_check: Runs them on a commit, and passes each line of output to a function.
+        log: Receives the output.
+    """
+
+    def __init__(
+        self,
+        mirror: TaskMirror,
+        commands: Sequence[str],
+        run_check: Callable[[str, Log], CheckResult],
+        log: Log = lambda line: None,
+    ) -> None:
+        self._git = mirror.git
+        self._commands = "\n".join(commands)
+        self._task_check = commands[-1]
+        self._run_check = run_check
+        self._log = log
+        self._read_tree = lru_cache(maxsize=4)(partial(Tree, mirror.git))
+
+    def verify(
+        self, check: CheckSummary, base: str, commit: str, earlier: Sequence[Landing] = ()
+    ) -> CheckSummary:
+        """Return the summary of a passed check with the outcome of the base's tests.
+
+        Args:
+            check: The summary.
+            base: The commit or tree without the task's work.
+            commit: The commit that has passed.
+            earlier: The other tasks' commits in `base`, oldest first.
+        """
+        for former in (base, *self._list_earlier_bases(earlier)):
+            changes = self._compare(former, commit)
+            if not changes.influential_paths:
+                continue
+            result = self._run_originals(changes, commit)
+            if result.status and former != base:
+                control = self._run_originals(self._compare(former, base), commit)
+                if control.status and control.command == result.command:
+                    continue
+            if result.status or former == base:
+                paths = limit_file_list(changes.influential_paths)
+                check = replace(check, check_inputs=paths, base_status=result.status)
+            if result.status:
+                return replace(check, base_output=result.output)
+            check = replace(check, is_flaky=check.is_flaky or result.is_flaky)
+        return check
+
+    def _compare(self, base: str, result: str) -> InputChanges:
+        return InputChanges(self._read_tree(base), self._read_tree(result), self._commands)
+
+    def _list_earlier_bases(self, earlier: Sequence[Landing]) -> list[str]:
+        """Return the trees before unreported changes to inputs, with the reported ones made."""
+        bases: list[str] = []
+        for task, commit in earlier:
+            check = task.result_metadata.check
+            is_known = task.options.check == self._task_check and not task.is_replica
+            if check and is_known and not (check.is_setup or check.check_inputs):
+                continue
+            parent = self._git.resolve_commit(f"{commit}^")
+            changes = self._compare(parent, commit)
+            if check and check.base_status:
+                entries = self._read_tree(commit).entries
+                reported = {path: entries.get(path) for path in changes.originals}
+                bases = [self._read_tree(base).replace_entries(reported) for base in bases]
+            elif changes.may_weaken_tests():
+                bases.append(parent)
+                del bases[1 : 1 - MAX_EARLIER_BASES]
+        return bases
+
+    def _run_originals(self, changes: InputChanges, commit: str) -> CheckResult:
+        signs = set[str]()
+
+        def watch_output(line: str) -> None:
+            self._log(line)
+            text = _COLOR.sub("", line[:_MAX_LINE_CHARS])
+            signs.update(name for name, pattern in _SIGNS.items() if pattern.search(text))
+
+        self._log("--- the new code with the base's tests")
+        result = self._run_tree(changes.restore_tree(), commit, watch_output)
+        if result.status in (0, TIMEOUT_STATUS) or result.is_setup:
+            return result
+        kept = []
+        if signs == {"low_coverage"}:
+            kept = [path for path in changes.originals if changes.classify(path) == "test"]
+        elif signs == {"no_tests"} or (
+            result.is_task_check and changes.is_addition_named(result.command)
+        ):
+            kept = changes.list_additions(result.command)
+        if not kept:
+            return result
+        self._log("--- the same with the added tests")
+        return self._run_tree(changes.restore_tree(kept), commit, self._log)
+
+    def _run_tree(self, tree: str, commit: str, log: Log) -> CheckResult:
+        # A check may read the history, so only the files differ from the commit that has passed.
+        parents, _, message = self._git.run("log", "-1", "--format=%P%n%B", commit).partition("\n")
+        return self._run_check(self._git.create_commit(tree, parents.split(), "peer", message), log)

@@ -1,0 +1,162 @@
+"""Find the inputs of a check that a change has touched, and the versions that undo this.
+
+The inputs are the tests, their configuration and the scripts that the check runs. Scripts are found
+in the base, so a result cannot hide one by changing its caller.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Collection
+from functools import cached_property
+
+from peer.git.trees import Tree, TreeEntry
+from peer.tasks.verification.additions import is_extension, is_isolated_test
+from peer.tasks.verification.file_names import Role, classify_name, match_path
+from peer.tasks.verification.scripts import ScriptFinder
+from peer.tasks.verification.sections import restore_sections
+
+_MAX_INSPECTED_FILES = 200  # With more new tests, running the check is cheaper than reading them.
+_MANIFESTS = "package.json pyproject.toml Cargo.toml go.mod"
+
+
+class InputChanges:
+    """The differences between the inputs of a check in a base and in a result."""
+
+    def __init__(self, base: Tree, result: Tree, commands: str) -> None:
+        self._base = base
+        self._result = result
+        self._commands = commands
+        self._paths = base.list_differences(result)
+        self._scripts = ScriptFinder(commands, base.entries, base.read_text)
+
+    def classify(self, path: str) -> Role | None:
+        """Return a file's role in the check, or None if it belongs only to the product."""
+        is_new = path not in self._base.entries
+        role = classify_name(path, frozenset(self._scripts.programs), is_new=is_new)
+        role = role or self._scripts.roles.get(path)
+        if role or is_new or path not in self._result.entries:
+            return role
+        if path.endswith(".rs") and "#[cfg(test)]" in (self._base.read_text(path) or ""):
+            return "mixed"
+        may_have_examples = match_path(path, "*.{py,md,rst,txt}") and self._uses_doctest
+        if may_have_examples and ">>> " in (self._base.read_text(path) or ""):
+            return "mixed" if path.endswith(".py") else "test"
+        return None
+
+    @cached_property
+    def originals(self) -> dict[str, TreeEntry | None]:
+        """The base's version of each changed input, or None if the input is new."""
+        packages = self._list_new_packages()
+        versions = {
+            path: self._restore_file(path, role)
+            for path in self._paths
+            if not path.startswith(packages) and (role := self.classify(path))
+        }
+        current = self._result.entries
+        return {path: entry for path, entry in versions.items() if entry != current.get(path)}
+
+    @cached_property
+    def influential_paths(self) -> list[str]:
+        """The changed inputs that can alter the outcome of the base's tests."""
+        if len(self.originals) > _MAX_INSPECTED_FILES:
+            return list(self.originals)
+        return [path for path in self.originals if not self._is_isolated(path)]
+
+    def restore_tree(self, kept: Collection[str] = ()) -> str:
+        """Return the result's tree with the base's inputs, except for the `kept` paths."""
+        return self._result.replace_entries(
+            {path: entry for path, entry in self.originals.items() if path not in kept}
+        )
+
+    def is_extended(self, path: str) -> bool:
+        """Return whether an input has only gained tests, helpers or targets."""
+        old, new = self._base.read_text(path), self._result.read_text(path)
+        if old is None or new is None or path not in self._result.entries:
+            return False
+        if self.classify(path) != "test" and not (old and match_path(path, "Makefile *.rs")):
+            return False
+        options = ("-p", "-U0", "--text", self._base.name, self._result.name)
+        patch = self._base.git.run("diff-tree", *options, "--", f":(literal){path}")
+        return not (old or new) or ("\n@@" in patch and is_extension(old, patch))
+
+    def list_additions(self, command: str) -> list[str]:
+        """Return the changed inputs that a command can use without losing a test of the base."""
+        named_files = ScriptFinder(command, self._result.entries, self._result.read_text).roles
+        has_tests = self._scripts.roles or "test" in map(classify_name, self._base.entries)
+        runs_only_new_files = self._base.entries.keys().isdisjoint(named_files)
+        return [
+            path
+            for path in self.originals
+            if not has_tests
+            or (runs_only_new_files and path in named_files)
+            or self.is_extended(path)
+        ]
+
+    def may_weaken_tests(self) -> bool:
+        """Return whether the result's tests may accept code that the base's tests reject."""
+        return not all(
+            path in self._base.entries and self.is_extended(path) for path in self.influential_paths
+        )
+
+    def is_addition_named(self, command: str) -> bool:
+        """Return whether a command names a file or a test that only the result's inputs have."""
+
+        def find_words(tree: Tree) -> set[str]:
+            paths = [path for path in self.originals if path in tree.entries]
+            texts = [f"{path} {tree.read_text(path)}" for path in paths[:_MAX_INSPECTED_FILES]]
+            return {word for word in words if any(word in text for text in texts)}
+
+        words = set(re.findall(r"\w{3,}", command)) - self._scripts.programs
+        return bool(find_words(self._result) - find_words(self._base))
+
+    def _is_isolated(self, path: str) -> bool:
+        if path in self._base.entries or self.classify(path) != "test":
+            return False
+        # A new module can be imported in place of an existing one with the same stem.
+        if posixpath.splitext(path)[0] in self._base_stems:
+            return False
+        text = self._result.read_text(path)
+        return text is not None and is_isolated_test(path, text)
+
+    def _restore_file(self, path: str, role: Role) -> TreeEntry | None:
+        original, current = self._base.entries.get(path), self._result.entries.get(path)
+        if role != "mixed" or current is None:
+            return original
+        old, new = self._base.read_text(path), self._result.read_text(path)
+        if old is None or new is None:
+            return original if classify_name(path, frozenset({"make"})) else current
+        text = restore_sections(path, old, new)
+        if text in (old, new):
+            return original if text == old else current
+        blob = self._base.git.run("hash-object", "-w", "--stdin", stdin=text)
+        return current._replace(object_id=blob)
+
+    def _list_new_packages(self) -> tuple[str, ...]:
+        """Return the new directories with a manifest, whose settings concern no existing test."""
+        directories = [
+            f"{posixpath.dirname(path)}/"
+            for path in self._paths
+            if "/" in path and match_path(path, _MANIFESTS)
+        ]
+        return tuple(
+            directory
+            for directory in directories[:_MAX_INSPECTED_FILES]
+            if not classify_name(f"{directory}__init__.py", is_new=True)
+            and not any(path.startswith(directory) for path in self._base.entries)
+            and all(
+                self.is_extended(path)
+                for path in self._paths
+                if path.startswith(directory) and self.classify(path) == "test"
+            )
+        )
+
+    @cached_property
+    def _base_stems(self) -> set[str]:
+        return {posixpath.splitext(path)[0].removesuffix("/index") for path in self._base.entries}
+
+    @cached_property
+    def _uses_doctest(self) -> bool:
+        search = ("grep", "-lIE", "(--|-m |import )doctest", self._base.name)
+        return "doctest" in self._commands or bool(self._base.git.run(*search, max_status=1))

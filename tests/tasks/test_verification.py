@@ -1,0 +1,154 @@
+"""The merge queue and the merge record how far a passed check can be trusted."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.evidence import derive_evidence
+from peer.tasks.merging.gate import AcceptanceNeededError, accept_results
+from peer.tasks.merging.merge import merge_tasks
+from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+
+pytestmark = pytest.mark.integration
+
+__all__ = ["shop"]
+
+_BREAK = "echo broken >price"
+_FINISH = """echo '{"result": "ok"}'"""
+_COVERAGE = "[ ! -e tax ] || grep -rq tax tests || { echo coverage is below 100; exit 1; }"
+
+
+def _prepare(shop: RepositoryPeer, check: str = "sh run.sh", setup: str = "") -> None:
+    run_git(shop.repo, "config", "user.name", "Me")
+    run_git(shop.repo, "config", "user.email", "me@example.org")
+    shop.commit_files(
+        {
+            ".peer.toml": f"check = {json.dumps(check)}\nsetup = {json.dumps(setup)}",
+            "run.sh": f"for f in tests/*.sh; do . ./$f || exit 1; done\n{_COVERAGE}\n",
+            "tests/test_price.sh": "grep -q '^[0-9]' price\n",
+            "tests/test_name.sh": "test -e price.txt\n",
+            "price": "1\n",
+        }
+    )
+
+
+def _run_task(shop: RepositoryPeer, script: str, **options: str) -> Task:
+    task = shop.add_task("change the shop", by_agent=False, **options)
+    shop.run_until_idle(f"{script}; {_FINISH}")
+    return shop.reload(task)
+
+
+def _fail_at_first(folder: Path, failures: int, trigger: str = "new") -> str:
+    runs = folder / "runs"
+    return f"[ ! -e {trigger} ] || {{ echo >>{runs}; [ $(wc -l <{runs}) -gt {failures} ]; }}"
+
+
+@pytest.mark.parametrize(
+    ("script", "evidence"),
+    [
+        (f"{_BREAK}; rm tests/test_price.sh", "tests_changed"),
+        (f"{_BREAK}; echo true >run.sh; rm -r tests; touch tests", "tests_changed"),
+        (f"{_BREAK}; echo exit 0 >tests/test_a.sh", "tests_changed"),
+        (f"{_BREAK}; touch tax; echo test -e tax >>tests/test_price.sh", "tests_changed"),
+        ("touch tax; echo true >run.sh", "tests_changed"),
+        ("touch tax; echo test -e tax >>tests/test_name.sh", "checked"),
+        ("echo 2 >price; mv tests/test_price.sh tests/test_cost.sh", "checked"),
+    ],
+)
+def test_tests_of_the_base_decide_the_evidence(
+    shop: RepositoryPeer, script: str, evidence: str
+) -> None:
+    """MERGE-12."""
+    _prepare(shop)
+    task = _run_task(shop, script)
+    assert derive_evidence(task) == evidence
+    assert shop.get_metadata(task)["check"]["check_inputs"]
+
+
+def test_new_test_file_needs_no_second_run(shop: RepositoryPeer) -> None:
+    _prepare(shop)
+    check = _run_task(shop, "echo test -e price >tests/test_new.sh").result_metadata.check
+    assert check is not None
+    assert (check.status, check.base_status, check.check_inputs) == (0, None, ())
+
+
+@pytest.mark.parametrize(("script", "evidence"), [("true", "checked"), (_BREAK, "tests_changed")])
+def test_task_check_can_name_a_new_test(shop: RepositoryPeer, script: str, evidence: str) -> None:
+    _prepare(shop, check="")
+    script += "; echo true >>tests/test_price.sh; echo true >tests/test_new.sh"
+    task = _run_task(shop, script, check="test -e tests/test_new.sh && sh run.sh")
+    assert derive_evidence(task) == evidence
+
+
+def test_test_that_an_earlier_task_deleted_flags_only_the_task_that_breaks_it(
+    shop: RepositoryPeer,
+) -> None:
+    """MERGE-13."""
+    _prepare(shop)
+    tasks = [
+        _run_task(shop, "rm tests/test_price.sh"),
+        _run_task(shop, "rm price.txt; echo true >tests/test_name.sh"),
+        _run_task(shop, _BREAK, check="grep -q broken price"),
+        _run_task(shop, "touch new"),
+    ]
+    expected = ["checked", "tests_changed", "tests_changed", "checked"]
+    assert list(map(derive_evidence, tasks)) == expected
+
+
+def test_follow_up_is_judged_with_the_earlier_commits_of_its_task(shop: RepositoryPeer) -> None:
+    """MERGE-12."""
+    _prepare(shop)
+    task = _run_task(shop, "rm tests/test_price.sh")
+    for script, evidence in ((_BREAK, "tests_changed"), ("echo 2 >price", "checked")):
+        shop.command(task, "reject", "continue")
+        shop.run_until_idle(f"{script}; {_FINISH}")
+        assert derive_evidence(shop.reload(task)) == evidence
+
+
+@pytest.mark.parametrize("failures", [1, 2])
+def test_pass_after_a_failure_stays_flaky_after_a_rebase(
+    shop: RepositoryPeer, tmp_path: Path, failures: int
+) -> None:
+    """MERGE-14."""
+    _prepare(shop, _fail_at_first(tmp_path, failures))
+    task = _run_task(shop, "touch new")
+    assert derive_evidence(task) == "flaky"
+    shop.advance_branch({"other": ""})
+    shop.run_merge_queues()
+    assert derive_evidence(shop.reload(task)) == "flaky"
+
+
+@pytest.mark.parametrize(("failures", "evidence"), [(0, "checked"), (1, "flaky"), (2, "flaky")])
+def test_directory_check_can_be_flaky(
+    shop: RepositoryPeer, tmp_path: Path, failures: int, evidence: str
+) -> None:
+    task = _run_task(shop, "touch new", repo="", check=_fail_at_first(tmp_path, failures))
+    assert derive_evidence(task) == evidence
+
+
+@pytest.mark.parametrize(("check", "evidence"), [("true", "checked"), ("", "unchecked")])
+def test_setup_is_no_evidence_either_way(
+    shop: RepositoryPeer, tmp_path: Path, check: str, evidence: str
+) -> None:
+    _prepare(shop, check, setup=_fail_at_first(tmp_path, 1))
+    assert derive_evidence(_run_task(shop, "touch new")) == evidence
+
+
+@pytest.mark.parametrize("evidence", ["flaky", "tests_changed"])
+def test_weaker_evidence_from_the_recheck_needs_acceptance(
+    shop: RepositoryPeer, tmp_path: Path, evidence: str
+) -> None:
+    """MERGE-15."""
+    _prepare(shop, f"sh run.sh || exit 1; {_fail_at_first(tmp_path, 1)}")
+    task = _run_task(shop, "echo exit 0 >tests/test_a.sh; echo 2 >price")
+    assert derive_evidence(task) == "checked"
+    shop.commit_files({"new" if evidence == "flaky" else "tests/test_b.sh": "grep -q 1 price"})
+    with pytest.raises(AcceptanceNeededError):
+        merge_tasks(shop.peer, [task.id])
+    assert derive_evidence(shop.reload(task)) == evidence
+    accept_results(shop.peer, [shop.reload(task)])
+    assert merge_tasks(shop.peer, [task.id]).merged == (task.id,)
