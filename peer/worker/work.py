@@ -238,7 +238,9 @@ def _save_work(attempt: Attempt, outcome: AttemptOutcome, *, was_refused: bool) 
         mirror = open_mirror(peer, peer.home.merge_queues.get(task.code.queue))
         may_refuse = not (was_refused or outcome.error or outcome.question)
         may_refuse &= uses_agent(peer, task.method)
-        message = select_proposal(attempt, metadata.commit_message, "", may_refuse=may_refuse)
+        message = select_proposal(
+            attempt, metadata.commit_message, state.agent_messages, may_refuse=may_refuse
+        )
         metadata = replace(
             add_changes(metadata, summarize_changes(mirror, [saved])),
             commit_message=message,

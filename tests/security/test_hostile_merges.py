@@ -203,6 +203,17 @@ def test_same_change_in_a_rebuilt_commit_needs_no_second_diff(scout: Coordinator
     assert scout.merge().merged == (task.id,)
 
 
+def test_message_that_changes_after_the_diff_needs_a_second_one(scout: Coordinator) -> None:
+    [task] = scout.take_tasks()
+    scout.report(task, scout.commit("touch a", message=f"Shown\n\nPeer-Task: {task.id}"))
+    scout.show()
+    scout.report(task, scout.commit("touch a", message=f"Unseen\n\nPeer-Task: {task.id}"))
+    with pytest.raises(MergeError):
+        scout.merge()
+    scout.show()
+    assert scout.merge().merged == (task.id,)
+
+
 def test_task_that_finishes_after_the_diff_of_all_tasks_is_not_merged(scout: Coordinator) -> None:
     """MORN-4."""
     first, late = scout.take_tasks(2)

@@ -103,6 +103,11 @@ def test_each_landing_has_its_own_message_and_a_rebuild_combines_them(shop: Repo
     assert list_texts(shop, task) == ["First\n\nSecond"]
 
 
+def test_agents_own_commits_give_the_message_without_a_proposal(shop: RepositoryPeer) -> None:
+    work = "for text in wip First Second; do echo 1 >> price.txt; git commit -qsam $text; done"
+    assert list_texts(shop, run_task(shop, propose("", work))) == ["First\n\nSecond"]
+
+
 def test_secret_in_a_proposal_goes_back_to_the_agent_and_is_then_masked(
     shop: RepositoryPeer,
 ) -> None:

@@ -14,7 +14,7 @@ from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel
 from peer.git import saved_work
-from peer.git.message_text import MAX_MESSAGE_BYTES, Message, parse_message
+from peer.git.message_text import MAX_MESSAGE_BYTES, TRAILER, Message, parse_message
 from peer.git.user_repository import UserRepository
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
@@ -96,6 +96,21 @@ def edit_commit_message(peer: LocalPeer, task: Task, text: str, index: int = 0) 
         edits.setdefault(task.id, {})[str(index)] = text
         peer.home.state.put(state_keys.EDITED_MESSAGES, json.dumps(edits))
     return CommitMessage(task.id, index, text, True)
+
+
+def is_reworded(branch: UserBranch, task: Task, reviewed: Sequence[str]) -> bool:
+    """Return whether a task's messages have gained a line since the user reviewed some commits.
+
+    Work that was reviewed before it landed has no message in its commit, and is not compared.
+    """
+    if not reviewed:
+        return False
+    before, after = (
+        branch.mirror.git.run("log", "--no-walk", "--format=%B", *commits, "--").split("\n")
+        for commits in (reviewed, task.code.landed)
+    )
+    had_landed = before.count(f"{TRAILER}: {task.id}") >= len(reviewed)
+    return had_landed and not set(after) <= set(before)
 
 
 def create_user_commits(

@@ -31,6 +31,7 @@ from peer.tasks.merging.commit_message import (
     DEFAULT_MESSAGE_OPTIONS,
     MessageOptions,
     create_user_commits,
+    is_reworded,
 )
 from peer.tasks.merging.errors import MergeError, QueueFailure, StrandedError, collect_failure
 from peer.tasks.merging.gate import require_acceptance
@@ -412,7 +413,7 @@ def _replay_tasks(
 def _check_reviewed(
     branch: UserBranch, tip: str, originals: Sequence[TaskCommit], reviewed: ReviewedCommits
 ) -> None:
-    """Raise MergeError unless the commits that the user has reviewed would give the same files."""
+    """Raise MergeError unless the reviewed commits would give the same files and messages."""
     tasks = list(dict.fromkeys(step.task for step in originals))
     changed = [
         task for task in tasks if tuple(reviewed.get(task.id, task.code.landed)) != task.code.landed
@@ -428,7 +429,8 @@ def _check_reviewed(
             elif all(earlier.task != task for earlier in expected):
                 expected += [read_commit(branch.mirror, task, name) for name in reviewed[task.id]]
         replayed = branch.replay_commits(expected)
-        if replayed and not branch.mirror.list_changed_files(replayed[-1].commit, tip):
+        is_same = replayed and not branch.mirror.list_changed_files(replayed[-1].commit, tip)
+        if is_same and not any(is_reworded(branch, task, reviewed[task.id]) for task in changed):
             return
     names = " or ".join(task.id[:8] for task in changed)
     raise _build_review_error(f"task {names} has changed since you reviewed it")

@@ -25,6 +25,7 @@ from typing import Any
 
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import get_task_dir
+from peer.git.agent_commits import read_agent_messages
 from peer.git.command import infer_object_format
 from peer.git.external_content import list_external_content
 from peer.git.merge_trees import MergeResult, list_leftover_markers
@@ -75,6 +76,7 @@ class WorkspaceState:
         saved: The commit that `save_workspace` last returned, or "".
         changed_in_attempt: The last attempt in which an agent changed a file here, or 0.
         stray_work: A short list of the places, such as branches, with work that `commit` lacks.
+        agent_messages: The untrusted messages of the commits that the agent has made on `base`.
     """
 
     mirror: str
@@ -90,6 +92,7 @@ class WorkspaceState:
     saved: str = ""
     changed_in_attempt: int = 0
     stray_work: str = ""
+    agent_messages: str = ""
 
 
 @record
@@ -327,6 +330,7 @@ class _Workspace:
                 )
                 mirror.fetch_from_staging(staging, commit)
                 mirror.keep_commits(self._task.id, commit)
+            messages = read_agent_messages(directory, state.base, mirror, staging, self._confine)
             places = []
             if uses_agent(self._peer, self._task.method) and not self._task.discards_changes:
                 places = find_stray_work(
@@ -336,6 +340,7 @@ class _Workspace:
         self._update(
             commit=commit,
             changed_in_attempt=self._task.attempt if has_changed else state.changed_in_attempt,
+            agent_messages=messages,
             stray_work=format_paths(places),
             has_unsaved_work=False,
             omitted_paths=format_paths(snapshot.ignored_paths + snapshot.reserved_paths),
