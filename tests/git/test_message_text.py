@@ -7,6 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.git.message_text import MAX_PROPOSAL_BYTES, Message, compose_message, parse_message
+from peer.tasks.lifecycle.updates import select_worker_metadata
+from soma_protocol.task_messages import SharedMetadata
 
 SIGN_OFF = "Signed-off-by: Kay <kay@example.org>"
 TOKEN = "ghp_" + "a1" * 18
@@ -76,6 +78,13 @@ def test_additions_of_a_hook_join_the_trailer_block() -> None:
     text = f"Subject\n\nBug: 1\n{SIGN_OFF}\nPeer-Task: a\n\nSee SHOP-1.\n\n{SIGN_OFF}\nTicket: 2\n"
     expected = Message("Subject\n\nSee SHOP-1.", ("Bug: 1", SIGN_OFF, "Ticket: 2"))
     assert parse_message(text) == expected
+
+
+def test_worker_reports_its_proposal_with_line_breaks_and_within_the_limit() -> None:
+    metadata = SharedMetadata(commit_message="Subject\n\n" + "größer " * 900)
+    reported = select_worker_metadata(metadata).commit_message or ""
+    assert reported.startswith("Subject\n\ngrößer")
+    assert len(reported.encode()) <= MAX_PROPOSAL_BYTES
 
 
 FRAGMENTS = (

@@ -13,8 +13,9 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.merging.commit_message import MessageOptions, list_commit_messages
 from peer.tasks.merging.merge import merge_tasks
 from peer.tasks.merging.message_hook import HookBlockedError, HookRejectedError
+from peer.tasks.merging.refresh import refresh_queues
 from soma_protocol.errors import SecretError, SomaError
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, run_git
 from tests.support.tasks.git_repositories import shop as plain_shop
 
 pytestmark = pytest.mark.integration
@@ -162,6 +163,8 @@ def test_hook_runs_the_scripts_of_the_base_while_the_result_is_checked_out(
     run_git(shop.repo, "add", ".")
     run_git(shop.repo, "commit", "-qm", "add hooks")
     run_task(shop, propose("Subject", "sed -i.log s/base/result/ tag"))
+    accept_done_tasks(shop.peer)
+    refresh_queues(shop.peer)
     run_git(shop.repo, "switch", "-qc", "trial", "peer/core/main")
     write_hook(shop, "exit 1", "tools/commit-msg")
     write_hook(shop, '. "$(dirname "$0")/h"', ".husky/_/commit-msg")
