@@ -90,14 +90,18 @@ def _make_item(
     first, *others = tasks
     short_id = first.id[:8]
     text = f"task {short_id}: {cause}"
-    command = f"`peer task {'diff' if first.code.landed else 'show'} {short_id}`"
-    accept = f"peer task accept {short_id}" + " --path PATH" * bool(list_gated_paths(peer, first))
-    remedy = f"read {command}, then run `{accept}` or `peer task reject {short_id} WHY`"
+    if all(task.code.landed for task in tasks):
+        target = "" if others else f" {short_id}"
+        remedy = (
+            f"read `peer task diff{target}`; `peer task merge{target}` asks for your acceptance"
+        )
+    else:
+        remedy = (
+            f"read `peer task show {short_id}`, then run `peer task accept {short_id}` or "
+            f"`peer task reject {short_id} WHY`"
+        )
     if others:
         ids = ", ".join(task.id[:8] for task in tasks[:_MAX_NAMED_TASKS])
         text = f"{len(tasks)} tasks: {cause} ({ids}{', …' * (len(tasks) > _MAX_NAMED_TASKS)})"
-        remedy += "; `peer task list` shows the others"
-        if all(task.code.landed for task in tasks):
-            remedy = "review with `peer task diff`; `peer task merge` asks you to accept them"
     subject = "" if others else short_id
     return make_action_item(peer, "unaccepted", subject, text, remedy, first.since_ms, severity)

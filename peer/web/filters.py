@@ -111,7 +111,7 @@ def describe_state(task: TaskSummary) -> str:
     if phase == "pending":
         return f"“{task.pending_action}” sent"
     if task.needs_acceptance:
-        return "needs your acceptance"
+        return "awaiting acceptance"
     if task.awaiting_approval and phase == "waiting":
         return "waiting for approval"
     return _PHASE_LABELS.get(phase, phase)

@@ -51,7 +51,7 @@ def build_plan_page(peer: Peer, request: PageRequest) -> Page:
     done_count = sum(task.state == "done" for task in tasks)
     title = f"{done_count} of {format_count(len(tasks), 'task')} done."
     if count := sum(task.needs_acceptance for task in tasks):
-        title += f" {format_count(count, 'needs', 'need')} your acceptance."
+        title += f" {count} to accept."
     return Page("plan.html", "Tasks", title, values)
 
 

@@ -17,6 +17,7 @@ from peer.tasks.lifecycle.credit import credit_verified_result
 from peer.tasks.lifecycle.evidence import Evidence, derive_evidence, describe_evidence
 from peer.tasks.lifecycle.merge_state import mark_merged
 from peer.tasks.merging.gate import accept_results
+from peer.tasks.merging.merge import merge_tasks
 from peer.tasks.submission import submit
 from peer.tasks.submission.prepare import prepare_tasks
 from peer.tasks.submission.request import NewTask
@@ -106,7 +107,7 @@ def test_item_ends_when_the_result_is_accepted_or_rejected(shop: RepositoryPeer)
     assert list_kinds(shop.peer) == ["unaccepted", "merge"]
     run_git(shop.repo, "config", "user.name", "Me")
     run_git(shop.repo, "config", "user.email", "me@example.org")
-    shop.cli("task", "merge", "--as", "core")
+    merge_tasks(shop.peer, ())
     assert list_kinds(shop.peer) == ["unaccepted"]
     shop.command(rejected, "reject", "It is not.")
     assert list_kinds(shop.peer) == []
