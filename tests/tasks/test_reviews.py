@@ -416,6 +416,8 @@ def test_plan_is_reviewed_on_another_peer_and_merged(
     assert (
         "VERDICT: accept" in kay("task", "log", shown["result_metadata"]["review"]["task"]).stdout
     )
+    kay("task", "merge", code=6)  # The reviewer's approval does not accept the missing check.
+    kay("task", "accept", task["id"])
     assert kay("task", "merge", "--json").json["merged"] == [task["id"]]
     assert run_git(repo, "ls-files").split() == [".gitignore", "price.txt"]
     assert (repo / "price.txt").read_text() == "right\n"
