@@ -113,7 +113,8 @@ class CheckSummary:
     Attributes:
         status: The exit code.
         output: The end of the output.
-        check_inputs: The changed files that can influence the check, such as tests.
+        check_inputs: The changed files that can influence the check, such as tests. Files that
+            have only gained tests are omitted unless `base_status` is a failure.
         command: The command that decided the result.
         sandbox: How the command was confined.
         tree: The git tree that was checked.

@@ -27,6 +27,7 @@ _FILES = {
     "package.json": json.dumps({"scripts": {"pretest": "sh inner.sh", "start": "sh app.sh"}}),
     "web/all.sh": "",
     "strict.ini": "",
+    "app.out": "",
 }
 _OLD_TESTS = "from app import a\n\ndef test_a():\n    assert a\n"
 
@@ -53,6 +54,7 @@ def test_new_files_are_classified_by_name(role: str | None, paths: str) -> None:
         ("sh test.sh", "test.sh"),
         ("CI=1 uv run python -m gate", "gate.py tools/rules.py"),
         ("make all", "run.sh inner.sh"),
+        ("sh app.sh | diff - app.out", "app.out"),
         ("tox", "tools/rules.py"),
         ("npm test", "inner.sh"),
         ("cd web && bash -e all.sh >/dev/null 2>&1", "web/all.sh"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from pathlib import Path
 
 import pytest
@@ -66,7 +67,13 @@ def test_tests_of_the_base_decide_the_evidence(
     _prepare(shop)
     task = _run_task(shop, script)
     assert derive_evidence(task) == evidence
-    assert shop.get_metadata(task)["check"]["check_inputs"]
+    only_adds_tests = script.endswith(">>tests/test_name.sh")
+    assert bool(shop.get_metadata(task)["check"]["check_inputs"]) != only_adds_tests
+
+
+def test_new_module_cannot_stand_in_for_the_tool_that_the_check_runs(shop: RepositoryPeer) -> None:
+    _prepare(shop, f"{sys.executable} -m tokenize price")
+    assert derive_evidence(_run_task(shop, "rm price; touch tokenize.py")) == "tests_changed"
 
 
 def test_new_test_file_needs_no_second_run(shop: RepositoryPeer) -> None:

@@ -41,6 +41,14 @@ def is_isolated_test(path: str, text: str) -> bool:
     return match_path(path, TEST_CASES) and not has_effects
 
 
+def is_plain_insertion(patch: str) -> bool:
+    """Return whether a patch only inserts lines, none of which appears to skip a test."""
+    _, has_hunks, hunks = patch.partition("\n@@")
+    lines = "\n".join(re.findall(r"(?m)^[-+].*", hunks))
+    may_skip = re.search(r"(?mi)^-|skip|xfail|ignore|\b(return|def)\b|/\*", lines)
+    return bool(has_hunks) and not (may_skip or _DISABLES_TESTS.search(lines))
+
+
 def is_extension(old: str, patch: str) -> bool:
     """Return whether a change only adds whole definitions or tests, and imports for them.
 

@@ -106,16 +106,21 @@ class BaseRunner:
                 control = self._run_originals(self._compare(former, base), commit)
                 if control.status and control.command == result.command:
                     continue
-            if result.status or former == base:
-                paths = limit_file_list(changes.influential_paths)
-                check = replace(check, check_inputs=paths, base_status=result.status)
             if result.status:
-                return replace(check, base_output=result.output)
+                paths = limit_file_list(changes.influential_paths)
+                return replace(
+                    check, check_inputs=paths, base_status=result.status, base_output=result.output
+                )
+            if former == base:
+                paths = limit_file_list(changes.list_rewritten_paths())
+                check = replace(check, check_inputs=paths, base_status=0)
             check = replace(check, is_flaky=check.is_flaky or result.is_flaky)
         return check
 
     def _compare(self, base: str, result: str) -> InputChanges:
-        return InputChanges(self._read_tree(base), self._read_tree(result), self._commands)
+        return InputChanges(
+            self._read_tree(base), self._read_tree(result), self._commands, self._task_check
+        )
 
     def _list_earlier_bases(self, earlier: Sequence[Landing]) -> list[str]:
         """Return the trees before unreported changes to inputs, with the reported ones made."""
@@ -123,7 +128,7 @@ class BaseRunner:
         for task, commit in earlier:
             check = task.result_metadata.check
             is_known = task.options.check == self._task_check and not task.is_replica
-            if check and is_known and not (check.is_setup or check.check_inputs):
+            if check and is_known and not check.is_setup and check.base_status is None:
                 continue
             parent = self._git.resolve_commit(f"{commit}^")
             changes = self._compare(parent, commit)

@@ -11,8 +11,8 @@ import re
 from collections.abc import Collection
 from functools import cached_property
 
-from peer.git.trees import Tree, TreeEntry
-from peer.tasks.verification.additions import is_extension, is_isolated_test
+from peer.git.trees import MAX_TEXT_BYTES, Tree, TreeEntry
+from peer.tasks.verification.additions import is_extension, is_isolated_test, is_plain_insertion
 from peer.tasks.verification.file_names import Role, classify_name, match_path
 from peer.tasks.verification.scripts import ScriptFinder
 from peer.tasks.verification.sections import restore_sections
@@ -24,16 +24,20 @@ _MANIFESTS = "package.json pyproject.toml Cargo.toml go.mod"
 class InputChanges:
     """The differences between the inputs of a check in a base and in a result."""
 
-    def __init__(self, base: Tree, result: Tree, commands: str) -> None:
+    def __init__(self, base: Tree, result: Tree, commands: str, task_check: str = "") -> None:
         self._base = base
         self._result = result
         self._commands = commands
         self._paths = base.list_differences(result)
         self._scripts = ScriptFinder(commands, base.entries, base.read_text)
+        # A task's own check may run a module that the task has to create.
+        self._tools = self._scripts.installed_modules - set(re.findall(r"\w+", task_check))
 
     def classify(self, path: str) -> Role | None:
         """Return a file's role in the check, or None if it belongs only to the product."""
         is_new = path not in self._base.entries
+        if is_new and re.sub(r"(/__init__|/__main__)?\.pyc?$", "", path) in self._tools:
+            return "configuration"
         role = classify_name(path, frozenset(self._scripts.programs), is_new=is_new)
         role = role or self._scripts.roles.get(path)
         if role or is_new or path not in self._result.entries:
@@ -77,8 +81,7 @@ class InputChanges:
             return False
         if self.classify(path) != "test" and not (old and match_path(path, "Makefile *.rs")):
             return False
-        options = ("-p", "-U0", "--text", self._base.name, self._result.name)
-        patch = self._base.git.run("diff-tree", *options, "--", f":(literal){path}")
+        patch = self._read_patch(path)
         return not (old or new) or ("\n@@" in patch and is_extension(old, patch))
 
     def list_additions(self, command: str) -> list[str]:
@@ -96,9 +99,25 @@ class InputChanges:
 
     def may_weaken_tests(self) -> bool:
         """Return whether the result's tests may accept code that the base's tests reject."""
+        paths = self.influential_paths
+        if len(paths) > _MAX_INSPECTED_FILES or not all(map(self.is_extended, paths)):
+            return True
+        # Mocks inside a new test are too common to justify a further run for every later task.
         return not all(
-            path in self._base.entries and self.is_extended(path) for path in self.influential_paths
+            is_isolated_test(path, re.sub(r"(?m)^[ \t@].*|^(from|import) .*", "", text))
+            for path in paths
+            if path not in self._base.entries and (text := self._result.read_text(path))
         )
+
+    def list_rewritten_paths(self) -> list[str]:
+        """Return the influential inputs, except for those that have only gained tests."""
+        paths = self.influential_paths
+        return [
+            path
+            for path in paths[:_MAX_INSPECTED_FILES]
+            if not self.is_extended(path)
+            and not (self.classify(path) == "test" and is_plain_insertion(self._read_patch(path)))
+        ] + paths[_MAX_INSPECTED_FILES:]
 
     def is_addition_named(self, command: str) -> bool:
         """Return whether a command names a file or a test that only the result's inputs have."""
@@ -110,6 +129,14 @@ class InputChanges:
 
         words = set(re.findall(r"\w{3,}", command)) - self._scripts.programs
         return bool(find_words(self._result) - find_words(self._base))
+
+    def _read_patch(self, path: str) -> str:
+        """Return a file's changed lines, or "" if they are too many."""
+        options = ("-p", "-U0", "--text", self._base.name, self._result.name)
+        patch = self._base.git.run_bounded(
+            "diff-tree", *options, "--", f":(literal){path}", max_bytes=MAX_TEXT_BYTES
+        )
+        return "" if patch.error else patch.stdout.decode(errors="replace")
 
     def _is_isolated(self, path: str) -> bool:
         if path in self._base.entries or self.classify(path) != "test":
@@ -143,7 +170,7 @@ class InputChanges:
         return tuple(
             directory
             for directory in directories[:_MAX_INSPECTED_FILES]
-            if not classify_name(f"{directory}__init__.py", is_new=True)
+            if not self.classify(f"{directory}__init__.py")
             and not any(path.startswith(directory) for path in self._base.entries)
             and all(
                 self.is_extended(path)

@@ -25,7 +25,7 @@ TEST_CASES = f"""
     *Test{{,s}}.{{java,kt,scala,cs,php,swift}} {{test,tests,spec,__tests__}}/**.{SCRIPT_SUFFIX}
 """
 _PYTHON_TOOLS = """{pytest,_pytest,pluggy,unittest,doctest,coverage,tox,nox,mypy,ruff,flake8,\
-pylint,pyflakes,black,compileall,py_compile}"""
+nose2,pylint,pyflakes,black,compileall,py_compile}"""
 # A new file of such a name is loaded in place of the tool. An existing one is the product.
 _SHADOWS = f"/{{,src/}}{_PYTHON_TOOLS}{{.py,.pyc,/__init__.py,/__main__.py}}"
 _ROLES: tuple[tuple[Role | None, str], ...] = (

@@ -57,6 +57,7 @@ class ScriptFinder:
     Attributes:
         roles: The role of each such file.
         programs: The programs' names.
+        installed_modules: The modules from outside the repository that `python -m` runs.
     """
 
     def __init__(
@@ -64,6 +65,7 @@ class ScriptFinder:
     ) -> None:
         self.roles: dict[str, Role] = {}
         self.programs: set[str] = set()
+        self.installed_modules: set[str] = set()
         self._paths = paths
         self._read_text = read_text
         self._directories = [""]
@@ -105,9 +107,19 @@ class ScriptFinder:
             line = re.sub(r"\$\(dirname [^)]*\)|\{toxinidir\}", "$_", line)
             line = re.sub(r"""(^|\s)#.*|["']|^\s*(commands\w*\s*=|entry:)|^\t[@-]+""", "", line)
             for pipeline in re.split(r"&&|\|\||;", line):
+                self._find_expected_output(origin, pipeline)
                 is_examined = bool(_EXAMINED_OUTPUT.search(pipeline))
                 for command in re.split(r"[|(`]", pipeline):
                     self._scan_command(origin, _WORD.findall(command), is_examined)
+
+    def _find_expected_output(self, origin: str, pipeline: str) -> None:
+        """Find the file with which a pipeline compares a program's output."""
+        comparison = re.search(r"(?<!git )\b(diff|cmp) (.*)", re.sub(r"<\([^)]*\)", "", pipeline))
+        if comparison and not re.search(r"\b(echo|printf)\b", pipeline):
+            paths = set(self._resolve(origin, *_WORD.findall(comparison[2])))
+            for path in paths:
+                if len(paths) == 1 and match_path(path, "*.{out,ok,ref,txt,json,csv} *expect*"):
+                    self.roles[path] = "test"
 
     def _scan_command(self, origin: str, words: Sequence[str], is_examined: bool) -> None:
         program, *arguments = list(dropwhile(_WRAPPER.fullmatch, words)) or [""]
@@ -137,6 +149,8 @@ class ScriptFinder:
         for option, value in pairwise(part for word in words for part in word.split("=")):
             if option in ("cd", "-C", "--prefix") and len(self._directories) < _MAX_DIRECTORIES:
                 self._directories.append(value)
+            elif (option, value) == ("-m", name) and not any(self._resolve(origin, value)):
+                self.installed_modules.add(value.partition(".")[0])
             elif option == "include" or (
                 _FILE_OPTION.fullmatch(option) and name in (*_TOOLS, *_COMMAND_FILES)
             ):
