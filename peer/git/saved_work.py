@@ -67,16 +67,14 @@ def merge_saved_work(
     return MergeResult(tree, tuple(dict.fromkeys(conflicts)))
 
 
-def is_merged_by_user(mirror: TaskMirror, task: Task, saved: str, root: str, landings: int) -> bool:
-    """Return whether the user's commit has a task's former commits, or copies of all of them.
-
-    `landings` is the result of `count_landings`.
-    """
+def list_merged_commits(mirror: TaskMirror, task: Task, saved: str, root: str) -> list[str]:
+    """Return a task's former commits if the user's commit has them or full copies, else none."""
     missing = _list_task_commits(mirror, task, f"{root}..{saved}")
+    if not missing:
+        return _list_task_commits(mirror, task, saved) or [saved]
     if len(_list_task_commits(mirror, task, f"{saved}..{root}")) < len(missing):
-        return False
-    is_combined = 0 < len(missing) < landings
-    return not is_combined or has_merged_change(mirror, task, missing[-1], root)
+        return []
+    return missing if _has_merged_change(mirror, task, missing[-1], root) else []
 
 
 def count_landings(peer: LocalPeer, task: Task) -> int:
@@ -88,7 +86,7 @@ def count_landings(peer: LocalPeer, task: Task) -> int:
     return sum(attempt.outcome == "landed" for attempt in peer.home.tasks.list_attempts(task))
 
 
-def has_merged_change(mirror: TaskMirror, task: Task, commit: str, head: str) -> bool:
+def _has_merged_change(mirror: TaskMirror, task: Task, commit: str, head: str) -> bool:
     """Return whether the last commit with a task's trailer in `head` has all of a commit's change.
 
     Later commits are ignored, because the user may have edited the same lines since.

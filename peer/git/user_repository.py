@@ -7,6 +7,7 @@ branch that is checked out. No hook runs, because a result can change the files 
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
@@ -72,6 +73,23 @@ class UserRepository:
     def resolve_branch(self, branch: str) -> str:
         """Return the commit of a branch, or an empty string if the branch does not exist."""
         return self.git.resolve_commit(f"refs/heads/{branch}")
+
+    def list_branches(self) -> dict[str, str]:
+        """Return the commits of the user's local and remote branches by full name, latest first."""
+        options = ("--sort=-committerdate", "--format=%(refname) %(objectname)")
+        listing = self.git.run("for-each-ref", *options, "refs/heads", "refs/remotes")
+        task_branch = re.compile(f"refs/(heads|remotes/[^/]+)/{_BRANCH_PREFIX}")
+        return dict(
+            line.split(" ") for line in listing.split("\n") if line and not task_branch.match(line)
+        )
+
+    def find_renamed_branch(self, branch: str, since_s: int) -> str:
+        """Return the current name of a branch that was renamed since a Unix time, or ""."""
+        pattern = f"--grep-reflog=Branch: renamed refs/heads/{branch} to "
+        layout = ("--no-show-signature", "--date=unix", "--format=%gD")
+        entry = self.git.query("log", "-1", "--walk-reflogs", "--branches", "-F", pattern, *layout)
+        match = re.fullmatch(r"(?:refs/heads/)?(.+)@\{(\d+)\}", entry)
+        return match[1] if match and int(match[2]) >= since_s else ""
 
     def find_working_tree(self) -> str | None:
         """Return the top directory of the working tree that contains `path`, if there is one."""

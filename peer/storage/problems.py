@@ -59,6 +59,7 @@ ProblemKind = Literal[
     "revoked_key",
     "root_expiry",  # The root's digest.
     "stale_approvals",
+    "stranded_tasks",  # The ID of their merge queue.
     "undelivered_messages",  # Their audience.
     "unverified_alert",  # Its alleged author and its id. The problem's author is the bridge.
     "withheld_document",  # Its digest.

@@ -34,6 +34,7 @@ from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.dispatch.launcher import list_free_merge_queues, name_merge_lock
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.merging.peer_branch import update_user_branch
+from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.policy import permissions
 from peer.tasks.submission.checkout_warnings import list_missing_dependencies
 from peer.tasks.transfer import artifacts
@@ -190,6 +191,7 @@ class _Step:
         peer = self._peer
         task = self.task
         if lacks_merge_queue(task):
+            refresh_queues(peer, may_move=False)
             try:
                 join_merge_queue(peer, task)
             except UsageError as error:
@@ -355,15 +357,16 @@ class _Step:
         tip = queue.state.tip
         if saved is None:
             return mirror.git.resolve_tree(tip)
+        merged_commits = []
         if task.code.is_withdrawn:
-            landings = saved_work.count_landings(peer, task)
-            is_merged = saved_work.is_merged_by_user(mirror, task, saved, root, landings)
+            merged_commits = saved_work.list_merged_commits(mirror, task, saved, root)
+            is_merged = bool(merged_commits)
         else:
             is_possible = merge_state.may_have_landed_elsewhere(peer, task)
             is_merged = is_possible and saved_work.has_task_commit(mirror, task, root)
         if is_merged:
             with peer.home.transaction():
-                merge_state.record_manual_merge(peer, queue, task)
+                merge_state.record_manual_merge(peer, queue, task, merged_commits)
             return None
         result = saved_work.merge_saved_work(mirror, task, saved, tip, root)
         known_conflicts = task.result_metadata.conflicts

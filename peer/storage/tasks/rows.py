@@ -170,8 +170,8 @@ class Task(NamedTuple):
     @property
     def is_merged(self) -> bool:
         """Whether the user has merged its commits, even if the coordinator does not know yet."""
-        actions = [command.action for command in self.pending_commands]
-        return self.code.merged or "merged" in actions
+        reports = [command.data for command in self.pending_commands if command.action == "merged"]
+        return reports[-1].get("merged") is not False if reports else self.code.merged
 
     @property
     def pending_action(self) -> str | None:

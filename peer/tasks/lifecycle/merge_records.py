@@ -22,6 +22,7 @@ class MergeRecord(NamedTuple):
         head: The user's commit with which it was compared.
         arrivals: For each landed commit, the user's commit that brought its change, or "".
         reverted: The landed commits whose change was undone after its arrival.
+        is_lost: Whether the branch had all of them at the comparison before, and no longer has.
         is_stranded: Whether it cannot be merged, because its branch or repository is unusable.
     """
 
@@ -29,6 +30,7 @@ class MergeRecord(NamedTuple):
     head: str = ""
     arrivals: Mapping[str, str] = {}
     reverted: Sequence[str] = []
+    is_lost: bool = False
     is_stranded: bool = False
 
     @property

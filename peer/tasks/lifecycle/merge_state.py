@@ -171,10 +171,18 @@ def has_unmerged_commits(task: Task) -> bool:
     return bool(task.code.landed) and not task.code.merged
 
 
+def is_left_behind(task: Task) -> bool:
+    """Return whether a task was left out of a rebuild as merged, and is no longer merged."""
+    return has_unmerged_commits(task) and not task.code.first_revision
+
+
 def withdraw_commits(peer: LocalPeer, task: Task) -> None:
     """Take the commits of a task that was just cancelled off the integration branch."""
     task = peer.home.tasks.get_by_row_id(task.row_id)
     if not has_unmerged_commits(task):
+        return
+    if is_left_behind(task):
+        _withdraw_task(peer, task)
         return
     queue = peer.home.merge_queues.get(task.code.queue)
     on_branch = [
@@ -201,7 +209,8 @@ def rebase_queue(peer: LocalPeer, state: MergeQueueState) -> None:
     """
     queue = peer.home.merge_queues.get(state.id)
     members = peer.home.tasks.list_by_queue(queue.id)
-    if (state.root, state.config) == (queue.state.root, queue.state.config):
+    is_same_root = (state.root, state.config) == (queue.state.root, queue.state.config)
+    if is_same_root and not any(map(is_left_behind, members)):
         is_idle = all(task.is_finished and not has_unmerged_commits(task) for task in members)
         if not is_idle or queue.state.tip == state.root:
             return
@@ -226,8 +235,8 @@ def rebase_queue(peer: LocalPeer, state: MergeQueueState) -> None:
                 peer.home.tasks.apply_event(task, "baseline pending", peer.clock.wall_ms())
 
 
-def mark_merged(peer: LocalPeer, task: Task) -> None:
-    """Record that the user's branch has a task's commits.
+def mark_merged(peer: LocalPeer, task: Task, *, is_merged: bool = True) -> None:
+    """Record that the user's branch has a task's commits, or that it has lost them again.
 
     Nothing changes if an agent has gone back to work on the task, because the user lacks that work.
     """
@@ -236,7 +245,8 @@ def mark_merged(peer: LocalPeer, task: Task) -> None:
         task.state == "merging" or is_paused_by_baseline(task)
     )
     if task.code.queue is not None and (task.state == "done" or is_rebuilding):
-        _update_code(peer, task, merged=True)
+        _update_code(peer, task, merged=is_merged)
+        peer.home.tasks.update(task.row_id, finished_day=None)  # Retention counts from here.
         credit_verified_result(peer, task)
 
 
@@ -376,7 +386,7 @@ def record_landing(
         ).state.revision
         columns["result_metadata"] = replace(metadata, commit=commit)
         changes |= {"landed": (*code.landed, commit), "last_revision": revision}
-        if not code.landed:
+        if not (code.landed and code.first_revision):
             changes |= {"first_revision": revision, "parent": queue.state.tip}
     current = _update_code(peer, current, **changes)
     is_done = _apply_event(peer, current, "done" if commit is None else "landed", **columns)
@@ -393,10 +403,12 @@ def may_have_landed_elsewhere(peer: LocalPeer, task: Task) -> bool:
     return task.term > 1 and "landed" not in outcomes
 
 
-def record_manual_merge(peer: LocalPeer, queue: MergeQueue, task: Task) -> bool:
-    """Finish a task whose commits turned out to be in the user's new commit."""
+def record_manual_merge(
+    peer: LocalPeer, queue: MergeQueue, task: Task, commits: Sequence[str] = ()
+) -> bool:
+    """Finish a task whose `commits` turned out to be in the user's new commit."""
     current = _reload_unchanged(peer, queue, task)
-    return current is not None and _finish_merged_task(peer, current)
+    return current is not None and _finish_merged_task(peer, current, commits)
 
 
 def record_conflict(
@@ -582,8 +594,8 @@ def _return_to_agent(
     return _apply_event(peer, task, event, **columns)
 
 
-def _finish_merged_task(peer: LocalPeer, task: Task) -> bool:
-    landed = (task.code.saved,) if task.code.saved else ()
+def _finish_merged_task(peer: LocalPeer, task: Task, commits: Sequence[str] = ()) -> bool:
+    landed = tuple(commits or filter(None, [task.code.saved]))
     changes = {"saved": None, "is_withdrawn": False, "first_revision": 0, "last_revision": 0}
     task = _update_code(peer, task, merged=True, landed=landed, needs_baseline=False, **changes)
     return _apply_event(peer, task, "done", reason="")

@@ -7,8 +7,8 @@
 2. Create the same trees as commits of the user, with new messages.
 3. Fast-forward the branch, then tell the coordinators.
 
-The fast-forward is the point of no return. The trailers that it adds tell any later command what
-was merged, so an interrupted merge is completed by `refresh_queues`, like a merge by hand.
+The fast-forward is the point of no return. The merge state follows git, so an interrupted merge is
+completed by `refresh_queues`, like a merge by hand.
 
 Tasks that continue uncommitted changes are replayed onto the working tree instead, and only its
 files change. Repeating such a merge after an interruption changes them no further.
@@ -24,9 +24,13 @@ from peer.core import lock
 from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel
+from peer.git.command import GitError
 from peer.git.read_only import ChangeRefusedError, check_read_only_paths, format_paths
 from peer.git.working_tree import update_working_tree
+from peer.platform.shell import quote_argument
 from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch.assign import sync_tasks
+from peer.tasks.lifecycle.merge_records import get_target, is_reverted
 from peer.tasks.merging.commit_message import (
     DEFAULT_MESSAGE_OPTIONS,
     MessageOptions,
@@ -35,10 +39,9 @@ from peer.tasks.merging.commit_message import (
 )
 from peer.tasks.merging.errors import MergeError, QueueFailure, StrandedError, collect_failure
 from peer.tasks.merging.gate import require_acceptance
-from peer.tasks.merging.peer_branch import update_user_branch
 from peer.tasks.merging.pull_requests import open_pull_request
 from peer.tasks.merging.recheck import Replay, check_replay
-from peer.tasks.merging.refresh import record_merged, refresh_queues
+from peer.tasks.merging.refresh import record_merge, refresh_queues, stage_merged
 from peer.tasks.merging.unmerged import (
     BranchGroup,
     Log,
@@ -51,6 +54,7 @@ from peer.tasks.merging.unmerged import (
     list_user_queues,
     open_staging,
     read_commit,
+    select_queues,
     split_by_target,
 )
 from peer.tasks.policy.user_review import (
@@ -74,7 +78,7 @@ class MergeOutcome(JsonModel):
         branches: The user's branches that were moved, each as `NAME in DIRECTORY`.
         pull_requests: The URLs of the pull requests that were opened instead.
         skipped: The IDs of the done tasks that were left out, because they depend on a task that
-            is being worked on again.
+            is being worked on again or was reverted.
         checked_by: The other coordinators whose reports of passed checks were not verified here.
         working_trees: The directories whose files were changed without a commit.
         is_failing: Whether a check fails in one of them, as it did without the tasks.
@@ -150,7 +154,7 @@ def merge_tasks(
     assert peer.folder is not None
     with lock.wait_for_lock(peer.folder, _MERGE_LOCK, lambda: log("waiting for another merge")):
         refresh_queues(peer)
-        tasks, skipped = select_tasks(peer, ids)
+        tasks, skipped = select_tasks(peer, ids, into)
         landed = [task for task in tasks if task.code.landed]
         if reviewed is not None and reviewed.keys() != {task.id for task in landed}:
             raise _build_review_error("the tasks have changed since you reviewed them")
@@ -173,9 +177,10 @@ def merge_tasks(
                 )
                 deliveries.append(_Delivery(replays, heads, urls))
                 if not pull_request:
-                    _record_batch(peer, groups)
+                    _record_batch(peer, groups, heads)
         if not pull_request:
             _record_unchanged(peer, tasks)
+            refresh_queues(peer)
     outcome = _build_outcome(peer, deliveries, skipped, failures)
     if len(failures) == 1 and not outcome.merged:
         raise failures[0].error
@@ -221,18 +226,18 @@ def _select_reviewed(
     return selected
 
 
-def _record_batch(peer: LocalPeer, groups: Sequence[BranchGroup]) -> None:
+def _record_batch(peer: LocalPeer, groups: Sequence[BranchGroup], heads: Sequence[str]) -> None:
     for branch, tasks in (entry for group in groups for entry in group):
         with suppress(OSError, SomaError):  # The merge is in effect; the next refresh records it.
-            record_merged(peer, branch.queue, tasks)
-            update_user_branch(peer, branch.queue)
+            record_merge(peer, branch, tasks, heads[-1] if heads else branch.head)
 
 
 def _record_unchanged(peer: LocalPeer, tasks: Sequence[Task]) -> None:
     """Let the coordinators delete the working directories of the tasks that have no commits."""
     for members in split_by_target(peer, [task for task in tasks if not task.code.landed]):
         with suppress(SomaError):
-            record_merged(peer, peer.home.merge_queues.get(members[0].code.queue), members)
+            stage_merged(peer, peer.home.merge_queues.get(members[0].code.queue), members)
+            sync_tasks(peer, members)
 
 
 def _build_outcome(
@@ -328,8 +333,12 @@ def _check_working_tree(replay: Replay, committed: Sequence[Replay]) -> None:
         ) from error
 
 
-def select_tasks(peer: LocalPeer, ids: Sequence[str]) -> tuple[list[Task], list[Task]]:
+def select_tasks(
+    peer: LocalPeer, ids: Sequence[str], into: str = ""
+) -> tuple[list[Task], list[Task]]:
     """Return the tasks to merge, and the done tasks that have to wait for a predecessor.
+
+    A reverted task is selected only if `ids` names it. So is a merged one, for the branch `into`.
 
     Raises:
         UsageError: A task that `ids` names, or one of its predecessors, cannot be merged yet.
@@ -341,20 +350,29 @@ def select_tasks(peer: LocalPeer, ids: Sequence[str]) -> tuple[list[Task], list[
                 f"task {task.id[:8]} did not work in a repository of yours; see its result with "
                 f"`peer task show {task.id[:8]}`"
             )
+    queues = select_queues(peer, requested, into)
     candidates = requested or [
-        task
-        for queue in list_user_queues(peer)
-        for task in list_unmerged_tasks(peer, queue)
-        if is_ready(task)
+        task for queue in queues for task in list_unmerged_tasks(peer, queue) if is_ready(task)
     ]
     selected: dict[str, Task] = {}
     skipped = []
     for task in candidates:
         required = _list_unmerged_predecessors(peer, task)
         blocker = next((other for other in required if not is_ready(other)), None)
-        if blocker is None:
-            selected |= {other.id: other for other in required}
-        elif ids:
+        reverted = [
+            other.id[:8]
+            for other in required
+            if other not in requested and is_reverted(peer, other)
+        ]
+        if blocker is None and not reverted:
+            selected |= {other.id: other for other in (*required, *([task] if into else ()))}
+        elif ids and blocker is None:
+            option = f" --into {quote_argument(into)}" if into else ""
+            raise UsageError(
+                f"task {task.id[:8]} depends on {reverted[0]}, which was reverted",
+                f"to merge both, run `peer task merge {' '.join(reverted)} {task.id[:8]}{option}`",
+            )
+        elif ids and blocker:
             raise UsageError(
                 f"task {blocker.id[:8]} is not done, so {task.id[:8]} cannot be merged; see "
                 f"`peer task show {blocker.id[:8]}`"
@@ -364,18 +382,20 @@ def select_tasks(peer: LocalPeer, ids: Sequence[str]) -> tuple[list[Task], list[
     return sorted(selected.values(), key=lambda task: task.row_id), skipped
 
 
-def list_unaffected_tasks(peer: LocalPeer, ids: Sequence[str], held: Collection[str]) -> list[Task]:
+def list_unaffected_tasks(
+    peer: LocalPeer, ids: Sequence[str], held: Collection[str], into: str = ""
+) -> list[Task]:
     """Return the tasks with commits that `ids` selects and that need none of the `held` tasks."""
     return [
         task
-        for task in select_tasks(peer, ids)[0]
+        for task in select_tasks(peer, ids, into)[0]
         if task.code.landed
         if not any(other.id in held for other in _list_unmerged_predecessors(peer, task))
     ]
 
 
 def _list_unmerged_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
-    """Return the unmerged repository tasks among a task and all that it depends on."""
+    """Return those among a task and all that it depends on that its branch may lack."""
     visited = {task.id: task}
     pending = [task]
     while pending:
@@ -383,7 +403,18 @@ def _list_unmerged_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
             if dependency.id not in visited:
                 visited[dependency.id] = dependency
                 pending.append(dependency)
-    return [other for other in visited.values() if other.code.queue and not other.is_merged]
+    is_needed = not task.is_merged or is_reverted(peer, task)
+    return [
+        other
+        for other in visited.values()
+        if is_needed and other.code.queue
+        if not other.is_merged
+        or is_reverted(peer, other)
+        or (
+            other.code.queue == task.code.queue
+            and get_target(peer, other) != get_target(peer, task)
+        )
+    ]
 
 
 def _replay_tasks(
@@ -396,7 +427,7 @@ def _replay_tasks(
         commits = branch.replay_commits(originals)
     except ReplayConflictError as error:
         conflict = MergeError(_describe_conflict(branch, error.task, error.paths, len(group)))
-        conflict.can_rebase = not error.task.options.uncommitted
+        conflict.can_rebase = not (error.task.options.uncommitted or error.task.is_merged)
         raise conflict from error
     if not commits:
         return Replay(branch, commits)
@@ -443,23 +474,17 @@ def _build_review_error(problem: str) -> MergeError:
 
 
 def _describe_conflict(branch: UserBranch, task: Task, paths: Sequence[str], queues: int) -> str:
-    if task.options.uncommitted:
-        others = " or other tasks" if queues > 1 else ""
-        return (
-            f"task {task.id[:8]} conflicts with your later changes{others} in "
-            f"{format_paths(paths)}, so nothing was merged; to have its agent resolve that, "
-            f"{'merge the others and ' if others else ''}run `peer task rebase {task.id[:8]}`"
-        )
-    if queues > 1:  # A rebase does not show an agent the commits of another coordinator.
-        return (
-            f"task {task.id[:8]} conflicts with {branch.name} or other tasks in "
-            f"{format_paths(paths)}, so nothing was merged; merge the others with `peer task merge "
-            "ID...`, then run `peer task rebase`"
-        )
-    return (
-        f"task {task.id[:8]} conflicts with {branch.name} in {format_paths(paths)}, so nothing was "
-        "merged; to have its agent resolve that, run `peer task rebase`"
-    )
+    short_id = task.id[:8]
+    target = "your later changes" if task.options.uncommitted else branch.name
+    rebase = branch.format_rebase_command(task)
+    remedy = f"to have its agent resolve that, run `{rebase}`"
+    if task.is_merged:  # No rebuild includes it.
+        remedy = f"run `peer task fetch {short_id}`, and cherry-pick from that branch"
+    elif queues > 1:  # A rebase does not show an agent the commits of another coordinator.
+        target += " or other tasks"
+        remedy = f"merge the others with `peer task merge ID...`, then run `{rebase}`"
+    problem = f"task {short_id} conflicts with {target} in {format_paths(paths)}"
+    return f"{problem}, so the branch is unchanged; {remedy}"
 
 
 def _check_overwrites(branch: UserBranch, tip: str) -> None:
@@ -503,6 +528,13 @@ def _fast_forward(branch: UserBranch, commit: str) -> None:
     repository = branch.repository
     if branch.worktree is None:
         # Unlike `update-ref`, a fetch refuses a branch that is being rebased or bisected.
-        repository.git.fetch(repository.git_directory, f"{commit}:refs/heads/{branch.name}")
+        try:
+            repository.git.fetch(repository.git_directory, f"{commit}:refs/heads/{branch.name}")
+        except GitError as error:
+            raise MergeError(
+                f"{branch.name} cannot be moved ({error})",
+                "finish any rebase; run `git worktree repair` in a worktree that you have moved, "
+                "or `git worktree prune` after deleting one",
+            ) from error
     else:
         repository.fast_forward(commit)

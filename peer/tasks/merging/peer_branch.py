@@ -12,30 +12,38 @@ from peer.git.saved_work import is_clean_message
 from peer.git.user_repository import name_integration_branch
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.tasks.merging.gate import AcceptanceNeededError, require_acceptance
+from peer.tasks.merging.history import parse_trailers
 from peer.tasks.merging.unmerged import (
     UserBranch,
     list_unmerged_tasks,
     list_user_queues,
     open_staging,
-    parse_trailers,
 )
 from peer.tasks.policy.acceptance import list_unaccepted_paths
 from peer.tasks.transfer.artifacts import unpack_queue
+from peer.tasks.workspace.locations import locate_repository
 from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol.errors import SomaError
 
 _BRANCH_LOCK = "user-branch.lock"
 
 
-def update_user_branch(peer: LocalPeer, queue: MergeQueue) -> None:
+def update_user_branch(peer: LocalPeer, queue: MergeQueue) -> bool:
     """Point `peer/COORDINATOR/TARGET` at a queue's tip, or delete it if nothing is unmerged.
 
     The branch is only a convenience. It is left alone if it is checked out, if the user has
     committed on it, or if the repository is unusable at the moment.
+
+    Returns:
+        Whether another call would change nothing.
     """
     if not queue.submitter:
         with suppress(SomaError):
-            _publish_branch(peer, UserBranch(peer, queue))
+            # The target may be gone, and only the repository matters here.
+            path = locate_repository(peer, queue).path
+            _publish_branch(peer, UserBranch(peer, queue._replace(path=path), "HEAD"))
+            return True
+    return False
 
 
 def _publish_branch(peer: LocalPeer, branch: UserBranch) -> None:
@@ -48,7 +56,7 @@ def _publish_branch(peer: LocalPeer, branch: UserBranch) -> None:
         tasks = list_unmerged_tasks(peer, queue)
         tip = _find_offered_commit(peer, queue) if any(task.code.landed for task in tasks) else ""
         coordinator = peer.short_name(queue.coordinator or peer.address)
-        name = name_integration_branch(coordinator, branch.name)
+        name = name_integration_branch(coordinator, queue.state.target)
         current = branch.repository.resolve_branch(name)
         if current == tip or (current and not _is_integration_commit(branch, current)):
             return

@@ -2,25 +2,42 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
-from peer.core.text import Row
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
+from peer.tasks.lifecycle.merge_records import MergeRecord, store_merge_record
+from peer.tasks.lifecycle.merge_state import is_left_behind, is_paused_by_baseline
+from peer.tasks.merging.errors import QueueFailure, collect_failure
 from peer.tasks.merging.refresh import refresh_queues
-from peer.tasks.merging.unmerged import Log, UserBranch, list_unmerged_tasks, list_user_queues
+from peer.tasks.merging.unmerged import (
+    Log,
+    UserBranch,
+    describe_target,
+    list_unmerged_tasks,
+    open_task_branch,
+    select_queues,
+)
 from peer.tasks.submission.commands import submit_command
 from peer.tasks.transfer.submissions import is_unaccepted
+from peer.tasks.workspace.locations import locate_repository
 from peer.tasks.workspace.repositories import open_mirror, prepare_submission
 from peer.tasks.workspace.uncommitted import capture_uncommitted, describe_snapshot
 from soma_protocol import wire
-from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_records import MergeQueueState
 
 
-def rebase_queues(peer: LocalPeer, task_id: str = "", log: Log = lambda line: None) -> list[Task]:
+def rebase_queues(
+    peer: LocalPeer,
+    task_id: str = "",
+    log: Log = lambda line: None,
+    *,
+    into: str = "",
+    failures: list[QueueFailure] | None = None,
+) -> list[Task]:
     """Send the latest commits of the user's branches to the coordinators of their unmerged tasks.
 
     Args:
@@ -28,57 +45,74 @@ def rebase_queues(peer: LocalPeer, task_id: str = "", log: Log = lambda line: No
         task_id: Limits this to the merge queue of one task. Only then are tasks rebuilt that
             started from uncommitted changes, because that sends the working tree again.
         log: Receives notes about such tasks.
+        into: The branch on which the tasks are rebuilt, and to which they belong from then on.
+        failures: Receives the queues that cannot be rebuilt. Without it, the first error is raised
+            after the other queues have been handled.
 
     Returns:
         One task of each queue that is being rebuilt. A queue that is up to date is left alone,
         unless its baseline has failed.
 
     Raises:
-        UsageError: A branch is not checked out, or its repository is unusable.
+        UsageError: A branch is gone, or its repository is unusable.
         HumanNeededError: The caller is an agent.
     """
     require_user(peer.caller, "rebase tasks")
     refresh_queues(peer)
-    only_queue = peer.home.tasks.get(task_id).code.queue if task_id else None
-    updates: list[tuple[Task, str, Row]] = []
-    for queue in list_user_queues(peer):
+    named = [peer.home.tasks.get(task_id)] if task_id else []
+    rebuilt = []
+    errors = [] if failures is None else failures
+    for queue in select_queues(peer, named, into):
         tasks = [
             task
             for task in list_unmerged_tasks(peer, queue)
             if task.state != "cancelled" and (task.state != "done" or task.code.landed)
             if not is_unaccepted(task)
         ]
-        if not tasks or (task_id and queue.id != only_queue):
+        if not tasks:
             continue
-        if queue.state.snapshot:
-            if not task_id:
+        with collect_failure(errors, tasks, describe_target(peer, tasks[0], into)):
+            if not queue.state.snapshot:
+                branch = open_task_branch(peer, (named or tasks)[0], into)
+                rebuilt += _rebase_on_branch(peer, branch, tasks)
+                for task in tasks if into else ():
+                    store_merge_record(peer, task, MergeRecord(into))
+            elif into or not task_id:
                 command = f"peer task rebase {tasks[0].id[:8]}"
                 log(f"skipped work on uncommitted changes; `{command}` sends your working tree")
             elif captured := _capture_again(peer, queue, log):
-                updates.append((tasks[0], "rebase", {"queue": wire.dump(captured)}))
-            continue
-        branch = UserBranch(peer, queue)
-        if branch.head == queue.state.root:
-            # The cause of a failed baseline may have been outside the repository.
-            updates += [(task, "retry", {}) for task in tasks if is_paused_by_baseline(task)][:1]
-            continue
-        state = prepare_submission(peer, branch.repository.path, queue.coordinator)
-        if state.id != queue.id:
-            raise UsageError(
-                f"the tasks belong to the branch {branch.name}; check it out in {queue.path} first"
-            )
-        updates.append((tasks[0], "rebase", {"queue": wire.dump(state)}))
-    return [submit_command(peer, task, action, data=data) for task, action, data in updates]
+                data = {"queue": wire.dump(captured)}
+                rebuilt.append(submit_command(peer, tasks[0], "rebase", data=data))
+    if errors and failures is None:
+        raise errors[0].error
+    return rebuilt
+
+
+def _rebase_on_branch(peer: LocalPeer, branch: UserBranch, tasks: Sequence[Task]) -> list[Task]:
+    """Send a branch's commit to a queue's coordinator; return the task with the command, if any."""
+    queue = branch.queue
+    if branch.head == queue.state.root and not any(map(is_left_behind, tasks)):
+        # The cause of a failed baseline may have been outside the repository.
+        paused = [task for task in tasks if is_paused_by_baseline(task)]
+        return [submit_command(peer, task, "retry") for task in paused[:1]]
+    state = prepare_submission(peer, branch.repository.path, queue.coordinator, branch=branch.name)
+    branch.copy_head_to_mirror()
+    branch.mirror.keep_commits(queue.id, state.root)
+    state = replace(
+        state, id=queue.id, repository=queue.state.repository, target=queue.state.target
+    )
+    return [submit_command(peer, tasks[0], "rebase", data={"queue": wire.dump(state)})]
 
 
 def _capture_again(peer: LocalPeer, queue: MergeQueue, log: Log) -> MergeQueueState | None:
     """Return a queue that starts at the current working tree, or None if it does so already."""
-    snapshot = capture_uncommitted(peer, queue.path)
+    path = locate_repository(peer, queue).path
+    snapshot = capture_uncommitted(peer, path)
     mirror = open_mirror(peer, queue)
     if snapshot.tree == mirror.git.resolve_tree(queue.state.root):
         return None
     for line in describe_snapshot(snapshot, peer.short_name(queue.coordinator or peer.address)):
         log(line)
-    state = prepare_submission(peer, queue.path, queue.coordinator, snapshot)
+    state = prepare_submission(peer, path, queue.coordinator, snapshot)
     mirror.keep_commits(queue.id, state.root)
     return replace(state, id=queue.id, target=queue.state.target, snapshot=queue.state.snapshot)

@@ -169,6 +169,8 @@ def _collect_passes(
     git = branch.mirror.git
     passes: dict[tuple[str, str], str] = {}
     for task, _, commit in checked:
+        if not task.code.first_revision:  # It was checked with the commands of an earlier root.
+            continue
         state = peer.home.merge_queues.get(task.code.queue).state
         # A replica has the user's latest commands, which its coordinator may not have run.
         source = git.resolve_commit(f"{state.root}^") if state.snapshot else state.root
@@ -186,9 +188,8 @@ def _build_check_error(branch: UserBranch, task: Task | None, result: CheckResul
     if state.snapshot:
         is_behind = bool(branch.mirror.list_changed_files(state.root, branch.base))
     target = "your working tree" if branch.is_uncommitted else branch.name
-    # Work on uncommitted changes is rebuilt only if it is named.
-    argument = f" {task.id[:8]}" if task and task.options.uncommitted else ""
-    rebase = "peer task rebase" + argument
+    rebase = branch.format_rebase_command(task) if task else "peer task rebase"
+    is_snapshot = bool(task and task.options.uncommitted) or branch.is_uncommitted
     if task is None:
         message = (
             f"the {step} fails on {target} even without the tasks, so nothing was merged; "
@@ -202,5 +203,5 @@ def _build_check_error(branch: UserBranch, task: Task | None, result: CheckResul
         )
     error = MergeError(message)
     error.check_output = result.output
-    error.can_rebase = (task is None or is_behind) and not (argument or branch.is_uncommitted)
+    error.can_rebase = (task is None or is_behind) and not is_snapshot
     return error

@@ -1,81 +1,300 @@
-"""Bring the records of what is merged in line with the user's repositories."""
+"""Make the merge state of the user's tasks follow git (MORN-2, MORN-20, MORN-21).
+
+`refresh_queues` compares each task with its branch, stores the result for the views, and tells the
+coordinator if the branch has gained or lost the task. A reverted task stays merged for the
+coordinator, so that no rebuild applies it again. A queue is skipped while its tasks and the refs
+of its repository are unchanged.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import suppress
+import hashlib
+import os
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, suppress
+from functools import cache
 
+from peer.core import lock
 from peer.core.local_peer import LocalPeer
+from peer.core.text import format_count
+from peer.git.command import Git
+from peer.storage import state_keys
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.assign import sync_tasks
+from peer.tasks.lifecycle.merge_records import (
+    MergeRecord,
+    get_target,
+    is_reverted,
+    load_merge_record,
+    store_merge_record,
+)
+from peer.tasks.merging.errors import StrandedError
+from peer.tasks.merging.history import compare_tasks
 from peer.tasks.merging.peer_branch import update_user_branch
 from peer.tasks.merging.unmerged import (
     UserBranch,
+    describe_target,
     is_ready,
     list_unmerged_tasks,
     list_user_queues,
+    open_task_branch,
+    read_commit,
+    split_by_target,
 )
 from peer.tasks.policy import permissions
-from peer.tasks.policy.acceptance import has_unaccepted_evidence
+from peer.tasks.policy.acceptance import list_unaccepted_paths
 from peer.tasks.submission.commands import stage_command
+from peer.tasks.workspace.locations import find_current_worktree, locate_repository, record_location
 from peer.tasks.workspace.repo_config import read_repository_config
+from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol import wire
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_records import MergeQueueState
 
+_REFRESH_LOCK = "merge-refresh.lock"
+_MAX_SEARCHED_BRANCHES = 10
 
-def refresh_queues(peer: LocalPeer) -> None:
-    """Record the tasks that reached the user's branches by hand, and update the `peer/` branches.
 
-    A repository that is unusable at the moment is skipped.
+def refresh_queues(peer: LocalPeer, *, may_move: bool = True) -> None:
+    """Update the merge state of all the user's tasks, and the `peer/` branches.
+
+    Args:
+        peer: The local peer.
+        may_move: Whether to look for a missing repository in the current directory.
     """
-    if permissions.get_calling_task(peer) is not None:
+    if peer.folder is None or permissions.get_calling_task(peer) is not None:
         return
-    for queue in list_user_queues(peer):
-        tasks = list_unmerged_tasks(peer, queue)
-        if not any(task.code.landed or task.state == "cancelled" for task in tasks):
-            continue
-        with suppress(SomaError):
-            branch = UserBranch(peer, queue)
-            landed = [task for task in tasks if is_ready(task) and task.code.landed]
-            counts = branch.count_merged_commits(landed)
-            if merged := [task for task in landed if len(task.code.landed) <= counts[task.id]]:
-                record_merged(peer, queue, merged)
-            update_user_branch(peer, queue)
+    worktree = find_current_worktree(peer) if may_move else ""
+    read_refs = cache(_read_refs)
+    changed: list[Task] = []
+    with _lock_records(peer):
+        for queue in list_user_queues(peer):
+            key = state_keys.MERGE_STAMP[queue.id]
+            stamp = _compute_stamp(peer, queue, read_refs)
+            if stamp == peer.home.state.get(key):
+                continue
+            with suppress(OSError, SomaError):  # The next refresh tries again.
+                located = _follow_repository(peer, queue, worktree)
+                is_complete = _compare_queue(peer, located)
+                changed += _report_changes(peer, located)
+                is_complete &= update_user_branch(peer, located)
+                with peer.home.transaction(durable=False):
+                    peer.home.state.put(key, stamp if is_complete else None)
+    if changed:
+        with suppress(SomaError):  # The next tick sends the commands.
+            sync_tasks(peer, changed)
 
 
-def record_merged(peer: LocalPeer, queue: MergeQueue, tasks: Sequence[Task]) -> None:
-    """Tell a queue's coordinator that the user's branch has some of its tasks."""
-    data = {"queue": wire.dump(_describe_head(peer, queue))}
-    with peer.home.transaction():
+def record_merge(peer: LocalPeer, branch: UserBranch, tasks: Sequence[Task], head: str) -> None:
+    """Record that a merge has moved a branch to `head`, or has changed its working tree."""
+    git = branch.repository.git
+    with _lock_records(peer):
+        before = compare_tasks(peer, branch.repository, branch.head, tasks)
         for task in tasks:
-            current = peer.home.tasks.get_by_row_id(task.row_id)
-            if not current.code.landed and has_unaccepted_evidence(peer, current):
-                continue  # The user can still reject it.
-            # If the task has gained a commit meanwhile, the trailers decide at the next refresh.
-            is_unchanged = is_ready(current) and current.code.landed == task.code.landed
-            if is_unchanged and not current.is_merged:
-                stage_command(peer, current, "merged", data=data)
+            was_reverted = is_reverted(peer, task)
+            if task.is_merged and not was_reverted:
+                continue  # This was a copy, and the task stays with its first branch.
+            record = MergeRecord()
+            if not branch.is_uncommitted:
+                known = before.get(task.id, record)
+                revisions = f"{branch.head}..{head}"
+                copies = git.run("rev-list", f"--grep={task.id}$", revisions, "--").split()
+                arrivals = {commit: known.arrivals.get(commit, "") for commit in task.code.landed}
+                for commit in reversed(task.code.landed):
+                    if not arrivals[commit] or (was_reverted and commit in known.reverted):
+                        arrivals[commit] = copies.pop(0) if copies else head
+                record = MergeRecord(
+                    branch.name, head, arrivals, [] if was_reverted else known.reverted
+                )
+            store_merge_record(peer, task, record)
+        stage_merged(peer, branch.queue, tasks)
     sync_tasks(peer, tasks)
 
 
-def _describe_head(peer: LocalPeer, queue: MergeQueue) -> MergeQueueState:
-    """Return a queue that starts at the user's latest commit, from which a takeover continues."""
+def stage_merged(
+    peer: LocalPeer, queue: MergeQueue, tasks: Sequence[Task], *, is_merged: bool = True
+) -> None:
+    """Queue the commands that tell a coordinator whether the user's branch has some tasks."""
+    if not tasks:
+        return
+    data = {"queue": wire.dump(_describe_head(peer, queue, tasks)), "merged": is_merged}
+    with peer.home.transaction():
+        for task in tasks:
+            current = peer.home.tasks.get_by_row_id(task.row_id)
+            # If the task has gained a commit meanwhile, the next refresh decides.
+            is_unchanged = is_ready(current) and current.code.landed == task.code.landed
+            if is_unchanged and current.is_merged != is_merged:
+                stage_command(peer, current, "merged", data=data)
+
+
+def _lock_records(peer: LocalPeer) -> AbstractContextManager[object]:
+    """Keep a comparison with an older commit from overwriting a newer one."""
+    assert peer.folder is not None
+    return lock.wait_for_lock(peer.folder, _REFRESH_LOCK, lambda: None)
+
+
+def _read_refs(path: str) -> str:
+    try:
+        return Git.with_user_config(path).run("show-ref", "--head")
+    except SomaError:
+        return ""
+
+
+def _compute_stamp(peer: LocalPeer, queue: MergeQueue, read_refs: Callable[[str], str]) -> str:
+    tasks = [
+        (
+            task.id,
+            task.state,
+            task.pending_action,
+            task.code.landed,
+            task.is_merged,
+            get_target(peer, task),
+            list_unaccepted_paths(peer, task),
+        )
+        for task in peer.home.tasks.list_by_queue(queue.id)
+    ]
+    has_mirror = os.path.isdir(os.path.join(open_mirror(peer, queue).objects, "pack"))
+    inputs = (queue.path, queue.state.tip, read_refs(queue.path), has_mirror, tasks)
+    return hashlib.sha256(ascii(inputs).encode()).hexdigest()
+
+
+def _follow_repository(peer: LocalPeer, queue: MergeQueue, worktree: str) -> MergeQueue:
+    """Store the current place of a queue's repository, if it can be found."""
+    with suppress(UsageError):
+        repository = locate_repository(peer, queue, worktree)
+        record_location(peer, queue.state.repository, repository)
+        # In another worktree, HEAD would name another branch.
+        if repository.path != queue.path and queue.state.target != "HEAD":
+            with peer.home.transaction():
+                queue = peer.home.merge_queues.get(queue.id)._replace(path=repository.path)
+                peer.home.merge_queues.put(queue)
+    return queue
+
+
+def _list_done_tasks(peer: LocalPeer, queue: MergeQueue) -> list[Task]:
+    tasks = peer.home.tasks.list_by_queue(queue.id)
+    return [task for task in tasks if is_ready(task) and task.code.landed]
+
+
+def _compare_queue(peer: LocalPeer, queue: MergeQueue) -> bool:
+    """Store the records of a queue's done tasks, and return whether all could be compared."""
+    is_complete = True
+    for tasks in split_by_target(peer, _list_done_tasks(peer, queue)):
+        records = {}
+        with suppress(SomaError):
+            records = _compare_with_branches(peer, queue, tasks)
+        is_complete &= len(records) == len(tasks)
+        for task in tasks:
+            known = load_merge_record(peer, task)
+            record = records.get(task.id, known)
+            # A task that was merged into the working tree cannot be missed in any commit yet.
+            if task.is_merged and not (record.has_arrived or known.has_arrived):
+                continue
+            store_merge_record(
+                peer, task, record._replace(is_lost=known.has_arrived and not record.has_arrived)
+            )
+    return is_complete
+
+
+def _compare_with_branches(
+    peer: LocalPeer, queue: MergeQueue, tasks: Sequence[Task]
+) -> dict[str, MergeRecord]:
+    """Compare tasks with their branch, or with the user's other branches if they have none."""
+    try:
+        branch = open_task_branch(peer, tasks[0])
+    except StrandedError:
+        repository = locate_repository(peer, queue)
+        records = {task.id: MergeRecord(load_merge_record(peer, task).branch) for task in tasks}
+    else:
+        repository = branch.repository
+        records = compare_tasks(peer, repository, branch.head, tasks)
+        if branch.name != "HEAD":
+            return records
+    branches = repository.list_branches()
+    names = sorted(
+        branches,
+        key=lambda name: (
+            name.startswith("refs/remotes/"),
+            not name.endswith(("/main", "/master")),
+        ),
+    )
+    for name in names[:_MAX_SEARCHED_BRANCHES]:
+        missing = [task for task in tasks if not records.get(task.id, MergeRecord()).has_arrived]
+        for task_id, record in compare_tasks(peer, repository, branches[name], missing).items():
+            if record.has_arrived:
+                local_name = name.partition("refs/heads/")[2]
+                records[task_id] = record._replace(branch=local_name or record.branch)
+    return records
+
+
+def _report_changes(peer: LocalPeer, queue: MergeQueue) -> list[Task]:
+    """Pass a queue's records on to its coordinator and the user; return the tasks that changed."""
+    gained = []
+    lost = []
+    for task in _list_done_tasks(peer, queue):
+        record = load_merge_record(peer, task)
+        if task.is_merged and record.is_lost:
+            lost.append(task)
+        elif not task.is_merged and record.has_arrived and (*record.arrivals,) == task.code.landed:
+            gained.append(task)
+    stage_merged(peer, queue, gained)
+    stage_merged(peer, queue, lost, is_merged=False)
+    _report_stranded_tasks(peer, queue)
+    return gained + lost
+
+
+def _report_stranded_tasks(peer: LocalPeer, queue: MergeQueue) -> None:
+    """Keep a problem open while a queue's done tasks lack their branch, repository or commits."""
+    unmerged = [task for task in _list_done_tasks(peer, queue) if not task.is_merged]
+    text = ""
+    remedy = ""
+    for tasks in split_by_target(peer, unmerged):
+        error = _find_obstacle(peer, tasks)
+        for task in tasks:
+            record = load_merge_record(peer, task)
+            store_merge_record(peer, task, record._replace(is_stranded=error is not None))
+        if error:
+            count = format_count(len(tasks), "task")
+            text = f"cannot merge {count} into {describe_target(peer, tasks[0])}: {error.problem}"
+            remedy = error.remedy or "run `peer task merge`"
+    now_ms = peer.clock.wall_ms()
+    with peer.home.transaction(durable=False):
+        if text:
+            peer.home.problems.open_or_update(
+                "stranded_tasks", "warn", text, remedy, now_ms, queue.id
+            )
+        else:
+            peer.home.problems.resolve("stranded_tasks", now_ms, queue.id)
+
+
+def _find_obstacle(peer: LocalPeer, tasks: Sequence[Task]) -> SomaError | None:
+    task = tasks[-1]
+    try:
+        read_commit(open_task_branch(peer, task).mirror, task, task.code.landed[-1])
+    except SomaError as error:
+        # Another coordinator's commits may still be on their way.
+        if isinstance(error, StrandedError) or task.is_coordinated_here:
+            return error
+    return None
+
+
+def _describe_head(peer: LocalPeer, queue: MergeQueue, tasks: Sequence[Task]) -> MergeQueueState:
+    """Return a queue at the user's latest commit, from which a takeover of other tasks starts."""
+    submitted = peer.home.merge_queues.find_submitted_state(queue.id) or queue.state
     if queue.state.snapshot:  # The working tree is sent again only on request.
-        return peer.home.merge_queues.find_submitted_state(queue.id) or queue.state
-    branch = UserBranch(peer, queue)
+        return submitted
+    ids = {task.id for task in tasks}
+    others = (task for task in list_unmerged_tasks(peer, queue) if task.id not in ids)
+    try:
+        branch = UserBranch(peer, queue, next((get_target(peer, task) for task in others), ""))
+    except StrandedError:
+        return submitted
     branch.copy_head_to_mirror()
     branch.mirror.keep_commits(queue.id, branch.head)
     config = queue.state.config
     with suppress(UsageError):  # The next submission reports a mistake in `.peer.toml`.
         config = read_repository_config(branch.repository.git, branch.head)
-    return replace(
-        queue.state,
-        root=branch.head,
-        tip=branch.head,
-        revision=0,
-        baseline="pending",
-        config=config,
-    )
+    head = branch.head
+    return replace(submitted, root=head, tip=head, revision=0, baseline="pending", config=config)

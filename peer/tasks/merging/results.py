@@ -23,6 +23,7 @@ from peer.tasks.merging.gate import (
 from peer.tasks.merging.unmerged import read_commit
 from peer.tasks.policy.user_review import list_shown_commits
 from peer.tasks.transfer.artifacts import unpack_received
+from peer.tasks.workspace.locations import locate_repository
 from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol.errors import HomeError, HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import record
@@ -90,9 +91,10 @@ def fetch_result(peer: LocalPeer, prefix: str, into: str | None, branch: str | N
     if commit is None:
         require_acceptance(peer, [task], is_side_branch=True)
     else:
-        mirror = open_mirror(peer, peer.home.merge_queues.get(task.code.queue))
+        queue = peer.home.merge_queues.get(task.code.queue)
+        mirror = open_mirror(peer, queue)
         # Another peer's task has no repository of this user, so the default is the current one.
-        target_repo = folder if into or task.is_foreign else repo
+        target_repo = folder if into or task.is_foreign else locate_repository(peer, queue).path
         target_branch = branch or name_branch(task.id)
         repository = UserRepository(target_repo)
         _check_history(peer, task, commit, repository)

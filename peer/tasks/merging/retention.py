@@ -13,9 +13,11 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import WORKSPACE, get_task_dir
 from peer.git.mirror import list_mirrors
 from peer.platform.deletion import delete_tree
+from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.launcher import name_merge_lock
 from peer.tasks.lifecycle.merge_state import has_unmerged_commits
+from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.policy.acceptance import forget_task
 from peer.tasks.workspace import worktree
 from peer.tasks.workspace.repositories import open_mirror, release_unused_commits
@@ -32,6 +34,11 @@ def delete_old_tasks(peer: LocalPeer) -> None:
     day = peer.home.state.age_days
     with peer.home.transaction():
         peer.home.tasks.record_finish_day(day)
+    if any(
+        task.is_own and task.code.merged
+        for task in peer.home.tasks.list_prunable(day - peer.settings.work.keep_days)
+    ):
+        refresh_queues(peer, may_move=False)  # After a reset, these may be the only copies.
     blockers = {
         task: _delete_task_files(peer, task)
         for task in peer.home.tasks.list_prunable(day - peer.settings.work.keep_days)
@@ -51,6 +58,7 @@ def delete_old_tasks(peer: LocalPeer) -> None:
         ]
         for queue_id in unused_queues:
             peer.home.merge_queues.delete(queue_id)
+        _delete_unused_records(peer)
         peer.home.transfers.prune()
         if reasons:
             text = reasons[0]
@@ -63,6 +71,17 @@ def delete_old_tasks(peer: LocalPeer) -> None:
     if peer.folder is not None:
         _delete_unused_mirrors(peer, peer.folder, unused_queues)
         prune_repository_data(peer)
+
+
+def _delete_unused_records(peer: LocalPeer) -> None:
+    home = peer.home
+    queues = home.merge_queues.list_all()
+    ids = {name for queue in queues for name in (queue.id, queue.state.repository)}
+    for family in (state_keys.MERGE_RECORD, state_keys.MERGE_STAMP, state_keys.GIT_DIRECTORY):
+        for suffix in list(home.state.list_suffixes(family)):
+            if suffix not in ids and not home.tasks.exists(suffix):
+                home.state.delete(family[suffix])
+    home.problems.resolve_all("stranded_tasks", peer.clock.wall_ms(), keep=ids)
 
 
 def _is_code_needed(peer: LocalPeer, task: Task) -> bool:

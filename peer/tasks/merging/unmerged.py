@@ -1,9 +1,7 @@
 """Compare a merge queue with the user's branch, on the peer that submitted its tasks.
 
 The task records say which commit belongs to which task. The messages, authors and trailers of those
-commits come from other peers and decide nothing. Only the trailers on the user's own branch count:
-each `Peer-Task: ID` there stands for one merged commit of that task (MORN-2). A rebuild combines
-a task's commits into one, so after that the branch must have their content as well.
+commits come from other peers and decide nothing. `history` finds their changes on the branch.
 
 Tasks that started from uncommitted changes follow those changes: into the working tree while they
 are uncommitted, and onto the branch once the user has committed them (MORN-6).
@@ -11,33 +9,35 @@ are uncommitted, and onto the branch once the user has committed them (MORN-6).
 
 from __future__ import annotations
 
-import re
-from collections import Counter
+import os
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import cached_property
 from typing import NamedTuple
 
 from peer.core.local_peer import LocalPeer
 from peer.git.command import GitCrashError, GitError
 from peer.git.merge_trees import merge_trees
-from peer.git.message_text import TRAILER
 from peer.git.mirror import StagingRepository, TaskMirror, open_staging_repository
 from peer.git.rules import read_rules
-from peer.git.saved_work import count_landings, has_merged_change
 from peer.git.user_repository import UserRepository, read_status
 from peer.git.working_tree import snapshot_working_tree
+from peer.platform.shell import quote_argument
 from peer.platform.temporary import open_temporary_directory
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle.merge_records import get_target, load_merge_record
-from peer.tasks.merging.errors import QueueFailure, collect_failure
+from peer.tasks.lifecycle.merge_records import (
+    MergeRecord,
+    get_target,
+    is_reverted,
+    load_merge_record,
+)
+from peer.tasks.merging.errors import QueueFailure, StrandedError, collect_failure
+from peer.tasks.merging.history import compare_tasks
 from peer.tasks.transfer.artifacts import unpack_queue, unpack_received
+from peer.tasks.workspace.locations import belongs_to, find_current_worktree, locate_repository
 from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol.errors import SomaError, UsageError
-
-# `git merge --squash` indents the messages that it combines.
-_TRAILER_LINE = re.compile(rf"^[ \t]*{TRAILER}: ([a-z2-7]{{26}})[ \t\r]*$", re.MULTILINE)
 
 Log = Callable[[str], None]
 
@@ -80,21 +80,67 @@ class UserBranch:
         self.queue = unpack_queue(peer, queue)
         self.name = name or queue.state.target
         self.mirror = open_mirror(peer, queue)
-        self.repository = UserRepository(queue.path)
-        if queue.state.snapshot:
+        try:
+            self.repository = locate_repository(peer, queue)
+        except UsageError as error:
+            remedy = "if the repository has moved, run `peer task merge` in its new directory"
+            raise StrandedError(str(error), remedy) from error
+        if self.name == "HEAD" and self.repository.path != queue.path:
+            raise self._build_stranded_error(f"the worktree {queue.path} is gone")
+        if queue.state.snapshot and not name:
             self.name = self._follow_snapshot()
+        self.head = self.read_head() or self._follow_rename()
         if self.name == "HEAD":
             self.worktree = self.repository.find_working_tree()
         else:
             self.worktree = self.repository.find_checkout(self.name)
-        if self.worktree not in (None, queue.path):
-            self.repository = UserRepository(self.worktree or "")
-        self.head = self.read_head()
-        if not self.head:
-            raise UsageError(
-                f"{queue.path} no longer has the branch {self.name}; create it where the tasks "
-                "should be merged"
-            )
+        if self.worktree and self.worktree != self.repository.path:
+            self._enter_worktree(self.worktree)
+
+    def _enter_worktree(self, path: str) -> None:
+        with suppress(UsageError):
+            checkout = UserRepository(path)
+            if os.path.samefile(checkout.git_directory, self.repository.git_directory):
+                self.repository = checkout
+                return
+        self.worktree = None  # Git's record of the worktree is out of date.
+
+    def _follow_rename(self) -> str:
+        """Take the branch's new name and return its commit, or raise StrandedError."""
+        tasks = self._peer.home.tasks.list_by_queue(self.queue.id)
+        since_s = max((task.added_at for task in tasks), default=0) // 1_000
+        if not (name := self.repository.find_renamed_branch(self.name, since_s)):
+            raise self._build_stranded_error(f"the branch {self.name} no longer exists")
+        self.name = name
+        return self.read_head()
+
+    def _build_stranded_error(self, problem: str) -> StrandedError:
+        tasks = list_unmerged_tasks(self._peer, self.queue)
+        ids = [
+            task.id[:8]
+            for task in tasks
+            if is_ready(task) and task.code.landed and get_target(self._peer, task) == self.name
+        ]
+        branches = [
+            name for name in self.repository.list_branches() if name.startswith("refs/heads/")
+        ]
+        current = self.repository.git.query("symbolic-ref", "HEAD")
+        other = current if current in branches else next(iter(branches), "BRANCH")
+        into = f"--into {quote_argument(other.removeprefix('refs/heads/'))}"
+        if not ids:
+            return StrandedError(problem, f"add `{into}`")
+        discard = f"peer task cancel {ids[0] if len(ids) == 1 else 'ID'}"
+        return StrandedError(
+            problem, f"run `peer task merge {' '.join(ids)} {into}`, or `{discard}`"
+        )
+
+    def format_rebase_command(self, task: Task) -> str:
+        """Return the command that rebuilds a task on this branch."""
+        if task.options.uncommitted:  # Such work is rebuilt only if it is named.
+            return f"peer task rebase {task.id[:8]}"
+        if self.name == get_target(self._peer, task):
+            return "peer task rebase"
+        return f"peer task rebase {task.id[:8]} --into {quote_argument(self.name)}"
 
     def _follow_snapshot(self) -> str:
         """Return the current branch if the uncommitted changes have moved there, or the target."""
@@ -161,26 +207,6 @@ class UserBranch:
             self.mirror.fetch_from_user(self.repository, self.head)
             self._has_copied_head = True
 
-    def count_merged_commits(self, tasks: Sequence[Task]) -> Counter[str]:
-        """Count the landed commits of some tasks that the branch has, by task ID."""
-        git = self.repository.git
-        # An amended root may have been pruned, in which case the whole history is searched.
-        root = git.resolve_commit(self.queue.state.root)
-        revisions = (self.head, f"^{root}") if root else (self.head,)
-        options = ("--format=%B", "--encoding=UTF-8", "--fixed-strings", f"--grep={TRAILER}: ")
-        counts = Counter(parse_trailers(git.run("rev-list", *options, *revisions, "--")))
-        for task in tasks:
-            landed = task.code.landed
-            if counts[task.id] and count_landings(self._peer, task) > len(landed):
-                self.copy_head_to_mirror()
-                count = min(counts[task.id], len(landed))
-                while count and not has_merged_change(
-                    self.mirror, task, landed[count - 1], self.head
-                ):
-                    count -= 1
-                counts[task.id] = count
-        return counts
-
     def list_missing_commits(self, tasks: Sequence[Task]) -> list[TaskCommit]:
         """Return the landed commits of some tasks that the branch lacks, in the order of landing.
 
@@ -190,24 +216,34 @@ class UserBranch:
         for task in tasks:
             if unpack_received(self._peer, task).code.landed != task.code.landed:
                 raise SomaError(f"task {task.id[:8]} has just changed; run the command again")
-        merged_counts = self.count_merged_commits(tasks)
-        owners = {
-            commit: task for task in tasks for commit in task.code.landed[merged_counts[task.id] :]
+        steps = {
+            commit: read_commit(self.mirror, task, commit)
+            for task in tasks
+            for commit in task.code.landed
         }
+        records = compare_tasks(self._peer, self.repository, self.head, tasks)
+        owners = {}
+        for task in tasks:
+            record = records.get(task.id, MergeRecord())
+            restored = record.reverted if is_reverted(self._peer, task) else ()
+            for commit in task.code.landed:
+                if commit in restored or not record.arrivals.get(commit):
+                    owners[commit] = task
         if not owners:
             return []
-        commits = {
-            commit: read_commit(self.mirror, task, commit) for commit, task in owners.items()
-        }
-        revisions = "".join(f"{commit}\n" for commit in (*owners, f"^{self.queue.state.root}"))
-        order = self.mirror.git.run(
-            "rev-list", "--reverse", "--topo-order", "--stdin", stdin=revisions
-        )
+        commits = {commit: steps[commit]._replace(task=task) for commit, task in owners.items()}
+        # After a reset, the commits can be from before and after a rebuild of the queue.
+        git = self.mirror.git
+        starts = {step.parent for step in commits.values()} - commits.keys()
+        bases = [f"^{base}" for base in git.query("merge-base", "--octopus", *starts).split()]
+        revisions = "".join(f"{commit}\n" for commit in (*owners, *bases))
+        order = git.run("rev-list", "--reverse", "--date-order", "--stdin", stdin=revisions)
         missing = [commits[commit] for commit in order.split() if commit in commits]
+        missing.sort(key=lambda step: bool(step.task.code.first_revision))
         for task in tasks:  # A task's own diff follows the order in its record.
             landed = task.code.landed
             ordered = tuple(step.commit for step in missing if step.commit in landed)
-            if ordered != landed[len(landed) - len(ordered) :]:
+            if ordered != tuple(commit for commit in landed if commit in commits):
                 raise _build_invalid_commit_error(task)
         return missing
 
@@ -242,7 +278,7 @@ class UserBranch:
         code = unpack_received(self._peer, task).code
         commits = [*code.landed, code.saved] if code.saved else code.landed
         root = self.queue.state.root
-        if not commits or self.head == root:
+        if not commits or (self.head == root and (code.first_revision or not code.landed)):
             return []
         # A comparison from the root also blames the task for earlier tasks' changes, and one from
         # the parent mistakes their absence for the user's change. A real conflict shows in both.
@@ -292,18 +328,16 @@ def group_by_branch(
         failures: Receives the queues that cannot be opened. Without it, their errors are raised.
     """
     groups: dict[tuple[str, str, str | None], BranchGroup] = {}
-    for members in split_by_target(peer, tasks, into):
+    # A predecessor that was merged into another branch goes where its queue's other tasks go.
+    elsewhere = [task for task in tasks if task.is_merged and not (into or is_reverted(peer, task))]
+    for members in split_by_target(peer, [task for task in tasks if task not in elsewhere], into):
+        members.extend(task for task in elsewhere if task.code.queue == members[0].code.queue)
         with collect_failure(failures, members, describe_target(peer, members[0], into)):
             branch = open_task_branch(peer, members[0], into)
             working_tree = branch.worktree if branch.is_uncommitted else None
             key = (branch.queue.state.repository, branch.name, working_tree)
             groups.setdefault(key, []).append((branch, members))
     return list(groups.values())
-
-
-def parse_trailers(message: str) -> list[str]:
-    """Return the task IDs that the `Peer-Task` lines of commit messages name."""
-    return _TRAILER_LINE.findall(message)
 
 
 def read_commit(mirror: TaskMirror, task: Task, commit: str) -> TaskCommit:
@@ -318,6 +352,11 @@ def read_commit(mirror: TaskMirror, task: Task, commit: str) -> TaskCommit:
     except GitCrashError:
         raise
     except GitError as error:
+        if task.is_coordinated_here and task.code.landed:
+            raise SomaError(
+                f"the stored commits of task {short_id} are damaged or lost",
+                f"run `peer task cancel {short_id}`, and submit it again",
+            ) from error
         raise SomaError(
             f"the commits of task {short_id} have not arrived yet; run `peer tick` and try again"
         ) from error
@@ -336,6 +375,35 @@ def _build_invalid_commit_error(task: Task) -> SomaError:
 def list_user_queues(peer: LocalPeer) -> list[MergeQueue]:
     """Return the merge queues of the local user's repositories, on any coordinator."""
     return [queue for queue in peer.home.merge_queues.list_all() if not queue.submitter]
+
+
+def select_queues(peer: LocalPeer, named: Sequence[Task], into: str) -> list[MergeQueue]:
+    """Return the queues of the named tasks, or else all; with `into`, those of one repository.
+
+    Raises:
+        UsageError: `into` is not a branch of the user, or its repository is unclear.
+    """
+    queues = list_user_queues(peer)
+    if named:
+        queues = [queue for queue in queues if any(task.code.queue == queue.id for task in named)]
+    if not into:
+        return queues
+    if not named and (worktree := find_current_worktree(peer)):
+        repositories = [UserRepository(worktree)]
+        queues = [queue for queue in queues if belongs_to(peer, queue, repositories[0])]
+    elif named or len({queue.state.repository for queue in queues}) <= 1:
+        repositories = [locate_repository(peer, queue) for queue in queues]
+    else:
+        raise UsageError(
+            "you have tasks in several repositories", "run this in one of them, or name the tasks"
+        )
+    for repository in repositories:
+        if f"refs/heads/{into}" not in repository.list_branches():
+            raise UsageError(
+                f"you have no branch {into} in {repository.path}",
+                f"choose another, or create it with `git branch {quote_argument(into)}`",
+            )
+    return queues
 
 
 def list_unmerged_tasks(peer: LocalPeer, queue: MergeQueue) -> list[Task]:

@@ -72,7 +72,7 @@ def record_command(peer: LocalPeer, task: Task, action: str) -> None:
 
 
 def load_reviewed_commits(peer: LocalPeer) -> ReviewedCommits:
-    """Return the commits that the user last saw or accepted of each unmerged task."""
+    """Return the commits that the user last saw or accepted of each task."""
     return {task_id: review.commits for task_id, review in _load_reviews(peer).items()}
 
 
@@ -118,13 +118,14 @@ def _list_combined_ids(reviews: Mapping[str, _Review]) -> set[str]:
 
 def _load_reviews(peer: LocalPeer) -> dict[str, _Review]:
     store = peer.home.tasks
-    return {
-        task_id: _Review(*fields)
-        for task_id, fields in json.loads(
-            peer.home.state.get(state_keys.USER_REVIEWS) or "{}"
-        ).items()
-        if store.exists(task_id) and not store.get(task_id).is_merged
+    stored = json.loads(peer.home.state.get(state_keys.USER_REVIEWS) or "{}")
+    reviews = {
+        task_id: _Review(*fields) for task_id, fields in stored.items() if store.exists(task_id)
     }
+    for task_id in _list_combined_ids(reviews):
+        if store.get(task_id).is_merged:  # The entry stays, because a reset can undo the merge.
+            reviews[task_id] = reviews[task_id]._replace(source="diff")
+    return reviews
 
 
 def _store_reviews(peer: LocalPeer, reviews: Mapping[str, _Review]) -> None:

@@ -55,9 +55,9 @@ def submit_command(
         action: One of `ACTIONS`.
         text: The note, answer or reason.
         data: For `rebase`, `queue` is the dumped `MergeQueueState` with the new root, and for
-            `merged` it is the one at the merged commit. For `retry`,
-            `baseline` is False to skip the baseline, and `plan_budget` is the plan's new limit in
-            millionths of a dollar.
+            `merged` it is the one at the user's commit; the key `merged` is False after a reset. For
+            `retry`, `baseline` is False to skip the baseline, and `plan_budget` is the plan's new
+            limit in millionths of a dollar.
 
     Raises:
         UsageError: The command does not apply to the task, or the task belongs to another peer.
@@ -116,7 +116,7 @@ def stage_command(
         if action == "reject":  # The coordinator's record keeps the outcome of a finished attempt.
             peer.home.tasks.record_verdict(task, "rejected")
         if action == "merged":
-            merge_state.mark_merged(peer, task)
+            merge_state.mark_merged(peer, task, is_merged=data.get("merged") is not False)
         if "queue" in data:  # Later submissions and takeovers start from this commit.
             state = wire.trusted(MergeQueueState, data["queue"])
             path = peer.home.merge_queues.get(state.id).path
@@ -229,7 +229,7 @@ def apply_command(
     elif action == "cancel":
         transitions.apply_cancellation(peer, task, text or "cancelled", "" if text else "stopped")
     elif action == "merged":
-        merge_state.mark_merged(peer, task)
+        merge_state.mark_merged(peer, task, is_merged=data.get("merged") is not False)
     else:
         state = wire.validate(MergeQueueState, canonical.encode(data.get("queue", {})), "TEAM-70")
         if state.id != task.code.queue:

@@ -20,6 +20,7 @@ from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.workspace.copies import list_copied_files
+from peer.tasks.workspace.locations import belongs_to, locate_repository, record_location
 from peer.tasks.workspace.repo_config import read_repository_config
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
@@ -28,7 +29,12 @@ from soma_protocol.task_records import MergeQueueState
 
 
 def prepare_submission(
-    peer: LocalPeer, path: str, coordinator: str, snapshot: TreeSnapshot | None = None
+    peer: LocalPeer,
+    path: str,
+    coordinator: str,
+    snapshot: TreeSnapshot | None = None,
+    *,
+    branch: str = "",
 ) -> MergeQueueState:
     """Copy the user's current commit into the mirror, and return a merge queue that starts there.
 
@@ -37,20 +43,19 @@ def prepare_submission(
         path: A directory in the user's repository.
         coordinator: The coordinator's full address, or "" for the local peer.
         snapshot: The uncommitted changes from which a separate queue starts instead.
+        branch: The branch to use instead of the one that is checked out.
 
     Raises:
         UsageError: Tasks cannot run in that repository.
     """
     repository = UserRepository(path)
-    branch = repository.git.query("symbolic-ref", "HEAD")
-    target = branch.removeprefix("refs/heads/") or "HEAD"
-    repository_id = _hash_names(
-        peer.address,
-        os.path.realpath(repository.git_directory),
-        infer_object_format(repository.head),
-    )
+    current = repository.git.query("symbolic-ref", "HEAD").removeprefix("refs/heads/")
+    target = branch or current or "HEAD"
+    repository_id = _assign_repository_id(peer, repository)
     scope = identify_repository(path)
     head = snapshot.parent if snapshot else repository.head
+    if branch not in ("", "HEAD"):
+        head = repository.resolve_branch(branch)
     snapshot_commit = snapshot.commit if snapshot else None
     state = MergeQueueState(
         id=name_queue(
@@ -80,6 +85,19 @@ def prepare_submission(
     return replace(state, root=snapshot.commit, tip=snapshot.commit)
 
 
+def _assign_repository_id(peer: LocalPeer, repository: UserRepository) -> str:
+    """Return the ID that a repository has from earlier tasks, also after a move, or a new one."""
+    queues = [queue for queue in peer.home.merge_queues.list_all() if not queue.submitter]
+    path = os.path.realpath(repository.git_directory)
+    unused_id = _hash_names(peer.address, path, infer_object_format(repository.head))
+    while any(queue.state.repository == unused_id for queue in queues):
+        unused_id = _hash_names(unused_id)  # Another repository may have had this path.
+    known_ids = (queue.state.repository for queue in queues if belongs_to(peer, queue, repository))
+    repository_id = next(known_ids, unused_id)
+    record_location(peer, repository_id, repository)
+    return repository_id
+
+
 def open_mirror(peer: LocalPeer, queue: MergeQueue) -> TaskMirror:
     """Return the private repository that holds a merge queue's commits. It may not exist yet."""
     assert peer.folder is not None
@@ -97,7 +115,7 @@ def require_mirror(peer: LocalPeer, queue: MergeQueue) -> TaskMirror:
     if not mirror.exists:
         if not queue.path or queue.state.snapshot:
             raise UsageError(f"{peer.name} no longer has the task's commits; submit it again")
-        _fill_mirror(mirror, UserRepository(queue.path), queue.state)
+        _fill_mirror(mirror, locate_repository(peer, queue), queue.state)
     return mirror
 
 
