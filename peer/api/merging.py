@@ -14,6 +14,7 @@ from soma_protocol.tasks import PLAN
 if TYPE_CHECKING:
     from peer.tasks.merging.commit_message import CommitMessage, MessageOptions
     from peer.tasks.merging.diff import TaskDiff
+    from peer.tasks.merging.errors import QueueFailure
     from peer.tasks.merging.merge import MergeOutcome
     from peer.views.models import TaskSummary
 
@@ -21,7 +22,9 @@ if TYPE_CHECKING:
 class MergingApi(TasksApi):
     """`Peer` methods that review the code of tasks and merge it into the user's branch."""
 
-    def task_diff(self, id: str = "", *, is_review: bool = True, path: str = "") -> TaskDiff:
+    def task_diff(
+        self, id: str = "", *, is_review: bool = True, path: str = "", into: str = ""
+    ) -> TaskDiff:
         """Return the change of one task, or without `id` all that `merge_tasks` would merge.
 
         Paths and patches are untrusted text; escape them before you display them.
@@ -30,6 +33,7 @@ class MergingApi(TasksApi):
             id: The id of a task, or a prefix.
             is_review: Make `merge_tasks` refuse these tasks if they change after this call.
             path: Return only this file of the task, commit by commit, even if it is large.
+            into: Show what merging the task, or all tasks, into this branch would change.
 
         Raises:
             NotFoundError: The task is unknown, has no repository or has not started.
@@ -40,12 +44,12 @@ class MergingApi(TasksApi):
             raise UsageError("--path shows a file of one task; add the task's ID")
         if path:
             return diff.read_file_diff(self.local, self.home.tasks.get(id), path)
-        if id:
+        if id and not into:
             change = diff.read_task_diff(self.local, self.home.tasks.get(id), is_review=is_review)
         else:
             self.refresh_merges()
-            tasks, _ = merge.select_tasks(self.local, ())
-            change = diff.read_unmerged_diff(self.local, tasks, is_review=is_review)
+            tasks, _ = merge.select_tasks(self.local, [id] if id else [], into)
+            change = diff.read_unmerged_diff(self.local, tasks, into=into, is_review=is_review)
         messages = (message for task in change.tasks for message in self.commit_messages(task))
         return replace(change, messages=tuple(messages))
 
@@ -69,6 +73,7 @@ class MergingApi(TasksApi):
         self,
         ids: Sequence[str] = (),
         *,
+        into: str = "",
         pull_request: bool = False,
         recheck: bool = True,
         reviewed: Mapping[str, Sequence[str]] | None = None,
@@ -82,6 +87,8 @@ class MergingApi(TasksApi):
         Args:
             ids: The ids of tasks, or prefixes. Their predecessors are merged too. By default, all
                 done tasks are merged.
+            into: The branch to merge into, instead of the tasks' own. Without `ids`, only the tasks
+                of the current directory's repository are merged.
             pull_request: Push the commits and open a pull request with `gh` instead.
             recheck: Repeat the checks that another coordinator reports as passed.
             reviewed: The commits that the user has reviewed, by task id, for every task to merge.
@@ -91,7 +98,8 @@ class MergingApi(TasksApi):
 
         Raises:
             SomaError: A task conflicts, fails a check, would overwrite a file or has changed since
-                its review. Nothing was merged.
+                its review. If another branch was merged or has failed too, the outcome's `failures`
+                have the errors instead.
             UsageError: A task is not done, or its repository is unusable.
         """
         from peer.tasks.merging.commit_message import MessageOptions
@@ -100,6 +108,7 @@ class MergingApi(TasksApi):
         outcome = merge_tasks(
             self.local,
             ids,
+            into=into,
             pull_request=pull_request,
             recheck=recheck,
             reviewed=reviewed,
@@ -110,51 +119,51 @@ class MergingApi(TasksApi):
         return outcome
 
     def rebase_tasks(
-        self, id: str = "", *, log: Callable[[str], None] = lambda line: None
+        self,
+        id: str = "",
+        *,
+        into: str = "",
+        failures: list[QueueFailure] | None = None,
+        log: Callable[[str], None] = lambda line: None,
     ) -> list[TaskSummary]:
         """Rebuild unmerged tasks on the user's latest commit; their agents resolve any conflict.
 
         Args:
             id: The id of a task, to rebuild only the tasks of its branch and coordinator. A task
                 that started from uncommitted changes must be named, and gets the working tree.
-            log: Receives notes about such tasks.
+            into: The branch on which they are rebuilt, and to which they belong from then on.
+            failures: Receives the queues that cannot be rebuilt, instead of an error being raised.
+            log: Receives notes about uncommitted changes.
 
         Returns:
             One task of each merge queue that is being rebuilt.
 
         Raises:
-            UsageError: The branch is not checked out, or its repository is unusable.
+            UsageError: The branch is gone, or its repository is unusable.
         """
         from peer.tasks.merging.rebase import rebase_queues
 
-        return self._start_worker_for_all(rebase_queues(self.local, id, log))
-
-    def refresh_merges(self) -> None:
-        """Notice tasks that were merged by hand, and update the `peer/` branches. This runs git."""
-        if self.home.merge_queues.list_all():
-            from peer.tasks.merging.refresh import refresh_queues
-
-            refresh_queues(self.local)
+        return self._start_worker_for_all(
+            rebase_queues(self.local, id, log, into=into, failures=failures)
+        )
 
     def review_task(self, id: str) -> TaskSummary:
         """Return a task as `task` does, after comparing its code with the user's branch.
 
         `more["conflicts"]` lists the files in which they conflict. This runs git.
         """
+        self.refresh_merges()
         task = self.task(id)
         queue = self.home.merge_queues.find(self.home.tasks.get(task.id).code.queue)
         has_code = task.is_unmerged or (task.state == "review" and task.method != PLAN)
         if queue is None or not task.is_own or not has_code:
             return task
-        from peer.tasks.merging.unmerged import UserBranch
+        from peer.tasks.merging.unmerged import open_task_branch
 
-        self.refresh_merges()
-        task = self.task(task.id)
         conflicts = []
         with suppress(SomaError):  # The task is shown even if its repository is gone.
-            if not task.merged:
-                stored = self.home.tasks.get(task.id)
-                conflicts = UserBranch(self.local, queue).find_conflicts(stored)
+            stored = self.home.tasks.get(task.id)
+            conflicts = open_task_branch(self.local, stored).find_conflicts(stored)
         messages = []
         with suppress(SomaError):  # The commits may not have arrived.
             messages = [message.to_json() for message in self.commit_messages(task.id)]

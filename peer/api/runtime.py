@@ -238,10 +238,18 @@ class RuntimeApi(PeerBase):
 
         return summarize_activity(self.local, since_ms)
 
+    def refresh_merges(self) -> None:
+        """Make the merge state and the `peer/` branches follow git. Cheap if no ref has moved."""
+        if self.home.merge_queues.list_all():
+            from peer.tasks.merging.refresh import refresh_queues
+
+            refresh_queues(self.local)
+
     def status(self) -> Status:
         """Return this peer's stored status, and check that the shared folder is available."""
         from peer.views.status import build_status
 
+        self.refresh_merges()
         return build_status(self.local)
 
     def approvals(self) -> list[Approval]:
@@ -282,6 +290,7 @@ class RuntimeApi(PeerBase):
         """Return the open problems, questions and requests, those that need the user first."""
         from peer.views.action_items import list_action_items
 
+        self.refresh_merges()
         return list_action_items(self.local)
 
     def clusters(self, *, offline: bool = False) -> ClusterReport:

@@ -122,6 +122,8 @@ class TasksApi(RuntimeApi):
 
         for line in prepared.describe_snapshots(self.local):
             on_warning(line)
+        if any(task.options.repo for task in prepared.tasks.values()):
+            self.refresh_merges()  # A submission rebuilds the unmerged tasks.
         submitted = submit_tasks(self.local, prepared)
         tasks = self._start_worker_for_all(submitted.tasks)
         for warning in submitted.warnings:
@@ -426,6 +428,8 @@ class TasksApi(RuntimeApi):
             NotFoundError: The task is unknown.
             UsageError: The task can no longer be cancelled.
         """
+        if self.home.tasks.get(id).code.landed:
+            self.refresh_merges()
         task = self._submit_command(id, "cancel", reason)
         return self._start_worker_for(self._mark_seen(task))
 
@@ -608,6 +612,7 @@ class TasksApi(RuntimeApi):
         """
         from peer.tasks.submission.drafts import accept_draft
 
+        self.refresh_merges()
         submitted = accept_draft(self.local, id, shown_hash)
         tasks = self._start_worker_for_all(submitted.tasks)
         for warning in submitted.warnings:
@@ -634,9 +639,7 @@ class TasksApi(RuntimeApi):
 
             return self._start_worker_for(reject_draft(self.local, id, reason))
         if self.home.tasks.get(id).code.landed:
-            from peer.tasks.merging.refresh import refresh_queues
-
-            refresh_queues(self.local)  # The user may have merged the task by hand.
+            self.refresh_merges()  # The user may have merged the task by hand.
         return self._start_worker_for(self._submit_command(id, "reject", reason))
 
     def answer_task(self, id: str, text: str) -> TaskSummary:

@@ -29,7 +29,7 @@ _MAX_PREVIEW_LINES = 40
 _MAX_PREVIEW_CHARS = 4_000
 
 
-def ask_about_findings(peer: Peer, ids: Sequence[str]) -> None:
+def ask_about_findings(peer: Peer, ids: Sequence[str], into: str = "") -> None:
     """At a terminal, ask about each finding that would hold back a merge of some tasks.
 
     The first refusal ends the questions. The tasks before it stay accepted.
@@ -37,7 +37,7 @@ def ask_about_findings(peer: Peer, ids: Sequence[str]) -> None:
     if not (is_terminal(sys.stdin) and is_terminal(sys.stderr)) or get_agent_name(peer.caller):
         return
     peer.refresh_merges()
-    for task in select_tasks(peer.local, ids)[0]:
+    for task in select_tasks(peer.local, ids, into)[0]:
         findings = []
         with suppress(SomaError):  # The merge reports the error.
             findings = list_findings(peer.local, [task] if task.code.landed else [])
@@ -70,9 +70,12 @@ def print_refusal(peer: Peer, findings: Sequence[Finding]) -> None:
         click.echo(line, err=True)
 
 
-def suggest_other_tasks(peer: Peer, ids: Sequence[str], findings: Sequence[Finding]) -> None:
+def suggest_other_tasks(
+    peer: Peer, ids: Sequence[str], findings: Sequence[Finding], into: str = ""
+) -> None:
     """Print the command that merges those of the selected tasks that need no acceptance."""
-    if others := list_unaffected_tasks(peer.local, ids, {finding.task for finding in findings}):
+    held = {finding.task for finding in findings}
+    if others := list_unaffected_tasks(peer.local, ids, held, into):
         command = format_task_command("merge", [task.id for task in others])
         context = click.get_current_context()
         for option in context.command.params:  # Without --pr, for example, it would do more.

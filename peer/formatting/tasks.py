@@ -104,6 +104,10 @@ def _describe_confirmed_state(task: TaskSummary) -> str:
 
 
 def _describe_remaining_step(task: TaskSummary, reason: str) -> str:
+    if task.reverted:
+        return f", but was reverted (`peer task merge {task.id[:ID_CHARS]}` restores it)"
+    if task.stranded:
+        return ", but cannot be merged (see `peer status attention`)"
     if task.needs_acceptance:
         return f", but not accepted yet{reason}"
     if task.is_unmerged:

@@ -139,6 +139,8 @@ class TaskSummary(JsonModel):
         after: The ids of its dependencies.
         commit: Its latest commit on the integration branch, or None if it has changed nothing.
         merged: Whether the user's branch has that commit.
+        reverted: Whether the user has merged it and then undone its change.
+        stranded: Whether it cannot be merged, because its branch, repository or commit is gone.
         pending_action: The user's latest command, until the coordinator has confirmed it.
         pending_answer: The user's answer to `question`, likewise.
         agent: The engine and model that last ran the task, or the address of a peer that has not
@@ -181,6 +183,8 @@ class TaskSummary(JsonModel):
     after: tuple[str, ...]
     commit: str | None
     merged: bool
+    reverted: bool
+    stranded: bool
     pending_action: str | None
     agent: str | None
     lease_renewed_at: str | None
@@ -217,6 +221,8 @@ class TaskSummary(JsonModel):
     @property
     def state_label(self) -> str:
         """The state for a table. A done task has the user's next step instead, if there is one."""
+        if self.reverted or self.stranded:
+            return "reverted" if self.reverted else "stranded"
         if self.needs_acceptance:
             return "to accept"
         if self.state == "done" and self.evidence == "no_change":
@@ -225,8 +231,10 @@ class TaskSummary(JsonModel):
 
     @property
     def is_unmerged(self) -> bool:
-        """Whether the task is done and has a commit that the user's branch lacks."""
-        return self.state == "done" and self.commit is not None and not self.merged
+        """Whether the task is done and has a commit that is waiting to be merged."""
+        return (
+            self.state == "done" and self.commit is not None and not (self.merged or self.reverted)
+        )
 
     def to_json(self) -> Row:
         """Return the task's JSON fields, with the `details` at the top level."""
@@ -295,6 +303,7 @@ class ActionItem(JsonModel):
         """Whether the user has to act, as opposed to only being informed."""
         return self.severity == "critical" or self.kind in (
             "merge",
+            "stranded_tasks",
             "question",
             "unaccepted",
             "vote",

@@ -29,10 +29,12 @@ from peer.tasks.lifecycle.evidence import (
     list_changed_tests,
     summarize_evidence,
 )
+from peer.tasks.lifecycle.merge_records import get_target, is_reverted, is_stranded
 from peer.tasks.lifecycle.reviews import find_reviewed_task, list_reviews
 from peer.tasks.merging.diff import read_task_diff
 from peer.tasks.merging.gate import list_findings
-from peer.tasks.merging.unmerged import UserBranch
+from peer.tasks.merging.refresh import refresh_queues
+from peer.tasks.merging.unmerged import UserBranch, open_task_branch
 from peer.tasks.policy import permissions
 from peer.views.action_items import list_action_items, summarize_action_items
 from peer.views.activity import ROUTINE_METHODS, ActivityEntry, summarize_activity
@@ -166,6 +168,7 @@ class WorkReport(JsonModel):
                 labels.append(task["state"])
             if task["evidence"]:
                 labels.append(describe_evidence(task["evidence"]))
+            labels += [name for name in ("reverted", "stranded") if task.get(name)]
             if task["pending_action"] not in (None, "merged"):
                 labels.append(f'"{task["pending_action"]}" is not confirmed')
             quote = f"| {task['result']}" if task["result"] else ""
@@ -194,8 +197,10 @@ def _describe_ready_task(task: Row) -> Entry:
 
 
 def _list_ready_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
-    branches: dict[str, UserBranch] = {}
+    branches: dict[tuple[str | None, str], UserBranch] = {}
     for task in filter(is_awaiting_user, filter(is_unmerged, list_open_results(peer))):
+        if is_stranded(peer, task):  # It has an action item.
+            continue
         check = get_check_result(task)
         micro_usd = sum(
             run.micro_usd
@@ -212,10 +217,10 @@ def _list_ready_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
                 row["files"] = len(files)
                 row["added"] = sum(file.added for file in files)
                 row["removed"] = sum(file.removed for file in files)
-                queue = peer.home.merge_queues.get(task.code.queue)
-                if queue.id not in branches:
-                    branches[queue.id] = UserBranch(peer, queue)
-                row["conflicts"] = branches[queue.id].find_conflicts(task)
+                key = (task.code.queue, get_target(peer, task))
+                if key not in branches:
+                    branches[key] = open_task_branch(peer, task)
+                row["conflicts"] = branches[key].find_conflicts(task)
         yield row | {
             "id": task.id,
             "text": one_line(task.text, 100),
@@ -253,6 +258,8 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
             must not.
     """
     since_ms = peer.clock.wall_ms() - round(hours * HOUR_MS)
+    if with_changes:
+        refresh_queues(peer, may_move=False)
     ready = tuple(_list_ready_rows(peer, with_changes))  # The action items use its findings.
     action_items = list_action_items(peer)
     tasks = [*_list_task_rows(peer, since_ms)]
@@ -305,4 +312,6 @@ def _list_task_rows(peer: LocalPeer, since_ms: int) -> Iterator[Row]:
                 "brain": permissions.is_brain_task(peer, task),
                 "result": one_line((state == "done" and task.result) or reason, _MAX_QUOTE_CHARS),
                 "pending_action": task.pending_action,
+                "reverted": is_reverted(peer, task),
+                "stranded": is_stranded(peer, task),
             }

@@ -19,6 +19,7 @@ from peer.tasks.lifecycle.evidence import (
     describe_result,
     list_changed_tests,
 )
+from peer.tasks.lifecycle.merge_records import is_stranded
 from peer.tasks.merging.self_running import classify_name
 from peer.tasks.policy.acceptance import has_unaccepted_evidence, list_unaccepted_paths
 from peer.views.models import ActionItem, make_action_item
@@ -66,7 +67,11 @@ def list_result_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Ac
         peer: The local peer.
         summarize: Whether tasks with the same evidence share one item.
     """
-    tasks = list(filter(is_awaiting_user, list_open_results(peer)))
+    tasks = [
+        task
+        for task in list_open_results(peer)
+        if is_awaiting_user(task) and not is_stranded(peer, task)
+    ]
     weak = [task for task in tasks if has_unaccepted_evidence(peer, task)]
     for evidence in get_args(Evidence):
         members = [task for task in weak if derive_evidence(task) == evidence]

@@ -28,6 +28,7 @@ from peer.tasks.lifecycle.evidence import (
     list_changed_tests,
     qualify_state,
 )
+from peer.tasks.lifecycle.merge_records import is_reverted, is_stranded
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.policy.permissions import is_approved
@@ -95,7 +96,9 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         worker=_name_peer(peer, attempts[-1].worker) if attempts else None,
         after=tuple(dependency.id for dependency in dependencies),
         commit=code.landed[-1] if code.landed else None,
-        merged=task.is_merged and bool(code.landed),
+        merged=task.is_merged and bool(code.landed) and not is_reverted(peer, task),
+        reverted=is_reverted(peer, task),
+        stranded=is_stranded(peer, task),
         pending_action=task.pending_action,
         pending_answer=next(
             (command.text for command in task.pending_commands if command.action == "answer"), None
@@ -339,7 +342,11 @@ def summarize_last_day(peer: LocalPeer) -> Row:
     )
     stopped = peer.home.tasks.list_by_state(("needs_input", "review"))
     states = Counter(task.state for task in stopped if is_awaiting_user(task))
-    is_unaccepted = [needs_acceptance(peer, task) for task in list_open_results(peer)]
+    is_unaccepted = [
+        needs_acceptance(peer, task)
+        for task in list_open_results(peer)
+        if not is_stranded(peer, task)
+    ]
     return {
         "to_answer": states["needs_input"],
         "to_review": states["review"],

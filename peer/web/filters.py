@@ -100,6 +100,8 @@ def classify_task(task: TaskSummary) -> str:
         return "foreign"
     if task.state == "needs_input" and task.question is None:
         return "baseline"
+    if task.reverted:
+        return "reverted"
     if task.state == "done" and task.commit:
         return "merged" if task.merged else "unmerged"
     return "unaccepted" if task.needs_acceptance else task.state
@@ -107,7 +109,7 @@ def classify_task(task: TaskSummary) -> str:
 
 def describe_state(task: TaskSummary) -> str:
     """Describe a task's state in a few words, such as "waiting for your review"."""
-    phase = classify_task(task)
+    phase = "stranded" if task.stranded else classify_task(task)
     if phase == "pending":
         return f"“{task.pending_action}” sent"
     if task.needs_acceptance:

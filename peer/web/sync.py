@@ -8,7 +8,6 @@ has arrived, and otherwise once a minute. A peer with a daemon leaves the ticks 
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from threading import Thread
 
 from peer.api.peer import Peer
@@ -17,7 +16,7 @@ from peer.core.clock import Clock
 from peer.core.safe_call import call_safely
 from peer.core.text import one_line
 from peer.mail.mailbox import poll_for_changes
-from soma_protocol.errors import HomeError, SomaError
+from soma_protocol.errors import HomeError
 
 THREAD_NAME = "dashboard-sync"
 MIN_PAUSE_MS = 2_000
@@ -69,8 +68,7 @@ class DashboardSync:
             is_due = self._started_ms >= self._tick_due_ms
             if is_due:
                 self._tick_due_ms = self._started_ms + MAX_PAUSE_MS
-                with suppress(SomaError):  # The merge page reports an unusable repository.
-                    peer.refresh_merges()
+            peer.refresh_merges()
             if lock.is_held(peer.folder, lock.DAEMON_LOCK):
                 outage = peer.home.problems.get_outage()
                 return outage.text if outage else ""

@@ -30,10 +30,11 @@ _SECTIONS = {
     "review": ("Needs review", ("review",)),
     "unaccepted": ("Needs your acceptance", ("unaccepted",)),
     "unmerged": ("Ready to merge", ("unmerged",)),
+    "stranded": ("Cannot be merged", ("stranded",)),
     "failed": ("Failed", ("failed",)),
     "running": ("Running", ("running", "merging", "reviewing")),
     "waiting": ("Waiting", ("pending", "foreign", "submitted", "open", "waiting", "scheduled")),
-    "finished": ("Finished", ("done", "merged", "cancelled")),
+    "finished": ("Finished", ("done", "merged", "reverted", "cancelled")),
 }
 _SECTION_BY_PHASE = {phase: key for key, (_, phases) in _SECTIONS.items() for phase in phases}
 
@@ -104,7 +105,7 @@ def build_task_row(peer: Peer, task: Task) -> TaskRow:
 
 
 def _classify_row(task: TaskSummary) -> str:
-    phase = filters.classify_task(task)
+    phase = "stranded" if task.stranded else filters.classify_task(task)
     return "unaccepted" if phase == "unmerged" and task.needs_acceptance else phase
 
 

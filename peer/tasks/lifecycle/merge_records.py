@@ -61,3 +61,9 @@ def get_target(peer: LocalPeer, task: Task) -> str:
 def is_reverted(peer: LocalPeer, task: Task) -> bool:
     """Return whether the user has merged a task and then undone a commit of it."""
     return task.is_merged and bool(task.code.landed and load_merge_record(peer, task).reverted)
+
+
+def is_stranded(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a done task cannot be merged, for lack of its branch, repository or commit."""
+    is_waiting = task.state == "done" and bool(task.code.landed) and not task.is_merged
+    return is_waiting and load_merge_record(peer, task).is_stranded

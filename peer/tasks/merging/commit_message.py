@@ -171,7 +171,7 @@ def _save_editor_text(
 ) -> CommitMessage:
     if not parse_message(text).prose:
         raise MergeError(
-            f"the commit message of task {task.id[:8]} is empty, so nothing was merged"
+            f"the commit message of task {task.id[:8]} is empty, so the branch is unchanged"
         )
     if text.strip() == message.text:
         return message
@@ -181,7 +181,7 @@ def _save_editor_text(
         masked = saved_work.mask_message(peer, text)
         edit_commit_message(peer, task, masked, message.index)
         raise SecretError(
-            f"{error.problem}, so nothing was merged",
+            f"{error.problem}, so the branch is unchanged",
             "your text is saved without it, so merge again with --edit",
         ) from error
 
@@ -192,7 +192,7 @@ def _accept_hook_text(peer: LocalPeer, task: Task, text: str) -> str:
         return _validate_message(peer, text, label).format(task.id)
     except UsageError as error:
         raise HookRejectedError(
-            f"{error.problem}, so nothing was merged",
+            f"{error.problem}, so the branch is unchanged",
             "correct the hook, or merge again with --no-verify to skip it",
         ) from error
 

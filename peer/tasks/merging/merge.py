@@ -277,7 +277,7 @@ def _check_snapshots(group: BranchGroup, *, pull_request: bool) -> None:
         if branch.has_lost_snapshot():
             raise MergeError(
                 f"task {short_id} builds on uncommitted changes that {branch.name} no longer has, "
-                f"so nothing was merged; restore them, or run `peer task rebase {short_id}`"
+                f"so the branch is unchanged; restore them, or run `peer task rebase {short_id}`"
             )
 
 
@@ -320,7 +320,7 @@ def _check_working_tree(replay: Replay, committed: Sequence[Replay]) -> None:
             ids = " ".join(dict.fromkeys(step.task.id[:8] for step in other.commits))
             raise MergeError(
                 f"task {task.id[:8]} stays uncommitted, but others change {format_paths(shared)} "
-                f"too, so nothing was merged; run `peer task merge {ids}` first"
+                f"too, so the branch is unchanged; run `peer task merge {ids}` first"
             )
     _require_unmoved(branch)
     _check_overwrites(branch, last)  # An ignored file may have appeared during the checks.
@@ -328,7 +328,7 @@ def _check_working_tree(replay: Replay, committed: Sequence[Replay]) -> None:
         update_working_tree(branch.repository, branch.mirror, branch.base, last, dry_run=True)
     except SomaError as error:
         raise MergeError(
-            f"your files cannot be updated ({error}), so nothing was merged; check them, then "
+            f"your files cannot be updated ({error}), so the branch is unchanged; check them, then "
             "run `peer task merge` again"
         ) from error
 
@@ -469,7 +469,7 @@ def _check_reviewed(
 
 def _build_review_error(problem: str) -> MergeError:
     return MergeError(
-        f"{problem}, so nothing was merged; review the changes with `peer task diff`, then merge"
+        f"{problem}, so the branch is unchanged; review with `peer task diff`, then merge"
     )
 
 

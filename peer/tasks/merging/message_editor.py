@@ -24,7 +24,7 @@ def open_editor(repository: UserRepository, message: CommitMessage) -> str:
     """Return a message as the user has edited it, or raise MergeError if the editor fails."""
     editor = os.environ.get("GIT_EDITOR") or repository.open_as_user().query("var", "GIT_EDITOR")
     if not editor:
-        raise MergeError("git has no editor, so nothing was merged", _REMEDY)
+        raise MergeError("git has no editor, so the branch is unchanged", _REMEDY)
     with open_temporary_directory("peer-message-") as folder:
         path = Path(folder, "COMMIT_EDITMSG")  # Editors recognise the format by this name.
         try:
@@ -33,6 +33,6 @@ def open_editor(repository: UserRepository, message: CommitMessage) -> str:
             subprocess.run(command, stdout=_STDERR_FD, check=True)  # Stdout may be a JSON document.
             lines = path.read_text(encoding="utf-8-sig", errors="replace").split("\n")
         except (OSError, subprocess.CalledProcessError) as error:
-            raise MergeError(f"`{editor}` failed, so nothing was merged", _REMEDY) from error
+            raise MergeError(f"`{editor}` failed, so the branch is unchanged", _REMEDY) from error
     original = set(message.text.split("\n"))  # A line of the message may start with `#12`.
     return "\n".join(line for line in lines if not line.startswith("#") or line in original)

@@ -52,7 +52,7 @@ class HookBlockedError(MergeBlockedError):
 
     def __init__(self, reason: str, output: str = "") -> None:
         super().__init__(
-            f"the {HOOK} hook cannot run ({reason}), so nothing was merged",
+            f"the {HOOK} hook cannot run ({reason}), so the branch is unchanged",
             "fix that, or merge again with --no-verify to skip the hook",
         )
         self.check_output = output

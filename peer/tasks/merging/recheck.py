@@ -95,7 +95,7 @@ def _suggest_remote_checks(
         error.check_output = cause.check_output
         error.can_rebase = cause.can_rebase
     else:
-        error = MergeBlockedError(f"nothing was merged: {cause}. {advice}")
+        error = MergeBlockedError(f"the branch is unchanged: {cause}. {advice}")
     error.can_rebase |= not is_reported
     error.can_skip_recheck = is_reported
     return error
@@ -192,7 +192,7 @@ def _build_check_error(branch: UserBranch, task: Task | None, result: CheckResul
     is_snapshot = bool(task and task.options.uncommitted) or branch.is_uncommitted
     if task is None:
         message = (
-            f"the {step} fails on {target} even without the tasks, so nothing was merged; "
+            f"the {step} fails on {target} even without the tasks, so the branch is unchanged; "
             "commit a fix, then merge again or run `peer task rebase`"
         )
     else:

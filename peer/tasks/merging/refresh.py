@@ -1,4 +1,4 @@
-"""Make the merge state of the user's tasks follow git (MORN-2, MORN-20, MORN-21).
+"""Make the merge state of the user's tasks follow git (MORN-2, MORN-30, MORN-31).
 
 `refresh_queues` compares each task with its branch, stores the result for the views, and tells the
 coordinator if the branch has gained or lost the task. A reverted task stays merged for the
@@ -43,13 +43,13 @@ from peer.tasks.merging.unmerged import (
     split_by_target,
 )
 from peer.tasks.policy import permissions
-from peer.tasks.policy.acceptance import list_unaccepted_paths
+from peer.tasks.policy.acceptance import has_unaccepted_evidence, list_unaccepted_paths
 from peer.tasks.submission.commands import stage_command
 from peer.tasks.workspace.locations import find_current_worktree, locate_repository, record_location
 from peer.tasks.workspace.repo_config import read_repository_config
 from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol import wire
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import HomeError, SomaError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_records import MergeQueueState
 
@@ -69,7 +69,7 @@ def refresh_queues(peer: LocalPeer, *, may_move: bool = True) -> None:
     worktree = find_current_worktree(peer) if may_move else ""
     read_refs = cache(_read_refs)
     changed: list[Task] = []
-    with _lock_records(peer):
+    with suppress(OSError, HomeError), _lock_records(peer):  # The views must work on a full disk.
         for queue in list_user_queues(peer):
             key = state_keys.MERGE_STAMP[queue.id]
             stamp = _compute_stamp(peer, queue, read_refs)
@@ -123,6 +123,8 @@ def stage_merged(
     with peer.home.transaction():
         for task in tasks:
             current = peer.home.tasks.get_by_row_id(task.row_id)
+            if not current.code.landed and has_unaccepted_evidence(peer, current):
+                continue  # The user can still reject it.
             # If the task has gained a commit meanwhile, the next refresh decides.
             is_unchanged = is_ready(current) and current.code.landed == task.code.landed
             if is_unchanged and current.is_merged != is_merged:

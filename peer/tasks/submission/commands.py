@@ -55,7 +55,7 @@ def submit_command(
         action: One of `ACTIONS`.
         text: The note, answer or reason.
         data: For `rebase`, `queue` is the dumped `MergeQueueState` with the new root, and for
-            `merged` it is the one at the user's commit; the key `merged` is False after a reset. For
+            `merged` it is the one at the user's commit; `merged` is False after a reset. For
             `retry`, `baseline` is False to skip the baseline, and `plan_budget` is the plan's new
             limit in millionths of a dollar.
 

@@ -1,4 +1,4 @@
-"""Recognise the user's repositories after they were moved, cloned again or replaced (MORN-21).
+"""Recognise the user's repositories after they were moved, cloned again or replaced (MORN-31).
 
 A path alone does not identify a repository. It is the one from which tasks were submitted if it has
 the same git directory, wherever that is now, the same origin, or else the same first commit.

@@ -38,6 +38,9 @@ from peer.views.models import TaskSummary
 from soma_protocol.errors import UsageError
 from soma_protocol.tasks import PLAN
 
+_into_option = click.option(
+    "--into", default="", metavar="BRANCH", help="Use this branch instead of the tasks' own"
+)
 _plan_option = click.option(
     "--plan", "whole_plan", is_flag=True, help="Apply to all tasks of this task's plan"
 )
@@ -58,14 +61,15 @@ def show_task(invocation: Invocation, id: str) -> None:
 @click.argument("id", default="")
 @click.option("--stat", is_flag=True, help="List the changed files without their patches")
 @click.option("--path", default="", metavar="PATH", help="Only this file, even if it is large")
-def show_task_diff(invocation: Invocation, id: str, stat: bool, path: str) -> None:
+@_into_option
+def show_task_diff(invocation: Invocation, id: str, stat: bool, path: str, into: str) -> None:
     """Show the change of one task, or of all tasks that can be merged.
 
     The end has the evidence, changed tests and the files that need your acceptance. Control
     characters appear as codes such as <1b>, so the output is for reading, not for `git apply`.
     """
     peer = _open_synced_peer(invocation)
-    diff = peer.task_diff(id.lower(), is_review=not stat, path=path)
+    diff = peer.task_diff(id.lower(), is_review=not stat, path=path, into=into)
     if not path:
         shown_ids = {*diff.evidence, *(finding.task for finding in diff.findings)}
         record_shown(peer.local, shown_ids, diff.findings)
@@ -80,6 +84,7 @@ def show_task_diff(invocation: Invocation, id: str, stat: bool, path: str) -> No
     "merge", examples=["peer task merge", "peer task merge k3vab2c7", "peer task merge --pr"]
 )
 @click.argument("ids", nargs=-1, metavar="[ID]...")
+@_into_option
 @click.option("--pr", is_flag=True, help="Push a new branch and open a pull request with `gh`")
 @click.option("--no-recheck", is_flag=True, help="Do not repeat the checks of another coordinator")
 @click.option("--edit", is_flag=True, help="Edit each commit message in git's editor")
@@ -91,6 +96,7 @@ def merge_tasks(
     invocation: Invocation,
     ids: tuple[str, ...],
     *,
+    into: str,
     pr: bool,
     no_recheck: bool,
     edit: bool,
@@ -100,7 +106,7 @@ def merge_tasks(
     """Merge done tasks into your branch.
 
     Without ID, all done tasks are merged; otherwise these and their predecessors. Their commits are
-    replayed with your identity and checked. Nothing is merged after a conflict or a failed check,
+    replayed with your identity and checked. A branch is skipped after a conflict or failed check,
     or if the tasks have changed since `peer task diff` showed them. Weak evidence and some files
     need your acceptance; at a terminal, you are asked about each.
 
@@ -110,11 +116,12 @@ def merge_tasks(
     editor = open_editor if edit else None
     messages = MessageOptions(editor=editor, signoff=signoff, verify=not no_verify)
     prefixes = [prefix.lower() for prefix in ids]
-    ask_about_findings(peer, prefixes)
+    ask_about_findings(peer, prefixes, into)
     try:
         with Progress() as progress:
             outcome = peer.merge_tasks(
                 prefixes,
+                into=into,
                 pull_request=pr,
                 recheck=not no_recheck,
                 messages=messages,
@@ -122,14 +129,24 @@ def merge_tasks(
             )
     except AcceptanceNeededError as error:
         print_refusal(peer, error.findings)
-        suggest_other_tasks(peer, prefixes, error.findings)
+        suggest_other_tasks(peer, prefixes, error.findings, into)
         output.print_result(invocation, {"merged": [], "findings": error.findings}, list)
         raise
     except MergeError as error:
         _print_check_output(error)
         raise
     tasks = [peer.task(task_id) for task_id in outcome.merged]
-    output.print_committed(invocation, outcome, lambda: format_merge(outcome, tasks))
+    findings = [
+        finding
+        for failure in outcome.failures
+        if isinstance(failure.error, AcceptanceNeededError)
+        for finding in failure.error.findings
+    ]
+    document = outcome.to_json() | {"findings": findings}
+    output.print_committed(invocation, document, lambda: format_merge(outcome, tasks))
+    if findings:
+        print_refusal(peer, findings)
+        suggest_other_tasks(peer, prefixes, findings, into)
     _exit_with_failures(outcome.failures)
 
 
@@ -151,21 +168,24 @@ def _exit_with_failures(failures: Sequence[QueueFailure]) -> None:
 @group.command("rebase", examples=["peer task rebase"])
 @click.argument("id", default="")
 @allow_secret_option
-def rebase_tasks(invocation: Invocation, id: str) -> None:
+@_into_option
+def rebase_tasks(invocation: Invocation, id: str, into: str) -> None:
     """Rebuild unmerged tasks on your latest commit.
 
     A task that conflicts with it, or fails its check, goes back to its agent. With ID, only the
     tasks with the same branch and coordinator are rebuilt. A task from `peer do --uncommitted`
-    needs its ID, and gets your current working tree.
+    needs its ID, and gets your current working tree. --into moves the tasks to another branch.
     """
     peer = invocation.open_peer()
     notes: list[str] = []
-    tasks = peer.rebase_tasks(id.lower(), log=notes.append)
+    failures: list[QueueFailure] = []
+    tasks = peer.rebase_tasks(id.lower(), into=into, failures=failures, log=notes.append)
     for note in notes:
         output.print_note(note)
-    options = [peer.home.tasks.get(task.id).options for task in tasks]
-    base = "working tree" if any(option.uncommitted for option in options) else "latest commit"
-    for repository in sorted({option.repo for option in options if not option.uncommitted}):
+    rows = [peer.home.tasks.get(task.id) for task in tasks]
+    base = "working tree" if any(row.options.uncommitted for row in rows) else "latest commit"
+    queues = [peer.home.merge_queues.get(row.code.queue) for row in rows]
+    for repository in sorted({queue.path for queue in queues if not queue.state.snapshot}):
         if warning := describe_uncommitted_files(repository):
             output.print_note(warning)
     lines = []
@@ -173,10 +193,12 @@ def rebase_tasks(invocation: Invocation, id: str) -> None:
         condition = " once it receives this request" if task.pending_action else ""
         coordinator = output.sanitize_line(task.coordinator)
         lines.append(f"{coordinator} rebuilds the tasks on your {base}{condition}")
-    idle = "no task was rebuilt" if notes else "no task is behind your branch"
+    idle = "no task was rebuilt" if notes or failures else "no task is behind your branch"
     lines.append("follow them with `peer task list`" if tasks else idle)
     coordinators = [task.coordinator for task in tasks]
-    output.print_committed(invocation, {"coordinators": coordinators}, lambda: lines)
+    document = {"coordinators": coordinators, "failures": failures}
+    output.print_committed(invocation, document, lambda: lines)
+    _exit_with_failures(failures)
 
 
 @group.command("attach", examples=["peer task attach k3vab2c7", "peer task attach k3va --finish"])

@@ -1,0 +1,350 @@
+"""The merge state follows the user's history, branches and directories."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import subprocess
+from typing import Any
+
+import pytest
+
+from peer.git.command import Git
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.merging.errors import MergeError, StrandedError
+from peer.tasks.merging.merge import merge_tasks
+from peer.tasks.merging.rebase import rebase_queues
+from peer.tasks.merging.refresh import refresh_queues
+from peer.tasks.submission import submit
+from peer.tasks.submission.commands import submit_command
+from peer.tasks.workspace.repositories import open_mirror
+from peer.views.action_items import list_action_items
+from peer.views.tasks import summarize_task
+from soma_protocol.errors import UsageError
+from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, run_git
+from tests.support.tasks.merges import BRANCH, add_task, call, land, plain_shop, shop
+from tests.support.tasks.transfers import RemoteSquad, squad
+
+pytestmark = pytest.mark.integration
+
+__all__ = ["plain_shop", "shop", "squad"]
+
+SQUASH = f"git merge --squash {BRANCH}; git commit -m Title"
+PICK = f"git cherry-pick {BRANCH}~2"
+REVERT = "git revert --no-edit HEAD"
+EDIT = "echo edited > price.txt; git commit -am Edit"
+PRUNE = "git reflog expire --expire=now --all; git gc --prune=now"
+LINES = "".join(f"{number}\n" for number in range(20))
+
+
+def run_script(shop: RepositoryPeer, script: str) -> None:
+    subprocess.run(["sh", "-ec", script], cwd=shop.repo, check=True)
+
+
+def read_states(shop: RepositoryPeer, *tasks: Task) -> str:
+    refresh_queues(shop.peer)
+    rows = [summarize_task(shop.peer, shop.reload(task)).to_json() for task in tasks]
+    names = ("merged", "reverted", "stranded")
+    return " ".join("+".join(filter(row.get, names)) or "offered" for row in rows)
+
+
+def land_in_clone(shop: RepositoryPeer) -> Task:
+    run_script(shop, "git clone . ../other")
+    options = TaskOptions(engine="hand", repo=str(shop.repo.parent / "other"))
+    return land(shop, {"b": "1\n"}, task=submit.add_task(shop.peer, "Other", options=options))
+
+
+HISTORIES = {
+    "squash": (SQUASH, "merged merged merged"),
+    "squash-edit": (f"{SQUASH}; {EDIT}", "merged merged merged"),
+    "squash-rename": (f"{SQUASH}; git mv new moved; git commit -m Move", "merged merged merged"),
+    "squash-revert": (f"{SQUASH}; {REVERT}; {EDIT}", "reverted reverted reverted"),
+    "squash-restore": (f"{SQUASH}; {REVERT}; {REVERT}; {EDIT}", "merged merged merged"),
+    "merge-revert": (
+        f"git merge --no-ff -m M {BRANCH}; {REVERT} -m1",
+        "reverted reverted reverted",
+    ),
+    "revert-last": (f"git merge {BRANCH}; {REVERT}", "merged merged reverted"),
+    "reword": (f"{PICK}; git commit --amend -m Other", "merged offered offered"),
+    "amend": (f"{PICK}; echo 7 > price.txt; git commit -a --amend -C @", "merged offered offered"),
+    "by-hand": (
+        "printf 'new\\nmore\\n' > new; git add new; git commit -m A",
+        "offered offered merged",
+    ),
+    "trailer-only": (f"git commit --allow-empty -C {BRANCH}", "offered offered offered"),
+    "one-file": (
+        f"{PICK}; git checkout @^ list; git commit --amend -C @",
+        "offered offered offered",
+    ),
+    "one-hunk": (
+        f"{PICK}; git show @:list | grep -v end > list; git commit -a --amend -C @",
+        "offered offered offered",
+    ),
+    "same-lines": (EDIT, "offered offered offered"),
+}
+
+
+@pytest.mark.parametrize(("script", "expected"), HISTORIES.values(), ids=HISTORIES)
+def test_state_follows_the_content_of_the_history(
+    shop: RepositoryPeer, script: str, expected: str
+) -> None:
+    """MORN-2."""
+    shop.commit_files({"list": LINES})
+    first = land(shop, {"price.txt": "12\n", "list": f"start\n{LINES}end\n"})
+    tasks = [first, land(shop, {"price.txt": "13\n"}), land(shop, {"new": "new\n"})]
+    refresh_queues(shop.peer)
+    run_script(shop, script)
+    assert read_states(shop, *tasks) == expected
+
+
+def test_tasks_that_undo_each_other_are_neither_merged_early_nor_reverted(
+    shop: RepositoryPeer,
+) -> None:
+    """MORN-2."""
+    shop.commit_files({"a": "1\n"})
+    tasks = [land(shop, {"a": f"{value}\n"}) for value in (2, 1, 2)]
+    merge_tasks(shop.peer, [tasks[0].id])
+    assert read_states(shop, *tasks) == "merged offered offered"
+    merge_tasks(shop.peer, [tasks[1].id])
+    assert read_states(shop, *tasks) == "merged merged offered"
+
+
+@pytest.mark.parametrize("is_rebuilt", [False, True])
+def test_reset_offers_tasks_again_in_their_order(shop: RepositoryPeer, is_rebuilt: bool) -> None:
+    """MORN-30."""
+    first = land(shop, {"a": "1\n"})
+    if is_rebuilt:
+        refresh_queues(shop.peer)
+        run_git(shop.repo, "merge", BRANCH)
+        assert read_states(shop, first) == "merged"
+    second = land(shop, {"a": "2\n"}, task=add_task(shop, "Next", first))
+    merge_tasks(shop.peer, ())
+    run_script(shop, f"git reset --hard @~2; {PRUNE}")
+    assert call(shop, "task", "show", first.id)["merged"] is False
+    assert merge_tasks(shop.peer, [second.id]).merged == (first.id, second.id)
+    assert (shop.repo / "a").read_text() == "2\n"
+
+
+def test_dropped_task_can_be_rebuilt_or_cancelled_after_its_queue_moved_on(
+    shop: RepositoryPeer,
+) -> None:
+    kept, cancelled = land(shop, {"a": "1\n"}), land(shop, {"b": "1\n"})
+    merge_tasks(shop.peer, ())
+    later = land(shop, {"c": "1\n"})
+    run_script(shop, "git reset --hard @~2")
+    assert read_states(shop, kept, cancelled) == "offered offered"
+    submit_command(shop.peer, cancelled, "cancel")
+    assert shop.get_queue(later).state.tip == later.code.landed[0]
+    rebase_queues(shop.peer)
+    shop.run_until_idle("exit 1")
+    accept_done_tasks(shop.peer)
+    assert merge_tasks(shop.peer, ()).merged == (kept.id, later.id)
+    assert not (shop.repo / "b").exists()
+
+
+def test_rebuild_keeps_the_rest_of_a_partial_pick(shop: RepositoryPeer) -> None:
+    """MORN-2."""
+    task = land(shop, {"a": "1\n", "b": "1\n"})
+    refresh_queues(shop.peer)
+    run_script(shop, f"git checkout {BRANCH} a; git commit -C {BRANCH}")
+    rebase_queues(shop.peer)
+    shop.run_until_idle("exit 1")
+    assert read_states(shop, task) == "offered"
+
+
+@pytest.mark.slow
+def test_reset_reaches_a_remote_coordinator(squad: RemoteSquad) -> None:
+    """MORN-30."""
+    task = squad.submit("echo 1 > a")
+    squad.run_night(task)
+    accept_done_tasks(squad.submitter)
+    merge_tasks(squad.submitter, ())
+    for script, is_merged in (("true", True), (f"git reset --hard @^; {PRUNE}", False)):
+        run_script(squad.shop, script)
+        refresh_queues(squad.submitter)
+        assert squad.submitter.home.tasks.get(task.id).is_merged == is_merged
+        squad.step(squad.submitter, squad.coordinator, squad.submitter)
+        assert squad.coordinator.home.tasks.get(task.id).code.merged == is_merged
+    open_mirror(squad.submitter, squad.shop.get_queue(task)).git.run("gc", "--prune=now")
+    assert merge_tasks(squad.submitter, ()).merged == (task.id,)
+
+
+def test_reverted_task_is_merged_again_only_by_its_id(shop: RepositoryPeer) -> None:
+    """MORN-30."""
+    task = land(shop, {"a": "1\n"})
+    dependent = land(shop, {"b": "1\n"}, task=add_task(shop, "Next", task))
+    merge_tasks(shop.peer, [task.id])
+    run_script(shop, REVERT)
+    outcome = merge_tasks(shop.peer, ())
+    assert (outcome.merged, outcome.skipped) == ((), (dependent.id,))
+    with pytest.raises(UsageError):
+        merge_tasks(shop.peer, [dependent.id])
+    assert merge_tasks(shop.peer, [task.id]).merged == (task.id,)
+    assert read_states(shop, task, dependent) == "merged offered"
+
+
+@pytest.mark.parametrize(
+    ("script", "expected"),
+    [
+        ("git merge --squash topic; git commit -m Title; git branch -D topic", "merged"),
+        ("git merge topic; git branch -d topic", "merged"),
+        (f"{EDIT}; git rebase main topic", "merged"),
+        ("git checkout --orphan a topic; git commit -m A; git branch -M topic", "merged"),
+        ("git branch -D topic", "stranded"),
+        ("git branch -f topic", "offered"),
+    ],
+)
+def test_merged_task_follows_the_fate_of_its_branch(
+    shop: RepositoryPeer, script: str, expected: str
+) -> None:
+    """MORN-30."""
+    run_script(shop, "git switch -c topic")
+    task = land(shop, {"a": "1\n"})
+    merge_tasks(shop.peer, ())
+    run_script(shop, f"git switch main; {script}; {PRUNE}")
+    assert read_states(shop, task) == expected
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "git worktree remove ../side",
+        "git worktree move ../side ../moved",
+        "rm -r ../side; git worktree prune",
+    ],
+)
+def test_merge_follows_a_renamed_branch_out_of_its_worktree(
+    shop: RepositoryPeer, script: str
+) -> None:
+    """MORN-31."""
+    run_script(shop, "git worktree add ../side")
+    options = TaskOptions(engine="hand", repo=str(shop.repo.parent / "side"))
+    task = land(shop, {"a": "1\n"}, task=submit.add_task(shop.peer, "Fix", options=options))
+    run_script(shop, f"{script}; git branch -m side draft; git branch -m draft final")
+    assert merge_tasks(shop.peer, ()).merged == (task.id,)
+    assert run_git(shop.repo, "show", "final:a") == "1"
+
+
+@pytest.mark.parametrize("command", ["mv", "git clone"])
+def test_moved_repository_is_found_and_its_successor_is_left_alone(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    """MORN-31."""
+    task = land(shop, {"a": "1\n"})
+    moved = shop.repo.parent / "moved"
+    name = shlex.quote(shop.repo.name)
+    run_script(shop, f"cd ..; {command} {name} moved; rm -rf {name}; git init -b main {name}")
+    shop.commit_files({"unrelated": "1\n"})
+    assert add_task(shop).code.queue != task.code.queue
+    monkeypatch.chdir(shop.repo)
+    with pytest.raises(StrandedError):
+        merge_tasks(shop.peer, ())
+    run_git(moved, "config", "user.name", "Kay")
+    run_git(moved, "config", "user.email", "kay@example.org")
+    monkeypatch.chdir(moved)
+    assert merge_tasks(shop.peer, ()).merged == (task.id,)
+    assert (moved / "a").exists()
+    options = TaskOptions(engine="hand", repo=str(moved))
+    assert submit.add_task(shop.peer, "Next", options=options).code.queue == task.code.queue
+
+
+def test_fix_of_a_stranded_task_merges_only_its_change(shop: RepositoryPeer) -> None:
+    """MORN-32."""
+    run_script(shop, "git switch -c topic")
+    shop.commit_files({"draft": "1\n"})
+    task = land(shop, {"a": "1\n"})
+    run_script(shop, "git switch main; git branch -D topic")
+    report = call(shop, "status", "report")
+    assert not report["ready"]
+    (item,) = [item for item in report["action_items"] if item["kind"] == "stranded_tasks"]
+    assert call(shop, *shlex.split(item["remedy"].split("`")[1])[1:])["merged"] == [task.id]
+    assert not (shop.repo / "draft").exists()
+    assert "stranded_tasks" not in [item.kind for item in list_action_items(shop.peer)]
+    run_script(shop, "git reset --hard @^")
+    assert read_states(shop, task) == "offered"
+
+
+def test_into_uses_the_check_of_that_branch_and_one_repository(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    task = land(shop, {"a": "1\n"})
+    other = land_in_clone(shop)
+    run_script(shop, "git branch release; git -C ../other branch release; git switch -c strict")
+    shop.commit_files({".peer.toml": 'check = "test ! -e a"\n'})
+    monkeypatch.chdir(shop.repo)
+    for name in ("missing", "strict~1", BRANCH):
+        with pytest.raises(UsageError):
+            merge_tasks(shop.peer, (), into=name)
+    with pytest.raises(MergeError):
+        merge_tasks(shop.peer, (), into="strict")
+    assert merge_tasks(shop.peer, (), into="release").merged == (task.id,)
+    assert read_states(shop, task, other) == "merged offered"
+
+
+def test_dependent_brings_a_predecessor_that_went_to_another_branch(shop: RepositoryPeer) -> None:
+    first = land(shop, {"a": "1\n"})
+    second = land(shop, {"b": "1\n"}, task=add_task(shop, "Next", first))
+    run_script(shop, "git branch release")
+    merge_tasks(shop.peer, [first.id], into="release")
+    assert merge_tasks(shop.peer, ()).merged == (first.id, second.id)
+
+
+def test_rebase_into_has_the_agent_resolve_a_conflict_with_that_branch(
+    shop: RepositoryPeer,
+) -> None:
+    task = land(shop, {"price.txt": "12\n"})
+    run_script(shop, f"git switch -c release; {EDIT}; git switch main")
+    assert call(shop, "task", "diff", task.id, "--into", "release")["tasks"] == [task.id]
+    with pytest.raises(MergeError, match="--into release"):
+        merge_tasks(shop.peer, [task.id], into="release")
+    rebase_queues(shop.peer, task.id, into="release")
+    shop.run_until_idle("grep -q edited price.txt && echo 25 > price.txt; echo ok")
+    call(shop, "task", "diff")
+    accept_done_tasks(shop.peer)
+    merge_tasks(shop.peer, ())
+    assert run_git(shop.repo, "show", "release:price.txt") == "25"
+
+
+@pytest.mark.parametrize("damage", ["branch", "repository", "mirror", "conflict"])
+def test_broken_queue_blocks_no_other(shop: RepositoryPeer, damage: str) -> None:
+    """MORN-32."""
+    broken = land_in_clone(shop)
+    task = land(shop, {"a": "1\n"})
+    call(shop, "task", "diff")
+    other = shop.repo.parent / "other"
+    if damage == "branch":
+        run_script(shop, "cd ../other; git switch -c next; git branch -D main")
+    elif damage == "conflict":
+        run_script(shop, "cd ../other; echo 2 > b; git add b")
+        run_git(other, "commit", "-m", "Conflict")
+    else:
+        mirror = open_mirror(shop.peer, shop.get_queue(broken))
+        shutil.rmtree(mirror.objects if damage == "mirror" else other)
+    assert task.id in [row["id"] for row in call(shop, "status", "report")["ready"]]
+    code = 2 if damage in ("branch", "repository") else 1
+    if damage == "repository":
+        diff = shop.cli("task", "diff", "--json", "--as", "core", code=code).json
+        assert diff["tasks"] == [task.id]
+        assert shop.cli("task", "rebase", "--json", "--as", "core", code=code).json["failures"]
+    outcome = shop.cli("task", "merge", "--json", "--as", "core", code=code).json
+    assert outcome["merged"] == [task.id]
+    assert [failure["tasks"] for failure in outcome["failures"]] == [[broken.id]]
+
+
+def test_refresh_only_lists_the_refs_while_none_has_moved(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    land(shop, {"a": "1\n"})
+    for _ in range(2):  # The first call creates the `peer/` branch.
+        refresh_queues(shop.peer)
+    commands: list[str] = []
+    run_binary = Git.run_binary
+
+    def record_command(git: Git, *arguments: str, **options: Any) -> bytes:
+        commands.append(arguments[0])
+        return run_binary(git, *arguments, **options)
+
+    monkeypatch.setattr(Git, "run_binary", record_command)
+    refresh_queues(shop.peer)
+    assert commands == ["config", "show-ref"]
