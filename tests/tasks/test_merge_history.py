@@ -348,3 +348,17 @@ def test_refresh_only_lists_the_refs_while_none_has_moved(
     monkeypatch.setattr(Git, "run_binary", record_command)
     refresh_queues(shop.peer)
     assert commands == ["config", "show-ref"]
+
+
+@pytest.mark.parametrize("option", ["--depth=1", "--filter=blob:none"])
+def test_state_follows_a_clone_without_the_full_history(shop: RepositoryPeer, option: str) -> None:
+    run_script(shop, f"{EDIT}; git config uploadpack.allowFilter true")
+    identity = "-c user.name=Kay -c user.email=kay@example.org"
+    run_script(shop, f"git clone --no-local {option} {identity} . ../other")
+    options = TaskOptions(engine="hand", repo=str(shop.repo.parent / "other"))
+    task = land(shop, {"a": "1\n"}, task=submit.add_task(shop.peer, "Fix", options=options))
+    merge_tasks(shop.peer, ())
+    run_script(shop, f"cd ../other; {REVERT}")
+    assert read_states(shop, task) == "reverted"
+    run_script(shop, "cd ../other; git reset --hard @~2")
+    assert read_states(shop, task) == "offered"

@@ -152,8 +152,8 @@ def _run_hook(
     if end.status in _FAILURES:
         raise HookBlockedError(_FAILURES[end.status], output)
     error = HookRejectedError(
-        f"the {HOOK} hook failed on the message of task {tasks[end.index - 1].id[:8]}, so nothing "
-        "was merged",
+        f"the {HOOK} hook failed on the message of task {tasks[end.index - 1].id[:8]}, so the "
+        "branch is unchanged",
         "merge again with --edit to correct the message. If the hook lacks a program, add it to "
         "`setup` in .peer.toml, or skip the hook with --no-verify",
     )

@@ -169,9 +169,12 @@ def _collect_passes(
     git = branch.mirror.git
     passes: dict[tuple[str, str], str] = {}
     for task, _, commit in checked:
-        if not task.code.first_revision:  # It was checked with the commands of an earlier root.
-            continue
         state = peer.home.merge_queues.get(task.code.queue).state
+        if (
+            not task.code.first_revision
+            and git.query("merge-base", state.root, f"{commit}^") != state.root
+        ):
+            continue  # It was checked with the commands of an earlier root.
         # A replica has the user's latest commands, which its coordinator may not have run.
         source = git.resolve_commit(f"{state.root}^") if state.snapshot else state.root
         former = read_repository_config(git, source) if task.is_replica else state.config
@@ -198,8 +201,8 @@ def _build_check_error(branch: UserBranch, task: Task | None, result: CheckResul
     else:
         remedy = f"`{rebase}`" if is_behind else f"`peer task reject {task.id[:8]} REASON`"
         message = (
-            f"the {step} fails with task {task.id[:8]} on top of {target}, so nothing was "
-            f"merged; to have its agent fix that, run {remedy}"
+            f"the {step} fails with task {task.id[:8]} on top of {target}, so the branch is "
+            f"unchanged; to have its agent fix that, run {remedy}"
         )
     error = MergeError(message)
     error.check_output = result.output

@@ -354,8 +354,9 @@ def read_commit(mirror: TaskMirror, task: Task, commit: str) -> TaskCommit:
     except GitError as error:
         if task.is_coordinated_here and task.code.landed:
             raise SomaError(
-                f"the stored commits of task {short_id} are damaged or lost",
-                f"run `peer task cancel {short_id}`, and submit it again",
+                f"the commits of task {short_id} in {mirror.path} are damaged",
+                f"run `peer task cancel {short_id}`, and submit it again; if that fails, delete "
+                "that directory first",
             ) from error
         raise SomaError(
             f"the commits of task {short_id} have not arrived yet; run `peer tick` and try again"

@@ -98,7 +98,7 @@ def find_missing_review(
             if review.source == "cancel":
                 return f"task {short_id} is reported as done although you cancelled it"
         elif combined_ids:
-            return f"task {short_id} has finished since the diff that you saw"
+            return f"task {short_id} was not in the diff that you saw"
         elif task.options.review and task.options.is_remote:
             return f"task {short_id} is reported as done although you have not accepted it here"
         elif names := _list_removed_authors(peer, task):
