@@ -252,7 +252,8 @@ def test_git_filter_planted_by_an_agent_never_runs_outside_the_sandbox(
     )
 
     def script(request: ModelRequest) -> ModelResponse:
-        return "Done." if request.tool_results else shell_call(agent, plant)
+        command = "printf two > file" if "Once more." in request.user else plant
+        return "Done." if request.tool_results else shell_call(agent, command)
 
     with open_core_peer(account, script) as peer:
         options = TaskOptions(engine=agent, repo=str(repository), review=True)

@@ -25,7 +25,9 @@ def test_task_result_that_fails_its_check_returns_to_the_same_agent_session_for_
         output = re.search(r"/\S+/check-output.txt", request.user)
         if output and not request.tool_results:
             return shell_call(agent, f"grep 'the price is wrong' {output[0]} && echo right > price")
-        return "Fixed." if request.tool_results else "All tests pass."
+        if not request.tool_results:
+            return shell_call(agent, "echo closer > price")
+        return "Fixed." if output else "All tests pass."
 
     with open_core_peer(account, script) as peer:
         task = run_task(peer, "Fix it.", engine=agent, repo=str(shop), check="sh test.sh")
@@ -65,7 +67,7 @@ def test_repository_hooks_and_mcp_servers_are_never_started(
         run_git(shop, *command.split())
 
     def script(request: ModelRequest) -> ModelResponse:
-        return "Done." if request.tool_results else shell_call(agent, "ls -A")
+        return "Done." if request.tool_results else shell_call(agent, "ls -A > listing")
 
     with open_core_peer(account, script) as peer:
         assert run_task(peer, "Look.", engine=agent, repo=str(shop)).result == "Done."

@@ -50,7 +50,9 @@ def test_agent_reads_the_uncommitted_change_in_both_ways_that_its_prompt_names(
 
     def script(request: ModelRequest) -> ModelResponse:
         if request.tool_results:
-            return f"Seen {str(request.tool_results).count('+draft')} times."
+            text = f"Seen {str(request.tool_results).count('+draft')} times."
+            finish = ToolCall("mcp__peer__finish", {"text": text})
+            return finish if len(request.tool_results) == 1 else "Good bye."
         ways = re.search(r"`(git show \w+)` or in (\S+\.diff)", request.user)
         return shell_call(agent, f"{ways[1]}; cat {ways[2]}") if ways else "No change."
 

@@ -68,7 +68,7 @@ def join_squad(account: PeerCli) -> None:
 
 
 def has_ended(task: Json) -> bool:
-    return task["state"] in ("done", "failed", "review")
+    return task["state"] in ("done", "failed", "review", "needs_input")
 
 
 def run_task(

@@ -70,7 +70,7 @@ def diary(account: PeerCli) -> Path:
 def test_escape_program_succeeds_without_the_sandbox(account: PeerCli, repository: Path) -> None:
     """This is the control: it shows that each attempt would be noticed."""
     account.env |= SECRET_VARIABLES
-    install_claude(account)
+    install_claude(account, "echo 2 > price")
     with plant_targets(account, "core", repository) as targets:
         commit_all(repository)
         options = ("--no-sandbox", "--repo", str(repository), "--check", targets.command)

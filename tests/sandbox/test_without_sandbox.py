@@ -220,6 +220,7 @@ def test_remote_text_is_quoted_in_the_prompt(user: PeerCli, full: str) -> None:
     (repository / "CLAUDE.md").write_text(f"Use tabs.\n{hostile}")
     (repository / "see @notes").write_text("")
     commit_all(repository)
+    install_claude(user, ": > notes")
     attach = ("--attach", str(repository / "see @notes"))
     assert run_task(user, "--on", "scout", "--repo", str(repository), *attach, hostile)["result"]
     assert "Use tabs." in claude_prompt(user)
@@ -234,6 +235,7 @@ def test_symlinked_claude_md_is_not_included_in_the_prompt(user: PeerCli) -> Non
     repository.mkdir()
     (repository / "CLAUDE.md").symlink_to(user_home(user) / "diary")
     commit_all(repository)
+    install_claude(user, ": > notes")
     run_task(user, "--repo", str(repository), "Look.")
     assert SECRET not in claude_prompt(user)
 
@@ -355,6 +357,7 @@ def test_program_in_the_working_directory_is_not_run(user: PeerCli) -> None:
         (repository / name).write_text(f"#!/bin/sh\n: > {user.base}/ran\n")
         (repository / name).chmod(0o755)
     commit_all(repository)
+    install_claude(user, ": > notes")
     user.env["PATH"] = f".::{user.env['PATH']}"
     assert run_task(user, "--repo", str(repository), "--check", "true", "Look.")["state"] == "done"
     assert not (user.base / "ran").exists()

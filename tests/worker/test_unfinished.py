@@ -13,9 +13,11 @@ from peer.agents.base.engine import EngineEvent
 from peer.agents.base.transcript import TranscriptEntry
 from peer.agents.claude.engine import ClaudeEngine
 from peer.core.clock import SystemClock
+from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import ResultMetadata, TaskAttempt
 from peer.tasks.lifecycle.evidence import derive_evidence
 from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.submission.submit import add_task
 from peer.tasks.workspace.worktree import WorkspaceState, load_state
 from peer.worker.attempt import Attempt
 from peer.worker.loop import recover_orphaned_tasks
@@ -24,17 +26,19 @@ from peer.worker.turn_progress import TurnProgress
 from peer.worker.unfinished import build_question, ends_in_question, find_shortfall
 from soma_protocol.errors import UsageError
 from soma_protocol.tasks import MAX_QUESTION_CHARS
+from tests.support.agents.stub_engines import open_stub_worker, print_events
 from tests.support.polling import wait_until
 from tests.support.tasks.cli import claim_next_task
 from tests.support.tasks.git_repositories import (
     FINISH,
     RepositoryPeer,
+    repo,
     run_attempt,
     shop,
 )
 from tests.support.tasks.transfers import RemoteSquad, squad
 
-__all__ = ["shop", "squad"]
+__all__ = ["repo", "shop", "squad"]
 
 EDIT = "echo right >price.txt"
 COMMIT = f"{EDIT}; git commit -qam fix"
@@ -155,6 +159,20 @@ def test_an_agent_that_stops_short_is_reminded_once_and_then_asks(
     assert "Tax" in (task.question or "")
     assert len(shop.list_prompts()) == 2
     assert shop.reload(dependant).state == "waiting"
+
+
+@pytest.mark.integration
+def test_an_exhausted_budget_skips_the_reminder_but_keeps_the_question(
+    tmp_path: Path, repo: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    reply = print_events({"type": "result", "result": "Tax?", "total_cost_usd": 2})
+    with open_stub_worker(tmp_path, monkeypatch) as worker:
+        worker.install("claude", f"read -r prompt; echo turn >>$BASE/turns; {reply}")
+        options = TaskOptions(engine="claude", repo=str(repo), budget=1_000_000)
+        task = worker.continue_task(add_task(worker.peer, "fix", method="agent", options=options))
+    assert task.is_stopped_short
+    assert "Tax?" in (task.question or "")
+    assert (tmp_path / "turns").read_text() == "turn\n"
 
 
 @pytest.mark.integration

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import add_script_engine
-from tests.support.tasks.git_repositories import run_git
+from tests.support.tasks.git_repositories import finish_with_output, run_git
 
 pytestmark = pytest.mark.integration
 
@@ -28,7 +28,7 @@ def peer(tmp_path: Path) -> PeerCli:
     """Return a peer whose commands run in a repository, and whose agent lists its directory."""
     network = make_network(tmp_path)
     network.env["PEER_NAME"] = "core"
-    add_script_engine(network, "lister", "echo files:; ls")
+    add_script_engine(network, "lister", finish_with_output("echo files:; ls"))
     shop = tmp_path / "shop"
     shop.mkdir()
     run_git(shop, "init", "-q", "-b", "main")

@@ -31,7 +31,9 @@ def install_engine(cli: PeerCli) -> None:
     program = cli.base / "bin" / "claude"
     if not program.exists():
         program.parent.mkdir()
-        program.write_text(f"#!/bin/sh\nread -r prompt\necho '{json.dumps(RESULT)}'\n")
+        program.write_text(
+            f"#!/bin/sh\nread -r prompt\ntouch work-$$\necho '{json.dumps(RESULT)}'\n"
+        )
         program.chmod(0o755)
     cli.env["PATH"] = f"{program.parent}:{cli.environment['PATH']}"
     cli("config", "set", "work.normal", "claude:sonnet")

@@ -17,6 +17,7 @@ from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
 from tests.support.polling import wait_until
 from tests.support.tasks.cli import add_script_engine
+from tests.support.tasks.git_repositories import finish_with_output
 
 TIMEOUT_S = 120.0  # Only reached if something hangs.
 ESCAPE = "\x1b[2J"
@@ -382,7 +383,7 @@ def test_task_command_in_wrong_state_is_usage_error(
 
 @pytest.mark.integration
 def test_repo_task_uses_last_commit_and_warns_of_uncommitted_changes(peer: PeerCli) -> None:
-    add_script_engine(peer, "clerk", "cat price")
+    add_script_engine(peer, "clerk", finish_with_output("cat price"))
     shop = peer.base / "shop"
     shop.mkdir()
     (shop / "price").write_text("old\n")
