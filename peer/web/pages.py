@@ -27,7 +27,9 @@ from peer.tasks.lifecycle.evidence import describe_evidence
 from peer.views.action_items import summarize_action_items
 from peer.views.models import Neighbour, Status
 from peer.web import charts, clusters, filters, merging, plans, stewards, task_list, tasks
+from peer.web.changes import EXPANDED_LINES, build_lines_fragment
 from peer.web.clusters import build_topology
+from peer.web.markdown import render_markdown
 from peer.web.models import FormResult, Page, PageBuilder, PageRequest
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import NotFoundError, SomaError
@@ -118,10 +120,12 @@ def _load_templates() -> Environment:
         "peer_grid": charts.draw_peer_grid,
         "identicon": charts.draw_identicon,
         "progress_bar": charts.draw_progress_bar,
+        "expanded_lines": EXPANDED_LINES,
         "new_form_id": lambda: canonical.encode_base32(SystemEntropy().random_bytes(10)),
     }
     environment.filters |= {
         "code": filters.render_inline_code,
+        "markdown": render_markdown,
         "counted": partial(format_count, group_digits=True),
         "state": filters.describe_state,
         "evidence": describe_evidence,
@@ -420,6 +424,7 @@ PAGE_ROUTES: tuple[tuple[str, PageBuilder], ...] = (
     ("/network", build_network_page),
     ("/tasks", task_list.build_task_list_page),
     ("/tasks/{id}", tasks.build_task_page),
+    ("/changes/{key}", build_lines_fragment),
     ("/merge", merging.build_merge_page),
     ("/plans/{id}", plans.build_plan_page),
     ("/clusters", clusters.build_clusters_page),

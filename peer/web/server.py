@@ -206,7 +206,7 @@ def create_app(dashboard: Dashboard) -> ASGIApp:
     ]
     static_routes = [
         Route(f"/{name}", partial(_handle_static_file, name), methods=["GET"])
-        for name in ("style.css", "live.js", "icon.svg")
+        for name in ("style.css", "live.js", "review.css", "review.js", "icon.svg")
     ]
     other_routes = [
         Route("/enter", partial(_handle_login, dashboard), methods=["GET"]),

@@ -15,6 +15,7 @@ from tests.support.peer_cli import PeerCli
 
 ADDRESS = "lab-test.localhost:8420"
 ORIGIN = f"http://{ADDRESS}"
+OWN_SCRIPTS = ({"src": "/live.js", "defer": None}, {"src": "/review.js", "type": "module"})
 
 
 class WebClient:
@@ -76,7 +77,7 @@ class ParsedPage(HTMLParser):
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
         self.tags.add(tag)
         attributes = dict(attrs)
-        if tag == "script" and attributes != {"src": "/live.js", "defer": None}:
+        if tag == "script" and attributes not in OWN_SCRIPTS:
             self.active_content.append(f"script {attributes}")
         self.active_content += [f"{tag} {name}" for name in attributes if name.startswith("on")]
         links = [attributes[name] or "" for name in ("href", "src", "action") if name in attributes]

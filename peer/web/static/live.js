@@ -1,17 +1,16 @@
 // Live updates: when the server reports a change, fetch the page again and replace the parts that
-// differ. Without this script the page still works, but does not update itself and
-// offers no line comments.
+// differ. Without this script the page still works, but does not update itself.
 let stream, isRefreshing, isRefreshQueued;
 
 // Every rendering gives each form a new id, which must not count as a change.
 const withoutFormIds = (part) => part.outerHTML.replace(/name="form" value="\w+"/g, "");
 
-// A part with a version changes only with it, so collapsed files and comment fields survive.
+// A part with a version changes only with it.
 const describe = (part) => part.dataset.version ?? withoutFormIds(part);
 
 // Never replace a part that the user is typing in or has expanded.
 const isInUse = (part) =>
-  part.contains(document.activeElement) || part.querySelector("details[open]:not(.file)") ||
+  part.contains(document.activeElement) || part.querySelector("details[open]") ||
   [...part.querySelectorAll("input, textarea")].some((field) => field.value !== field.defaultValue);
 
 async function refresh() {
@@ -26,6 +25,7 @@ async function refresh() {
         const old = document.getElementById(part.id);
         if (old && !isInUse(old) && describe(old) !== describe(part)) old.replaceWith(part);
       }
+      document.dispatchEvent(new CustomEvent("refreshed", { detail: page }));
     }
   } catch { /* The server has stopped. The event stream reconnects automatically. */ }
   isRefreshing = false;
@@ -55,31 +55,4 @@ document.addEventListener("keydown", (event) => {
   if (event.key !== "/" || !field || event.target.closest("input, textarea, select")) return;
   field.focus();
   event.preventDefault();
-});
-
-// A click on a line number in a diff opens a field below that line, as part of the review form.
-document.addEventListener("click", (event) => {
-  const button = event.target.closest("button[data-comment]");
-  if (!button) return;
-  let [field] = document.getElementsByName(button.dataset.comment);
-  if (!field) {
-    const line = button.closest("tr");
-    const row = line.parentNode.insertRow(line.sectionRowIndex + 1);
-    row.className = "remark";
-    row.insertCell();
-    field = row.insertCell().appendChild(document.createElement("textarea"));
-    field.name = button.dataset.comment;
-    field.ariaLabel = button.ariaLabel;
-    field.placeholder = "Your comment is sent with “Request changes”.";
-    field.setAttribute("form", "feedback");
-  }
-  field.focus();
-});
-
-// Only "Request changes" sends the review form, so the other buttons would discard its text.
-document.addEventListener("submit", (event) => {
-  const feedback = document.querySelector("form#feedback");
-  if (!feedback || event.target === feedback) return;
-  const hasText = [...feedback.elements].some((field) => field.type === "textarea" && field.value.trim());
-  if (hasText && !confirm("Your comments have not been sent. Discard them?")) event.preventDefault();
 });

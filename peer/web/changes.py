@@ -1,0 +1,215 @@
+"""Prepare a diff for the review pages, and serve the parts of it that load on demand.
+
+Every changed file is listed. A large file starts unloaded and uses none of the page's budget, so it
+cannot displace another file. Requests, comments and viewed marks name a file by a key that depends
+on its content; a key is looked up in the change, so no other file of the repository can be read.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Mapping, Sequence
+from itertools import groupby
+
+from peer.api.peer import Peer
+from peer.core.text import Row
+from peer.formatting.diff import describe_file_change, escape_path
+from peer.formatting.output import sanitize_text
+from peer.tasks.merging.diff import FileDiff, TaskDiff
+from peer.tasks.workspace.repositories import open_mirror
+from peer.web.highlight import highlight_snippets
+from peer.web.models import Page, PageRequest
+from peer.web.patches import DiffLine, mark_changed_words, parse_patch
+from soma_protocol.errors import NotFoundError, SomaError, UsageError
+
+MAX_LINES_PER_FILE = 600  # Larger patches load on demand.
+MAX_LINES_PER_PAGE = 4_000
+MAX_LINES_PER_REQUEST = 2_000
+MAX_FILE_BYTES = 4 << 20
+EXPANDED_LINES = 20
+_CHARS_PER_LINE = 100  # A longer line counts as several.
+
+
+def build_changes(peer: Peer, task_id: str) -> Row | None:
+    """Return the template values of a task's diff, or None if the task has no commits.
+
+    If `task_id` is empty, the diff is that of all tasks that are ready to merge.
+    """
+    try:
+        diff = peer.task_diff(task_id, is_review=False)
+    except NotFoundError:
+        return None
+    except SomaError as error:
+        return {"error": str(error), "commit": "", "version": "error", "files": []}
+    files = lay_out_files(diff.files)
+    _add_blocks(files)
+    return {
+        "error": "",
+        "commit": diff.commit or "",
+        "version": _hash_value([file["key"] for file in files]),
+        "files": files,
+        "added": sum(file.added for file in diff.files),
+        "removed": sum(file.removed for file in diff.files),
+    }
+
+
+def lay_out_files(files: Sequence[FileDiff]) -> list[Row]:
+    """Return each file's template values. The smallest patches get their `lines` at once."""
+    rows = [_describe_file(key, file) for key, file in index_files(files).items()]
+    remaining_lines = MAX_LINES_PER_PAGE
+    for row in sorted(rows, key=lambda row: _measure_patch(row["diff"])):
+        size = _measure_patch(row["diff"])
+        if size > min(remaining_lines, MAX_LINES_PER_FILE):
+            row["next_position"] = 0
+        else:
+            row["lines"] = _number_lines(parse_patch(row["diff"].patch))
+            remaining_lines -= size
+    return rows
+
+
+def index_files(files: Sequence[FileDiff]) -> dict[str, FileDiff]:
+    """Return files by a key that changes with their path, type or content."""
+    indexed: dict[str, FileDiff] = {}
+    for file in files:
+        key = _hash_value((file.path, file.old_path, file.new_type, file.old_blob, file.new_blob))
+        while key in indexed:  # Two repositories can have the same change.
+            key = _hash_value(key)
+        indexed[key] = file
+    return indexed
+
+
+def _hash_value(value: object) -> str:
+    return hashlib.sha256(ascii(value).encode()).hexdigest()[:32]
+
+
+def _measure_patch(file: FileDiff) -> int:
+    return max(file.patch.count("\n"), len(file.patch) // _CHARS_PER_LINE)
+
+
+def _describe_file(key: str, file: FileDiff) -> Row:
+    return {
+        "key": key,
+        "diff": file,
+        "path": escape_path(file.path),
+        "facts": describe_file_change(file),
+        "lines": [],
+        "next_position": None,
+    }
+
+
+def _number_lines(lines: Sequence[DiffLine], start: int = 0) -> list[Row]:
+    return [line._asdict() | {"position": position} for position, line in enumerate(lines, start)]
+
+
+def _add_blocks(files: Sequence[Row]) -> None:
+    """Highlight each file's lines, and group them into `blocks` of changed or unchanged lines.
+
+    Each side of each hunk is highlighted by itself, so an unclosed string affects nothing else.
+    """
+    sides = []
+    for file in files:
+        for is_gap, group in groupby(file["lines"], lambda line: line["kind"] == "gap"):
+            hunk = list(group)
+            for number in () if is_gap else ("old_number", "new_number"):
+                sides.append((file["path"], [line for line in hunk if line[number]]))
+    snippets = tuple((path, tuple(line["text"] for line in lines)) for path, lines in sides)
+    for (_, lines), rows in zip(sides, highlight_snippets(snippets), strict=True):
+        for line, tokens in zip(lines, rows, strict=True):
+            line["tokens"] = tokens
+    for file in files:
+        groups = groupby(file["lines"], lambda line: line["kind"] in ("added", "removed"))
+        file["blocks"] = [(is_changed, list(group)) for is_changed, group in groups]
+        for _, block in file["blocks"]:
+            removed = [line for line in block if line["kind"] == "removed"]
+            for old, new in zip(removed, block[len(removed) :], strict=False):
+                old["tokens"], new["tokens"] = mark_changed_words(old["tokens"], new["tokens"])
+
+
+def build_lines_fragment(peer: Peer, request: PageRequest) -> Page:
+    """Build the HTML that replaces a gap in the diff of the file with the path's `key`.
+
+    The query has the `task` (empty for all that are ready), and either the `position` at which the
+    patch continues, or a gap's `start` and `length` with the direction in which to `expand` it.
+
+    Raises:
+        NotFoundError: The change has no such file.
+        UsageError: The query names no part of that file.
+    """
+    query = request.query
+    key = request.path["key"]
+    diff = peer.task_diff(query.get("task", ""), is_review=False)
+    file = index_files(diff.files).get(key)
+    if file is None:
+        raise NotFoundError("this version of the file is not in the change; reload the page")
+    row = _describe_file(key, file)
+    lines = parse_patch(file.patch)
+    if "expand" in query:
+        content = _read_new_lines(peer, diff, file)
+        start = _read_number(query, "start")
+        length = _read_number(query, "length") or None
+        lines = expand_gap(lines, content, start, length, query["expand"])
+        row["lines"] = [line._asdict() | {"position": None} for line in lines]
+    else:
+        start = _read_number(query, "position")
+        end = start + MAX_LINES_PER_REQUEST
+        row["lines"] = _number_lines(lines[start:end], start)
+        row["next_position"] = end if end < len(lines) else None
+    _add_blocks([row])
+    return Page("diff_lines.html", "", "", {"file": row, "action_items": []})
+
+
+def _read_number(query: Mapping[str, str], name: str) -> int:
+    if not re.fullmatch("[0-9]{1,9}", query.get(name, "")):
+        raise UsageError(f"the parameter {name} is not a number; reload the page")
+    return int(query[name])
+
+
+def _read_new_lines(peer: Peer, diff: TaskDiff, file: FileDiff) -> list[str]:
+    for queue_id in {peer.home.tasks.get(task_id).code.queue for task_id in diff.tasks}:
+        git = open_mirror(peer.local, peer.home.merge_queues.get(queue_id)).git
+        output = git.run_bounded("cat-file", "blob", file.new_blob, max_bytes=MAX_FILE_BYTES)
+        if not output.error:
+            return output.stdout.decode(errors="backslashreplace").removesuffix("\n").split("\n")
+    raise NotFoundError("the file is deleted or too large to expand; read it with git")
+
+
+def expand_gap(
+    patch: Sequence[DiffLine],
+    content: Sequence[str],
+    start: int,
+    length: int | None,
+    direction: str,
+) -> list[DiffLine]:
+    """Return some unchanged lines, together with the gap that remains.
+
+    Args:
+        patch: The lines of a file's patch.
+        content: The lines of the file after the change.
+        start: The number of the first hidden line.
+        length: The number of hidden lines, or None for the rest of the file.
+        direction: `down` from the first hidden line, `up` from the last, or `all`.
+
+    Raises:
+        UsageError: The lines are not within one gap of the patch.
+    """
+    file_end = len(content) + 1
+    end = file_end if length is None else start + length
+    for gap in patch:
+        gap_end = file_end if gap.length is None else gap.new_number + gap.length
+        if gap.kind == "gap" and gap.new_number <= start <= end <= gap_end:
+            break
+    else:
+        raise UsageError("these lines are not hidden in the change; reload the page")
+    count = min(end - start, MAX_LINES_PER_REQUEST if direction == "all" else EXPANDED_LINES)
+    first = end - count if direction == "up" else start
+    shift = gap.old_number - gap.new_number
+    lines = [
+        DiffLine("context", number + shift, number, sanitize_text(content[number - 1]))
+        for number in range(first, first + count)
+    ]
+    if count == end - start:
+        return lines
+    rest = start if direction == "up" else start + count
+    remainder = DiffLine("gap", rest + shift, rest, "", length and length - count)
+    return [remainder, *lines] if direction == "up" else [*lines, remainder]
