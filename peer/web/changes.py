@@ -16,7 +16,8 @@ from peer.api.peer import Peer
 from peer.core.text import Row
 from peer.formatting.diff import describe_file_change, escape_path
 from peer.formatting.output import sanitize_text
-from peer.tasks.merging.diff import FileDiff, TaskDiff
+from peer.tasks.merging.diff import FileDiff, TaskDiff, read_task_diff, read_unmerged_diff
+from peer.tasks.merging.merge import select_tasks
 from peer.tasks.workspace.repositories import open_mirror
 from peer.web.highlight import highlight_snippets
 from peer.web.models import Page, PageRequest
@@ -26,28 +27,39 @@ from soma_protocol.errors import NotFoundError, SomaError, UsageError
 MAX_LINES_PER_FILE = 600  # Larger patches load on demand.
 MAX_LINES_PER_PAGE = 4_000
 MAX_LINES_PER_REQUEST = 2_000
-MAX_FILE_BYTES = 4 << 20
+MAX_FILE_BYTES = 16 << 20
 EXPANDED_LINES = 20
 _CHARS_PER_LINE = 100  # A longer line counts as several.
 
 
-def build_changes(peer: Peer, task_id: str) -> Row | None:
-    """Return the template values of a task's diff, or None if the task has no commits.
+def _read_diff(peer: Peer, scope: Mapping[str, str]) -> TaskDiff:
+    if "task" in scope:
+        return read_task_diff(peer.local, peer.home.tasks.get(scope["task"]))
+    tasks, _ = select_tasks(peer.local, scope.get("tasks", "").split())
+    return read_unmerged_diff(peer.local, tasks)
 
-    If `task_id` is empty, the diff is that of all tasks that are ready to merge.
+
+def build_changes(peer: Peer, scope: Mapping[str, str]) -> Row | None:
+    """Return the template values of a diff, or None if its task has no commits.
+
+    Args:
+        peer: The local peer.
+        scope: The ID of one `task`, or the space-separated IDs of the `tasks` to merge together.
     """
     try:
-        diff = peer.task_diff(task_id, is_review=False)
+        diff = _read_diff(peer, scope)
     except NotFoundError:
         return None
     except SomaError as error:
-        return {"error": str(error), "commit": "", "version": "error", "files": []}
+        return {"error": str(error), "commit": "", "version": "error", "files": [], "diff": None}
     files = lay_out_files(diff.files)
     _add_blocks(files)
     return {
         "error": "",
         "commit": diff.commit or "",
-        "version": _hash_value([file["key"] for file in files]),
+        "version": _hash_value([scope, *(file["key"] for file in files)]),
+        "scope": scope,
+        "diff": diff,
         "files": files,
         "added": sum(file.added for file in diff.files),
         "removed": sum(file.removed for file in diff.files),
@@ -111,8 +123,11 @@ def _add_blocks(files: Sequence[Row]) -> None:
     for file in files:
         for is_gap, group in groupby(file["lines"], lambda line: line["kind"] == "gap"):
             hunk = list(group)
-            for number in () if is_gap else ("old_number", "new_number"):
-                sides.append((file["path"], [line for line in hunk if line[number]]))
+            sides += [
+                (file["path"], [line for line in hunk if line[number]])
+                for number in ("old_number", "new_number")
+                if not is_gap
+            ]
     snippets = tuple((path, tuple(line["text"] for line in lines)) for path, lines in sides)
     for (_, lines), rows in zip(sides, highlight_snippets(snippets), strict=True):
         for line, tokens in zip(lines, rows, strict=True):
@@ -129,7 +144,7 @@ def _add_blocks(files: Sequence[Row]) -> None:
 def build_lines_fragment(peer: Peer, request: PageRequest) -> Page:
     """Build the HTML that replaces a gap in the diff of the file with the path's `key`.
 
-    The query has the `task` (empty for all that are ready), and either the `position` at which the
+    The query has the scope of `build_changes`, and either the `position` at which the
     patch continues, or a gap's `start` and `length` with the direction in which to `expand` it.
 
     Raises:
@@ -138,7 +153,7 @@ def build_lines_fragment(peer: Peer, request: PageRequest) -> Page:
     """
     query = request.query
     key = request.path["key"]
-    diff = peer.task_diff(query.get("task", ""), is_review=False)
+    diff = _read_diff(peer, query)
     file = index_files(diff.files).get(key)
     if file is None:
         raise NotFoundError("this version of the file is not in the change; reload the page")

@@ -97,7 +97,7 @@ async function loadLines(button) {
   gap.ariaBusy = "true";
   let problem = "The lines could not be loaded. Check that the dashboard is running, and try again.";
   try {
-    const reply = await fetch(`/changes/${file.dataset.key}?task=${find(".viewer").dataset.task}&${button.dataset.load}`);
+    const reply = await fetch(`/changes/${file.dataset.key}?${find(".viewer").dataset.scope}&${button.dataset.load}`);
     if (reply.ok) {
       const { body } = new DOMParser().parseFromString(await reply.text(), "text/html");
       const successor = findAll("[data-load]", body).find((other) => other.title === button.title);
