@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from peer.api.peer import Peer
 from peer.mail.send import Sent
-from peer.web import merging, plans, stewards, tasks
+from peer.web import decisions, merging, plans, stewards, tasks
 from peer.web.models import Form, FormHandler, FormResult, require_form_text
 from soma_protocol.errors import NotFoundError
 
@@ -140,5 +140,6 @@ FORM_ROUTES: tuple[tuple[str, FormHandler], ...] = (
     ("/plans/{id}/accept", plans.accept_draft),
     ("/plans/{id}/edit", plans.save_draft),
     ("/rebase", merging.rebase_tasks),
+    ("/tasks/{id}/message", decisions.save_messages),
     ("/tasks/{id}/{action}", tasks.control_task),
 )

@@ -12,6 +12,7 @@ from peer.api.peer import Peer
 from peer.core.text import Row
 from peer.formatting.diff import escape_path, format_task_command
 from peer.tasks.merging.gate import list_findings
+from peer.tasks.merging.unmerged import describe_target
 from peer.tasks.policy.acceptance import Finding
 from peer.tasks.policy.user_review import list_shown_commits
 from peer.views.models import TaskSummary
@@ -34,11 +35,10 @@ def describe_result(peer: Peer, task: TaskSummary, changes: Row | None) -> Row:
         changes: The page's diff, as `build_changes` returns it.
     """
     stored = peer.home.tasks.get(task.id)
-    queue = peer.home.merge_queues.find(stored.code.queue)
     values: Row = {
         "task": task,
         "check": stored.result_metadata.check,
-        "queue": queue,
+        "target": describe_target(peer.local, stored) if stored.code.queue else "",
         "findings": [],
         "messages": [],
         "error": changes["error"] if changes else "",

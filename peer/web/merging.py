@@ -17,18 +17,27 @@ from typing import NamedTuple
 
 from peer.api.peer import Peer
 from peer.core.clock import SystemEntropy
-from peer.core.text import format_count
+from peer.core.text import Row, format_count
+from peer.platform.shell import quote_argument
 from peer.storage import state_keys
 from peer.storage.paths import Identity
-from peer.tasks.merging.errors import MergeError
-from peer.tasks.merging.merge import MergeOutcome, select_tasks
+from peer.tasks.merging.commit_message import MessageOptions
+from peer.tasks.merging.errors import MergeError, QueueFailure
+from peer.tasks.merging.merge import MergeOutcome, list_unaffected_tasks, select_tasks
 from peer.views.models import TaskSummary
 from peer.views.tasks import summarize_task
-from peer.web import review
+from peer.web import decisions
+from peer.web.changes import build_changes
 from peer.web.models import Form, FormResult, Page, PageRequest
 from soma_protocol.errors import SomaError, UsageError
 
 _SERVER_ID = SystemEntropy().random_bytes(8).hex()
+_OPTION_FIELDS = ("into", "signoff", "no_recheck", "no_verify")
+_OUTCOME_TITLES = {
+    "merged": "The merge succeeded.",
+    "partial": "Only some tasks were merged.",
+    "failed": "The merge failed.",
+}
 _INTERRUPTED = (
     "the merge was interrupted; merge the remaining tasks again, or run `peer task merge`"
 )
@@ -41,21 +50,19 @@ class MergeRun(NamedTuple):
         selection: The tasks and their commits, as `select_mergeable_tasks` returns them.
         server_id: Identifies the process that ran it, with which an unfinished merge ends.
         started_ms: The Unix time of its start.
-        state: `running`, `merged` or `failed`.
-        message: Its latest progress message, its outcome or its error.
-        check_output: The untrusted output of the check that failed, or "".
-        can_rebase: Whether to offer a rebase.
-        can_skip_recheck: Whether to offer a merge that relies on the coordinators' checks.
+        options: The form's fields that stand for options of `peer task merge`.
+        state: `running`, `merged`, `failed`, or `partial` if only some branches failed.
+        message: Its latest progress message or its outcome.
+        failures: The error of each branch that was not merged, with the ways forward.
     """
 
     selection: str
     server_id: str
     started_ms: int
+    options: Form
     state: str = "running"
     message: str = "replaying the commits onto your branch"
-    check_output: str = ""
-    can_rebase: bool = False
-    can_skip_recheck: bool = False
+    failures: Sequence[Row] = ()
 
 
 def load_merge_run(peer: Peer) -> MergeRun | None:
@@ -101,39 +108,75 @@ def _decode_selection(selection: str) -> dict[str, list[str]]:
     return {task_id: commits for task_id, *commits in entries}
 
 
+def _narrow_selection(selection: str, task_ids: Sequence[str]) -> str:
+    return " ".join(entry for entry in selection.split() if entry.partition(":")[0] in task_ids)
+
+
 def build_merge_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the page with the latest merge, and the tasks that are ready with their change."""
+    """Build the page with the latest merge, and the tasks that are ready with their change.
+
+    The query's `tasks` limits the page to some tasks and their predecessors.
+    """
     run = load_merge_run(peer)
-    is_running = run is not None and run.state == "running"
-    if not is_running:
-        peer.refresh_merges()
-    tasks, selection = select_mergeable_tasks(peer)
-    changes = None if is_running else review.build_changes(peer, "")
-    if run and run.state == "failed" and set(run.selection.split()).isdisjoint(selection.split()):
-        run = None  # Its tasks have since been rebased, rejected or merged.
-    if run and is_running:
-        task_ids = _decode_selection(run.selection)
-        tasks = [summarize_task(peer.local, peer.home.tasks.get(id)) for id in task_ids]
-        title = f"Merging {format_count(len(tasks), 'task')}…"
-    elif run and run.state == "failed":
-        title = "The merge failed."
-    elif run and request.form_result:
-        title = "The merge succeeded."
-    elif tasks:
-        title = f"{format_count(len(tasks), 'task is', 'tasks are')} ready to merge."
+    values: Row = {"results": [], "changes": None, "left_out": ()}
+    if run and run.state == "running":
+        title = f"Merging {format_count(len(run.selection.split()), 'task')}…"
+        return Page("merge.html", "Tasks", title, values | {"run": run})
+    peer.refresh_merges()
+    values |= _review_tasks(peer, request.query.get("tasks", "").split())
+    if run and not _is_worth_showing(peer, run, request):
+        run = None
+    if run:
+        title = _OUTCOME_TITLES[run.state]
+    elif values["results"]:
+        title = f"{format_count(len(values['results']), 'task')} to review and merge."
+    elif values["changes"]:
+        title = "No task can be merged yet."
     else:
         title = "Nothing is waiting to be merged."
-    values = {"run": run, "tasks": tasks, "selection": selection, "changes": changes}
-    return Page("merge.html", "Tasks", title, values)
+    return Page("merge.html", "Tasks", title, values | {"run": run})
+
+
+def _is_worth_showing(peer: Peer, run: MergeRun, request: PageRequest) -> bool:
+    """Return whether a merge was just started here, or has left tasks that are still unchanged."""
+    if request.form_result or run.state == "merged":
+        return request.form_result is not None
+    return not set(run.selection.split()).isdisjoint(select_mergeable_tasks(peer)[1].split())
+
+
+def _review_tasks(peer: Peer, ids: Sequence[str]) -> Row:
+    """Return the results and the diff of some tasks. Those that the diff lacks are not offered."""
+    tasks, selection = select_mergeable_tasks(peer, ids)
+    task_ids = [task.id for task in tasks]
+    changes = build_changes(peer, {"tasks": " ".join(task_ids)}) if tasks else None
+    if changes is None or changes["error"]:
+        return {"changes": changes}
+    left_out = changes["diff"].failures
+    held = {task_id for failure in left_out for task_id in failure.tasks}
+    offered = [task.id for task in list_unaffected_tasks(peer.local, task_ids, held)]
+    results = [
+        decisions.describe_result(peer, task, changes) for task in tasks if task.id in offered
+    ]
+    held.update(result["task"].id for result in results if result["needs_acceptance"])
+    return {
+        "results": results,
+        "changes": changes,
+        "left_out": left_out,
+        "selection": _narrow_selection(selection, offered),
+        "clean_ids": [task.id for task in list_unaffected_tasks(peer.local, task_ids, held)],
+    }
 
 
 def start_merge(peer: Peer, form: Form) -> FormResult:
     """Handle the form that merges the tasks in its field `selection`, like `peer task merge`.
 
-    The optional field `no_recheck` has the effect of `--no-recheck`.
+    It first stores the edited commit messages and accepts the ticked findings. The optional fields
+    `into`, `signoff`, `no_recheck` and `no_verify` have the effect of the command's options.
 
     Raises:
-        UsageError: A merge is running, or the tasks have changed since the page was loaded.
+        UsageError: A merge is running, a message is invalid, or the tasks have changed since the
+            page was loaded.
+        HumanNeededError: A finding is neither accepted nor ticked.
     """
     previous = load_merge_run(peer)
     if previous is not None and previous.state == "running":
@@ -142,41 +185,70 @@ def start_merge(peer: Peer, form: Form) -> FormResult:
     task_ids = list(_decode_selection(selection))
     if not task_ids or select_mergeable_tasks(peer, task_ids)[1] != selection:
         raise UsageError("the tasks have changed since the page was loaded; review them again")
-    run = MergeRun(selection, _SERVER_ID, peer.local.clock.wall_ms())
+    options = {name: form[name].strip() for name in _OPTION_FIELDS if form.get(name, "").strip()}
+    command = _format_command(task_ids, options)
+    findings = decisions.require_ticked_findings(peer, task_ids, form)
+    decisions.store_messages(peer, task_ids, form)
+    if findings:
+        flagged_ids = [finding.task for finding in findings]
+        command = f"{decisions.accept_findings(peer, flagged_ids, findings)} && {command}"
+    run = MergeRun(selection, _SERVER_ID, peer.local.clock.wall_ms(), options)
     _store_merge_run(peer, run)
-    recheck = not form.get("no_recheck")
-    arguments = (peer.local.folder, peer.identity, run, recheck)
     # The server need not wait for it, because an interrupted merge is safe.
-    Thread(target=_run_merge, args=arguments, daemon=True).start()
-    short_ids = " ".join(task_id[:8] for task_id in task_ids)
-    option = "" if recheck else " --no-recheck"
-    return FormResult("/merge", "The merge was started.", f"peer task merge {short_ids}{option}")
+    Thread(target=_run_merge, args=(peer.local.folder, peer.identity, run), daemon=True).start()
+    return FormResult("/merge", "The merge was started.", command)
 
 
-def _run_merge(folder: str, identity: Identity, run: MergeRun, recheck: bool) -> None:
+def _format_command(task_ids: Sequence[str], options: Form) -> str:
+    flags = [
+        f"--into {quote_argument(value)}" if name == "into" else f"--{name.replace('_', '-')}"
+        for name, value in options.items()
+    ]
+    return " ".join(["peer task merge", *(task_id[:8] for task_id in task_ids), *flags])
+
+
+def _run_merge(folder: str, identity: Identity, run: MergeRun) -> None:
+    reviewed = _decode_selection(run.selection)
+    options = run.options
     with Peer(folder, identity) as peer:
-
-        def report_progress(message: str) -> None:
-            _store_merge_run(peer, run._replace(message=message))
-
         ended = run._replace(state="failed", message=_INTERRUPTED)
         try:
-            reviewed = _decode_selection(run.selection)
             outcome = peer.merge_tasks(
-                list(reviewed), recheck=recheck, reviewed=reviewed, log=report_progress
+                list(reviewed),
+                into=options.get("into", ""),
+                recheck="no_recheck" not in options,
+                reviewed=reviewed,
+                messages=MessageOptions(
+                    signoff=True if "signoff" in options else None,
+                    verify="no_verify" not in options,
+                ),
+                log=lambda message: _store_merge_run(peer, run._replace(message=message)),
             )
-            ended = run._replace(state="merged", message=_describe_outcome(outcome))
-        except MergeError as error:
-            ended = ended._replace(
-                message=str(error),
-                check_output=error.check_output,
-                can_rebase=error.can_rebase,
-                can_skip_recheck=error.can_skip_recheck,
-            )
-        except (OSError, SomaError) as error:
+            failures = [_describe_failure(run, failure) for failure in outcome.failures]
+            ended = ended._replace(message="", failures=failures)
+            if outcome.merged or not failures:
+                state = "partial" if failures else "merged"
+                ended = ended._replace(state=state, message=_describe_outcome(outcome))
+        except SomaError as error:
+            failure = _describe_failure(run, QueueFailure(tuple(reviewed), "", error))
+            ended = ended._replace(message="", failures=[failure])
+        except OSError as error:
             ended = ended._replace(message=str(error))
         finally:
             _store_merge_run(peer, ended)
+
+
+def _describe_failure(run: MergeRun, failure: QueueFailure) -> Row:
+    error = failure.error if isinstance(failure.error, MergeError) else MergeError("")
+    return {
+        "target": failure.target,
+        "message": str(failure.error),
+        "selection": _narrow_selection(run.selection, failure.tasks),
+        "check_output": error.check_output,
+        "can_rebase": error.can_rebase,
+        "can_skip_recheck": error.can_skip_recheck,
+        "can_skip_hook": error.can_skip_hook,
+    }
 
 
 def _describe_outcome(outcome: MergeOutcome) -> str:

@@ -20,7 +20,8 @@ from peer.tasks.transfer.attempt_logs import read_log_tail
 from peer.tick.overlap import find_overlaps_before_submission
 from peer.views import spending
 from peer.views.models import Neighbour, TaskSummary
-from peer.web import charts, filters, merging, review
+from peer.web import charts, decisions, filters, merging, review
+from peer.web.changes import build_changes
 from peer.web.models import Form, FormResult, Page, PageRequest, require_form_text
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
@@ -76,28 +77,43 @@ def list_targets(peer: Peer, neighbours: Sequence[Neighbour]) -> list[tuple[str,
 
 def build_task_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page of one task, with its question, result, check, diff and transcript."""
+    result_id = decisions.identify_result(peer, request.path["id"])
     task = peer.review_task(request.path["id"])
     is_being_merged = merging.is_being_merged(peer, task.id)
     buttons = () if is_being_merged else _list_buttons(peer, task)
+    merge = _plan_merge(peer, task) if "merge" in buttons else None
+    changes = build_changes(peer, {"task": task.id})
+    result = decisions.describe_result(peer, task, changes)
+    if result["error"]:  # Code that the page cannot show cannot be approved on it.
+        buttons = tuple(action for action in buttons if action not in ("accept", "merge"))
+    elif "merge" in buttons and result["needs_acceptance"]:
+        buttons = ("accept", *buttons)
+    plan = peer.home.tasks.list_by_plan(task.plan) if task.plan else []
     values = {
         "task": task,
-        "check": task.details["result_metadata"].get("check"),
-        "merge": _plan_merge(peer, task) if "merge" in buttons else None,
-        "changes": review.build_changes(peer, task.id),
+        "result": result,
+        "result_id": result_id,
+        "merge": merge,
+        "changes": changes,
+        "plan_ids": [member.id for member in plan],
         "transcript": review.build_transcript(task),
         "log": read_log_tail(task.details["folder"], MAX_LOG_BYTES),
         "buttons": buttons,
         "is_being_merged": is_being_merged,
     }
-    return Page("task.html", "Tasks", filters.format_title(task.text or task.method), values)
+    title = filters.format_title(task.text.strip().partition("\n")[0] or task.method)
+    return Page("task.html", "Tasks", title, values)
 
 
 def _list_buttons(peer: Peer, task: TaskSummary) -> tuple[str, ...]:
     """Return the actions that the user can take on a task now."""
-    if task.is_own:
-        return _BUTTONS.get(filters.classify_task(task), ())
-    # This machine's owner may only advise or stop the work that it runs or coordinates.
     stored = peer.home.tasks.get(task.id)
+    if task.is_own:
+        phase = filters.classify_task(task)
+        if phase == "needs_input" and stored.is_stopped_short:
+            return ("answer", "accept", "stop")
+        return _BUTTONS.get(phase, ())
+    # This machine's owner may only advise or stop the work that it runs or coordinates.
     if stored.is_finished or (stored.coordinator and not holds_attempt(peer.local, stored)):
         return ()
     return tuple(action for action in _BUTTONS[task.state] if action in ("tell", "stop"))
@@ -244,7 +260,8 @@ def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
             task = peer.retry_task(id, baseline=False)
             command = f"peer task retry {id[:8]} --no-baseline"
         case _:
-            task = peer.accept_task(id)
+            command = decisions.accept_result(peer, peer.home.tasks.get(id).id, form)
+            task = peer.task(id)
     message = _ACTION_MESSAGES[action]
     if task.pending_action:
         message = f"The command was sent to {task.coordinator}, which coordinates the task."
