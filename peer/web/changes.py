@@ -107,6 +107,7 @@ def _describe_file(key: str, file: FileDiff) -> Row:
         "facts": describe_file_change(file),
         "lines": [],
         "next_position": None,
+        "expanded_lines": EXPANDED_LINES,
     }
 
 

@@ -36,7 +36,7 @@ def render_markdown(text: str) -> Markup:
 
 def _restrict_links(tokens: list[Token]) -> None:
     """Reduce each link to its text, unless it has a plain HTTP or HTTPS address."""
-    open_links = []
+    open_links: list[str] = []
     for token in tokens:
         if token.type == "link_close":
             token.tag = open_links.pop()

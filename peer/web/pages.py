@@ -27,7 +27,7 @@ from peer.tasks.lifecycle.evidence import describe_evidence
 from peer.views.action_items import summarize_action_items
 from peer.views.models import Neighbour, Status
 from peer.web import charts, clusters, filters, merging, plans, stewards, task_list, tasks
-from peer.web.changes import EXPANDED_LINES, build_lines_fragment
+from peer.web.changes import build_lines_fragment
 from peer.web.clusters import build_topology
 from peer.web.markdown import render_markdown
 from peer.web.models import FormResult, Page, PageBuilder, PageRequest
@@ -120,7 +120,6 @@ def _load_templates() -> Environment:
         "peer_grid": charts.draw_peer_grid,
         "identicon": charts.draw_identicon,
         "progress_bar": charts.draw_progress_bar,
-        "expanded_lines": EXPANDED_LINES,
         "new_form_id": lambda: canonical.encode_base32(SystemEntropy().random_bytes(10)),
     }
     environment.filters |= {

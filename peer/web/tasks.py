@@ -14,6 +14,7 @@ from peer.governance.squads import is_owner_squad, list_own_machines
 from peer.storage.paths import expand_user_path
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.dispatch.assignee import holds_attempt
+from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.tasks.submission.request import NewTask
 from peer.tasks.transfer.attempt_logs import read_log_tail
@@ -92,6 +93,7 @@ def build_task_page(peer: Peer, request: PageRequest) -> Page:
     values = {
         "task": task,
         "result": result,
+        "has_agent": uses_agent(peer.local, task.method),
         "result_id": result_id,
         "merge": merge,
         "changes": changes,

@@ -2,15 +2,27 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
+import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import pytest
+
+from tests.support.peer_cli import PeerCli
+from tests.support.servers.ports import find_free_port
+
 BROWSER = shutil.which("chromium") or shutil.which("google-chrome")
 DRIVER = shutil.which("chromedriver")
+NEEDS_BROWSER = pytest.mark.skipif(
+    not (BROWSER and DRIVER) and not os.environ.get("REQUIRE_BROWSER"),
+    reason="needs the packages chromium and chromium-driver",
+)
 VIEWPORTS = [(1280, "light"), (1280, "dark"), (390, "light"), (390, "dark")]
 
 
@@ -47,6 +59,21 @@ class Browser:
 
     def find(self, css: str) -> Any:
         return self.driver.find_element("css selector", css)
+
+    def count(self, css: str) -> int:
+        script = "return document.querySelectorAll(arguments[0]).length"
+        return int(self.driver.execute_script(script, css))
+
+    def type_keys(self, keys: str) -> None:
+        """Press keys, each in the element that has the focus by then."""
+        from selenium.webdriver import ActionChains
+
+        ActionChains(self.driver).send_keys(keys).perform()
+
+    def wait_for_page(self, path: str) -> None:
+        """Wait until the page with a path has loaded and run its scripts."""
+        script = "return document.readyState === 'complete' && location.pathname"
+        self.wait_until(lambda: self.driver.execute_script(script) == path)
 
     def read(self, css: str) -> str:
         """Return an element's text in one step, because a live page may replace the element."""
@@ -89,3 +116,23 @@ class Browser:
                 self.set_viewport(width, colours, page["height"])
                 self.driver.save_screenshot(str(Path(shots) / f"{name}-{width}-{colours}.png"))
         self.set_viewport(1280, "light")
+
+
+@contextmanager
+def open_dashboard(cli: PeerCli, name: str) -> Iterator[Browser]:
+    """Start a peer's dashboard, and log a browser in to it."""
+    argv = cli.build_argv(
+        "web", "--as", name, "--no-open", "--json", "--port", str(find_free_port())
+    )
+    with subprocess.Popen(
+        argv, env=cli.environment, cwd=cli.base, stdout=subprocess.PIPE
+    ) as server:
+        assert server.stdout is not None
+        try:
+            window = Browser(json.loads(server.stdout.readline())["link"])
+            try:
+                yield window
+            finally:
+                window.driver.quit()
+        finally:
+            server.terminate()

@@ -6,12 +6,8 @@ Set WEB_SHOTS to a directory to save screenshots of every page at two widths, li
 
 from __future__ import annotations
 
-import json
-import os
-import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -21,42 +17,15 @@ from peer.core.config.settings_editor import update_settings
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from tests.support import homes
-from tests.support.browser import BROWSER, DRIVER, Browser
+from tests.support.browser import NEEDS_BROWSER, Browser, open_dashboard
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.servers.ports import find_free_port
 from tests.support.tasks.drafts import add_draft
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["shop", "squad"]
 
-pytestmark = [
-    pytest.mark.integration,
-    pytest.mark.skipif(
-        not (BROWSER and DRIVER) and not os.environ.get("REQUIRE_BROWSER"),
-        reason="needs the packages chromium and chromium-driver",
-    ),
-]
-
-
-@contextmanager
-def open_dashboard(cli: PeerCli, name: str) -> Iterator[Browser]:
-    """Start a peer's dashboard, and log a browser in to it."""
-    argv = cli.build_argv(
-        "web", "--as", name, "--no-open", "--json", "--port", str(find_free_port())
-    )
-    with subprocess.Popen(
-        argv, env=cli.environment, cwd=cli.base, stdout=subprocess.PIPE
-    ) as server:
-        assert server.stdout is not None
-        try:
-            window = Browser(json.loads(server.stdout.readline())["link"])
-            try:
-                yield window
-            finally:
-                window.driver.quit()
-        finally:
-            server.terminate()
+pytestmark = [pytest.mark.integration, NEEDS_BROWSER]
 
 
 @pytest.fixture(scope="module")
@@ -134,7 +103,7 @@ def test_dashboard_task_view_updates_live_until_the_task_is_done(
     browser.driver.switch_to.active_element.send_keys("sleep 1 second")
     browser.find("form.main-form button").click()
     browser.wait_until(lambda: "peer do" in browser.text)
-    browser.wait_until(lambda: "done, " in browser.read("#task"))
+    browser.wait_until(lambda: browser.count("#task [data-phase=done]"))
     assert browser.console_messages == []
 
 
@@ -227,13 +196,15 @@ def test_user_reviews_comments_answers_and_merges_the_tasks_of_other_peers(
         browser.check_layout("review-list")
         browser.visit(f"/tasks/{price.id}")
         assert "return 10" in browser.read(".diff")
-        assert "first\nsecond" in browser.read("#result")
-        assert "Added get_price." in browser.read("#transcript")
+        browser.find(".finding summary").click()
+        assert "first\nsecond" in browser.read("#decision")
+        assert "Added get_price." in browser.read("#result")
         browser.find("button[aria-label='Comment on added line 2']").send_keys("\n")
         browser.driver.switch_to.active_element.send_keys("Charge 12.")
+        browser.find(".toolbar a").click()
         browser.check_layout("review-comment")
-        browser.press("Request changes")
-        assert browser.read("#changes .actions") == ""  # The command has only been sent.
+        browser.press("Send to the agent")
+        assert not browser.count("#decision button")  # The command has only been sent.
         browser.check_layout("review-sent")
 
         browser.visit(f"/tasks/{currency.id}")

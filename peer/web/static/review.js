@@ -216,6 +216,8 @@ document.addEventListener("keydown", (event) => {
   if (step && target.matches("[data-comment]")) {
     const buttons = findAll("[data-comment]", target.closest(".file"));
     buttons[buttons.indexOf(target) + step]?.focus();
+  } else if (key === "Enter" && target.type === "checkbox") {
+    target.click(); // The browser would submit the form, which starts the merge.
   } else if (key in SHORTCUTS) {
     SHORTCUTS[key]();
   } else {
