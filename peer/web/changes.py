@@ -143,7 +143,7 @@ def _add_blocks(files: Sequence[Row]) -> None:
 
 
 def build_lines_fragment(peer: Peer, request: PageRequest) -> Page:
-    """Build the HTML that replaces a gap in the diff of the file with the path's `key`.
+    """Build the HTML that replaces a gap in the diff of the file whose key is the path's `id`.
 
     The query has the scope of `build_changes`, and either the `position` at which the
     patch continues, or a gap's `start` and `length` with the direction in which to `expand` it.
@@ -153,7 +153,7 @@ def build_lines_fragment(peer: Peer, request: PageRequest) -> Page:
         UsageError: The query names no part of that file.
     """
     query = request.query
-    key = request.path["key"]
+    key = request.path["id"]
     diff = _read_diff(peer, query)
     file = index_files(diff.files).get(key)
     if file is None:

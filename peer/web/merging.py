@@ -126,7 +126,7 @@ def build_merge_page(peer: Peer, request: PageRequest) -> Page:
     values |= _review_tasks(peer, request.query.get("tasks", "").split())
     if run and not _is_worth_showing(peer, run, request):
         run = None
-    if run:
+    if run and (run.state != "merged" or request.form_result):
         title = _OUTCOME_TITLES[run.state]
     elif values["results"]:
         title = f"{format_count(len(values['results']), 'task')} to review and merge."
@@ -138,9 +138,9 @@ def build_merge_page(peer: Peer, request: PageRequest) -> Page:
 
 
 def _is_worth_showing(peer: Peer, run: MergeRun, request: PageRequest) -> bool:
-    """Return whether a merge was just started here, or has left tasks that are still unchanged."""
+    """Return whether a merge is still of interest. A failure is until its tasks change."""
     if request.form_result or run.state == "merged":
-        return request.form_result is not None
+        return request.form_result is not None or "tasks" not in request.query
     return not set(run.selection.split()).isdisjoint(select_mergeable_tasks(peer)[1].split())
 
 

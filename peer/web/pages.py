@@ -423,7 +423,7 @@ PAGE_ROUTES: tuple[tuple[str, PageBuilder], ...] = (
     ("/network", build_network_page),
     ("/tasks", task_list.build_task_list_page),
     ("/tasks/{id}", tasks.build_task_page),
-    ("/changes/{key}", build_lines_fragment),
+    ("/changes/{id}", build_lines_fragment),
     ("/merge", merging.build_merge_page),
     ("/plans/{id}", plans.build_plan_page),
     ("/clusters", clusters.build_clusters_page),

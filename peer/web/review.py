@@ -25,10 +25,7 @@ _COMMENT_FIELD = re.compile(r"comment-([0-9a-f]+)-([0-9]{1,9})")
 
 
 def build_transcript(task: TaskSummary) -> Row:
-    """Return a task's latest transcript `steps`, in which each tool call has its result.
-
-    A final message that is the task's result is left out, because the page shows that already.
-    """
+    """Return a task's latest transcript `steps`, in which each tool call has its result."""
     entries, is_truncated = read_transcript(task.details["folder"], MAX_TRANSCRIPT_BYTES)
     steps: list[Row] = []
     open_calls: dict[str, Row] = {}
@@ -46,10 +43,6 @@ def build_transcript(task: TaskSummary) -> Row:
             steps.append(entry._asdict() | {"result": None})
             if entry.kind == "call":
                 open_calls[entry.call_id] = steps[-1]
-    summary = (task.result or "").strip()
-    if summary and steps and steps[-1]["kind"] == "message":
-        earlier = f"\n{steps[-1]['text'].strip()}".removesuffix(f"\n{summary}").strip()
-        steps[-1:] = [steps[-1] | {"text": earlier}] if earlier else []
     return {"steps": steps, "is_truncated": is_truncated}
 
 

@@ -41,6 +41,7 @@ _BUTTONS = {
     "review": ("accept", "reject", "stop"),
     "unmerged": ("merge", "reject", "stop"),
     "unaccepted": ("accept", "reject"),
+    "reverted": ("merge",),
     "failed": ("retry", "stop"),
     "cancelled": ("retry",),
     "running": ("tell", "stop"),

@@ -64,6 +64,12 @@ class WebClient:
         return match[1]
 
 
+def fill_decision(page: str) -> dict[str, str]:
+    """Return the fields that accept or merge the results on a page, with every finding ticked."""
+    fields = dict(re.findall(r'name="(result|selection)" value="([^"]*)"', page))
+    return fields | dict.fromkeys(re.findall(r'name="(accept-[^"]+)"', page), "on")
+
+
 class ParsedPage(HTMLParser):
     """A page's tags, its text, and any active content such as scripts or external links."""
 

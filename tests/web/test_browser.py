@@ -184,6 +184,20 @@ def submit_reviewed_tasks(squad: RemoteSquad, gate: Path) -> tuple[Task, Task]:
     return price, currency
 
 
+def request_another_price(browser: Browser) -> None:
+    assert "return 10" in browser.read(".diff")
+    browser.find(".finding summary").click()
+    assert "first\nsecond" in browser.read("#decision")
+    assert "Added get_price." in browser.read("#result")
+    browser.find("button[aria-label='Comment on added line 2']").send_keys("\n")
+    browser.driver.switch_to.active_element.send_keys("Charge 12.")
+    browser.find(".toolbar a").click()
+    browser.check_layout("review-comment")
+    browser.press("Send to the agent")
+    assert not browser.count("#decision button")  # The command has only been sent.
+    browser.check_layout("review-sent")
+
+
 def test_user_reviews_comments_answers_and_merges_the_tasks_of_other_peers(
     squad: RemoteSquad, tmp_path: Path
 ) -> None:
@@ -195,17 +209,7 @@ def test_user_reviews_comments_answers_and_merges_the_tasks_of_other_peers(
         browser.visit("/tasks")
         browser.check_layout("review-list")
         browser.visit(f"/tasks/{price.id}")
-        assert "return 10" in browser.read(".diff")
-        browser.find(".finding summary").click()
-        assert "first\nsecond" in browser.read("#decision")
-        assert "Added get_price." in browser.read("#result")
-        browser.find("button[aria-label='Comment on added line 2']").send_keys("\n")
-        browser.driver.switch_to.active_element.send_keys("Charge 12.")
-        browser.find(".toolbar a").click()
-        browser.check_layout("review-comment")
-        browser.press("Send to the agent")
-        assert not browser.count("#decision button")  # The command has only been sent.
-        browser.check_layout("review-sent")
+        request_another_price(browser)
 
         browser.visit(f"/tasks/{currency.id}")
         assert "Which currency?" in browser.read("#question")

@@ -27,7 +27,7 @@ from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.servers.ports import find_free_port
-from tests.support.web_client import ADDRESS, ORIGIN, ParsedPage, WebClient
+from tests.support.web_client import ADDRESS, ORIGIN, ParsedPage, WebClient, fill_decision
 
 HOSTILE = (
     "<script>alert(1)</script>",
@@ -394,9 +394,9 @@ def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebCl
     page = kay.get(f"/tasks/{task['id']}")
     assert "&lt;b&gt;hello&lt;/b&gt;" in page
     assert "/accept" in page
-    kay.post(f"/tasks/{task['id']}/accept", form="a")
+    kay.post(f"/tasks/{task['id']}/accept", 303, form="a", **fill_decision(page))
     assert get_task_state(cli, task["id"]) == "done"
-    kay.post(f"/tasks/{task['id']}/accept", 400, form="b")
+    kay.post(f"/tasks/{task['id']}/accept", 400, form="b", **fill_decision(page))
     kay.post("/do", form="c", text="sleep 600 seconds", every="0 7 1 1 *")
     later = cli("task", "list", "--as", "kay", "--json").json[0]["id"]
     kay.post(f"/tasks/{later}/stop", form="d")

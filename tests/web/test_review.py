@@ -19,7 +19,7 @@ from tests.support.polling import wait_until
 from tests.support.tasks.cli import claim_next_task
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
-from tests.support.web_client import ParsedPage, WebClient
+from tests.support.web_client import ParsedPage, WebClient, fill_decision
 
 pytestmark = pytest.mark.integration
 
@@ -133,7 +133,7 @@ def test_task_form_submits_to_a_peer_or_a_squad(shop: RepositoryPeer, web: WebCl
 
 def list_actions(page: str) -> set[str]:
     """Return the last path segment of each form on a page."""
-    return set(re.findall(r'<form [^>]*action="[^"]*/(\w+)"', page))
+    return set(re.findall(r'<form [^>]*action="[^"]*/(\w+)"', page)) - {"logout"}
 
 
 def find_selection(page: str) -> str:
@@ -203,6 +203,106 @@ def test_conflict_or_failed_check_merges_nothing_and_offers_a_rebase(
     web.post("/rebase", form="b")
     assert shop.get_queue(task).state.root == head
     assert 'data-state="failed"' not in web.get("/merge")
+
+
+def test_acceptance_needs_a_tick_for_each_finding_in_its_current_version(
+    shop: RepositoryPeer, web: WebClient
+) -> None:
+    """WEB-7."""
+    task = shop.add_task()
+    path = f"/tasks/{task.id}"
+    shop.run_until_idle(f"echo A=1 >> .envrc; ln -sf price.txt '{HOSTILE}'; echo done")
+    stale = fill_decision(web.get(path))
+    shop.command(task, "reject", "Once more.")
+    shop.run_until_idle("echo A=2 >> .envrc; echo done")
+    page = web.get(path)
+    assert_is_inert(page)
+    form = fill_decision(page)
+    ticks = [name for name in form if name.startswith("accept-")]
+    assert len(ticks) == 3
+    for action in (f"{path}/accept", "/merge"):
+        web.post(action, 400, **stale)
+        web.post(action, 403, **stale | {name: form[name] for name in ("result", "selection")})
+        for name in ticks:
+            web.post(action, 403, **form | {name: ""})
+    web.post("/merge", 400, **form, **{f"message-{task.id}-0": ""})
+    assert fill_decision(web.get(path)) == form
+    page = web.post(f"{path}/accept", 303, **form)
+    assert fill_decision(page).keys().isdisjoint(ticks)
+
+
+def test_context_is_served_only_for_the_files_of_that_change(
+    shop: RepositoryPeer, web: WebClient
+) -> None:
+    shop.commit_files({"price.txt": f"{HOSTILE}\x1b\n" + "line\n" * 9})
+    task = shop.add_task()
+    other = shop.add_task("add a logo")
+    shop.run_until_idle('case "$1" in *logo*) touch logo;; *) echo 1 >> price.txt;; esac; echo ok')
+    [key] = re.findall(r'data-key="(\w+)"', web.get(f"/tasks/{task.id}"))
+    query = "expand=all&start=1&length=7"
+    for scope in ("task", "tasks"):
+        assert_is_inert(web.get(f"/changes/{key}?{scope}={task.id}&{query}"))
+        web.get(f"/changes/{key}?{scope}={other.id}&{query}", 404)
+    for name in ("test.sh", run_git(shop.repo, "rev-parse", "HEAD:test.sh")):
+        web.get(f"/changes/{name}?task={task.id}&{query}", 404)
+    web.get(f"/changes/{key}?task={task.id}&position=-1", 400)
+
+
+def test_failure_of_one_branch_is_reported_and_its_task_can_go_into_another(
+    shop: RepositoryPeer, web: WebClient
+) -> None:
+    run_git(shop.repo, "branch", "release")
+    good = shop.add_task("add a logo", check="true")
+    run_git(shop.repo, "switch", "-qc", "topic")
+    bad = shop.add_task()
+    shop.run_until_idle('case "$1" in *logo*) touch logo;; *) echo 1 > price.txt;; esac; echo ok')
+    shop.commit_files({"price.txt": "2\n"})
+    page = web.get("/merge")
+    assert f'href="/merge?tasks={good.id}"' in page
+    web.post("/merge", 303, **fill_decision(page))
+    assert 'data-state="partial"' in wait_for_merge(web)
+    assert (shop.reload(good).is_merged, shop.reload(bad).is_merged) == (True, False)
+
+    run_git(shop.repo, "switch", "-q", "main")
+    run_git(shop.repo, "branch", "-D", "topic")
+    page = web.get("/merge")
+    assert "merge" not in list_actions(page)
+    assert f'href="/tasks/{bad.id}"' in page
+    form = fill_decision(web.get(f"/tasks/{bad.id}"))
+    web.post(f"/tasks/{bad.id}/message", 303, **form, **{f"message-{bad.id}-0": "Charge 1"})
+    web.post("/merge", 303, **form, into="release")
+    wait_for_merge(web)
+    assert run_git(shop.repo, "log", "-1", "--format=%s", "release") == "Charge 1"
+
+
+def test_reverted_task_can_be_merged_again_without_a_refusing_hook(
+    shop: RepositoryPeer, web: WebClient
+) -> None:
+    task = shop.add_task(check="true")
+    shop.run_until_idle("echo right > price.txt; echo done")
+    shop.cli("task", "merge", "--as", "core")
+    run_git(shop.repo, "revert", "--no-edit", "HEAD")
+    hook = shop.repo / ".git/hooks/commit-msg"
+    hook.write_text("#!/bin/sh\nexit 1\n")
+    hook.chmod(0o755)
+    form = fill_decision(web.get(f"/tasks/{task.id}"))
+    web.post("/merge", 303, form="a", **form)
+    wait_for_merge(web)
+    assert 'name="no_verify"' in web.get("/merge?done=a")
+    web.post("/merge", 303, **form, no_verify="on")
+    wait_for_merge(web)
+    assert (shop.repo / "price.txt").read_text() == "right\n"
+
+
+def test_task_whose_agent_stopped_short_can_be_accepted_as_it_is(
+    shop: RepositoryPeer, web: WebClient
+) -> None:
+    task = shop.add_task()
+    shop.run_until_idle("echo 'The price looks fine.'")
+    assert shop.reload(task).state == "needs_input"
+    web.post(f"/tasks/{task.id}/accept", 303, **fill_decision(web.get(f"/tasks/{task.id}")))
+    shop.run_merge_queues()
+    assert shop.reload(task).state == "done"
 
 
 def test_task_with_a_failed_baseline_shows_the_output_and_can_start_anyway(
