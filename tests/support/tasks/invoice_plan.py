@@ -146,7 +146,9 @@ def run_invoice_plan(shop: RepositoryPeer, directory: Path) -> dict[str, Task]:
         name: {"name": name, "text": step.text, "check": check, "after": []}
         for name, step in _STEPS.items()
     }
-    entries["export"]["check"] = f"! mkdir {directory / 'ran'} && {check}"
+    entries["export"]["check"] = (
+        f"test -e billing/export.py && ! mkdir {directory / 'ran'} && {check}"
+    )
     entries["france"]["after"] = ["rounding"]
     del entries["readme"]["check"]
     branches = []
