@@ -69,6 +69,7 @@ def build_changes(peer: Peer, scope: Mapping[str, str]) -> Row | None:
 def lay_out_files(files: Sequence[FileDiff]) -> list[Row]:
     """Return each file's template values. The smallest patches get their `lines` at once."""
     rows = [_describe_file(key, file) for key, file in index_files(files).items()]
+    rows.sort(key=lambda row: row["path"].split("/")[:-1])  # The list names a directory once.
     remaining_lines = MAX_LINES_PER_PAGE
     for row in sorted(rows, key=lambda row: _measure_patch(row["diff"])):
         size = _measure_patch(row["diff"])

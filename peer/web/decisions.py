@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from peer.api.peer import Peer
 from peer.core.text import Row
 from peer.formatting.diff import escape_path, format_task_command
+from peer.tasks.lifecycle.merge_records import get_target
 from peer.tasks.merging.gate import list_findings
 from peer.tasks.merging.unmerged import describe_target
 from peer.tasks.policy.acceptance import Finding
@@ -35,9 +36,17 @@ def describe_result(peer: Peer, task: TaskSummary, changes: Row | None) -> Row:
         changes: The page's diff, as `build_changes` returns it.
     """
     stored = peer.home.tasks.get(task.id)
+    files = {file["diff"].path: file for file in changes["files"]} if changes else {}
+    check = stored.result_metadata.check
     values: Row = {
         "task": task,
-        "check": stored.result_metadata.check,
+        "check": check,
+        "changed_tests": [
+            (escape_path(path), files[path]["key"] if path in files else "")
+            for path in (check.check_inputs if check else ())
+        ],
+        "branch": get_target(peer.local, stored) if stored.code.queue else "",
+        "is_uncommitted": stored.options.uncommitted,
         "target": describe_target(peer.local, stored) if stored.code.queue else "",
         "findings": [],
         "messages": [],
@@ -46,9 +55,10 @@ def describe_result(peer: Peer, task: TaskSummary, changes: Row | None) -> Row:
     if task.is_own and not values["error"]:
         try:
             findings = changes["diff"].findings if changes else list_findings(peer.local, [stored])
-            files = changes["files"] if changes else []
             values["findings"] = [
-                _describe_finding(finding, files) for finding in findings if finding.task == task.id
+                _describe_finding(finding, files.get(finding.path))
+                for finding in findings
+                if finding.task == task.id
             ]
             values["messages"] = peer.commit_messages(task.id)
         except SomaError as error:
@@ -57,8 +67,7 @@ def describe_result(peer: Peer, task: TaskSummary, changes: Row | None) -> Row:
     return values
 
 
-def _describe_finding(finding: Finding, files: Sequence[Row]) -> Row:
-    file = next((file for file in files if file["diff"].path == finding.path), None)
+def _describe_finding(finding: Finding, file: Row | None) -> Row:
     # A digest with a dot stands for several commits, of which the page shows only the net change.
     is_partly_hidden = "." in finding.digest or (file is not None and file["diff"].is_omitted)
     command = format_task_command("diff", [finding.task], [finding.path]).strip()

@@ -116,7 +116,7 @@ def test_live_update_keeps_the_review_and_resets_only_the_changed_files(
     finish = """; echo '{"result": "Done."}'"""
     shop.run_until_idle(f"echo A=1 > .envrc; sed -i s/EUR/CHF/ billing/invoice.py{finish}")
     with open_dashboard(shop.cli, "core") as browser:
-        browser.set_viewport(1280, "light")
+        browser.set_viewport(1280, "light", 600)
         browser.visit(f"/tasks/{task.id}")
         browser.find(".acceptance:has(code) input").click()
         browser.type_keys("jve")
@@ -125,6 +125,9 @@ def test_live_update_keeps_the_review_and_resets_only_the_changed_files(
         comment = browser.find(".diff textarea")
         measure = "return arguments[0].getBoundingClientRect().top"
         position = browser.driver.execute_script(measure, comment)
+        header = browser.find(f"{MODULE} .file-header")
+        assert browser.driver.execute_script(measure, browser.find(MODULE)) < 0
+        assert browser.driver.execute_script(measure, header) > 0
 
         with Peer.open(home=str(shop.cli.home), name="core") as peer:
             peer.accept_task(task.id)

@@ -240,6 +240,8 @@ addEventListener("beforeunload", (event) => {
 // and code that is under review is replaced only on request.
 const describeDecision = (page) => find("#decision", page).innerHTML.replace(/name="form" value="\w+"/g, "");
 const hasNewChanges = () => find("#changes").dataset.version !== find("#changes", latestPage).dataset.version;
+const wouldLoseText = () => findAll(":is(#decision, #changes) textarea").filter(isEdited)
+  .some((field) => !latestPage.getElementById(field.id || "feedback"));
 let shownDecision = describeDecision(document);
 
 function replaceDecision() {
@@ -274,6 +276,7 @@ function replaceChanges() {
 }
 
 function showLatest() {
+  if (wouldLoseText() && !confirm("The text that you typed can no longer be sent. Discard it?")) return;
   find("#outdated").hidden = true;
   replaceDecision();
   if (hasNewChanges()) replaceChanges();
@@ -283,10 +286,8 @@ function showLatest() {
 document.addEventListener("refreshed", ({ detail: page }) => {
   if (!find("#decision", page)) return;
   latestPage = page;
-  const wouldLoseText = findAll(":is(#decision, #changes) textarea").filter(isEdited)
-    .some((field) => !page.getElementById(field.id || "feedback"));
   const isUnderReview = find("#decide") && find("#decide", page);
-  const mustWait = wouldLoseText || (hasNewChanges() && (isUnderReview || listComments().length));
+  const mustWait = wouldLoseText() || (hasNewChanges() && (isUnderReview || listComments().length));
   find("#outdated").hidden = !mustWait;
   if (!mustWait && (hasNewChanges() || shownDecision !== describeDecision(page))) showLatest();
 });
