@@ -150,3 +150,22 @@ def test_remote_worker_gets_a_lesson_and_credit_only_for_a_real_pass(
     assert ("insight" in kinds) == (evidence == "checked")
     for peer in (squad.coordinator, squad.submitter):
         assert bool(homes.list_recorded_outcomes(peer, task)) == (evidence == "checked")
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("script", "changed_tests"),
+    [
+        ("echo 'def test_b(): pass' > test_new.py", ()),
+        ("echo 'def test_b(): pass' >> test_old.py", ()),
+        ("rm test_old.py", ("test_old.py",)),
+    ],
+)
+def test_report_names_removed_tests_but_not_added_ones(
+    shop: RepositoryPeer, script: str, changed_tests: tuple[str, ...]
+) -> None:
+    shop.commit_files({"test_old.py": "def test_a(): pass\n"})
+    shop.add_task(check="true")
+    shop.run_until_idle(f"{script}; echo ok")
+    [row] = build_report(shop.peer, 24).ready
+    assert (row["evidence"], row["changed_tests"]) == ("checked", changed_tests)
