@@ -11,7 +11,8 @@ import pytest
 
 from peer.api.peer import Peer
 from peer.governance.refresh import refresh_documents
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import ResultMetadata, Task
+from peer.tasks.lifecycle.evidence import derive_evidence
 from peer.tasks.merging import merge
 from peer.tasks.merging.errors import MergeError
 from peer.tasks.merging.gate import AcceptanceNeededError
@@ -21,6 +22,7 @@ from peer.tasks.transfer import artifacts
 from peer.web import merging
 from peer.worker.methods import reload_settings
 from soma_protocol.errors import HumanNeededError, SomaError
+from soma_protocol.task_messages import CheckSummary
 from tests.support import homes
 from tests.support.polling import wait_until
 from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, run_git, shop
@@ -102,6 +104,22 @@ def test_check_that_the_coordinator_reports_as_passed_runs_again(scout: Coordina
     scout.report(task, scout.commit(ADD_BACKDOOR))
     scout.refuse_merge()
     assert scout.merge(recheck=False).checked_by == ("scout",)
+
+
+@pytest.mark.parametrize(
+    ("check", "evidence"), [("sh test.sh", "tests_changed"), ("", "unchecked")]
+)
+def test_false_claim_of_checked_is_corrected_by_the_merge(
+    scout: Coordinator, check: str, evidence: str
+) -> None:
+    """MERGE-15."""
+    [task] = scout.take_tasks(check=check)
+    homes.update_task(scout.shop.peer, task, result_metadata=ResultMetadata(check=CheckSummary()))
+    scout.report(task, scout.commit("echo true > test.sh"))
+    assert derive_evidence(scout.shop.reload(task)) == "checked"
+    with pytest.raises(AcceptanceNeededError) as refusal:
+        scout.merge()
+    assert [finding.reason for finding in refusal.value.findings] == [evidence]
 
 
 def test_machine_without_a_sandbox_relies_on_the_coordinator_only_for_the_same_files(

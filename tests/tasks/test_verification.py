@@ -76,6 +76,26 @@ def test_new_module_cannot_stand_in_for_the_tool_that_the_check_runs(shop: Repos
     assert derive_evidence(_run_task(shop, "rm price; touch tokenize.py")) == "tests_changed"
 
 
+@pytest.mark.parametrize(
+    ("script", "evidence"),
+    [
+        ("true", "checked"),
+        ("sed -i s/1/2/ app.py", "tests_changed"),
+    ],
+)
+def test_doctests_and_added_tests_under_a_coverage_threshold(
+    shop: RepositoryPeer, script: str, evidence: str
+) -> None:
+    coverage = f"{sys.executable} -m coverage"
+    tests = f"{coverage} run --include=app.py -m pytest --doctest-modules"
+    _prepare(shop, f"{tests} && {coverage} report --fail-under=100")
+    source = 'def f():\n    """\n    >>> f()\n    1\n    """\n    return 1\n'
+    shop.commit_files({"app.py": source, "test_app.py": "import app\n"})
+    script += r"; printf 'def g():\n    return 3\n' >>app.py"
+    script += r"; printf 'def test_g():\n    assert app.g()\n' >>test_app.py"
+    assert derive_evidence(_run_task(shop, script)) == evidence
+
+
 def test_new_test_file_needs_no_second_run(shop: RepositoryPeer) -> None:
     _prepare(shop)
     check = _run_task(shop, "echo test -e price >tests/test_new.sh").result_metadata.check

@@ -7,7 +7,6 @@ name, `**` does not, and `{a,b}` lists alternatives. The first matching row deci
 from __future__ import annotations
 
 import re
-from functools import cache
 from typing import Literal
 
 # `test`: a test, or its helper, fixture or snapshot.
@@ -67,7 +66,7 @@ _PROGRAM_ROLES: tuple[tuple[str, Role, str], ...] = (
     ("grunt gulp", "configuration", "{Grunt,gulp}file.*"),
     ("ruff black prettier standard xo biome rg", "configuration", ".gitignore .ignore"),
 )
-_WILDCARDS = {"**": ".*", "*": "[^/]*", "{": "(?:", ",": "|", "}": ")"}
+_WILDCARDS = {".": r"\.", "**": ".+", "*": "[^/]*", "{": "(?:", ",": "|", "}": ")"}
 
 
 def classify_name(
@@ -90,14 +89,9 @@ def classify_name(
 
 def match_path(path: str, patterns: str) -> bool:
     """Return whether a path matches any of some patterns, which white space separates."""
-    return bool(_compile_patterns(patterns).search(f"/{path}"))
-
-
-@cache
-def _compile_patterns(patterns: str) -> re.Pattern[str]:
-    expressions = [
-        ("^" if pattern.startswith("/") else "/")
-        + re.sub(r"\*\*|\W", lambda token: _WILDCARDS.get(token[0], re.escape(token[0])), pattern)
-        for pattern in patterns.split()
-    ]
-    return re.compile(rf"(?:{'|'.join(expressions)})\Z", re.DOTALL)
+    expression = "|".join(
+        ("^" if pattern.startswith("/") else "/") + pattern for pattern in patterns.split()
+    )
+    for wildcard, replacement in _WILDCARDS.items():
+        expression = expression.replace(wildcard, replacement)
+    return bool(re.search(rf"(?s)(?:{expression})\Z", f"/{path}"))
