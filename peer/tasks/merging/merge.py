@@ -30,7 +30,7 @@ from peer.git.working_tree import update_working_tree
 from peer.platform.shell import quote_argument
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.assign import sync_tasks
-from peer.tasks.lifecycle.merge_records import get_target, is_reverted
+from peer.tasks.lifecycle.merge_records import get_target, is_reverted, is_stranded
 from peer.tasks.merging.commit_message import (
     DEFAULT_MESSAGE_OPTIONS,
     MessageOptions,
@@ -389,7 +389,7 @@ def list_unaffected_tasks(
     return [
         task
         for task in select_tasks(peer, ids, into)[0]
-        if task.code.landed
+        if task.code.landed and (into or not is_stranded(peer, task))
         if not any(other.id in held for other in _list_unmerged_predecessors(peer, task))
     ]
 
