@@ -22,6 +22,7 @@ from peer.tasks.workspace.repositories import open_mirror
 from peer.views.action_items import list_action_items
 from peer.views.tasks import summarize_task
 from soma_protocol.errors import UsageError
+from tests.support import homes
 from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, run_git
 from tests.support.tasks.merges import BRANCH, add_task, call, land, plain_shop, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
@@ -163,9 +164,9 @@ def test_reset_reaches_a_remote_coordinator(squad: RemoteSquad) -> None:
     for script, is_merged in (("true", True), (f"git reset --hard @^; {PRUNE}", False)):
         run_script(squad.shop, script)
         refresh_queues(squad.submitter)
-        assert squad.submitter.home.tasks.get(task.id).is_merged == is_merged
+        assert homes.get_task(squad.submitter, task.id).is_merged == is_merged
         squad.step(squad.submitter, squad.coordinator, squad.submitter)
-        assert squad.coordinator.home.tasks.get(task.id).code.merged == is_merged
+        assert homes.get_task(squad.coordinator, task.id).code.merged == is_merged
     open_mirror(squad.submitter, squad.shop.get_queue(task)).git.run("gc", "--prune=now")
     assert merge_tasks(squad.submitter, ()).merged == (task.id,)
 
