@@ -92,6 +92,27 @@ def test_work_from_before_a_return_is_no_new_change(
     assert find_shortfall(outcome, state, attempts) == expected
 
 
+@pytest.mark.parametrize(
+    ("message", "expected"),
+    [
+        ("All tests pass. Would you like me to update the guide too?", None),
+        ("Fixed. Anything else?", None),
+        ("One module is done. Do you want me to convert the others too?", "question"),
+        ("Which rate applies? Want me to also round it?", "question"),
+        ("Should discounts also apply to shipping?", "question"),
+    ],
+)
+def test_an_offer_of_extra_work_passes_only_after_a_reminder(
+    message: str, expected: str | None
+) -> None:
+    outcome = AttemptOutcome(
+        result=message, ending="message", metadata=ResultMetadata(changed=("a",))
+    )
+    state = WorkspaceState(mirror="")
+    assert find_shortfall(outcome, state, []) == "question"
+    assert find_shortfall(outcome, state, [], reminded_of="question") == expected
+
+
 def test_a_long_message_keeps_its_closing_question() -> None:
     turn = AttemptOutcome(result="word " * 5_000 + "Which one?")
     question = build_question("no_change", WorkspaceState(mirror=""), [turn]).question
@@ -188,7 +209,7 @@ def test_finish_with_only_the_changes_of_setup_is_no_change(shop: RepositoryPeer
 def test_accepted_unfinished_work_is_checked_and_lands(shop: RepositoryPeer) -> None:
     """TURN-3."""
     task = shop.add_task(check="sh test.sh")
-    shop.run_until_idle(f"{EDIT}; echo Anything else?")
+    shop.run_until_idle(f"{EDIT}; echo Is that right?")
     shop.cli("task", "accept", task.id, "--as", "core")
     wait_until(lambda: shop.reload(task).is_finished)
     assert derive_evidence(shop.reload(task)) == "checked"
