@@ -459,7 +459,7 @@ def format_merge(outcome: MergeOutcome, tasks: Sequence[TaskSummary]) -> Iterato
     elif not outcome.failures:
         yield "nothing to merge"
     for name in outcome.checked_by:
-        yield f"{sanitize_line(name)} reports that the checks passed; they were not repeated here"
+        yield f"the evidence comes from {sanitize_line(name)}; the checks were not repeated here"
     for task_id in outcome.skipped:
         yield f"{task_id[:ID_CHARS]} was left out: it depends on an unfinished or reverted task"
 

@@ -10,7 +10,7 @@ from typing import get_args
 
 from peer.core.labels import parse_label
 from peer.core.local_peer import LocalPeer
-from peer.core.text import format_count
+from peer.core.text import format_count, one_line
 from peer.git.read_only import format_paths
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.evidence import (
@@ -94,7 +94,7 @@ def _make_item(
 ) -> ActionItem:
     first, *others = tasks
     short_id = first.id[:8]
-    text = f"task {short_id}: {cause}"
+    text = f"task {short_id}: {cause} ({one_line(first.text, 50)})"
     if all(task.code.landed for task in tasks):
         target = "" if others else f" {short_id}"
         remedy = (

@@ -590,7 +590,7 @@ def test_queued_message_is_not_reported_as_sent(cli: PeerCli, kay: WebClient) ->
 def test_logout_ends_only_its_own_session_and_that_sessions_streams(
     cli: PeerCli, kay: WebClient
 ) -> None:
-    """WEB-20."""
+    """WEB-9."""
     other = WebClient(cli).log_in()
     session = kay.client.cookies["peer"]
     kay.get("/logout", 405)
