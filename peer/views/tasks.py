@@ -31,6 +31,7 @@ from peer.tasks.lifecycle.evidence import (
 from peer.tasks.lifecycle.merge_records import is_reverted, is_stranded
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.tasks.lifecycle.methods import uses_agent
+from peer.tasks.policy.acceptance import list_unaccepted_paths
 from peer.tasks.policy.permissions import is_approved
 from peer.terminal.state import is_attached
 from peer.views import models
@@ -259,7 +260,8 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
         SharedMetadata, task.result_metadata, branch=None, commit=None, commit_message=None
     )
     metadata = dict(sorted(wire.dump_changed(shared).items()))
-    if queue is not None and task.is_own and not (task.is_merged or queue.state.snapshot):
+    is_offered = task.is_own and not (task.is_merged or list_unaccepted_paths(peer, task))
+    if queue is not None and is_offered and not queue.state.snapshot:
         coordinator = _name_peer(peer, queue.coordinator)
         metadata["branch"] = name_integration_branch(coordinator, queue.state.target)
     return {

@@ -38,6 +38,7 @@ def test_task_work_lands_on_the_integration_branch(shop: RepositoryPeer) -> None
         "; echo > test.sh/x; echo done"
     )
     assert (shop.reload(task).state, shop.reload(task).result) == ("done", "done")
+    shop.cli("task", "accept", task.id, "--path", "new/ü\n.txt", "--as", "core")
     branch = "peer/core/main"
     metadata = shop.get_metadata(task)
     assert (metadata["branch"], metadata["commit"]) == (
