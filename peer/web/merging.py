@@ -241,6 +241,7 @@ def _run_merge(folder: str, identity: Identity, run: MergeRun) -> None:
 def _describe_failure(run: MergeRun, failure: QueueFailure) -> Row:
     error = failure.error if isinstance(failure.error, MergeError) else MergeError("")
     return {
+        "task": failure.tasks[0],
         "target": failure.target,
         "message": str(failure.error),
         "selection": _narrow_selection(run.selection, failure.tasks),
@@ -264,11 +265,14 @@ def _describe_outcome(outcome: MergeOutcome) -> str:
 def rebase_tasks(peer: Peer, form: Form) -> FormResult:
     """Handle the form that rebases the unmerged tasks, like `peer task rebase`.
 
-    The optional field `task` limits this to the branch of one task.
+    The optional field `task` limits this to the branch of one task, and `into` names a new branch.
     """
     task_id = peer.home.tasks.get(form["task"]).id if form.get("task") else ""
     notes: list[str] = []
-    tasks = peer.rebase_tasks(task_id, log=notes.append)
+    into = form.get("into", "")
+    failures: list[QueueFailure] = []
+    tasks = peer.rebase_tasks(task_id, into=into, failures=failures, log=notes.append)
+    notes += [failure.describe() for failure in failures]
     base = "latest commit"
     if task_id and peer.home.tasks.get(task_id).options.uncommitted:
         base = "working tree"
@@ -280,4 +284,5 @@ def rebase_tasks(peer: Peer, form: Form) -> FormResult:
     if notes:
         message += f" Note: {'; '.join(map(str.strip, notes))}."
     path = f"/tasks/{task_id}" if task_id else "/tasks"
-    return FormResult(path, message, f"peer task rebase {task_id[:8]}".rstrip())
+    option = f" --into {quote_argument(into)}" if into else ""
+    return FormResult(path, message, f"peer task rebase {task_id[:8]}".rstrip() + option)

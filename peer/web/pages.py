@@ -115,22 +115,22 @@ def _load_templates() -> Environment:
         lstrip_blocks=True,
         finalize=filters.replace_control_characters,
     )
-    environment.globals |= {
-        "liveness_history": charts.draw_liveness_history,
-        "peer_grid": charts.draw_peer_grid,
-        "identicon": charts.draw_identicon,
-        "progress_bar": charts.draw_progress_bar,
-        "new_form_id": lambda: canonical.encode_base32(SystemEntropy().random_bytes(10)),
-    }
-    environment.filters |= {
-        "code": filters.render_inline_code,
-        "markdown": render_markdown,
-        "counted": partial(format_count, group_digits=True),
-        "state": filters.describe_state,
-        "evidence": describe_evidence,
-        "phase": filters.classify_task,
-        "fingerprint": format_key_fingerprint,
-    }
+    environment.globals.update(
+        liveness_history=charts.draw_liveness_history,
+        peer_grid=charts.draw_peer_grid,
+        identicon=charts.draw_identicon,
+        progress_bar=charts.draw_progress_bar,
+        new_form_id=lambda: canonical.encode_base32(SystemEntropy().random_bytes(10)),
+    )
+    environment.filters.update(
+        code=filters.render_inline_code,
+        markdown=render_markdown,
+        counted=partial(format_count, group_digits=True),
+        state=filters.describe_state,
+        evidence=describe_evidence,
+        phase=filters.classify_task,
+        fingerprint=format_key_fingerprint,
+    )
     return environment
 
 

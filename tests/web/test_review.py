@@ -275,6 +275,19 @@ def test_failure_of_one_branch_is_reported_and_its_task_can_go_into_another(
     assert run_git(shop.repo, "log", "-1", "--format=%s", "release") == "Charge 1"
 
 
+def test_rebase_after_a_conflict_with_another_branch_uses_that_branch(
+    shop: RepositoryPeer, web: WebClient
+) -> None:
+    task = shop.add_task(check="true")
+    shop.run_until_idle("echo right > price.txt; echo done")
+    run_git(shop.repo, "switch", "-qc", "release")
+    shop.commit_files({"price.txt": "2\n"})
+    web.post("/merge", 303, **fill_decision(web.get("/merge")), into="release")
+    fields = re.findall(r'"hidden" name="(task|into)" value="(\w*)"', wait_for_merge(web))
+    web.post("/rebase", 303, **dict(fields))
+    assert shop.get_queue(task).state.root == run_git(shop.repo, "rev-parse", "release")
+
+
 def test_reverted_task_can_be_merged_again_without_a_refusing_hook(
     shop: RepositoryPeer, web: WebClient
 ) -> None:
