@@ -12,7 +12,7 @@ from soma_protocol.records import replace
 from soma_protocol.tasks import PLAN
 
 if TYPE_CHECKING:
-    from peer.tasks.merging.commit_message import CommitMessage, MessageOptions
+    from peer.tasks.merging.commit_message import MessageOptions
     from peer.tasks.merging.diff import TaskDiff
     from peer.tasks.merging.errors import QueueFailure
     from peer.tasks.merging.merge import MergeOutcome
@@ -39,6 +39,7 @@ class MergingApi(TasksApi):
             NotFoundError: The task is unknown, has no repository or has not started.
         """
         from peer.tasks.merging import diff, merge
+        from peer.tasks.merging.commit_message import list_commit_messages
 
         if path and not id:
             raise UsageError("--path shows a file of one task; add the task's ID")
@@ -50,24 +51,9 @@ class MergingApi(TasksApi):
             self.refresh_merges()
             tasks, _ = merge.select_tasks(self.local, [id] if id else [], into)
             change = diff.read_unmerged_diff(self.local, tasks, into=into, is_review=is_review)
-        messages = (message for task in change.tasks for message in self.commit_messages(task))
+        shown = map(self.home.tasks.get, change.tasks)
+        messages = (message for task in shown for message in list_commit_messages(self.local, task))
         return replace(change, messages=tuple(messages))
-
-    def commit_messages(self, id: str) -> list[CommitMessage]:
-        """Return the message of each commit that merging a task would create. This runs git."""
-        from peer.tasks.merging.commit_message import list_commit_messages
-
-        return list_commit_messages(self.local, self.home.tasks.get(id))
-
-    def edit_commit_message(self, id: str, text: str, index: int = 0) -> CommitMessage:
-        """Replace the message at an `index` of `commit_messages`.
-
-        Raises:
-            UsageError: There is no such commit, or the text is empty, too long or has a secret.
-        """
-        from peer.tasks.merging.commit_message import edit_commit_message
-
-        return edit_commit_message(self.local, self.home.tasks.get(id), text, index)
 
     def merge_tasks(
         self,
@@ -158,13 +144,14 @@ class MergingApi(TasksApi):
         has_code = task.is_unmerged or (task.state == "review" and task.method != PLAN)
         if queue is None or not task.is_own or not has_code:
             return task
+        from peer.tasks.merging.commit_message import list_commit_messages
         from peer.tasks.merging.unmerged import open_task_branch
 
+        stored = self.home.tasks.get(task.id)
         conflicts = []
         with suppress(SomaError):  # The task is shown even if its repository is gone.
-            stored = self.home.tasks.get(task.id)
             conflicts = open_task_branch(self.local, stored).find_conflicts(stored)
         messages = []
         with suppress(SomaError):  # The commits may not have arrived.
-            messages = [message.to_json() for message in self.commit_messages(task.id)]
+            messages = [message.to_json() for message in list_commit_messages(self.local, stored)]
         return replace(task, details=task.details | {"conflicts": conflicts, "messages": messages})

@@ -15,6 +15,8 @@ from itertools import islice
 from pathlib import Path
 
 from peer.git.command import Git, split_paths
+from peer.git.patches import EXECUTABLE_MODE, LINK_MODE
+from peer.git.trees import Tree
 from peer.git.user_repository import UserRepository
 from peer.sandbox.files import write_untrusted_file
 from soma_protocol.errors import UsageError
@@ -47,7 +49,7 @@ class MessageHook:
         """Return whether there is a hook to run."""
         if self._is_husky and not self._read_mode(self._directory.parent / HOOK):
             return False
-        return self._read_mode(self._directory / HOOK) in ("100755", "120000")
+        return self._read_mode(self._directory / HOOK) in (EXECUTABLE_MODE, LINK_MODE)
 
     def install(self, directory: str, git_directory: str) -> tuple[str, list[str]]:
         """Add the hook's untracked files to a checkout in which nothing has run yet.
@@ -74,7 +76,7 @@ class MessageHook:
         return (checkout / target / self._directory.relative_to(source) / HOOK).as_posix(), linked
 
     @cached_property
-    def _trees(self) -> list[Path]:
+    def _working_trees(self) -> list[Path]:
         """The working trees in which hooks may lie. A linked one shares those of the main one."""
         main = [self._git_directory.parent] if self._git_directory.name == ".git" else []
         return [top for top in dict.fromkeys([self._top, *main]) if top != self._git_directory]
@@ -83,15 +85,15 @@ class MessageHook:
     def _tracked_modes(self) -> dict[str, str]:
         """The commit's mode of each path, or "" for a path that only another branch has."""
         modes: dict[str, str] = {}
-        for top in self._trees:
+        for top in self._working_trees:
             names = split_paths(Git.with_user_config(str(top)).run("ls-files", "-z"))
             modes |= dict.fromkeys(names, "")
-        listing = self._repository.git.run("ls-tree", "-rz", "--full-tree", self._commit)
-        return modes | {entry.partition("\t")[2]: entry[:6] for entry in split_paths(listing)}
+        entries = Tree(self._repository.git, self._commit).entries
+        return modes | {path: entry.mode for path, entry in entries.items()}
 
     def _locate_in_tree(self, path: Path) -> str | None:
         """Return a path relative to the working tree that contains it, if one does."""
-        for top in () if path.is_relative_to(self._git_directory) else self._trees:
+        for top in () if path.is_relative_to(self._git_directory) else self._working_trees:
             if path.is_relative_to(top):
                 return path.relative_to(top).as_posix()
         return None
@@ -107,7 +109,7 @@ class MessageHook:
                 return mode
         if not path.is_file():
             return ""
-        return "100755" if os.access(path, os.X_OK) else "100644"
+        return EXECUTABLE_MODE if os.access(path, os.X_OK) else "100644"
 
     def _list_untracked_files(self, directory: Path) -> list[Path]:
         files = (
@@ -127,8 +129,10 @@ class MessageHook:
 
     def _copy_file(self, path: Path, checkout: Path, name: str) -> None:
         content = path.read_bytes()
-        if self._trees and b"\0" not in content:  # Installers record paths such as that of `.venv`.
-            tops = b"|".join(re.escape(os.fsencode(top.as_posix())) for top in self._trees)
+        if (
+            self._working_trees and b"\0" not in content
+        ):  # Installers record paths such as that of `.venv`.
+            tops = b"|".join(re.escape(os.fsencode(top.as_posix())) for top in self._working_trees)
             pattern = rb"(?<![\w./-])(?:%b)(?![\w.-]|/\.git/)" % tops
             content = re.sub(pattern, lambda _: os.fsencode(checkout.as_posix()), content)
         mode = 0o700 if os.access(path, os.X_OK) else 0o600

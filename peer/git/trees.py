@@ -34,7 +34,7 @@ class Tree:
         self.name = name
         self.entries: dict[str, TreeEntry] = {}
         self._texts: dict[str, str | None] = {}
-        for line in split_paths(git.run("ls-tree", "-r", "-z", name)):
+        for line in split_paths(git.run("ls-tree", "-r", "-z", "--full-tree", name)):
             fields, _, path = line.partition("\t")
             mode, _, object_id = fields.split()
             self.entries[path] = TreeEntry(mode, object_id)

@@ -1,6 +1,6 @@
 """Describe the evidence, findings and commit messages of results, and apply the user's decisions.
 
-The checkbox of a finding is named after its task and its digest. A tick therefore accepts only the
+The checkbox of a finding is named after its task and its digest. It therefore accepts only the
 content that the page showed, and a form accepts nothing unless it ticks every finding (WEB-7).
 """
 
@@ -12,6 +12,7 @@ from peer.api.peer import Peer
 from peer.core.text import Row
 from peer.formatting.diff import escape_path, format_task_command
 from peer.tasks.lifecycle.merge_records import get_target
+from peer.tasks.merging.commit_message import edit_commit_message, list_commit_messages
 from peer.tasks.merging.gate import list_findings
 from peer.tasks.merging.unmerged import describe_target
 from peer.tasks.policy.acceptance import Finding
@@ -60,7 +61,7 @@ def describe_result(peer: Peer, task: TaskSummary, changes: Row | None) -> Row:
                 for finding in findings
                 if finding.task == task.id
             ]
-            values["messages"] = peer.commit_messages(task.id)
+            values["messages"] = list_commit_messages(peer.local, stored)
         except SomaError as error:
             values["error"] = str(error)
     values["needs_acceptance"] = not all(row["is_accepted"] for row in values["findings"])
@@ -68,8 +69,7 @@ def describe_result(peer: Peer, task: TaskSummary, changes: Row | None) -> Row:
 
 
 def _describe_finding(finding: Finding, file: Row | None) -> Row:
-    # A digest with a dot stands for several commits, of which the page shows only the net change.
-    is_partly_hidden = "." in finding.digest or (file is not None and file["diff"].is_omitted)
+    is_partly_hidden = finding.spans_commits or (file is not None and file["diff"].is_omitted)
     command = format_task_command("diff", [finding.task], [finding.path]).strip()
     return {
         "field": _name_field(finding),
@@ -113,10 +113,11 @@ def accept_findings(peer: Peer, task_ids: Sequence[str], findings: Sequence[Find
 def store_messages(peer: Peer, task_ids: Sequence[str], form: Form) -> None:
     """Store the commit messages of some tasks that differ in a form's `message-TASK-INDEX`."""
     for task_id in task_ids:
-        for message in peer.commit_messages(task_id):
+        task = peer.home.tasks.get(task_id)
+        for message in list_commit_messages(peer.local, task):
             text = form.get(f"message-{task_id}-{message.index}", message.text)
             if text.replace("\r\n", "\n").strip() != message.text.strip():
-                peer.edit_commit_message(task_id, text, message.index)
+                edit_commit_message(peer.local, task, text, message.index)
 
 
 def accept_result(peer: Peer, task_id: str, form: Form) -> str:

@@ -15,7 +15,7 @@ from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.merging import diff, gate
 from peer.tasks.merging.merge import merge_tasks
 from peer.tasks.merging.results import fetch_result
-from peer.tasks.policy.acceptance import needs_acceptance
+from peer.views.results import needs_acceptance
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.task_messages import CheckSummary
 from tests.support import homes

@@ -18,7 +18,6 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.launcher import name_merge_lock
 from peer.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.tasks.merging.refresh import refresh_queues
-from peer.tasks.policy.acceptance import forget_task
 from peer.tasks.workspace import worktree
 from peer.tasks.workspace.repositories import open_mirror, release_unused_commits
 from peer.tasks.workspace.repository_data import prune_repository_data
@@ -47,10 +46,7 @@ def delete_old_tasks(peer: LocalPeer) -> None:
     reasons = [reason for reason in blockers.values() if reason]
     with peer.home.transaction():
         now_ms = peer.clock.wall_ms()
-        deleted = [task for task, reason in blockers.items() if not reason]
-        peer.home.tasks.delete(deleted)
-        for task in deleted:
-            forget_task(peer, task)
+        peer.home.tasks.delete(task for task, reason in blockers.items() if not reason)
         unused_queues = [
             queue.id
             for queue in peer.home.merge_queues.list_all()
@@ -77,7 +73,12 @@ def _delete_unused_records(peer: LocalPeer) -> None:
     home = peer.home
     queues = home.merge_queues.list_all()
     ids = {name for queue in queues for name in (queue.id, queue.state.repository)}
-    for family in (state_keys.MERGE_RECORD, state_keys.MERGE_STAMP, state_keys.GIT_DIRECTORY):
+    for family in (
+        state_keys.ACCEPTANCE,
+        state_keys.MERGE_RECORD,
+        state_keys.MERGE_STAMP,
+        state_keys.GIT_DIRECTORY,
+    ):
         for suffix in list(home.state.list_suffixes(family)):
             if suffix not in ids and not home.tasks.exists(suffix):
                 home.state.delete(family[suffix])

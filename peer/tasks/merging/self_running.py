@@ -15,8 +15,9 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
-from peer.git.command import Git, GitError, split_paths
+from peer.git.command import SUBMODULE_MODE, Git, GitError, split_paths
 from peer.git.patches import EXECUTABLE_MODE, LINK_MODE, FilePatch
+from peer.git.trees import Tree
 from peer.git.user_repository import UserRepository
 from peer.tasks.merging.hidden_content import fold_path, list_prefixes
 from peer.tasks.policy.acceptance import FileReason
@@ -144,12 +145,10 @@ class Triggers:
         """Record the links and settings of a commit, and return the paths of all of its files."""
         links = {}
         files = {}
-        for entry in split_paths(git.run("ls-tree", "-r", "-z", "--full-tree", commit)):
-            header, _, path = entry.partition("\t")
-            mode, kind, blob = header.split()
+        for path, (mode, blob) in Tree(git, commit).entries.items():
             if mode == LINK_MODE:
                 links[path] = blob
-            elif kind == "blob":
+            elif mode != SUBMODULE_MODE:
                 files[path] = blob
         for path, target in read_texts(git, self._select_unread(links)).items():
             self.add_link(path, posixpath.join(posixpath.dirname(path), target))

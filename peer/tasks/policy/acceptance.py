@@ -1,7 +1,8 @@
 """Remember the findings of each result, and those that the user has seen and accepted (GATE-4).
 
 `peer.tasks.merging.gate` computes the findings. These records never leave this peer, and reading
-them runs no git, so ticks and views can use them.
+them runs no git, so ticks and views can use them. An acceptance is required for each finding, whereas
+`user_review` only ensures that a merge takes the commits that the user has read, if any.
 """
 
 from __future__ import annotations
@@ -64,6 +65,11 @@ class Finding(JsonModel):
     digest: str
     is_accepted: bool = False
 
+    @property
+    def spans_commits(self) -> bool:
+        """Whether several commits change the file, so that a combined diff may hide a version."""
+        return "." in self.digest
+
 
 class _Record(NamedTuple):
     """The state of one task's acceptance.
@@ -82,7 +88,7 @@ class _Record(NamedTuple):
 
 
 def encode_path(path: str) -> str:
-    """Return a name for `--path` that can be printed and pasted, with `%1B` for odd characters."""
+    """Return a name for `--path` that can be printed and pasted, percent-encoded if necessary."""
     is_plain = path.isprintable() and "%" not in path
     return path if is_plain else quote(path)
 
@@ -97,11 +103,6 @@ def digest_empty_result(task: Task, evidence: Evidence) -> str:
     return compute_digest(task.id, task.attempt, evidence)
 
 
-def needs_acceptance(peer: LocalPeer, task: Task) -> bool:
-    """Return whether the user still has to accept a result's evidence or a known finding."""
-    return has_unaccepted_evidence(peer, task) or bool(list_unaccepted_paths(peer, task))
-
-
 def has_unaccepted_evidence(peer: LocalPeer, task: Task) -> bool:
     """Return whether a result of the user is not `checked`, and the user has not accepted that.
 
@@ -114,13 +115,13 @@ def has_unaccepted_evidence(peer: LocalPeer, task: Task) -> bool:
     entry = _load_record(peer, task.id)
     if evidence == "no_change" or not list_shown_commits(task):
         return digest_empty_result(task, evidence) not in entry.accepted
-    paths = _list_open_paths(entry, task)
+    paths = _list_pending_paths(entry, task)
     return not task.is_merged and (paths is None or "" in paths)
 
 
 def list_unaccepted_paths(peer: LocalPeer, task: Task) -> list[str] | None:
     """Return the files that await acceptance, or None if the gate has not inspected this result."""
-    paths = _list_open_paths(_load_record(peer, task.id), task)
+    paths = _list_pending_paths(_load_record(peer, task.id), task)
     return None if paths is None else list(filter(None, paths))
 
 
@@ -143,7 +144,7 @@ def record_shown(peer: LocalPeer, task_ids: Iterable[str], findings: Sequence[Fi
         return
     with peer.home.transaction():
         for task_id in task_ids:
-            shown = _add_net_digests(item.digest for item in findings if item.task == task_id)
+            shown = _add_combined_digests(item.digest for item in findings if item.task == task_id)
             _store_record(peer, task_id, _load_record(peer, task_id)._replace(shown=shown))
 
 
@@ -156,27 +157,22 @@ def record_acceptance(peer: LocalPeer, task: Task, digests: Iterable[str]) -> No
     """Record the user's acceptance of findings. Must be called inside a transaction."""
     require_user(peer.caller, "accept a result")
     entry = _load_record(peer, task.id)
-    accepted = _add_net_digests([*entry.accepted, *digests])
+    accepted = _add_combined_digests([*entry.accepted, *digests])
     _store_record(peer, task.id, entry._replace(accepted=accepted))
 
 
 def record_command(peer: LocalPeer, task: Task, action: str) -> None:
-    """Start afresh if the user asks for another result. Must be called inside a transaction."""
+    """Drop a task's record if the user asks for another result. Call it inside a transaction."""
     if action in ("answer", "reject", "retry") and not get_agent_name(peer.caller):
-        forget_task(peer, task)
+        peer.home.state.delete(state_keys.ACCEPTANCE[task.id])
 
 
-def forget_task(peer: LocalPeer, task: Task) -> None:
-    """Drop all that the user saw and accepted of a task. Must be called inside a transaction."""
-    peer.home.state.delete(state_keys.ACCEPTANCE[task.id])
-
-
-def _add_net_digests(digests: Iterable[str]) -> list[str]:
+def _add_combined_digests(digests: Iterable[str]) -> list[str]:
     """Add the digests that findings have after a rebase has combined their commits."""
     return sorted({form for digest in digests for form in (digest, digest.partition(".")[0])})
 
 
-def _list_open_paths(entry: _Record, task: Task) -> list[str] | None:
+def _list_pending_paths(entry: _Record, task: Task) -> list[str] | None:
     if entry.version != _identify_version(task):
         return None
     accepted = set(entry.accepted)
