@@ -120,7 +120,7 @@ def compose_message(proposal: str, task_text: str, *, is_user_text: bool) -> Mes
 
 
 def clean_proposal(text: str, user_text: str) -> Message:
-    """Return an untrusted message without the phrases that act and are not in `user_text`.
+    """Return an untrusted message without attestations, or directives that `user_text` lacks.
 
     Removing or wrapping text can form a new phrase, so the steps are repeated until nothing
     changes. A text that keeps changing gives an empty message.
@@ -222,11 +222,14 @@ def _derive_subject(text: str, max_chars: int) -> str:
     if len(subject) > max_chars:
         start = subject[: _COLUMNS + 2]
         if sentence := re.match(r"(.{12,}?\w\w)[.!?] (?![a-z])", start):
-            subject, body = sentence[1], text[sentence.end() :]
+            subject = sentence[1]
+            body = text[sentence.end() :]
         elif clause := re.match(r"(.{30,})[,;:] ", start):
-            subject, body = clause[1], text
+            subject = clause[1]
+            body = text
         else:
-            subject, body = start[:_COLUMNS].rsplit(maxsplit=1)[0][: _COLUMNS - 1] + "…", text
+            subject = start[:_COLUMNS].rsplit(maxsplit=1)[0][: _COLUMNS - 1] + "…"
+            body = text
     return "\n\n".join([subject, body.lstrip("\n")]).strip()
 
 

@@ -40,18 +40,8 @@ from peer.views.action_items import list_action_items, summarize_action_items
 from peer.views.activity import ROUTINE_METHODS, ActivityEntry, summarize_activity
 from peer.views.models import ActionItem
 from peer.views.questions import is_awaiting_user
-from peer.views.results import (
-    is_unmerged,
-    list_gated_paths,
-    list_open_results,
-    needs_acceptance,
-)
-from peer.views.tasks import (
-    describe_agent,
-    get_check_result,
-    get_displayed_state,
-    is_hidden_task,
-)
+from peer.views.results import is_unmerged, list_gated_paths, list_open_results, needs_acceptance
+from peer.views.tasks import describe_agent, get_check_result, get_displayed_state, is_hidden_task
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record

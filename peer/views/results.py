@@ -96,14 +96,13 @@ def _make_item(
     short_id = first.id[:8]
     text = f"task {short_id}: {cause} ({one_line(first.text, 50)})"
     if all(task.code.landed for task in tasks):
-        target = "" if others else f" {short_id}"
-        remedy = (
-            f"read `peer task diff{target}`; `peer task merge{target}` asks for your acceptance"
-        )
+        diff = "peer task diff" if others else f"peer task diff {short_id}"
+        merge = "peer task merge" if others else f"peer task merge {short_id}"
+        remedy = f"read `{diff}`; `{merge}` asks for your acceptance"
     else:
         remedy = (
             f"read `peer task show {short_id}`, then run `peer task accept {short_id}` or "
-            f"`peer task reject {short_id} WHY`"
+            f"`peer task reject {short_id} REASON`"
         )
     if others:
         ids = ", ".join(task.id[:8] for task in tasks[:_MAX_NAMED_TASKS])

@@ -16,18 +16,12 @@ from peer.core.task_paths import get_task_dir
 from peer.core.text import Row, format_timestamp, one_line
 from peer.git.user_repository import name_integration_branch
 from peer.governance.squads import describe_squad
-from peer.governance.trusted_peers import (
-    is_hidden_from_caller,
-)
+from peer.governance.trusted_peers import is_hidden_from_caller
 from peer.storage import statistics
 from peer.storage.tasks.rows import LOCAL_WORKERS, UNASSIGNED, AgentRun, Task
 from peer.tasks.budgets.cluster import find_exhausted_reason
 from peer.tasks.lifecycle.context_files import expand_note
-from peer.tasks.lifecycle.evidence import (
-    derive_evidence,
-    list_changed_tests,
-    qualify_state,
-)
+from peer.tasks.lifecycle.evidence import derive_evidence, list_changed_tests, qualify_state
 from peer.tasks.lifecycle.merge_records import is_reverted, is_stranded
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.tasks.lifecycle.methods import uses_agent
@@ -37,10 +31,7 @@ from peer.terminal.state import is_attached
 from peer.views import models
 from peer.views.models import ActionItem, ActionKind, make_action_item
 from peer.views.questions import is_awaiting_user, list_task_questions
-from peer.views.results import (
-    list_open_results,
-    needs_acceptance,
-)
+from peer.views.results import list_open_results, needs_acceptance
 from soma_protocol import DAY_MS, wire
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.records import project, replace

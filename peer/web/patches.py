@@ -87,7 +87,8 @@ def _mark_words(
     marked = {offset for start, end in spans for offset in range(offsets[start], offsets[end])}
     token_offset = 0
     for css_class, text in tokens:
-        for is_marked, run in groupby(enumerate(text, token_offset), lambda x: x[0] in marked):
+        characters = enumerate(text, token_offset)
+        for is_marked, run in groupby(characters, lambda pair: pair[0] in marked):
             part = "".join(character for _, character in run)
             yield f"{css_class} word".strip() if is_marked else css_class, part
         token_offset += len(text)

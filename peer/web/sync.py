@@ -75,8 +75,8 @@ class DashboardSync:
             poll = poll_for_changes(peer.home, peer.identity)
             if poll.warning:
                 return poll.warning
-            has_news = poll.changes and poll.changes != self._processed_changes
-            if is_due or has_news or self._problem or peer.home.received.count_ready_items():
+            has_changes = poll.changes and poll.changes != self._processed_changes
+            if is_due or has_changes or self._problem or peer.home.received.count_ready_items():
                 state = peer.tick().state
                 if state == "paused":
                     return "this peer is paused; see `peer status`"

@@ -1,7 +1,8 @@
 """Decide whether the agent of a repository task has finished, or has only ended its turn.
 
-An agent that stops short is reminded once per attempt. After that, its last words become a question
-for the submitter, who can answer it or accept the files as they are. Nothing here performs I/O.
+A *shortfall* is the reason why a turn does not count as finished. The agent is reminded of it once
+per attempt. After that, its last message becomes a question for the submitter, who can answer it or
+accept the files as they are. Nothing here performs I/O.
 """
 
 from __future__ import annotations
@@ -124,13 +125,13 @@ def describe_reminder(shortfall: Shortfall, state: WorkspaceState) -> str:
 def build_question(
     shortfall: Shortfall, state: WorkspaceState, turns: Sequence[AttemptOutcome]
 ) -> AttemptOutcome:
-    """Return the outcome that gives the submitter the last words of some turns, oldest first."""
+    """Return the outcome that gives the submitter the last message of each turn, oldest first."""
     # After a reminder, an agent often only refers to its previous message.
-    words = dict.fromkeys(
+    messages = dict.fromkeys(
         f"Its next turn failed: {turn.error}" if turn.error else turn.result.strip()
         for turn in turns
     )
-    question = "\n\n".join([_HEADINGS[shortfall].format(state.stray_work), *words])
+    question = "\n\n".join([_HEADINGS[shortfall].format(state.stray_work), *messages])
     if len(question) > MAX_QUESTION_CHARS:
         gap = "\n[… the task's log has the whole text …]\n"
         kept_chars = (MAX_QUESTION_CHARS - len(gap)) // 2

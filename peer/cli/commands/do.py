@@ -20,12 +20,8 @@ from peer.formatting.messages import format_quoted_text
 from peer.formatting.tasks import SANDBOX_MODES, describe_task_state
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
-from peer.tasks.lifecycle.evidence import (
-    describe_result,
-)
-from peer.tasks.submission.prepare import (
-    prepare_tasks,
-)
+from peer.tasks.lifecycle.evidence import describe_result
+from peer.tasks.submission.prepare import prepare_tasks
 from peer.tasks.submission.request import NewTask
 from peer.views.models import TaskSummary
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
@@ -282,7 +278,7 @@ def _list_result_notes(task: TaskSummary) -> Iterator[str]:
         ending = " asks you to accept it" if task.needs_acceptance else ""
         yield f"`peer task diff {short_id}` · `peer task merge {short_id}`{ending}"
     elif task.needs_acceptance:
-        yield f"`peer task accept {short_id}` · `peer task reject {short_id} WHY`"
+        yield f"`peer task accept {short_id}` · `peer task reject {short_id} REASON`"
 
 
 def _print_result(invocation: Invocation, peer: Peer, task: TaskSummary) -> None:

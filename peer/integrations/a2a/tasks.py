@@ -26,10 +26,7 @@ from peer.core.text import Row, format_timestamp
 from peer.integrations.a2a.ledger import Entry
 from peer.sandbox.files import open_untrusted_file
 from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle.evidence import (
-    derive_evidence,
-    qualify_state,
-)
+from peer.tasks.lifecycle.evidence import derive_evidence, qualify_state
 from peer.tasks.transfer.artifacts import unpack_pending
 from peer.views.tasks import get_displayed_state
 from soma_protocol.errors import UsageError

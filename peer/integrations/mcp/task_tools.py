@@ -31,12 +31,7 @@ from peer.integrations.mcp import server
 from peer.integrations.mcp.insight_tools import rate_insight
 from peer.integrations.mcp.mail_tools import send_message
 from peer.integrations.mcp.overlap import OverlapGuard
-from peer.integrations.mcp.runner import (
-    MAX_ITEMS,
-    ToolHandler,
-    ToolRunner,
-    check_range,
-)
+from peer.integrations.mcp.runner import MAX_ITEMS, ToolHandler, ToolRunner, check_range
 from peer.knowledge.embedding.postgres import open_shared_index
 from peer.knowledge.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
 from peer.knowledge.trust import filter_for_agent, filter_trustworthy
@@ -47,9 +42,7 @@ from peer.storage.tasks.private_records import RECORD_KINDS
 from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.learning import feedback
 from peer.tasks.lifecycle.context_files import collect_context_files
-from peer.tasks.lifecycle.evidence import (
-    qualify_state,
-)
+from peer.tasks.lifecycle.evidence import qualify_state
 from peer.tasks.lifecycle.methods import find_skill, list_automatic_skills, list_skill_problems
 from peer.tasks.policy import confinement
 from peer.tasks.policy.permissions import get_access_level

@@ -28,9 +28,7 @@ from peer.tasks.merging.diff import TaskDiff, read_unmerged_diff
 from peer.tasks.merging.merge import select_tasks
 from peer.tasks.transfer.attempt_logs import read_log_tail
 from peer.views.report import build_report
-from peer.views.results import (
-    list_open_results,
-)
+from peer.views.results import list_open_results
 from peer.views.tasks import list_tasks, summarize_task
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace

@@ -17,7 +17,7 @@ class MergeError(SomaError):
 
     Attributes:
         check_output: The untrusted output of the check or hook that failed, or "".
-        can_rebase: Whether `peer task rebase` is a way forward.
+        can_rebase: Whether `peer task rebase` can resolve the problem.
         can_skip_recheck: Whether the reports of other coordinators could replace the checks.
         can_skip_hook: Whether the `commit-msg` hook has stopped the merge.
     """

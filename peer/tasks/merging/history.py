@@ -6,6 +6,8 @@ in those lines, as after an amendment or a resolved conflict, but may leave no p
 
 An arrival counts for as long as it is in the history, so later edits do not matter. If a later
 commit undoes the whole change, the task is *reverted* until another commit restores it.
+
+The *forms* of a change are the change itself, and its squashes with later commits of the queue.
 """
 
 from __future__ import annotations

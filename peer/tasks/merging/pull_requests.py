@@ -43,12 +43,13 @@ def open_pull_request(branch: UserBranch, head: str, task_id: str) -> str:
             )
     messages = _list_messages(branch, head)
     if existing and _list_messages(branch, existing[0]) != messages:
-        name, existing = f"{name}-{head[:8]}", []
+        name = f"{name}-{head[:8]}"
+        existing = []
     if not existing:
         options = ("--quiet", "--no-follow-tags", "--recurse-submodules=no")
         git.run("push", *options, "--", remote, f"{head}:refs/heads/{name}")
     title, _, body = messages[0].partition("\n")
-    # With the trailers in the description, even a squashed pull request marks its tasks as merged.
+    # With the trailers in the description, a squash is recognised even if its lines were edited.
     if len(messages) > 1:
         title += f" (and {len(messages) - 1} more)"
         body = "\n".join(messages)

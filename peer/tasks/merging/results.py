@@ -16,10 +16,7 @@ from peer.git.user_repository import UserRepository, name_branch
 from peer.governance.own_secrets import refuse_closed_path
 from peer.storage.paths import expand_user_path
 from peer.storage.tasks.rows import Task
-from peer.tasks.merging.gate import (
-    list_gated_files,
-    require_acceptance,
-)
+from peer.tasks.merging.gate import list_gated_files, require_acceptance
 from peer.tasks.merging.unmerged import read_commit
 from peer.tasks.policy.user_review import list_shown_commits
 from peer.tasks.transfer.artifacts import unpack_received

@@ -52,8 +52,10 @@ def locate_repository(peer: LocalPeer, queue: MergeQueue, *others: str) -> UserR
 def belongs_to(peer: LocalPeer, queue: MergeQueue, repository: UserRepository) -> bool:
     """Return whether a queue's tasks are merged in a repository, and not in another clone."""
     git_directory, _ = _load_location(peer, queue.state.repository)
-    is_there = git_directory == os.path.realpath(repository.git_directory)
-    return is_there and not queue.submitter and _is_same_repository(peer, queue, repository)
+    is_same_directory = git_directory == os.path.realpath(repository.git_directory)
+    return (
+        is_same_directory and not queue.submitter and _is_same_repository(peer, queue, repository)
+    )
 
 
 def find_current_worktree(peer: LocalPeer) -> str:

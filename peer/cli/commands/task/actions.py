@@ -65,7 +65,7 @@ def show_task(invocation: Invocation, id: str) -> None:
 def show_task_diff(invocation: Invocation, id: str, stat: bool, path: str, into: str) -> None:
     """Show the change of one task, or of all tasks that can be merged.
 
-    The end has the evidence, changed tests and the files that need your acceptance. Control
+    It ends with the evidence, changed tests and the files that need your acceptance. Control
     characters appear as codes such as <1b>, so the output is for reading, not for `git apply`.
     """
     peer = _open_synced_peer(invocation)
@@ -107,8 +107,8 @@ def merge_tasks(
 
     Without ID, all done tasks are merged; otherwise these and their predecessors. Their commits are
     replayed with your identity and checked. A branch is skipped after a conflict or failed check,
-    or if the tasks have changed since `peer task diff` showed them. Weak evidence and some files
-    need your acceptance; at a terminal, you are asked about each.
+    or if the tasks have changed since `peer task diff` showed them. Results that are not "checked",
+    and files such as hooks, need your acceptance; at a terminal, you are asked about each.
 
     A task from `peer do --uncommitted` changes only your files, unless you have since committed.
     """

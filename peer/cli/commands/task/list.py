@@ -16,9 +16,7 @@ from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
 from peer.formatting.tasks import describe_task_state, format_task_table, format_weak_evidence
 from peer.views.models import TaskSummary
-from peer.views.results import (
-    list_open_results,
-)
+from peer.views.results import list_open_results
 from peer.views.tasks import HIDDEN_STATES
 from soma_protocol.errors import UsageError
 
