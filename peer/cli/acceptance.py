@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 import click
@@ -77,12 +77,19 @@ def suggest_other_tasks(
     held = {finding.task for finding in findings}
     if others := list_unaffected_tasks(peer.local, ids, held, into):
         command = format_task_command("merge", [task.id for task in others])
-        context = click.get_current_context()
-        for option in context.command.params:  # Without --pr, for example, it would do more.
-            if isinstance(option, click.Option) and (
-                value := context.params.get(option.name or "")
-            ):
-                command += f" {option.opts[0]}" + (
-                    "" if option.is_flag else f" {quote_argument(value)}"
-                )
+        # Without the same options, such as --pr, the command would do something else.
+        command = " ".join([command, *_list_given_options()])
         click.echo(f"to merge only the other tasks:\n{command}", err=True)
+
+
+def _list_given_options() -> Iterator[str]:
+    """Yield the options of the running command, quoted for a shell."""
+    context = click.get_current_context()
+    for option in context.command.params:
+        if not isinstance(option, click.Option):
+            continue
+        value = context.params.get(option.name or "")
+        if value is False:
+            yield from option.secondary_opts[:1]
+        elif value:
+            yield option.opts[0] if option.is_flag else f"{option.opts[0]} {quote_argument(value)}"

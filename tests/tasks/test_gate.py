@@ -51,12 +51,13 @@ def test_refused_merge_prints_commands_that_accept_it_or_merge_the_rest(
 ) -> None:
     clean = run_task(shop, "echo 1 > clean")
     task = run_task(shop, r"""echo 1 > .envrc; echo 1 > "$(printf 'a `b`\033')" """, check="")
-    refusal = shop.cli("task", "merge", "--json", "--as", "core", code=6)
+    refusal = shop.cli("task", "merge", "--no-signoff", "--json", "--as", "core", code=6)
     reasons = [finding["reason"] for finding in refusal.json["findings"]]
     assert reasons == ["unchecked", "environment", "misleading_name"]
     assert "\x1b" not in refusal.stderr
     lines = [line for line in refusal.stderr.split("\n") if line.startswith("  peer task")]
     accept, merge_rest = (shlex.split(line)[1:] for line in lines)
+    assert "--no-signoff" in merge_rest
     assert shop.cli(*merge_rest, "--json").json["merged"] == [clean.id]
     shop.cli(*accept)
     assert merge_tasks(shop.peer, ()).merged == (task.id,)
