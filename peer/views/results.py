@@ -102,7 +102,7 @@ def _make_item(
     else:
         remedy = (
             f"read `peer task show {short_id}`, then run `peer task accept {short_id}` or "
-            f"`peer task reject {short_id} REASON`"
+            f"`peer task reject {short_id} WHY`"
         )
     if others:
         ids = ", ".join(task.id[:8] for task in tasks[:_MAX_NAMED_TASKS])

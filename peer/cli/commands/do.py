@@ -278,7 +278,7 @@ def _list_result_notes(task: TaskSummary) -> Iterator[str]:
         ending = " asks you to accept it" if task.needs_acceptance else ""
         yield f"`peer task diff {short_id}` · `peer task merge {short_id}`{ending}"
     elif task.needs_acceptance:
-        yield f"`peer task accept {short_id}` · `peer task reject {short_id} REASON`"
+        yield f"`peer task accept {short_id}` · `peer task reject {short_id} WHY`"
 
 
 def _print_result(invocation: Invocation, peer: Peer, task: TaskSummary) -> None:

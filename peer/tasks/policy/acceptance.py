@@ -1,7 +1,7 @@
 """Remember the findings of each result, and those that the user has seen and accepted (GATE-4).
 
 `peer.tasks.merging.gate` computes the findings. These records never leave this peer, and reading
-them runs no git, so ticks and views can use them. An acceptance is required for each finding, whereas
+them runs no git, so ticks and views can use them. Every finding needs an acceptance, whereas
 `user_review` only ensures that a merge takes the commits that the user has read, if any.
 """
 
