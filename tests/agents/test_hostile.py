@@ -252,7 +252,7 @@ def test_git_filter_planted_by_an_agent_never_runs_outside_the_sandbox(
     )
 
     def script(request: ModelRequest) -> ModelResponse:
-        command = "printf two > file" if "Once more." in request.user else plant
+        command = f"{plant}; printf two > file" if "Once more." in request.user else plant
         return "Done." if request.tool_results else shell_call(agent, command)
 
     with open_core_peer(account, script) as peer:

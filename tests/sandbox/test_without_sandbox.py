@@ -236,7 +236,7 @@ def test_symlinked_claude_md_is_not_included_in_the_prompt(user: PeerCli) -> Non
     (repository / "CLAUDE.md").symlink_to(user_home(user) / "diary")
     commit_all(repository)
     install_claude(user, ": > notes")
-    run_task(user, "--repo", str(repository), "Look.")
+    assert run_task(user, "--repo", str(repository), "Look.")["state"] == "done"
     assert SECRET not in claude_prompt(user)
 
 

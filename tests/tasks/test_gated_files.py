@@ -71,6 +71,8 @@ def test_self_running_names_match_in_any_case_and_at_any_depth() -> None:
     """GATE-3."""
     for path in (".GitHub/Workflows/a.yml", "web/.envrc", "api/AGENTS.md", ".husky./pre-push"):
         assert classify_name(path), path
+    assert classify_name(".claude/settings.json") == "agent"
+    assert classify_name(".githooks/pre-commit") == "hook"
     for path in ("src/hooks/use.js", ".github/CODEOWNERS", ".envrc.example", "uv.lock", "Makefile"):
         assert classify_name(path) is None, path
     renamed = add_file("old.yml")._replace(old_path=".github/workflows/test.yml")

@@ -159,7 +159,7 @@ def test_merge_refuses_a_file_that_has_got_a_filter_since_the_submission(
     assert "secret" in refuse_merge(shop)
 
 
-def test_merge_runs_no_hook_or_driver_and_drops_foreign_messages(shop: RepositoryPeer) -> None:
+def test_merge_runs_no_hook_or_driver_and_drops_a_forged_trailer(shop: RepositoryPeer) -> None:
     """MORN-2, MORN-3."""
     marker = shop.repo.parent / "ran"
     lines = "".join(f"{number}\n" for number in range(20))

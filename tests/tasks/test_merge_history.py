@@ -211,6 +211,7 @@ def test_merged_task_follows_the_fate_of_its_branch(
     "script",
     [
         "git worktree remove ../side",
+        "git worktree remove ../side; git switch side",
         "git worktree move ../side ../moved",
         "rm -r ../side; git worktree prune",
     ],
@@ -331,6 +332,18 @@ def test_broken_queue_blocks_no_other(shop: RepositoryPeer, damage: str) -> None
     outcome = shop.cli("task", "merge", "--json", "--as", "core", code=code).json
     assert outcome["merged"] == [task.id]
     assert [failure["tasks"] for failure in outcome["failures"]] == [[broken.id]]
+
+
+def test_deleted_branch_blocks_no_other_branch_of_its_repository(shop: RepositoryPeer) -> None:
+    """MORN-32."""
+    run_script(shop, "git switch -c topic")
+    stranded = land(shop, {"b": "1\n"})
+    run_script(shop, "git switch main")
+    task = land(shop, {"a": "1\n"})
+    run_script(shop, "git branch -D topic")
+    outcome = merge_tasks(shop.peer, ())
+    assert outcome.merged == (task.id,)
+    assert [failure.tasks for failure in outcome.failures] == [(stranded.id,)]
 
 
 def test_refresh_only_lists_the_refs_while_none_has_moved(

@@ -8,6 +8,7 @@ import pytest
 
 from peer.api.peer import Peer
 from peer.tasks.lifecycle.evidence import derive_evidence
+from tests.support import homes
 from tests.support.browser import NEEDS_BROWSER, Browser, open_dashboard
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
 from tests.support.tasks.invoice_plan import INVOICE, WORKFLOW, run_invoice_plan
@@ -73,7 +74,7 @@ def test_ten_task_plan_is_reviewed_accepted_and_merged(
     with open_dashboard(shop.cli, "core") as browser:
         browser.visit(f"/tasks/{tasks['rounding'].id}")
         review_changed_tests(browser)
-        for task in shop.peer.home.tasks.list_by_plan(tasks["rounding"].plan or "")[1:]:
+        for task in homes.list_plan_tasks(shop.peer, tasks["rounding"])[1:]:
             browser.type_keys("n")
             browser.wait_for_page(f"/tasks/{task.id}")
             assert browser.count(f"#decision [data-evidence={derive_evidence(task)}]")

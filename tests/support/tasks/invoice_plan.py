@@ -11,6 +11,7 @@ import tomlkit
 
 from peer.core.config.settings_editor import update_settings
 from peer.storage.tasks.rows import Task
+from tests.support import homes
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git
 
 INVOICE = '''"""Compute the totals of invoices."""
@@ -159,4 +160,4 @@ def run_invoice_plan(shop: RepositoryPeer, directory: Path) -> dict[str, Task]:
     plan = directory / "plan.toml"
     plan.write_text(tomlkit.dumps({"engine": "hand", "task": list(entries.values())}))
     shop.cli.run(["do", "--as", "core", "--repo", str(shop.repo), "--plan", str(plan), "--wait"])
-    return {task.name or "": task for task in shop.peer.home.tasks.list_by_state(("done",))}
+    return {task.name or "": task for task in homes.list_tasks(shop.peer, "done")}
