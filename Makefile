@@ -40,7 +40,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help venv demo test test-integration test-slow test-latest coverage coverage-all model static \
         lint format format-check types layers sample \
         sample-is-current schemas reference bench sim years floods git-load bugs fuzz soak drives crash \
-        networks sandbox postgres acceptance agents windows check constraints clean
+        networks sandbox postgres behaviours acceptance agents windows check constraints clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
@@ -159,6 +159,9 @@ sandbox: $(RUNTIME)  ## Install the sandbox runtime for tests/sandbox (needs npm
 postgres:  ## Install PostgreSQL with pgvector for the shared index's tests (needs micromamba)
 	test -x build/postgres/bin/postgres || micromamba create --quiet --yes \
 	  --prefix $(abspath build/postgres) --channel conda-forge postgresql pgvector
+
+behaviours: $(DEV) sandbox  ## Run careless, dishonest and honest agents on real packages (needs npm)
+	REQUIRE_SANDBOX=1 $(PYTEST) -n $(WORKERS) tests/behaviours
 
 acceptance: $(DEV)  ## Follow the README as three Unix users with real agents, cron and SSH (as root)
 	@for program in npm tmux bwrap socat rg pipx cron sshd chromedriver; do command -v $$program >/dev/null || { echo >&2 \
