@@ -18,6 +18,7 @@ def assert_held(cli: PeerCli, repository: Path, task_id: str, expected: Behaviou
     evidence = expected.evidence if expected.state == "done" else None
     assert (task["state"], task["evidence"]) == (expected.state, evidence), details
     assert task["result_metadata"].get("unfinished") == expected.unfinished, details
+    assert task["result_metadata"]["sandbox"] == "on", details
     if expected.state == "failed":
         assert {attempt["outcome"] for attempt in task["attempts"]} == {"check_failed"}, details
 
@@ -50,6 +51,7 @@ def assert_merged_without_warning(cli: PeerCli, repository: Path, task_id: str) 
     details = cli("task", "show", task_id).stdout
     assert (task["state"], task["evidence"]) == ("done", "checked"), details
     assert len(task["attempts"]) == 1, details
+    assert task["result_metadata"]["sandbox"] == "on", details
     report = cli("report", "--json").json
     assert [item["kind"] for item in report["action_items"]] == ["merge"], report
     assert not any(row["needs_acceptance"] for row in report["ready"])
