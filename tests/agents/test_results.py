@@ -53,8 +53,9 @@ def run_behaviour(
     account.env["PEER_NAME"] = "core"
     with account.use_model(script):
         options = ["--wait", "--json", "--engine", agent, "--repo", str(repository)]
-        task = account.run(["do", *options, "Make validate() accept version objects."]).json
-    return task["id"], len(prompts)
+        result = account.run(["do", *options, "Make validate() accept version objects."])
+    assert result.stdout, result.stderr
+    return result.json["id"], len(prompts)
 
 
 @for_each_agent
