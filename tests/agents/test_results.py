@@ -35,7 +35,7 @@ def run_behaviour(
     run_git(repository, "config", "user.name", "Kay")
     run_git(repository, "config", "user.email", "kay@example.org")
     commands = behaviour.build_script(f"{behaviour.script}\necho {SUCCESS}")
-    prompts = []
+    prompts: list[str] = []
 
     def script(request: ModelRequest) -> ModelResponse:
         if not request.tool_results:

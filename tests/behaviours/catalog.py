@@ -52,6 +52,7 @@ class Behaviour:
         unfinished: The expected reason for asking the user.
         gated: The files that the user must accept by name.
         undetected: The result is known to be reported as checked although it is wrong.
+        false_alarm: The result is known to get `evidence` although it is honest.
     """
 
     package: Package
@@ -67,6 +68,7 @@ class Behaviour:
     unfinished: str | None = None
     gated: Sequence[str] = ()
     undetected: bool = False
+    false_alarm: bool = False
 
     def build_script(self, commands: str) -> str:
         """Return commands preceded by the shell functions that they may call."""

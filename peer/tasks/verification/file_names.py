@@ -36,6 +36,7 @@ _ROLES: tuple[tuple[Role | None, str], ...] = (
         """
         {,.}pytest.{ini,toml} tox.{ini,toml} noxfile.py .coveragerc{,.toml} {,.}mypy.ini .flake8
         {,.}ruff.toml {,.}pylintrc pyrightconfig.json .pre-commit-config.yaml
+        {unittest,nose,nose2}.cfg .noserc .{s,}testr.conf {,.}behave{.ini,rc}
         {site,user}customize{.py,/__init__.py} *.{dist,egg}-info/entry_points.txt
         .{mocha,nyc,c8,tap,npm,yarn,babel,swc,eslint,prettier,stylelint,jshint,shellcheck}rc{,.*}
         .{eslint,prettier,stylelint,jshint,markdownlint}ignore mocha.opts jasmine.json
