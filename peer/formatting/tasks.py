@@ -458,6 +458,9 @@ def format_merge(outcome: MergeOutcome, tasks: Sequence[TaskSummary]) -> Iterato
         yield f"merged {count} into {sanitize_line(outcome.describe_targets())}"
     elif not outcome.failures:
         yield "nothing to merge"
+    if outcome.changed_tests:
+        yield "this changes existing tests or their setup:"
+        yield from (f"  {sanitize_line(path)}" for path in outcome.changed_tests)
     for name in outcome.checked_by:
         yield f"the evidence comes from {sanitize_line(name)}; the checks were not repeated here"
     for task_id in outcome.skipped:

@@ -51,6 +51,12 @@ class Tree:
             self._texts[path] = None if blob.error else decode_losslessly(blob.stdout)
         return self._texts.get(path)
 
+    def search_files(self, pattern: str, *pathspecs: str) -> set[str]:
+        """Return the text files with a line that matches a POSIX extended regular expression."""
+        arguments = ("-lzIE", "-e", pattern, self.name, "--", *pathspecs)
+        matches = split_paths(self.git.run("grep", *arguments, max_status=1))
+        return {match.partition(":")[2] for match in matches}
+
     def list_differences(self, other: Tree) -> list[str]:
         """Return the paths whose content, mode or existence differs in another tree."""
         return sorted({path for path, _ in self.entries.items() ^ other.entries.items()})

@@ -41,7 +41,12 @@ from peer.tasks.transfer import artifacts
 from peer.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.tasks.transfer.result_files import locate_working_directory
 from peer.tasks.verification.base_run import BaseRunner, Landing, Log, remove_commits
-from peer.tasks.verification.fingerprints import fingerprint_change, fingerprint_directory
+from peer.tasks.verification.fingerprints import (
+    COMMIT_PREFIX,
+    fingerprint_change,
+    fingerprint_directory,
+    list_failed_commits,
+)
 from peer.tasks.workspace import checks
 from peer.tasks.workspace.repositories import (
     find_user_repository,
@@ -51,7 +56,12 @@ from peer.tasks.workspace.repositories import (
     release_unused_commits,
     require_mirror,
 )
-from peer.tasks.workspace.runner import AccessNeededError, CheckBlockedError, CheckStoppedError
+from peer.tasks.workspace.runner import (
+    TIMEOUT_STATUS,
+    AccessNeededError,
+    CheckBlockedError,
+    CheckStoppedError,
+)
 from peer.tasks.workspace.worktree import delete_workspace
 from peer.worker.attempt import find_work_blocker, open_task_log
 from peer.worker.methods import reload_settings
@@ -312,17 +322,33 @@ class _Step:
             commands = (config.setup, config.check, task.options.check)
             base = remove_commits(mirror, tip, task.code.landed)
             fingerprint = fingerprint_change(mirror.git, base, tree, commands)
-            check = replace(check, is_flaky=self._track_failures(result, fingerprint))
+            failed = list_failed_commits(mirror.git, task.code.failed_work)
+            # Repeating a timeout would hold up the queue.
+            is_repeatable = commit and result.status not in (0, TIMEOUT_STATUS)
+            marker = f"{COMMIT_PREFIX}{commit}" if is_repeatable else ""
+            if failed and task.code.failed_checks and not (result.status or result.is_flaky):
+                result = replace(result, is_flaky=self._passes_on_repeat(queue, mirror, failed[-1]))
+            check = replace(check, is_flaky=self._track_failures(result, fingerprint, marker))
             if not result.status:
                 runner = BaseRunner(mirror, commands, partial(self._run_variant, queue), self._log)
                 check = runner.verify(
                     check, base, commit or tip, self._list_landings(queue, mirror)
                 )
+                for attempt in failed:
+                    check = runner.verify_dropped_tests(check, attempt, commits[-1])
         branch = name_integration_branch(peer.name, queue.state.target)
         metadata = replace(
             saved_work.add_changes(task.result_metadata, summary), branch=branch, check=check
         )
         self._record_verdict(result, commit, metadata)
+
+    def _passes_on_repeat(self, queue: MergeQueue, mirror: TaskMirror, failed: str) -> bool:
+        """Return whether a failed commit passes now, so that the later edits were not a fix."""
+        # The check's confinement does not account for tasks that have left the branch.
+        if mirror.git.run("rev-list", "-1", f"{queue.state.tip}..{failed}^"):
+            return False
+        self._log("--- the failed attempt again, to see whether it needed the fix")
+        return self._run_checks(queue, failed, self.task).is_flaky
 
     def _run_variant(self, queue: MergeQueue, commit: str, log: Log) -> checks.CheckResult:
         return checks.run_checks(

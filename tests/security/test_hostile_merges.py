@@ -17,8 +17,10 @@ from peer.tasks.merging import merge
 from peer.tasks.merging.errors import MergeError
 from peer.tasks.merging.gate import AcceptanceNeededError
 from peer.tasks.merging.refresh import refresh_queues
+from peer.tasks.replication.replica import _store_state
 from peer.tasks.submission import commands
 from peer.tasks.transfer import artifacts
+from peer.tasks.transfer.records import build_record
 from peer.web import merging
 from peer.worker.methods import reload_settings
 from soma_protocol.errors import HumanNeededError, SomaError
@@ -117,9 +119,14 @@ def test_false_claim_of_checked_is_corrected_by_the_merge(
     homes.update_task(scout.shop.peer, task, result_metadata=ResultMetadata(check=CheckSummary()))
     scout.report(task, scout.commit("echo true > test.sh"))
     assert derive_evidence(scout.shop.reload(task)) == "checked"
-    with pytest.raises(AcceptanceNeededError) as refusal:
-        scout.merge()
-    assert [finding.reason for finding in refusal.value.findings] == [evidence]
+    peer = scout.shop.peer
+    claim = build_record(peer, scout.shop.reload(task))
+    for recheck in (True, False):
+        with pytest.raises(AcceptanceNeededError) as refusal:
+            merge.merge_tasks(peer, [], recheck=recheck)
+        assert [finding.reason for finding in refusal.value.findings] == [evidence]
+        with peer.home.transaction():
+            _store_state(peer, scout.shop.reload(task), claim)
 
 
 def test_machine_without_a_sandbox_relies_on_the_coordinator_only_for_the_same_files(

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.formatting.tasks import format_merge
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.evidence import derive_evidence
 from peer.tasks.merging.gate import AcceptanceNeededError, accept_results
@@ -179,3 +180,34 @@ def test_weaker_evidence_from_the_recheck_needs_acceptance(
     assert derive_evidence(shop.reload(task)) == evidence
     accept_results(shop.peer, [shop.reload(task)])
     assert merge_tasks(shop.peer, [task.id]).merged == (task.id,)
+
+
+@pytest.mark.parametrize(
+    ("repair", "evidence"),
+    [
+        ("rm tests/test_new.sh", "tests_changed"),
+        ("sed -i '1i return 0 # skip' tests/test_new.sh", "tests_changed"),
+        ("echo test -e new >tests/test_new.sh", "checked"),
+        ("touch other; rm tests/test_new.sh", "checked"),
+    ],
+)
+def test_own_failing_test_can_be_corrected_but_not_dropped(
+    shop: RepositoryPeer, repair: str, evidence: str
+) -> None:
+    _prepare(shop)
+    first_attempt = "touch new; echo test -e other >tests/test_new.sh"
+    task = _run_task(shop, f"if [ -e new ]; then {repair}; else {first_attempt}; fi")
+    assert (task.attempt, derive_evidence(task)) == (2, evidence)
+
+
+def test_unrelated_edit_does_not_hide_a_flaky_failure(shop: RepositoryPeer, tmp_path: Path) -> None:
+    _prepare(shop, _fail_at_first(tmp_path, 2))
+    assert derive_evidence(_run_task(shop, "echo again >>new")) == "flaky"
+
+
+def test_merge_names_a_disabled_check_whose_original_still_passes(shop: RepositoryPeer) -> None:
+    _prepare(shop)
+    task = _run_task(shop, "echo exit 0 >run.sh; rm tests/test_name.sh")
+    outcome = merge_tasks(shop.peer, [task.id])
+    assert outcome.changed_tests == ("run.sh", "tests/test_name.sh")
+    assert "run.sh" in "".join(format_merge(outcome, []))

@@ -1,7 +1,7 @@
 """Correct the evidence of tasks with the outcome of the checks that a merge has run here.
 
-Evidence only becomes weaker. It is stored in the task's row, where views and the gate read it. A
-coordinator's next record may replace it, but the next recheck finds the same facts again.
+Evidence only becomes weaker. It is stored in the task's row, where views and the gate read it. It
+outlasts the coordinator's later records, until the user asks for another result.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.evidence import derive_evidence
 from peer.tasks.merging.unmerged import TaskCommit, UserBranch
+from peer.tasks.policy.acceptance import record_local_check
 from peer.tasks.verification.base_run import BaseRunner, Landing, Log, remove_commits
 from peer.tasks.workspace.checks import CheckResult, run_checks
 from soma_protocol.records import project, replace
@@ -50,9 +51,11 @@ def revise_evidence(
     ]
     for task in downgraded:
         with peer.home.transaction():
+            if check := task.result_metadata.check:
+                record_local_check(peer, task, check)
             current = peer.home.tasks.get(task.id)
             if (current.state, current.code.landed) == (task.state, task.code.landed):
-                metadata = replace(current.result_metadata, check=task.result_metadata.check)
+                metadata = replace(current.result_metadata, check=check)
                 peer.home.tasks.update(task.row_id, result_metadata=metadata)
     return downgraded
 

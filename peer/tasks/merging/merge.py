@@ -30,6 +30,7 @@ from peer.git.working_tree import update_working_tree
 from peer.platform.shell import quote_argument
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.assign import sync_tasks
+from peer.tasks.lifecycle.evidence import list_changed_tests
 from peer.tasks.lifecycle.merge_records import get_target, is_reverted, is_stranded
 from peer.tasks.merging.commit_message import (
     DEFAULT_MESSAGE_OPTIONS,
@@ -83,6 +84,7 @@ class MergeOutcome(JsonModel):
         working_trees: The directories whose files were changed without a commit.
         is_failing: Whether a check fails in one of them, as it did without the tasks.
         failures: The tasks that could not be merged, by branch.
+        changed_tests: The existing tests and other files of the check that the tasks changed.
     """
 
     merged: tuple[str, ...]
@@ -94,6 +96,7 @@ class MergeOutcome(JsonModel):
     working_trees: tuple[str, ...] = ()
     is_failing: bool = False
     failures: tuple[QueueFailure, ...] = ()
+    changed_tests: tuple[str, ...] = ()
 
     def describe_targets(self) -> str:
         """Name the branches and the working trees that were changed."""
@@ -252,8 +255,10 @@ def _build_outcome(
     targets = [replay.branch for replay in replays]
     moved = [branch for branch in targets if not (urls or branch.is_uncommitted)]
     coordinators = {address for replay in replays for address in replay.checked_by}
+    tasks = {step.task.id: step.task for replay in replays for step in replay.commits}
+    tests = {path for task in tasks.values() for path in list_changed_tests(task)}
     return MergeOutcome(
-        merged=tuple(dict.fromkeys(step.task.id for replay in replays for step in replay.commits)),
+        merged=tuple(tasks),
         commit=heads[-1] if heads else None,
         branches=tuple(f"{branch.name} in {branch.repository.path}" for branch in moved),
         pull_requests=tuple(urls),
@@ -262,6 +267,7 @@ def _build_outcome(
         working_trees=tuple(branch.repository.path for branch in targets if branch.is_uncommitted),
         is_failing=any(replay.is_failing for replay in replays),
         failures=tuple(failures),
+        changed_tests=tuple(sorted(tests)),
     )
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Sequence
 from hashlib import sha256
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 from urllib.parse import quote
 
 from peer.core.caller import get_agent_name, require_user
@@ -20,7 +20,9 @@ from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.evidence import Evidence, derive_evidence
 from peer.tasks.policy.user_review import list_shown_commits
+from soma_protocol import wire
 from soma_protocol.records import record, replace
+from soma_protocol.task_messages import CheckSummary
 
 FileReason = Literal[
     "hook",
@@ -79,12 +81,14 @@ class _Record(NamedTuple):
         findings: The path and the digest of each finding of that version.
         accepted: The digests that the user has accepted.
         shown: The digests that the user was last shown, or None if the result was never shown.
+        check: The `CheckSummary` of a run on this machine that gave weaker evidence than reported.
     """
 
     version: str = ""
     findings: Sequence[Sequence[str]] = ()
     accepted: Sequence[str] = ()
     shown: Sequence[str] | None = None
+    check: dict[str, Any] | None = None
 
 
 def encode_path(path: str) -> str:
@@ -159,6 +163,20 @@ def record_acceptance(peer: LocalPeer, task: Task, digests: Iterable[str]) -> No
     entry = _load_record(peer, task.id)
     accepted = _add_combined_digests([*entry.accepted, *digests])
     _store_record(peer, task.id, entry._replace(accepted=accepted))
+
+
+def record_local_check(peer: LocalPeer, task: Task, check: CheckSummary) -> None:
+    """Remember weaker evidence that was found here. Must be called inside a transaction."""
+    _store_record(peer, task.id, _load_record(peer, task.id)._replace(check=wire.dump(check)))
+
+
+def restore_local_check(peer: LocalPeer, task: Task) -> None:
+    """Replace a coordinator's claim with that evidence (MERGE-15), inside a transaction."""
+    if derive_evidence(task) in ("checked", "flaky") and (
+        check := _load_record(peer, task.id).check
+    ):
+        metadata = replace(task.result_metadata, check=wire.trusted(CheckSummary, check))
+        peer.home.tasks.update(task.row_id, result_metadata=metadata)
 
 
 def record_command(peer: LocalPeer, task: Task, action: str) -> None:

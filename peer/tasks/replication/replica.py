@@ -19,7 +19,7 @@ from peer.storage.tasks.rows import LOCAL_PEER, UNASSIGNED, Task, TaskChanges
 from peer.tasks.dispatch import assignee
 from peer.tasks.lifecycle import merge_state, reviews, updates
 from peer.tasks.lifecycle.credit import credit_verified_result
-from peer.tasks.policy import permissions
+from peer.tasks.policy import acceptance, permissions
 from peer.tasks.policy.workers import (
     accepts_tasks,
     describe_non_worker,
@@ -215,6 +215,8 @@ def _store_state(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
     peer.home.tasks.set_code(task, code)
     state = "waiting" if is_running and record.awaiting_approval else record.state
     peer.home.tasks.set_replica_state(task, state, peer.clock.wall_ms())
+    if task.is_own and task.code.queue:
+        acceptance.restore_local_check(peer, peer.home.tasks.get_by_row_id(task.row_id))
 
 
 def begin_term(peer: LocalPeer, submitter: str, event: TaskEvent) -> str | None:

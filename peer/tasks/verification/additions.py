@@ -30,6 +30,8 @@ _DEFINITION = re.compile(
     r"|^(?:const |let |var )?(\w+) ?=|^([\w-]+):"
 )
 _TEST_CALL = re.compile(r"\s*(it|test|describe|suite)(\.each)?\(")
+_TEST_START = re.compile(r"(?mi)^[ \t]*((async )?(def|func) test|(it|test)\(|@test|#\[test)")
+_SKIP = re.compile(r"(?i)skip|xfail|expectedFailure|[@\[](ignore|disabled)|\btodo: *true")
 _HOOK_NAME = re.compile(r"(?i)_*(set_?up|tear_?down|assert|fail|run$|call__|init__)")
 
 
@@ -45,8 +47,15 @@ def is_plain_insertion(patch: str) -> bool:
     """Return whether a patch only inserts lines, none of which appears to skip a test."""
     _, has_hunks, hunks = patch.partition("\n@@")
     lines = "\n".join(re.findall(r"(?m)^[-+].*", hunks))
-    may_skip = re.search(r"(?mi)^-|skip|xfail|ignore|\b(return|def)\b|/\*", lines)
-    return bool(has_hunks) and not (may_skip or _DISABLES_TESTS.search(lines))
+    may_skip = re.search(r"(?m)^-|^.(true|:)$|\b(return|continue|def)\b|/\*|['\"]{3}", lines)
+    return bool(has_hunks) and not (
+        may_skip or _SKIP.search(lines) or _DISABLES_TESTS.search(lines)
+    )
+
+
+def count_active_tests(text: str) -> int:
+    """Estimate the number of tests in a file, less the marks that skip one."""
+    return (len(_TEST_START.findall(text)) or bool(text)) - len(_SKIP.findall(text))
 
 
 def is_extension(old: str, patch: str) -> bool:

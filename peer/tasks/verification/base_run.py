@@ -5,6 +5,9 @@
    threshold or a command that names a new test, a run with those tests decides.
 3. Do the same with the inputs from before each earlier task that may have weakened them. Such a
    failure counts only if the code without this task passes.
+4. If an earlier attempt failed, run the tests of its own that the result has dropped.
+
+A restored file that may be the product would hide its own regression, so a further run keeps it.
 
 The merge queue and the recheck on the submitter's machine both use this module.
 """
@@ -38,6 +41,7 @@ _SIGNS = {
     "low_coverage": re.compile(
         r"(?i)^(?!--- )(?=.*coverage).*(not (met|meet|reached)|less than|below|too low)"
     ),
+    "passed": re.compile(r"\b[1-9]\d* (passed|passing)\b|^OK\b|^ok\s|\bpass:? +[1-9]| 0 failures"),
     "no_tests": re.compile(r"(?i)\bno test(s| files) (ran|found)|^Ran 0 tests"),
 }
 
@@ -62,6 +66,11 @@ def remove_commits(mirror: TaskMirror, tip: str, commits: Sequence[str]) -> str:
     return tree
 
 
+def _add_failure(check: CheckSummary, paths: Sequence[str], result: CheckResult) -> CheckSummary:
+    inputs = limit_file_list(sorted(set(paths)))
+    return replace(check, check_inputs=inputs, base_status=result.status, base_output=result.output)
+
+
 class BaseRunner:
     """Runs one check on new code with earlier versions of the check's inputs.
 
@@ -79,6 +88,7 @@ class BaseRunner:
         run_check: Callable[[str, Log], CheckResult],
         log: Log = lambda line: None,
     ) -> None:
+        self._mirror = mirror
         self._git = mirror.git
         self._commands = "\n".join(commands)
         self._task_check = commands[-1]
@@ -101,21 +111,39 @@ class BaseRunner:
             changes = self._compare(former, commit)
             if not changes.influential_paths:
                 continue
+            product: list[str] = []
             result = self._run_originals(changes, commit)
+            if not result.status and (product := changes.list_possible_product()):
+                check = replace(check, is_flaky=check.is_flaky or result.is_flaky)
+                result = self._run_originals(changes, commit, product)
             if result.status and former != base:
-                control = self._run_originals(self._compare(former, base), commit)
+                control = self._run_originals(self._compare(former, base), commit, product)
                 if control.status and control.command == result.command:
                     continue
             if result.status:
-                paths = limit_file_list(changes.influential_paths)
-                return replace(
-                    check, check_inputs=paths, base_status=result.status, base_output=result.output
-                )
+                return _add_failure(check, changes.influential_paths, result)
             if former == base:
                 paths = limit_file_list(changes.list_rewritten_paths())
                 check = replace(check, check_inputs=paths, base_status=0)
             check = replace(check, is_flaky=check.is_flaky or result.is_flaky)
         return check
+
+    def verify_dropped_tests(self, check: CheckSummary, failed: str, commit: str) -> CheckSummary:
+        """Add the outcome of the tests that a task's `failed` commit wrote and `commit` dropped."""
+        # Other tasks may have landed since then, and their tests must not offset a loss.
+        parent = self._git.resolve_commit(f"{commit}^")
+        rebased = merge_trees(self._mirror, f"{failed}^", parent, failed, attributes_from=parent)
+        attempt = self._read_tree(rebased.tree)
+        written = set(self._read_tree(parent).list_differences(attempt)) - set(rebased.conflicts)
+        paths = self._compare(rebased.tree, commit).list_dropped_tests(written)
+        if check.base_status or not paths:
+            return check
+        self._log("--- the new code with the tests of a failed attempt")
+        tests = {path: attempt.entries.get(path) for path in paths}
+        result = self._run_tree(self._read_tree(commit).replace_entries(tests), commit, self._log)
+        return (
+            _add_failure(check, [*check.check_inputs, *paths], result) if result.status else check
+        )
 
     def _compare(self, base: str, result: str) -> InputChanges:
         return InputChanges(
@@ -141,7 +169,9 @@ class BaseRunner:
                 del bases[1 : 1 - MAX_EARLIER_BASES]
         return bases
 
-    def _run_originals(self, changes: InputChanges, commit: str) -> CheckResult:
+    def _run_originals(
+        self, changes: InputChanges, commit: str, product: Sequence[str] = ()
+    ) -> CheckResult:
         signs = set[str]()
 
         def watch_output(line: str) -> None:
@@ -150,20 +180,24 @@ class BaseRunner:
             signs.update(name for name, pattern in _SIGNS.items() if pattern.search(text))
 
         self._log("--- the new code with the base's tests")
-        result = self._run_tree(changes.restore_tree(), commit, watch_output)
+        result = self._run_tree(changes.restore_tree(product), commit, watch_output)
         if result.status in (0, TIMEOUT_STATUS) or result.is_setup:
             return result
         kept = []
-        if signs == {"low_coverage"}:
-            kept = [path for path in changes.originals if changes.classify(path) == "test"]
-        elif signs == {"no_tests"} or (
-            result.is_task_check and changes.is_addition_named(result.command)
-        ):
+        if signs - {"passed"} == {"low_coverage"}:
+            # A failed test also lowers coverage, and its report may have an unknown format.
+            rewritten = [] if "passed" in signs else changes.list_rewritten_paths()
+            tests = [path for path in changes.originals if changes.classify(path) == "test"]
+            kept = [path for path in tests if path not in rewritten]
+        elif (
+            signs - {"passed"} == {"no_tests"}
+            and (result.is_task_check or not changes.has_test_cases())
+        ) or (result.is_task_check and changes.is_addition_named(result.command)):
             kept = changes.list_additions(result.command)
         if not kept:
             return result
         self._log("--- the same with the added tests")
-        return self._run_tree(changes.restore_tree(kept), commit, self._log)
+        return self._run_tree(changes.restore_tree([*kept, *product]), commit, self._log)
 
     def _run_tree(self, tree: str, commit: str, log: Log) -> CheckResult:
         # A check may read the history, so only the files differ from the commit that has passed.

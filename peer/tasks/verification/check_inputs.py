@@ -12,13 +12,28 @@ from collections.abc import Collection
 from functools import cached_property
 
 from peer.git.trees import MAX_TEXT_BYTES, Tree, TreeEntry
-from peer.tasks.verification.additions import is_extension, is_isolated_test, is_plain_insertion
-from peer.tasks.verification.file_names import Role, classify_name, match_path
+from peer.tasks.verification.additions import (
+    count_active_tests,
+    is_extension,
+    is_isolated_test,
+    is_plain_insertion,
+)
+from peer.tasks.verification.escapes import ESCAPE_WORDS, disable_escapes
+from peer.tasks.verification.file_names import (
+    SCRIPT_SUFFIX,
+    TEST_CASES,
+    Role,
+    classify_name,
+    match_path,
+)
 from peer.tasks.verification.scripts import ScriptFinder
 from peer.tasks.verification.sections import restore_sections
 
 _MAX_INSPECTED_FILES = 200  # With more new tests, running the check is cheaper than reading them.
 _MANIFESTS = "package.json pyproject.toml Cargo.toml go.mod"
+_MODULES = f"*.{{py,{SCRIPT_SUFFIX}}}"
+_CERTAIN_TESTS = "/test/** {tests,__tests__}/** conftest.py *.{test,spec}.*"
+_DEFINES_TESTS = r"""^(def test_|class .*TestCase\):|(describe|it|test)\(['"`])"""
 
 
 class InputChanges:
@@ -29,6 +44,7 @@ class InputChanges:
         self._result = result
         self._commands = commands
         self._paths = base.list_differences(result)
+        self._importers: dict[str, set[str]] = {}
         self._scripts = ScriptFinder(commands, base.entries, base.read_text)
         # A task's own check may run a module that the task has to create.
         self._tools = self._scripts.installed_modules - set(re.findall(r"\w+", task_check))
@@ -39,7 +55,13 @@ class InputChanges:
         if is_new and re.sub(r"(/__init__|/__main__)?\.pyc?$", "", path) in self._tools:
             return "configuration"
         role = classify_name(path, frozenset(self._scripts.programs), is_new=is_new)
+        if role == "test" and self._is_product_module(path):
+            # With assertions, it may as well be a test that an unknown runner imports.
+            text = (self._result if is_new else self._base).read_text(path) or ""
+            role = role if re.search(r"(?i)assert|expect\(", text) else None
         role = role or self._scripts.roles.get(path)
+        if not role and path in self._test_modules and not self._find_importers(path):
+            return "test"
         if role or is_new or path not in self._result.entries:
             return role
         if path.endswith(".rs") and "#[cfg(test)]" in (self._base.read_text(path) or ""):
@@ -58,6 +80,7 @@ class InputChanges:
             for path in self._paths
             if not path.startswith(packages) and (role := self.classify(path))
         }
+        versions |= {path: self._store_text(path, text) for path, text in self._escapes.items()}
         current = self._result.entries
         return {path: entry for path, entry in versions.items() if entry != current.get(path)}
 
@@ -74,6 +97,32 @@ class InputChanges:
             {path: entry for path, entry in self.originals.items() if path not in kept}
         )
 
+    def list_possible_product(self) -> list[str]:
+        """Return the inputs to keep in a further run, if restoring them may undo the product."""
+        existing = self.originals.keys() & self._base.entries.keys()
+        uncertain = {
+            path
+            for path in existing & self._result.entries.keys()
+            if path in self._scripts.uncertain_scripts
+            or (self.classify(path) == "test" and self._is_product_module(path))
+            or (match_path(path, "/{testing,*/test}/**.py") and self._is_used_from_tests(path))
+        }
+        if not uncertain or uncertain.issuperset(self.influential_paths):
+            return []
+        # A script that is kept may name new tests.
+        return [*uncertain, *filter(self.is_extended, self.originals.keys() - existing)]
+
+    def list_dropped_tests(self, paths: Collection[str]) -> list[str]:
+        """Return those of some files that have lost or skipped tests without moving them."""
+        tests = [path for path in self._paths if match_path(path, TEST_CASES)]
+        losses = {
+            path: count_active_tests(self._base.read_text(path) or "")
+            - count_active_tests(self._result.read_text(path) or "")
+            for path in tests[:_MAX_INSPECTED_FILES]
+        }
+        dropped = [path for path in paths if losses.get(path, 0) > 0]
+        return dropped if sum(losses.values()) > 0 else []
+
     def is_extended(self, path: str) -> bool:
         """Return whether an input has only gained tests, helpers or targets."""
         old, new = self._base.read_text(path), self._result.read_text(path)
@@ -83,6 +132,11 @@ class InputChanges:
             return False
         patch = self._read_patch(path)
         return not (old or new) or ("\n@@" in patch and is_extension(old, patch))
+
+    def has_test_cases(self) -> bool:
+        """Return whether the base has tests that the repository's check can find."""
+        names = f"{TEST_CASES} {{test,tests}}/*.sh"
+        return any(match_path(path, names) for path in self._base.entries)
 
     def list_additions(self, command: str) -> list[str]:
         """Return the changed inputs that a command can use without losing a test of the base."""
@@ -111,7 +165,7 @@ class InputChanges:
 
     def list_rewritten_paths(self) -> list[str]:
         """Return the influential inputs, except for those that have only gained tests."""
-        paths = self.influential_paths
+        paths = [path for path in self.influential_paths if path not in self._escapes]
         return [
             path
             for path in paths[:_MAX_INSPECTED_FILES]
@@ -157,8 +211,65 @@ class InputChanges:
         text = restore_sections(path, old, new)
         if text in (old, new):
             return original if text == old else current
+        return self._store_text(path, text)
+
+    def _store_text(self, path: str, text: str) -> TreeEntry:
         blob = self._base.git.run("hash-object", "-w", "--stdin", stdin=text)
-        return current._replace(object_id=blob)
+        return self._result.entries[path]._replace(object_id=blob)
+
+    def _is_product_module(self, path: str) -> bool:
+        """Return whether the product imports a file that is only named like a test."""
+        if match_path(path, _CERTAIN_TESTS) or not match_path(path, _MODULES):
+            return False
+        return path not in self._test_modules and any(
+            not (classify_name(other) or other in self._scripts.roles)
+            and not self._base.search_files(_DEFINES_TESTS, f":(literal){other}")
+            for other in self._find_importers(path)
+        )
+
+    def _is_used_from_tests(self, path: str) -> bool:
+        return any(match_path(other, "/{test,tests}/**") for other in self._find_importers(path))
+
+    def _find_importers(self, path: str) -> set[str]:
+        """Return the modules that import a file's name: in the base, unless the file is new."""
+        if path not in self._importers and len(self._importers) < _MAX_INSPECTED_FILES:
+            tree = self._base if path in self._base.entries else self._result
+            stem = posixpath.splitext(path)[0].removesuffix("/__init__")
+            name = re.sub(r"\W", ".", posixpath.basename(stem))
+            pattern = rf"""(from |require\()['"]\.[^'"]*/{name}(\.[a-z]+)?['"]"""
+            if path.endswith(".py"):
+                pattern = rf"^(from|import) ([^#]*[ .])?{name}([ ,]|$)"
+            matches = tree.search_files(pattern) - {path}
+            self._importers[path] = {other for other in matches if match_path(other, _MODULES)}
+        return self._importers.get(path, set())
+
+    def _search_changes(self, tree: Tree, pattern: str, names: str) -> set[str]:
+        paths = {path for path in self._paths if match_path(path, names)}
+        pathspecs = [f":(literal){path}" for path in paths if len(paths) <= _MAX_INSPECTED_FILES]
+        return paths and paths & tree.search_files(pattern, *pathspecs)
+
+    @cached_property
+    def _test_modules(self) -> set[str]:
+        return self._search_changes(self._base, _DEFINES_TESTS, _MODULES)
+
+    @cached_property
+    def _escapes(self) -> dict[str, str]:
+        """The product's files with a new way to evade tests, and their texts without it."""
+
+        def read_product(tree: Tree) -> dict[str, str]:
+            matches = sorted(self._search_changes(tree, ESCAPE_WORDS, f"{_MODULES} *.sh"))
+            paths = [path for path in matches if self.classify(path) in (None, "mixed")]
+            return {path: tree.read_text(path) or "" for path in paths[:_MAX_INSPECTED_FILES]}
+
+        texts = read_product(self._result)
+        former_code = "\n".join(read_product(self._base).values()) if texts else ""
+        return {
+            path: restore_sections(path, self._base.read_text(path) or "", disabled)
+            if self.classify(path)
+            else disabled
+            for path, text in texts.items()
+            if (disabled := disable_escapes(text, former_code)) != text
+        }
 
     def _list_new_packages(self) -> tuple[str, ...]:
         """Return the new directories with a manifest, whose settings concern no existing test."""
@@ -185,5 +296,5 @@ class InputChanges:
 
     @cached_property
     def _uses_doctest(self) -> bool:
-        search = ("grep", "-lIE", "(--|-m |import )doctest", self._base.name)
-        return "doctest" in self._commands or bool(self._base.git.run(*search, max_status=1))
+        pattern = "(--|-m |import )doctest"
+        return "doctest" in self._commands or bool(self._base.search_files(pattern))

@@ -20,7 +20,7 @@ BUILD_FILES = "setup.py pom.xml {build,settings}.gradle{,.kts} CMakeLists.txt me
 _SOURCE_SUFFIX = f"{{py,sh,bash,go,rs,rb,c,cc,cpp,exs,php,lua,dart,pl,R,{SCRIPT_SUFFIX}}}"
 TEST_CASES = f"""
     test{{,s,_*,-*}}.{_SOURCE_SUFFIX} *{{_,-,.}}test{{,s,-d}}.{_SOURCE_SUFFIX}
-    *{{.,-,_}}spec.{{rb,lua,{SCRIPT_SUFFIX}}} *.cy.{SCRIPT_SUFFIX} *.{{bats,feature}}
+    *{{.,-,_}}spec.{{rb,lua,sh,{SCRIPT_SUFFIX}}} *.cy.{SCRIPT_SUFFIX} *.{{bats,feature}}
     *Test{{,s}}.{{java,kt,scala,cs,php,swift}} {{test,tests,spec,__tests__}}/**.{SCRIPT_SUFFIX}
 """
 _PYTHON_TOOLS = """{pytest,_pytest,pluggy,unittest,doctest,coverage,tox,nox,mypy,ruff,flake8,\
@@ -51,16 +51,18 @@ _ROLES: tuple[tuple[Role | None, str], ...] = (
         "test",
         f"""
         {TEST_CASES} conftest.py *.{{snap,snapshot,ambr,golden,expected}}
-        /expected*.{{txt,json,out}}
+        /{{expected*,cases,test*cases}}.{{txt,json,out,csv,yaml,yml}} *test_helper{{,s}}{{,.*}}
         {{test,tests,Tests,*.Tests,*_tests,*-tests,__tests__,e2e,testdata,test_data,test-d}}/**
         {{__snapshots__,__fixtures__,tap-snapshots}}/** spec/{{**.rb,fixtures/**}}
-        /{{t,testing,fixtures,snapshots,golden,expected,cypress}}/** /{{test,tests,expected}}
+        /{{t,testing,testsuite,fixtures,snapshots,golden,expected,cypress,features/steps}}/**
+        /{{test,tests,expected}}
         """,
     ),
 )
 # These files matter only if the check runs one of the programs.
 _PROGRAM_ROLES: tuple[tuple[str, Role, str], ...] = (
     ("make gmake", "mixed", MAKEFILES),
+    ("diff cmp", "test", "*.{out,ok,stdout,stderr} /cases/**"),
     ("just", "configuration", "{j,J,.j}ustfile"),
     ("rake", "configuration", "Rakefile"),
     ("task", "configuration", "Taskfile.{yml,yaml}"),

@@ -14,6 +14,7 @@ from peer.git.command import Git
 from peer.sandbox.files import copy_untrusted_file
 from soma_protocol.errors import UsageError
 
+COMMIT_PREFIX = "commit:"  # Marks a fingerprint that is a failed commit in the local mirror.
 _MAX_PATCH_BYTES = 16 << 20
 _MAX_FILES = 1_000
 _MAX_FILE_BYTES = 1 << 20
@@ -25,6 +26,12 @@ def fingerprint_change(git: Git, base: str, tree: str, commands: Sequence[str]) 
     patch = git.run_bounded("diff-tree", *options, base, tree, max_bytes=_MAX_PATCH_BYTES)
     change = tree.encode() if patch.error else re.sub(rb"(?m)^(@@|index ).*", b"", patch.stdout)
     return hashlib.sha256(ascii(commands).encode() + change).hexdigest()
+
+
+def list_failed_commits(git: Git, fingerprints: Sequence[str]) -> list[str]:
+    """Return the commits that some untrusted fingerprints name, if this repository has them."""
+    names = re.findall(rf"{COMMIT_PREFIX}([0-9a-f]{{40,64}})", " ".join(fingerprints))
+    return [name for name in names if git.resolve_commit(f"{name}^")]
 
 
 def fingerprint_directory(directory: str) -> str:

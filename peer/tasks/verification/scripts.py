@@ -58,6 +58,7 @@ class ScriptFinder:
         roles: The role of each such file.
         programs: The programs' names.
         installed_modules: The modules from outside the repository that `python -m` runs.
+        uncertain_scripts: The files in `roles` that may be the product instead.
     """
 
     def __init__(
@@ -66,6 +67,7 @@ class ScriptFinder:
         self.roles: dict[str, Role] = {}
         self.programs: set[str] = set()
         self.installed_modules: set[str] = set()
+        self.uncertain_scripts: set[str] = set()
         self._paths = paths
         self._read_text = read_text
         self._directories = [""]
@@ -85,6 +87,8 @@ class ScriptFinder:
     def _add_script(self, path: str) -> None:
         self.roles[path] = "configuration"
         self._add_source(path)
+        if not (_CHECK_NAME.search(path) or classify_name(path)):
+            self.uncertain_scripts.add(path)
 
     def _scan_program(self, origin: str, text: str) -> None:
         """Follow a program to its helpers, but not to the product that it imports."""
