@@ -110,6 +110,8 @@ def _describe_remaining_step(task: TaskSummary, reason: str) -> str:
         return ", but cannot be merged (see `peer status attention`)"
     if task.needs_acceptance:
         return f", but not accepted yet{reason}"
+    if task.held_by:
+        return f", but held by the earlier task {task.held_by[0][:ID_CHARS]}"
     if task.is_unmerged:
         return f", but not merged yet{reason}"
     return " and merged" if task.merged else reason

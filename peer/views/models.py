@@ -132,6 +132,8 @@ class TaskSummary(JsonModel):
             no_change. It is None without a result, or if there is nothing to check.
         changed_tests: The existing tests and other files of the check that it edited or deleted.
         needs_acceptance: Whether it is done, and the user has yet to accept its evidence or a file.
+        held_by: The ids of the predecessors that prevent its merge, because they need acceptance,
+            were reverted or are being worked on again.
         submitter: The peer that wrote the task.
         submitted_by: The same, as `PEER/AGENT` if an agent did.
         coordinator: The peer that owns its state.
@@ -210,6 +212,7 @@ class TaskSummary(JsonModel):
     evidence: Evidence | None = None
     changed_tests: tuple[str, ...] = ()
     needs_acceptance: bool = False
+    held_by: tuple[str, ...] = ()
     pending_answer: str | None = None
 
     @property
@@ -225,6 +228,8 @@ class TaskSummary(JsonModel):
             return "reverted" if self.reverted else "stranded"
         if self.needs_acceptance:
             return "to accept"
+        if self.held_by:
+            return "held"
         if self.state == "done" and self.evidence == "no_change":
             return "no change"
         return "to merge" if self.is_unmerged and self.is_own else self.state

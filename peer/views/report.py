@@ -40,7 +40,13 @@ from peer.views.action_items import list_action_items, summarize_action_items
 from peer.views.activity import ROUTINE_METHODS, ActivityEntry, summarize_activity
 from peer.views.models import ActionItem
 from peer.views.questions import is_awaiting_user
-from peer.views.results import is_unmerged, list_gated_paths, list_open_results, needs_acceptance
+from peer.views.results import (
+    find_holders,
+    is_unmerged,
+    list_gated_paths,
+    list_open_results,
+    needs_acceptance,
+)
 from peer.views.tasks import describe_agent, get_check_result, get_displayed_state, is_hidden_task
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
@@ -62,8 +68,9 @@ class WorkReport(JsonModel):
         ready: The done, unmerged tasks, however old. Each has an `id`, `text`, `cost`, the
             exit status of its `check`, its numbers of `files` and of `added` and `removed` lines,
             and the files in which it `conflicts` with the user's branch. Unknown values are None.
-            `evidence`, `changed_tests` and `needs_acceptance` are as in a task, and `gated_paths`
-            are the files that the user has yet to accept.
+            `evidence`, `changed_tests`, `needs_acceptance` and `held_by` are as in a task.
+            `gated_paths` are the files that the user has yet to accept, and `omitted` names those
+            that the agent wrote but that no commit may have.
         done: The completed tasks, oldest first. Each has an `id`, `peer`, `text`, the start of its
             `result`, and `brain`, which is true if the peer's planning agent proposed it.
             `evidence` is as in a task.
@@ -106,7 +113,7 @@ class WorkReport(JsonModel):
             yield from _make_item_section("Other activity", warnings, "- ").format_lines(*_INDENTS)
             yield from format_entries(events, *_INDENTS)
 
-        if self.ready:
+        if not all(task["held_by"] for task in self.ready):
             yield ""
             if any(task["conflicts"] for task in self.ready):
                 yield "Next: `peer task rebase` has the agents resolve the conflicts"
@@ -121,8 +128,13 @@ class WorkReport(JsonModel):
             yield f"Task details: `peer task show {latest['id'][:8]}`"
 
     def _list_task_sections(self) -> Iterator[Section]:
-        for title, is_unaccepted in (("Needs your acceptance", True), ("Ready to merge", False)):
-            if tasks := [task for task in self.ready if task["needs_acceptance"] == is_unaccepted]:
+        accepted = [task for task in self.ready if not task["needs_acceptance"]]
+        for title, tasks in (
+            ("Needs your acceptance", [task for task in self.ready if task["needs_acceptance"]]),
+            ("Held by an earlier task", [task for task in accepted if task["held_by"]]),
+            ("Ready to merge", [task for task in accepted if not task["held_by"]]),
+        ):
+            if tasks:
                 entries = [_describe_ready_task(task) for task in tasks[:MAX_READY_ENTRIES]]
                 omitted_count = len(tasks) - len(entries)
                 yield Section(title, entries, omitted_count, "peer task list --limit 1000")
@@ -175,6 +187,10 @@ def _describe_ready_task(task: Row) -> Entry:
     facts.append(describe_result(task["evidence"], task["changed_tests"]))
     if task["gated_paths"]:
         facts.append(f"accept by name: {format_paths(task['gated_paths'])}")
+    if task["held_by"]:
+        facts.append(f"held by {task['held_by'][0][:8]}")
+    if task["omitted"]:
+        facts.append(f"written but not committed: {one_line(task['omitted'], 100)}")
     if task["agent"]:
         facts.append(f"by {task['agent']}")
     if task["reviewer"]:
@@ -219,6 +235,8 @@ def _list_ready_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
             "changed_tests": list_changed_tests(task),
             "gated_paths": list_gated_paths(peer, task),
             "needs_acceptance": needs_acceptance(peer, task),
+            "held_by": [other.id for other in find_holders(peer, [task])[task.id]],
+            "omitted": task.result_metadata.omitted,
             "check": check and check["status"],
             "cost": micro_usd / 1_000_000,
             "reviewer": peer.short_name(review.reviewer) if review and is_accepted else None,

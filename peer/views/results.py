@@ -19,7 +19,8 @@ from peer.tasks.lifecycle.evidence import (
     describe_result,
     list_changed_tests,
 )
-from peer.tasks.lifecycle.merge_records import is_stranded
+from peer.tasks.lifecycle.merge_records import is_reverted, is_stranded
+from peer.tasks.lifecycle.merge_state import is_left_behind
 from peer.tasks.merging.self_running import classify_name
 from peer.tasks.policy.acceptance import has_unaccepted_evidence, list_unaccepted_paths
 from peer.views.models import ActionItem, make_action_item
@@ -60,6 +61,50 @@ def list_gated_paths(peer: LocalPeer, task: Task) -> list[str]:
     return list(filter(classify_name, task.result_metadata.changed or ()))
 
 
+def find_holders(peer: LocalPeer, tasks: Sequence[Task]) -> dict[str, list[Task]]:
+    """Return the predecessors that prevent the merge of each task, oldest first, by task ID.
+
+    Such a predecessor needs acceptance, was reverted or is being worked on again.
+    """
+    unmerged = {task.id: task for task in tasks if task.is_own and is_unmerged(task)}
+    visited = dict(unmerged)
+    dependencies = {}
+    pending = list(visited.values())
+    for task in pending:  # The list grows.
+        dependencies[task.id] = peer.home.tasks.list_dependencies(task)
+        pending += [other for other in dependencies[task.id] if other.id not in visited]
+        visited |= {other.id: other for other in dependencies[task.id]}
+    holding_ids = {task.id for task in pending if _holds_dependants(peer, task)}
+    holders: dict[str, dict[int, Task]] = {task.id: {} for task in (*tasks, *pending)}
+    for task in sorted(pending, key=lambda task: task.row_id):
+        for other in dependencies[task.id]:
+            holders[task.id] |= holders[other.id]
+            if other.id in holding_ids:
+                holders[task.id][other.row_id] = other
+    return {
+        task.id: [other for _, other in sorted(holders[task.id].items()) if task.id in unmerged]
+        for task in tasks
+    }
+
+
+def _holds_dependants(peer: LocalPeer, task: Task) -> bool:
+    if task.is_merged or task.code.queue is None:
+        return is_reverted(peer, task)
+    is_settled = task.state == "done" and task.pending_action not in ("reject", "cancel")
+    return not is_settled or (is_unmerged(task) and needs_acceptance(peer, task))
+
+
+def is_on_peer_branch(peer: LocalPeer, task: Task) -> bool:
+    """Return whether no unaccepted file ends the user's `peer/` branch before a task's commits."""
+    if task.is_foreign or task.is_merged or is_left_behind(task):
+        return False
+    return not any(
+        list_unaccepted_paths(peer, other)
+        for other in peer.home.tasks.list_by_queue(task.code.queue or "")
+        if other.id == task.id or 0 < other.code.first_revision <= task.code.last_revision
+    )
+
+
 def list_result_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[ActionItem]:
     """Yield the items for unaccepted results, and one for all that can be merged as they are.
 
@@ -83,7 +128,15 @@ def list_result_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Ac
     if gated := [task for task in tasks if list_gated_paths(peer, task)]:
         paths = sorted({path for task in gated for path in list_gated_paths(peer, task)})
         yield _make_item(peer, gated, f"files to accept by name: {format_paths(paths)}", "warn")
-    if ready := [task for task in tasks if not needs_acceptance(peer, task)]:
+    holders = find_holders(peer, tasks)
+    reverted = {other.id[:8] for others in holders.values() for other in others if other.is_merged}
+    if orphans := [task for task in tasks if any(other.is_merged for other in holders[task.id])]:
+        text = f"{format_count(len(orphans), 'task depends', 'tasks depend')} on reverted work"
+        ids = " ".join([*sorted(reverted), *(task.id[:8] for task in orphans)])
+        short_id = orphans[0].id[:8]
+        remedy = f"restore it with `peer task merge {ids}`, or run `peer task cancel {short_id}`"
+        yield make_action_item(peer, "merge", short_id, text, remedy, orphans[0].since_ms, "warn")
+    if ready := [task for task in tasks if not (needs_acceptance(peer, task) or holders[task.id])]:
         text = f"{format_count(len(ready), 'task is', 'tasks are')} ready to merge"
         remedy = "review with `peer task diff`, then run `peer task merge`"
         yield make_action_item(peer, "merge", "", text, remedy, ready[0].since_ms, "info")

@@ -25,13 +25,12 @@ from peer.tasks.lifecycle.evidence import derive_evidence, list_changed_tests, q
 from peer.tasks.lifecycle.merge_records import is_reverted, is_stranded
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.tasks.lifecycle.methods import uses_agent
-from peer.tasks.policy.acceptance import list_unaccepted_paths
 from peer.tasks.policy.permissions import is_approved
 from peer.terminal.state import is_attached
 from peer.views import models
 from peer.views.models import ActionItem, ActionKind, make_action_item
 from peer.views.questions import is_awaiting_user, list_task_questions
-from peer.views.results import list_open_results, needs_acceptance
+from peer.views.results import find_holders, is_on_peer_branch, list_open_results, needs_acceptance
 from soma_protocol import DAY_MS, wire
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.records import project, replace
@@ -82,6 +81,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         evidence=derive_evidence(task),
         changed_tests=list_changed_tests(task),
         needs_acceptance=needs_acceptance(peer, task),
+        held_by=tuple(other.id for other in find_holders(peer, [task])[task.id]),
         submitter=_name_peer(peer, task.submitter),
         submitted_by=format_author(_name_peer(peer, task.submitter), task.origin.agent),
         coordinator=_name_peer(peer, task.coordinator),
@@ -251,8 +251,7 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
         SharedMetadata, task.result_metadata, branch=None, commit=None, commit_message=None
     )
     metadata = dict(sorted(wire.dump_changed(shared).items()))
-    is_offered = task.is_own and not (task.is_merged or list_unaccepted_paths(peer, task))
-    if queue is not None and is_offered and not queue.state.snapshot:
+    if queue is not None and is_on_peer_branch(peer, task) and not queue.state.snapshot:
         coordinator = _name_peer(peer, queue.coordinator)
         metadata["branch"] = name_integration_branch(coordinator, queue.state.target)
     return {

@@ -114,6 +114,8 @@ def describe_state(task: TaskSummary) -> str:
         return f"“{task.pending_action}” sent"
     if task.needs_acceptance:
         return "awaiting acceptance"
+    if task.held_by and phase == "unmerged":
+        return "held by an earlier task"
     if task.awaiting_approval and phase == "waiting":
         return "waiting for approval"
     return _PHASE_LABELS.get(phase, phase)

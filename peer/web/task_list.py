@@ -29,6 +29,7 @@ _SECTIONS = {
     "baseline": ("Cannot start", ("baseline",)),
     "review": ("Needs review", ("review",)),
     "unaccepted": ("Needs your acceptance", ("unaccepted",)),
+    "held": ("Held by an earlier task", ("held",)),
     "unmerged": ("Ready to merge", ("unmerged",)),
     "stranded": ("Cannot be merged", ("stranded",)),
     "failed": ("Failed", ("failed",)),
@@ -106,7 +107,9 @@ def build_task_row(peer: Peer, task: Task) -> TaskRow:
 
 def _classify_row(task: TaskSummary) -> str:
     phase = "stranded" if task.stranded else filters.classify_task(task)
-    return "unaccepted" if phase == "unmerged" and task.needs_acceptance else phase
+    if phase == "unmerged" and (task.needs_acceptance or task.held_by):
+        return "unaccepted" if task.needs_acceptance else "held"
+    return phase
 
 
 def _name_repository(task: Task) -> str:
