@@ -44,9 +44,13 @@ _CERTAIN_TRAILER = re.compile(
 )
 _ATTESTATION = re.compile(
     r"(?:[\w-]+-by|(?:signed.off|co.authored|reviewed|acked|approved).by|cc|change-id"
-    r"|reviewed-on|depends-on|release-as|skip-checks|peer.task)\s*:",
+    r"|reviewed-on|depends-on|release-as|skip-checks|peer.task"
+    r"|review(?:ers?|ed)|approv(?:ers?|ed|als?)|(?:co.?)?authors?|sign(?:ed)?.?off|dco|cla)\s*:"
+    r"|[\w-]+\s*:[^<>]*<[^<>@]+@[^<>]+>$",
     re.IGNORECASE,
 )
+# A forge's bots obey such a line in the description of the user's pull request.
+_BOT_COMMAND = re.compile(r"(?i)\s*/(?:approve|lgtm|merge|ok-to-test|override|close)(?!\S)")
 _AGENT_TRAILER = re.compile(r"(?i)(?:refs|see-also|changelog|breaking-change|fixes|closes): ")
 _CI_NAME = r"(?:ci|cd|actions|azp|azure-?pipelines|travis|appveyor|netlify|builds?|checks?|tests?)"
 _SKIP_CI = re.compile(
@@ -156,7 +160,8 @@ def _clean_once(text: str, user_text: str) -> Message:
     subject, *body = _normalize(limit_proposal(text)).split("\n")
     if "@" in subject and _is_attestation(subject):  # `group-by: add tests` is a valid subject.
         subject = ""
-    text = "\n".join([subject, *(line for line in body if not _is_attestation(line))]).strip()
+    lines = [subject, *(line for line in body if not _is_attestation(line))]
+    text = "\n".join(line for line in lines if not _BOT_COMMAND.match(line)).strip()
     text = _SUBJECT_MARKUP.sub("", _remove_directives(text, user_text))
     prose, trailers = _split_trailers(text, _CERTAIN_TRAILER)
     prose = _derive_subject(_PATCH_START.sub("    ", prose), _MAX_SUBJECT_CHARS)

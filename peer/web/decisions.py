@@ -15,7 +15,7 @@ from peer.tasks.lifecycle.merge_records import get_target
 from peer.tasks.merging.commit_message import edit_commit_message, list_commit_messages
 from peer.tasks.merging.gate import list_findings
 from peer.tasks.merging.unmerged import describe_target
-from peer.tasks.policy.acceptance import Finding
+from peer.tasks.policy.acceptance import Finding, encode_path
 from peer.tasks.policy.user_review import list_shown_commits
 from peer.views.models import TaskSummary
 from peer.web.models import Form, FormResult
@@ -106,7 +106,8 @@ def require_ticked_findings(peer: Peer, task_ids: Sequence[str], form: Form) -> 
 def accept_findings(peer: Peer, task_ids: Sequence[str], findings: Sequence[Finding]) -> str:
     """Accept some tasks with exactly these findings, and return the equivalent command."""
     paths = [finding.path for finding in findings if finding.path]
-    peer.accept_results(task_ids, paths, shown=[finding.digest for finding in findings])
+    names = list(map(encode_path, paths))
+    peer.accept_results(task_ids, names, shown=[finding.digest for finding in findings])
     return format_task_command("accept", task_ids, paths).strip()
 
 

@@ -23,6 +23,8 @@ def compose(proposal: str, text: str = "Raise the price") -> Message:
     [
         *(SIGN_OFF, "  reviewed-BY : Kay", "> Co-authored-by: Kay", "Signed\u2010off\u2010by: Kay"),
         *("Peer-Task: a", "\tpeer-task : a", "Peer-\u200bTask: a", "Change-Id: I12"),
+        *("Reviewers: Kay, Sam", "Approved: by Kay", "Signed-off-b\u0443: Kay <kay@example.org>"),
+        *("From: Kay <kay@example.org>", "/approve", "/lgtm"),
         *("---", "--- a/file", f"# {'-' * 24} >8 {'-' * 24}", "\u202e\x07\x1b[2J\U000e0041"),
         *("[skip ci]", "[CI SKIP]", "[skip [no ci] ci]", "***NO_CI***", "skip-checks: true"),
     ],

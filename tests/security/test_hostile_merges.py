@@ -353,3 +353,13 @@ def test_work_of_a_revoked_member_is_merged_only_after_a_diff(scout: Coordinator
     scout.refuse_merge()
     scout.show()
     assert scout.merge().merged == (task.id,)
+
+
+def test_result_without_commits_is_not_checked_whatever_its_record_lists(
+    scout: Coordinator,
+) -> None:
+    [task] = scout.take_tasks()
+    metadata = ResultMetadata(check=CheckSummary(), changed=("price.txt",))
+    homes.update_task(scout.shop.peer, task, result_metadata=metadata)
+    scout.report(task, saved=scout.commit(ADD_BACKDOOR))
+    assert derive_evidence(scout.shop.reload(task)) == "no_change"

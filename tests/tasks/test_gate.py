@@ -4,22 +4,27 @@ from __future__ import annotations
 
 import io
 import shlex
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from peer.api.peer import Peer
 from peer.cli import acceptance as prompts
+from peer.core.task_paths import RESULT_DIR, get_task_dir
 from peer.storage.paths import select_identity
+from peer.storage.tasks.options import TaskOrigin
 from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.merging import diff, gate
 from peer.tasks.merging.merge import merge_tasks
 from peer.tasks.merging.results import fetch_result
-from peer.views.results import needs_acceptance
+from peer.tasks.submission import submit
+from peer.views.results import list_result_items, needs_acceptance
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.task_messages import CheckSummary
 from tests.support import homes
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.tasks.merges import add_task, call, land
 
 pytestmark = pytest.mark.integration
 
@@ -143,10 +148,10 @@ def test_change_that_follows_the_users_rename_into_a_hook_is_held_back(
 
 def test_acceptance_survives_a_rebase_but_not_other_evidence(shop: RepositoryPeer) -> None:
     """GATE-4."""
-    shop.commit_files({".envrc": "1\n2\n3\n"})
-    task = run_task(shop, "echo 4 >> .envrc", check="")
+    shop.commit_files({".envrc": "1\n", "list": "1\n2\n3\n"})
+    task = run_task(shop, "echo 4 | tee -a list >> .envrc", check="")
     gate.accept_results(shop.peer, [task], [".envrc"])
-    shop.advance_branch({".envrc": "0\n1\ntwo\n3\n"})
+    shop.advance_branch({"list": "0\n1\ntwo\n3\n"})
     shop.run_until_idle("exit 1")
     rebased = shop.reload(task)
     assert rebased.code.landed not in ((), task.code.landed)
@@ -196,3 +201,80 @@ def test_terminal_asks_about_each_finding_and_defaults_to_no(
             prompts.ask_about_findings(peer, ())
             findings = peer.task_diff(task.id).findings
             assert sum(not finding.is_accepted for finding in findings) == remaining
+
+
+def test_accepted_lines_are_not_accepted_in_another_place(shop: RepositoryPeer) -> None:
+    """GATE-4."""
+    shop.commit_files({".envrc": "if false\nthen :\nfi\nif true\nthen :\nfi\n"})
+    task = run_task(shop, r"printf 'if false\nthen :\nrun\nfi\nif true\nthen :\nfi\n' > .envrc")
+    gate.accept_results(shop.peer, [task], [".envrc"])
+    other = run_task(
+        shop, r"printf 'if false\nthen :\nrun\nfi\nif true\nthen :\nrun\nfi\n' >.envrc"
+    )
+    homes.update_task_code(shop.peer, task, landed=other.code.landed)
+    assert list_open_findings(shop, task) == {".envrc": "environment"}
+
+
+def test_commit_that_is_reported_for_a_review_passes_the_gate(shop: RepositoryPeer) -> None:
+    """GATE-1."""
+    task = run_task(shop, "echo 1 > .envrc")
+    homes.update_task_code(shop.peer, task, landed=(), saved=task.code.landed[0])
+    homes.update_task(shop.peer, task, state="failed", origin=TaskOrigin(review_of=task.id))
+    with pytest.raises(gate.AcceptanceNeededError):
+        fetch_result(shop.peer, task.id, None, None)
+
+
+def test_embedded_repository_and_commands_of_a_hook_are_found(shop: RepositoryPeer) -> None:
+    """GATE-3."""
+    shop.commit_files({"package.json": '{"scripts": {"lint": "eslint"}}'})
+    (shop.repo / ".git/hooks/pre-commit").write_text("npm run -s lint\nmake a\npython -m ci.scan\n")
+    harmless = """echo '{"scripts": {"lint": "eslint", "start": "x"}}' > package.json"""
+    assert not list_open_findings(shop, run_task(shop, harmless))
+    script = """echo '{"scripts": {"lint": "x"}}' > package.json; mkdir -p ci docs/refs docs/objects
+        touch Makefile ci/scan.py ci/config docs/config docs/refs/a docs/objects/a
+        echo 'ref: refs/heads/a' > docs/HEAD"""
+    paths = {"Makefile", "ci/scan.py", "docs/HEAD", "docs/config", "package.json"}
+    assert list_open_findings(shop, run_task(shop, script)).keys() == paths
+
+
+@pytest.mark.parametrize("name", ["AGENTS.md", "package.json", ".zshenv"])
+def test_attached_file_that_runs_is_fetched_only_as_it_was_accepted(
+    shop: RepositoryPeer, name: str
+) -> None:
+    """GATE-1."""
+    metadata = ResultMetadata(files=(name,))
+    task = submit.add_task(shop.peer, "Write it")
+    task = homes.update_task(shop.peer, task, state="done", result_metadata=metadata)
+    source = Path(get_task_dir(shop.peer, task.id), RESULT_DIR, name)
+    source.parent.mkdir(parents=True)
+    fetch = ("task", "fetch", task.id, "--into", str(shop.repo), "--as", "core")
+    for content in ("harmless", "harmful"):
+        source.write_text(content)
+        shop.cli(*fetch, code=6)
+        assert not (shop.repo / name).exists()
+        gate.accept_results(shop.peer, [task], [name])
+    shop.cli(*fetch)
+    assert (shop.repo / name).read_text() == "harmful"
+
+
+def test_views_offer_no_task_behind_a_held_one(shop: RepositoryPeer) -> None:
+    held = land(shop, {".envrc": "1\n"})
+    dependant = land(shop, {"a": "1\n"}, task=add_task(shop, "Next", held))
+    shown = call(shop, "task", "show", dependant.id)
+    assert "branch" not in shown["result_metadata"]
+    assert shown["held_by"] == [held.id]
+    assert [item.kind for item in list_result_items(shop.peer)] == ["unaccepted"]
+    gate.accept_results(shop.peer, [held], [".envrc"])
+    shown = call(shop, "task", "show", dependant.id)
+    assert (shown["held_by"], shown["result_metadata"]["branch"]) == ([], BRANCH)
+    merge_tasks(shop.peer, [held.id])
+    run_git(shop.repo, "revert", "--no-edit", "HEAD")
+    assert call(shop, "status", "report")["ready"][0]["held_by"] == [held.id]
+    [item] = list_result_items(shop.peer)
+    command = shlex.split(item.remedy.split("`")[1])
+    assert call(shop, *command[1:])["merged"] == [held.id, dependant.id]
+
+
+def test_report_names_the_files_that_a_result_lacks(shop: RepositoryPeer) -> None:
+    run_task(shop, "echo {} | tee a > .mcp.json")
+    assert ".mcp.json" in shop.cli("status", "report", "--as", "core").stdout

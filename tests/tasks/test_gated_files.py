@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+from urllib.parse import unquote
 
 import pytest
 
 from peer.git.patches import FilePatch
 from peer.tasks.merging.hidden_content import classify_content, list_colliding_paths
 from peer.tasks.merging.self_running import Triggers, classify_name, read_install_steps
+from peer.tasks.policy.acceptance import encode_path
 
 
 def add_file(path: str, text: str = "text") -> FilePatch:
@@ -102,3 +104,10 @@ def test_only_scripts_that_an_installation_reaches_count_in_a_manifest() -> None
 
     assert read() == read(test="jest")
     assert read() not in (read(postinstall="x"), read(build="x"), read(prebuild="x"))
+
+
+def test_suggested_path_has_no_character_that_ends_a_quotation_in_any_shell() -> None:
+    path = 'a\\\'; run "$(x)" `y` !z \u2019 %41'
+    assert unquote(encode_path(path)) == path
+    for character in "\\'\"$`!\u2019":
+        assert character not in encode_path(f"a{character}")

@@ -6,10 +6,12 @@ import shlex
 import shutil
 import subprocess
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from peer.git.command import Git
+from peer.git.containment import ChangeMatcher
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.merging.errors import MergeError, StrandedError
@@ -18,6 +20,7 @@ from peer.tasks.merging.rebase import rebase_queues
 from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.submission import submit
 from peer.tasks.submission.commands import submit_command
+from peer.tasks.workspace.copies import load_copies
 from peer.tasks.workspace.repositories import open_mirror
 from peer.views.action_items import list_action_items
 from peer.views.tasks import summarize_task
@@ -376,3 +379,76 @@ def test_state_follows_a_clone_without_the_full_history(shop: RepositoryPeer, op
     assert read_states(shop, task) == "reverted"
     run_script(shop, "cd ../other; git reset --hard @~2")
     assert read_states(shop, task) == "offered"
+
+
+def add_commits(shop: RepositoryPeer, count: int) -> None:
+    """Add commits that each change the last line of the file `list`."""
+    start = run_git(shop.repo, "show", "main:list")
+    commits = [
+        "commit refs/heads/main\ncommitter Kay <kay@example.org> now\ndata 0\n"
+        + ("" if index else "from main^0\n")
+        + f"M 100644 inline list\ndata <<END\n{start}\nlast {index}\nEND\n"
+        for index in range(count)
+    ]
+    command = ["git", "fast-import", "--quiet", "--date-format=now"]
+    subprocess.run(command, input="".join(commits).encode(), cwd=shop.repo, check=True)
+    run_git(shop.repo, "reset", "--hard")
+
+
+@pytest.mark.parametrize("earlier", [0, 300])
+def test_squash_is_found_deep_in_a_long_history(shop: RepositoryPeer, earlier: int) -> None:
+    """MORN-2."""
+    shop.commit_files({"list": LINES})
+    task = land(shop, {"list": f"start\n{LINES}"})
+    refresh_queues(shop.peer)
+    add_commits(shop, earlier)
+    run_script(shop, SQUASH)
+    add_commits(shop, 300)
+    assert read_states(shop, task) == "merged"
+
+
+def test_refresh_searches_only_the_new_commits(shop: RepositoryPeer) -> None:
+    shop.commit_files({"list": LINES})
+    task = land(shop, {"list": f"start\n{LINES}"})
+    add_commits(shop, 20)
+    refresh_queues(shop.peer)
+    add_commits(shop, 1)
+    with patch.object(ChangeMatcher, "contains", return_value=False) as contains:
+        assert read_states(shop, task) == "offered"
+    assert contains.call_count == 1
+
+
+def test_task_that_undoes_an_unmerged_one_is_not_merged_without_it(shop: RepositoryPeer) -> None:
+    """MORN-2."""
+    shop.commit_files({"a": "safe\n"})
+    tasks = [land(shop, {"a": "debug\n", "b": "1\n"}), land(shop, {"a": "safe\n", "c": "1\n"})]
+    with pytest.raises(MergeError):
+        merge_tasks(shop.peer, [tasks[1].id])
+    merge_tasks(shop.peer, ())
+    assert (shop.repo / "a").read_text() == "safe\n"
+
+
+@pytest.mark.parametrize("is_readable", [True, False])
+def test_retention_keeps_a_task_that_a_reset_has_dropped(
+    shop: RepositoryPeer, is_readable: bool
+) -> None:
+    """MORN-30."""
+    task = land(shop, {"a": "1\n"})
+    merge_tasks(shop.peer, ())
+    run_script(shop, f"git reset --hard @^; {PRUNE}")
+    place = shop.repo.rename(shop.repo if is_readable else shop.repo.parent / "unmounted")
+    shop.delete_finished_tasks()
+    place.rename(shop.repo)
+    assert merge_tasks(shop.peer, ()).merged == (task.id,)
+
+
+def test_files_are_not_copied_from_the_successor_of_a_repository(shop: RepositoryPeer) -> None:
+    """MORN-31."""
+    shop.commit_files({".gitignore": ".env\n", ".peer.toml": 'copy = [".env"]\n'})
+    task = add_task(shop)
+    shop.repo.rename(shop.repo.parent / "moved")
+    run_git(shop.repo.parent, "init", "-b", "main", shop.repo.name)
+    shop.commit_files({".gitignore": ".env\n"})
+    (shop.repo / ".env").write_text("of another project")
+    with pytest.raises(UsageError):
+        load_copies(shop.peer, shop.get_queue(task), task)

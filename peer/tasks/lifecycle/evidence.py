@@ -36,7 +36,8 @@ def derive_evidence(task: Task) -> Evidence | None:
         return None  # A worker is not told what a result under review has changed.
     if not (task.code.queue or task.options.check):
         return None
-    if task.code.queue and not (task.code.landed or task.result_metadata.changed):
+    is_about_to_land = task.state != "done" and task.result_metadata.changed
+    if task.code.queue and not (task.code.landed or is_about_to_land):
         return "no_change"
     check = task.result_metadata.check
     if check is None or check.is_setup or check.status:

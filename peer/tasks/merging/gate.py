@@ -24,19 +24,19 @@ from peer.core.task_paths import RESULT_DIR, get_task_dir
 from peer.core.text import format_count
 from peer.git.patches import FilePatch, escape_bytes, read_patches
 from peer.git.read_only import format_paths
-from peer.git.user_repository import UserRepository
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.assign import sync_tasks
 from peer.tasks.lifecycle.evidence import derive_evidence, describe_evidence
 from peer.tasks.merging.hidden_content import classify_content, list_colliding_paths
 from peer.tasks.merging.ranges import Range, list_ranges
-from peer.tasks.merging.self_running import Triggers, changes_install_steps, classify_name
+from peer.tasks.merging.self_running import Triggers, classify_attachment
 from peer.tasks.merging.unmerged import TaskCommit, read_commit
 from peer.tasks.policy import acceptance
 from peer.tasks.policy.acceptance import FileReason, Finding, compute_digest, encode_path
 from peer.tasks.policy.user_review import list_shown_commits
 from peer.tasks.submission.commands import stage_command
 from peer.tasks.transfer.artifacts import unpack_received
+from peer.tasks.workspace.locations import locate_repository
 from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
@@ -48,7 +48,7 @@ _DESCRIPTIONS: dict[FileReason, str] = {
     "editor": "can make your editor run commands",
     "agent": "configures or instructs your agents",
     "install": "controls what package tools run",
-    "configuration": "configures git or later tasks",
+    "configuration": "configures git, another tool or later tasks",
     "script": "is named by a hook or a setting",
     "binary": "is binary or larger than 16 MiB",
     "too_large": "has a change that is too large for the diff",
@@ -125,8 +125,9 @@ def list_findings(peer: LocalPeer, tasks: Sequence[Task]) -> list[Finding]:
     for task in tasks:
         files: list[Finding] = []
         content = ""
-        if list_shown_commits(task) and not task.discards_changes:
+        if list_shown_commits(task) or task.result_metadata.files:
             unpack_received(peer, task)
+        if list_shown_commits(task):
             files, content = _Inspector(peer, task).inspect_task()
         current = [*_inspect_evidence(task, content), *files, *_inspect_result_files(peer, task)]
         findings += acceptance.record_findings(peer, task, current)
@@ -215,7 +216,7 @@ def _inspect_evidence(task: Task, content: str) -> Iterator[Finding]:
 def _inspect_result_files(peer: LocalPeer, task: Task) -> Iterator[Finding]:
     """Yield the attached files that would run in the directory to which a fetch copies them."""
     for name in map(os.path.basename, task.result_metadata.files):
-        if reason := classify_name(name):
+        if reason := classify_attachment(name):
             path = os.path.join(get_task_dir(peer, task.id), RESULT_DIR, name)
             content = ""
             with suppress(FileNotFoundError), open(path, "rb") as file:
@@ -235,7 +236,7 @@ class _Inspector:
         self._patches: dict[Range, list[FilePatch]] = {}
         self._triggers = Triggers()
         try:
-            repository = UserRepository(queue.path)
+            repository = locate_repository(peer, queue)
         except UsageError:  # Without the repository, no hook of the user can be affected.
             return
         self._triggers.add_checkout(repository)
@@ -246,7 +247,8 @@ class _Inspector:
         commits = [read_commit(self._mirror, task, name) for name in list_shown_commits(task)]
         steps = [(step.parent, step.commit) for step in commits]
         combined = list_ranges(self._peer, self._mirror, commits)
-        return self.inspect_files(steps, combined), compute_digest(self._digest_files(combined))
+        changes = [_digest_change(file) for span in combined for file in self._read_patches(span)]
+        return self.inspect_files(steps, combined), compute_digest(sorted(changes))
 
     def inspect_files(self, steps: Sequence[Range], combined: Sequence[Range]) -> list[Finding]:
         """Return the findings in some commits, and in the ranges that a diff shows for them."""
@@ -273,7 +275,7 @@ class _Inspector:
             for file in files:
                 candidates: list[FileReason | None] = [
                     self._triggers.classify(file),
-                    "install" if changes_install_steps(git, file) else None,
+                    "install" if self._triggers.changes_install_steps(git, file) else None,
                     classify_content(file),
                     "name_collision" if file.path in colliding else None,
                 ]
@@ -288,11 +290,13 @@ class _Inspector:
         return self._patches[span]
 
     def _digest_files(self, ranges: Sequence[Range]) -> dict[str, list[str]]:
+        """Hash whole versions, because the same lines can mean something else in another place."""
         digests: dict[str, list[str]] = {}
         for span in ranges:
             for file in self._read_patches(span):
-                digests.setdefault(escape_bytes(file.path), []).append(_digest_change(file))
-        return dict(sorted(digests.items()))
+                digest = compute_digest(file.old_path, file.new_mode, file.old_blob, file.new_blob)
+                digests.setdefault(escape_bytes(file.path), []).append(digest)
+        return digests
 
 
 def _digest_change(file: FilePatch) -> str:

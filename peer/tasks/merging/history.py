@@ -33,7 +33,8 @@ from soma_protocol.errors import SomaError
 
 # `git merge --squash` indents the messages that it combines.
 _TRAILER_LINE = re.compile(rf"^[ \t]*{TRAILER}: ([a-z2-7]{{26}})[ \t\r]*$", re.MULTILINE)
-_MAX_SEARCHED_COMMITS = 200  # The latest ones that change a task's files.
+_MAX_LISTED_COMMITS = 10_000  # The latest ones that change a task's files.
+_SEARCHED_COMMITS = 100  # At each end of that list.
 
 
 class _Commit(NamedTuple):
@@ -127,7 +128,10 @@ class _History:
 
     def _search_arrival(self, change: Change) -> str:
         task = self._owners[change.new]
-        revisions = (self._head, f"^{change.old}")
+        revisions = [self._head, f"^{change.old}"]
+        previous = load_merge_record(self._peer, task)
+        if previous.arrivals.get(change.new) == "" and self._is_in_history(previous.head):
+            revisions.append(f"^{previous.head}")  # That part has been searched.
         marked = self._list_commits("--fixed-strings", f"--grep={task.id}", *revisions, "--")
         for commit in marked:
             if self._is_copy(commit, change):
@@ -230,7 +234,7 @@ class _History:
 
     def _list_commits(self, *arguments: str) -> list[_Commit]:
         """Return the commits that some arguments of `git rev-list` select, oldest first."""
-        order = ("--full-history", "--topo-order", "--reverse", f"-{_MAX_SEARCHED_COMMITS}")
+        order = ("--full-history", "--topo-order", "--reverse", f"-{_MAX_LISTED_COMMITS}")
         layout = ("--no-commit-header", "--encoding=UTF-8", "--format=%x00%H 0%at %P%n%B")
         commits = []
         for entry in self._git.run("rev-list", *order, *layout, *arguments).split("\0")[1:]:
@@ -239,6 +243,10 @@ class _History:
             commits.append(
                 _Commit(commit, parent, int(authored_s), message, parse_trailers(message))
             )
+        if len(commits) > 2 * _SEARCHED_COMMITS:  # Treat the middle as a single commit.
+            earliest, latest = commits[:_SEARCHED_COMMITS], commits[-_SEARCHED_COMMITS:]
+            middle = latest[0]._replace(parent=earliest[-1].id, task_ids=[])
+            return [*earliest, middle, *latest]
         return commits
 
     def _test_ancestry(self, commit: str) -> bool:

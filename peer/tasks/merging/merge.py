@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from contextlib import suppress
+from functools import cache
 from typing import NamedTuple
 
 from peer.core import lock
@@ -435,6 +436,7 @@ def _replay_tasks(
         conflict = MergeError(_describe_conflict(branch, error.task, error.paths, len(group)))
         conflict.can_rebase = not (error.task.options.uncommitted or error.task.is_merged)
         raise conflict from error
+    _check_undone_changes(peer, branch, originals, commits)
     if not commits:
         return Replay(branch, commits)
     if not branch.is_uncommitted:
@@ -445,6 +447,35 @@ def _replay_tasks(
     replay = check_replay(peer, branch, commits, originals, log, recheck=recheck)
     require_acceptance(peer, replay.downgraded)
     return replay
+
+
+def _check_undone_changes(
+    peer: LocalPeer,
+    branch: UserBranch,
+    originals: Sequence[TaskCommit],
+    commits: Sequence[TaskCommit],
+) -> None:
+    """Raise MergeError if a task takes back an earlier task's change of a file, but goes first.
+
+    That part of the task would change nothing now, and would be lost when the other is merged.
+    """
+    list_paths = cache(branch.mirror.list_changed_files)
+    selected_ids = {step.task.id for step in originals}
+    replays = {branch.originals[step.commit]: (step.parent, step.commit) for step in commits}
+    for task, parent, commit in originals:
+        for other in list_unmerged_tasks(peer, peer.home.merge_queues.get(task.code.queue)):
+            is_earlier = other.code.landed and other.code.first_revision < task.code.last_revision
+            if other.id in selected_ids or not is_earlier or get_target(peer, other) != branch.name:
+                continue
+            applied = list_paths(*replays[commit]) if commit in replays else ()
+            void = set(list_paths(parent, commit)).difference(applied)
+            for name in other.code.landed if void else ():
+                if paths := void.intersection(list_paths(f"{name}^", name)):
+                    raise MergeError(
+                        f"task {task.id[:8]} undoes the change of {other.id[:8]} in "
+                        f"{format_paths(paths)}, so the branch is unchanged",
+                        f"run `peer task merge {other.id[:8]} {task.id[:8]}`, or cancel the first",
+                    )
 
 
 def _check_reviewed(

@@ -76,6 +76,8 @@ def refresh_queues(peer: LocalPeer, *, may_move: bool = True) -> None:
             if stamp == peer.home.state.get(key):
                 continue
             with suppress(OSError, SomaError):  # The next refresh tries again.
+                with peer.home.transaction(durable=False):
+                    peer.home.state.put(key, None)  # Retention must notice a failure.
                 located = _follow_repository(peer, queue, worktree)
                 is_complete = _compare_queue(peer, located)
                 changed += _report_changes(peer, located)

@@ -16,12 +16,15 @@ from peer.platform.deletion import delete_tree
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.launcher import name_merge_lock
+from peer.tasks.lifecycle.merge_records import load_merge_record
 from peer.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.workspace import worktree
 from peer.tasks.workspace.repositories import open_mirror, release_unused_commits
 from peer.tasks.workspace.repository_data import prune_repository_data
 from soma_protocol.errors import SomaError
+
+_UNCONFIRMED_MERGE_DAYS = 90  # Added while a task's repository cannot be read.
 
 
 def delete_old_tasks(peer: LocalPeer) -> None:
@@ -38,10 +41,13 @@ def delete_old_tasks(peer: LocalPeer) -> None:
         for task in peer.home.tasks.list_prunable(day - peer.settings.work.keep_days)
     ):
         refresh_queues(peer, may_move=False)  # After a reset, these may be the only copies.
+    last_day = day - peer.settings.work.keep_days
+    overdue = peer.home.tasks.list_prunable(last_day - _UNCONFIRMED_MERGE_DAYS)
     blockers = {
         task: _delete_task_files(peer, task)
-        for task in peer.home.tasks.list_prunable(day - peer.settings.work.keep_days)
+        for task in peer.home.tasks.list_prunable(last_day)
         if not _is_code_needed(peer, task)
+        if not _is_merge_unconfirmed(peer, task) or task in overdue
     }
     reasons = [reason for reason in blockers.values() if reason]
     with peer.home.transaction():
@@ -83,6 +89,12 @@ def _delete_unused_records(peer: LocalPeer) -> None:
             if suffix not in ids and not home.tasks.exists(suffix):
                 home.state.delete(family[suffix])
     home.problems.resolve_all("stranded_tasks", peer.clock.wall_ms(), keep=ids)
+
+
+def _is_merge_unconfirmed(peer: LocalPeer, task: Task) -> bool:
+    """Return whether the last refresh could not look for a task's commits on its branch."""
+    stamp = peer.home.state.get(state_keys.MERGE_STAMP[task.code.queue or ""])
+    return not stamp and load_merge_record(peer, task).has_arrived
 
 
 def _is_code_needed(peer: LocalPeer, task: Task) -> bool:

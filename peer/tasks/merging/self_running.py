@@ -10,7 +10,7 @@ import json
 import os
 import posixpath
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -74,6 +74,9 @@ _INERT_TEXT = re.compile(
 )
 _WORD = re.compile(r"[\w./@+-]{1,300}")
 _QUOTED_TEXT = re.compile(r"""(?=["']([\w./@+ $-]{1,300})\\?["'])""")
+_PACKAGE_COMMAND = re.compile(r"\b(?:p?npm|yarn|bun) +([\w:.= -]{1,300})")
+_RUNNER_FILES = {"make": "makefile gnumakefile", "just": "justfile .justfile"}
+_GIT_DIRECTORY_FILES = ("HEAD", "commondir", "config", "config.worktree")
 _MAX_SETTINGS_BYTES = 1 << 20
 _MAX_TOTAL_BYTES = 64 << 20
 _MAX_LOCAL_FILES = 1_000
@@ -87,6 +90,15 @@ def classify_name(path: str) -> FileReason | None:
     return next(reason for reason in _NAMES if match[reason]) if match else None
 
 
+def classify_attachment(name: str) -> FileReason | None:
+    """Classify a file that no diff shows, and that a fetch can copy to any directory."""
+    if not name.isprintable():
+        return "misleading_name"
+    if is_manifest(name):
+        return "install"
+    return classify_name(name) or ("configuration" if name.startswith(".") else None)
+
+
 class Triggers:
     """The links, hooks and settings of a repository that make further files run.
 
@@ -97,6 +109,7 @@ class Triggers:
         self._links: dict[str, set[str]] = {}  # The links by their target.
         self._mentioned: set[str] = set()  # These run if they are scripts.
         self._included: set[str] = set()  # These take effect whatever their type is.
+        self._package_scripts: set[str] = set()  # Names in a `package.json`, not paths.
         self._read_blobs: set[tuple[str, str]] = set()
 
     def classify(self, file: FilePatch) -> FileReason | None:
@@ -111,6 +124,18 @@ class Triggers:
             if name in self._included or (is_script and name in self._mentioned):
                 return "script"
         return None
+
+    def changes_install_steps(self, git: Git, file: FilePatch) -> bool:
+        """Return whether a change of a `package.json` changes what an installation or hook runs."""
+        if not (file.new_blob and any(map(is_manifest, self._list_aliases(file.path)))):
+            return False
+        blobs = {"new": file.new_blob} | ({"old": file.old_blob} if file.status == "M" else {})
+        texts = read_texts(git, blobs)
+        new, old = (
+            read_install_steps(texts.get(side, "{}"), self._package_scripts)
+            for side in ("new", "old")
+        )
+        return len(texts) < len(blobs) or new != old
 
     def add_link(self, path: str, target: str) -> None:
         """Record that the file or directory `target` can also be reached as `path`."""
@@ -137,6 +162,10 @@ class Triggers:
         # A workflow runs all of the project's code, so the scripts that it names are not special.
         if classify_name(path) != "ci" or name.startswith("action."):
             words = _WORD.findall(text) + _QUOTED_TEXT.findall(text)
+            words += [file for word in words for file in _RUNNER_FILES.get(word, "").split()]
+            for module in re.findall(r"-m +([\w.]{1,300})", text):
+                words += [module.replace(".", "/") + end for end in (".py", "/__main__.py")]
+            self._package_scripts.update(" ".join(_PACKAGE_COMMAND.findall(text)).split())
             self._mentioned.update(_resolve_words(path, words))
         if name == ".envrc" and re.search(r"\buse[ _](flake|nix)\b", text):
             self._included.update(_resolve_words(path, ["flake.nix", "shell.nix", "default.nix"]))
@@ -153,6 +182,10 @@ class Triggers:
         for path, target in read_texts(git, self._select_unread(links)).items():
             self.add_link(path, posixpath.join(posixpath.dirname(path), target))
         unread = self._select_unread(files)
+        for directory, name in map(posixpath.split, [*links, *files]):
+            # Git, which a shell's prompt runs, can take such a directory for a bare repository.
+            for sibling in _GIT_DIRECTORY_FILES if fold_path(name) == "head" else ():
+                self.add_link(".gitconfig", posixpath.join(directory, sibling))
         settings = {path: blob for path, blob in unread.items() if self._is_settings(path)}
         for path, text in read_texts(git, settings).items():
             self.add_settings(path, text)
@@ -221,11 +254,14 @@ def is_manifest(path: str) -> bool:
     return posixpath.basename(fold_path(path)) == _MANIFEST
 
 
-def read_install_steps(manifest: str, *, with_callees: bool = True) -> object:
+def read_install_steps(
+    manifest: str, called: Iterable[str] = (), *, with_callees: bool = True
+) -> object:
     """Return the parts of a `package.json` that run at an installation or a commit.
 
     Args:
         manifest: The file's text. If it is invalid, all of it counts.
+        called: The names of the scripts that hooks and settings run.
         with_callees: Whether to include the package's other scripts that those parts name.
     """
     try:
@@ -236,6 +272,7 @@ def read_install_steps(manifest: str, *, with_callees: bool = True) -> object:
     hooks = {name: package[name] for name in _MANIFEST_HOOKS if name in package}
     steps = {}
     pending = list(filter(_INSTALL_SCRIPT.fullmatch, scripts))
+    pending += [prefix + name for name in called for prefix in ("", "pre", "post")]
     while pending:
         name = pending.pop()
         if name in scripts:
@@ -243,17 +280,6 @@ def read_install_steps(manifest: str, *, with_callees: bool = True) -> object:
             words = re.findall(r"[\w:.-]+", str(steps[name])) if with_callees else []
             pending += [prefix + word for word in words for prefix in ("", "pre", "post")]
     return [hooks, steps]
-
-
-def changes_install_steps(git: Git, file: FilePatch) -> bool:
-    """Return whether a change of a `package.json` changes what an installation runs."""
-    if not (is_manifest(file.path) and file.new_blob):
-        return False
-    blobs = {"new": file.new_blob} | ({"old": file.old_blob} if file.status == "M" else {})
-    texts = read_texts(git, blobs)
-    if len(texts) < len(blobs):
-        return True
-    return read_install_steps(texts["new"]) != read_install_steps(texts.get("old", "{}"))
 
 
 def read_texts(git: Git, blobs: Mapping[str, str]) -> dict[str, str]:

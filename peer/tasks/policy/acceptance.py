@@ -8,6 +8,7 @@ them runs no git, so ticks and views can use them. Every finding needs an accept
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable, Sequence
 from hashlib import sha256
 from typing import Any, Literal, NamedTuple
@@ -93,7 +94,8 @@ class _Record(NamedTuple):
 
 def encode_path(path: str) -> str:
     """Return a name for `--path` that can be printed and pasted, percent-encoded if necessary."""
-    is_plain = path.isprintable() and "%" not in path
+    # Shells disagree about quotes and backslashes, even within single quotes.
+    is_plain = path.isprintable() and re.fullmatch(r"[\w ./@+,=:()\[\]-]*", path)
     return path if is_plain else quote(path)
 
 

@@ -20,6 +20,7 @@ from peer.storage.paths import make_private_folder
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.policy.permissions import list_involved_peers
+from peer.tasks.workspace.locations import locate_repository
 from peer.tasks.workspace.repo_config import CONFIG_FILE, find_path_problem
 from peer.tasks.workspace.repository_data import COPIES, locate_repository_data
 from soma_protocol.errors import UsageError
@@ -125,7 +126,7 @@ def load_copies(peer: LocalPeer, queue: MergeQueue, *tasks: Task | None) -> list
     ):
         return []
     else:
-        top = _find_top(queue.path)
+        top = _find_top(locate_repository(peer, queue).path)
         names = list_copied_files(top, config)
     copies = []
     for name in names:
