@@ -97,3 +97,8 @@ def test_file_key_follows_the_content_and_is_unique() -> None:
     for other in (replace(file, new_blob="a"), replace(file, new_type="executable")):
         assert changes.index_files([file]).keys() != changes.index_files([other]).keys()
     assert len(changes.index_files([file, file])) == 2
+
+
+def test_small_text_cannot_become_a_huge_table() -> None:
+    text = "|a" * 200 + "\n" + "|-" * 200 + "\n" + "a\n" * 300
+    assert len(render_markdown(text)) < 2 * len(text)
