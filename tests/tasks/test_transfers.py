@@ -346,7 +346,7 @@ def test_shallow_or_partial_clone_cannot_be_sent_to_other_peers(
         squad.submit("true", repo=str(tmp_path / "incomplete"))
     if option == "--depth=1":
         run_git(tmp_path / "incomplete", "fetch", "-q", "--unshallow")
-        squad.run_night(squad.submit("true", repo=str(tmp_path / "incomplete")))
+        squad.run_night(squad.submit("touch a", repo=str(tmp_path / "incomplete")))
 
 
 def test_remote_task_works_with_sha256_objects_and_without_the_workers_global_gitignore(
