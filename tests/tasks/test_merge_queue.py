@@ -81,7 +81,8 @@ def test_task_that_builds_on_an_agents_task_is_confined_although_the_sandbox_is_
     monkeypatch.setattr("peer.tasks.policy.confinement.find_sandbox_problem", lambda _: problem)
     planted = shop.add_task(by_agent=True)
     homes.apply_task_event(shop.peer, planted, "cancelled", 0)
-    homes.update_task_code(shop.peer, planted, landed=(shop.get_queue(planted).state.tip,))
+    tip = shop.get_queue(planted).state.tip
+    homes.update_task_code(shop.peer, planted, landed=(tip,), first_revision=1, last_revision=1)
     task = shop.add_task("touch a")
     shop.run_until_idle(OBEY)
     assert shop.reload(task).state == "failed"
@@ -92,6 +93,7 @@ def test_conflict_returns_to_the_same_directory_with_markers_and_ignored_files(
     shop: RepositoryPeer,
 ) -> None:
     """MERGE-4."""
+    commit_config(shop, check="test -s price.txt")  # Only a checked result earns credit.
     left, right = run_in_parallel(
         shop, "echo left > price.txt", "echo right > price.txt; touch cache.log"
     )
