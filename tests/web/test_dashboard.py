@@ -198,7 +198,8 @@ def test_dashboard_of_an_empty_network_explains_how_to_add_peers(tmp_path: Path)
     cli("tick")
     page = WebClient(cli).log_in().get("/")
     assert "no other peers yet" in page
-    assert "peer connect claude" in page
+    assert "peer setup" in page
+    assert "peer member invite server --mine" in page
     for path in ("/messages", "/messages/new", "/knowledge", "/network"):
         WebClient(cli).log_in().get(path)
 
