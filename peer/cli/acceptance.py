@@ -18,8 +18,10 @@ from peer.formatting.diff import (
     format_patches,
     format_task_command,
 )
+from peer.git.read_only import format_paths
 from peer.platform.shell import quote_argument
 from peer.platform.terminal import is_terminal
+from peer.tasks.lifecycle.evidence import list_changed_tests
 from peer.tasks.merging.gate import list_findings
 from peer.tasks.merging.merge import list_unaffected_tasks, select_tasks
 from peer.tasks.policy.acceptance import Finding, encode_path, record_shown
@@ -54,6 +56,9 @@ def ask_about_findings(peer: Peer, ids: Sequence[str], into: str = "") -> None:
 def _confirm_finding(peer: Peer, finding: Finding) -> bool:
     if not finding.path:
         detail = " (no check has run on this result)" if finding.reason == "unchecked" else ""
+        if paths := list_changed_tests(peer.home.tasks.get(finding.task)):
+            names = output.sanitize_line(format_paths(paths))
+            output.print_line(f"Changed tests or their setup: {names}", err=True)
         return click.confirm(f"Evidence: {finding.description}{detail}. Accept?", err=True)
     lines = list(format_patches(peer.task_diff(finding.task, path=finding.path)))
     if len(lines) > _MAX_PREVIEW_LINES or sum(map(len, lines)) > _MAX_PREVIEW_CHARS:
@@ -70,11 +75,18 @@ def print_refusal(peer: Peer, findings: Sequence[Finding]) -> None:
         click.echo(line, err=True)
 
 
-def suggest_other_tasks(
+def suggest_alternatives(
     peer: Peer, ids: Sequence[str], findings: Sequence[Finding], into: str = ""
 ) -> None:
-    """Print the command that merges those of the selected tasks that need no acceptance."""
+    """Print the alternatives to accepting: reject or cancel a task, or merge only the others."""
     held = {finding.task for finding in findings}
+    if held:
+        short_id = findings[0].task[:8] if len(held) == 1 else "ID"
+        output.print_line(
+            f"or return a result to its agent with `peer task reject {short_id} WHY`,"
+            f" or discard it with `peer task cancel {short_id}`",
+            err=True,
+        )
     if others := list_unaffected_tasks(peer.local, ids, held, into):
         command = format_task_command("merge", [task.id for task in others])
         # Without the same options, such as --pr, the command would do something else.

@@ -31,7 +31,7 @@ from peer.formatting.output import (
     print_line,
     sanitize_line,
 )
-from peer.platform.terminal import get_columns, is_broken_pipe
+from peer.platform.terminal import get_columns, is_broken_pipe, is_terminal
 from soma_protocol.errors import SomaError
 
 EXIT_INTERRUPTED = 130
@@ -65,6 +65,8 @@ def _run_and_report_errors(cli: click.Command, args: list[str]) -> int:
     except click.ClickException as error:
         return print_error(error.format_message(), error.exit_code)
     except (click.Abort, KeyboardInterrupt) as error:
+        if isinstance(error, click.Abort) and is_terminal(sys.stderr):
+            print_line("", err=True)  # The cursor is still on the line of the prompt.
         return print_error(
             str(error) or "interrupted; changes that were already saved are kept", EXIT_INTERRUPTED
         )

@@ -325,7 +325,7 @@ def _format_result_metadata(details: Row) -> Iterator[str]:
     for name, value in details["result_metadata"].items():
         if name == "accepted":  # The task's state already shows this.
             continue
-        yield f"  {sanitize_line(name):<9}  {sanitize_line(_format_metadata(name, value))}"
+        yield f"  {sanitize_line(name):<10} {sanitize_line(_format_metadata(name, value))}"
         if name == "check" and details["check"] and details["check"]["status"]:
             yield from format_quoted_text(details["check"]["output"])
         elif name == "check" and value.get("base_output"):
@@ -434,7 +434,7 @@ def _format_attempt(attempt: Row) -> str:
             parts[0] += f" on {attempt['worker']}"
     if attempt["started_at"]:
         parts.append(f"{format_minute(attempt['started_at'])} UTC")
-    if attempt["engine"]:
+    if attempt["engine"] and attempt["tokens"]:  # A command reports no usage.
         parts.append(format_count(attempt["tokens"], "token"))
     if attempt["cost"]:
         parts.append(format_usd(attempt["cost"]))

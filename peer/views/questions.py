@@ -40,8 +40,27 @@ def list_task_questions(peer: LocalPeer) -> Iterator[ActionItem]:
             f"read it with `peer task show {short_id}`, then run `peer task answer {short_id} TEXT`"
         )
         if task.is_stopped_short:
-            remedy += f", or take it as it is with `peer task accept {short_id}`"
+            text = _describe_stop(task)
+            remedy += f", or {describe_early_acceptance(task)}"
         yield make_action_item(peer, "task_question", short_id, text, remedy, task.since_ms)
+
+
+def describe_early_acceptance(task: Task) -> str:
+    """Return the command that accepts an unfinished task, and its effect."""
+    effect = "take it as it is"
+    if task.result_metadata.unfinished == "stray_work":
+        effect = "go on without that work"
+    elif not (task.result_metadata.changed or task.code.landed):
+        effect = "close it without a change"
+    return f"{effect} with `peer task accept {task.id[:8]}`"
+
+
+def _describe_stop(task: Task) -> str:
+    message = task.question or ""
+    if task.result_metadata.unfinished in ("no_change", "question"):
+        # The worker's heading would push the agent's words out of a one-line view.
+        message = message.partition("\n\n")[2] or message
+    return f'task {task.id[:8]} stopped: "{one_line(message, _MAX_QUOTE_CHARS)}"'
 
 
 def list_direct_questions(peer: LocalPeer, *, summarize: bool = True) -> list[ActionItem]:

@@ -124,7 +124,7 @@ def test_edit_outlasts_a_rejection_by_the_hook(
     """MORN-21."""
     task = run_task(shop, propose("Subject\n\n#12 reports it."))
     write_hook(shop, "echo no ticket; exit 1")
-    run_git(shop.repo, "config", "core.editor", "sed -i.old s/Subject/Edited/")
+    run_git(shop.repo, "config", "core.editor", 'test -f "$1" && sed -i.old s/Subject/Edited/')
     monkeypatch.delenv("GIT_EDITOR", raising=False)
     assert "no ticket" in shop.cli("task", "merge", "--edit", "--as", "core", code=1).stderr
     assert read_log(shop, "%(trailers)") == []

@@ -85,3 +85,21 @@ def test_renames_with_the_same_patch_header_do_not_shift_the_patches(shop: Repos
         "z": "+2\n",
         "zz": "+3\n",
     }
+
+
+def test_source_file_affects_the_check_only_if_its_doctests_change(shop: RepositoryPeer) -> None:
+    source = 'def price():\n    """\n    >>> price()\n    12\n    """\n    return 6 + 6\n'
+    settings = "[pytest]\naddopts = --doctest-modules\n"
+    shop.commit_files({"body.py": source, "example.py": source, "pytest.ini": settings})
+    task = shop.add_task()
+    script = "sed -i.old s/6/7/ body.py; sed -i.old s/12/13/ example.py; rm *.old"
+    run_attempt(shop, task, script)
+    flags = {file.path: file.affects_check for file in diff.read_task_diff(shop.peer, task).files}
+    assert flags == {"body.py": False, "example.py": True}
+
+
+def test_mistyped_path_is_not_reported_as_an_empty_change(shop: RepositoryPeer) -> None:
+    task = shop.add_task()
+    run_attempt(shop, task, "echo right > price.txt")
+    shop.cli("task", "diff", task.id, "--path", "price.txt", "--as", "core")
+    shop.cli("task", "diff", task.id, "--path", "prize.txt", "--as", "core", code=3)

@@ -60,6 +60,7 @@ def test_refused_merge_prints_commands_that_accept_it_or_merge_the_rest(
     reasons = [finding["reason"] for finding in refusal.json["findings"]]
     assert reasons == ["unchecked", "environment", "misleading_name"]
     assert "\x1b" not in refusal.stderr
+    assert "peer task reject" in refusal.stderr
     lines = [line for line in refusal.stderr.split("\n") if line.startswith("  peer task")]
     accept, merge_rest = (shlex.split(line)[1:] for line in lines)
     assert "--no-signoff" in merge_rest

@@ -19,6 +19,7 @@ from peer.tasks.lifecycle.evidence import derive_evidence
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.submission.submit import add_task
 from peer.tasks.workspace.worktree import WorkspaceState, load_state
+from peer.views.questions import list_task_questions
 from peer.worker.attempt import Attempt
 from peer.worker.loop import recover_orphaned_tasks
 from peer.worker.methods import make_task_runner
@@ -180,6 +181,12 @@ def test_an_agent_that_stops_short_is_reminded_once_and_then_asks(
     assert "Tax" in (task.question or "")
     assert len(shop.list_prompts()) == 2
     assert shop.reload(dependant).state == "waiting"
+    (item,) = list_task_questions(shop.peer)
+    heading = (task.question or "").splitlines()[0]
+    assert "Tax" in item.text
+    assert (heading in item.text) == (shortfall in ("cut_off", "stray_work"))
+    with pytest.raises(UsageError, match=f"peer task answer {task.id[:8]}"):
+        shop.command(task, "reject", "add a test")
 
 
 @pytest.mark.integration

@@ -24,6 +24,7 @@ from peer.tasks.lifecycle.evidence import describe_result
 from peer.tasks.submission.prepare import prepare_tasks
 from peer.tasks.submission.request import NewTask
 from peer.views.models import TaskSummary
+from peer.views.questions import describe_early_acceptance
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS
 
@@ -294,10 +295,10 @@ def _print_result(invocation: Invocation, peer: Peer, task: TaskSummary) -> None
     elif task.question is not None:
         click.echo("\n".join(format_quoted_text(task.question)), err=True)
     require_baseline(peer, task)
-    if peer.home.tasks.get(task.id).is_stopped_short:
+    if (stored := peer.home.tasks.get(task.id)).is_stopped_short:
         raise HumanNeededError(
             f"task {short_id} is unfinished; continue it with `peer task answer {short_id} TEXT`,"
-            f" or take it as it is with `peer task accept {short_id}`"
+            f" or {describe_early_acceptance(stored)}"
         )
     if task.state == "needs_input":
         raise HumanNeededError(

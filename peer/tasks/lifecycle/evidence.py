@@ -19,7 +19,7 @@ _DESCRIPTIONS: dict[Evidence, str] = {
     "unchecked": "unchecked",
     "flaky": "passed only on repeat",
     "tests_changed": "passed only with its own changes to the tests",
-    "no_change": "no change needed, according to its agent",
+    "no_change": "made no change",
 }
 
 

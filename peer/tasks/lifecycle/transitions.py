@@ -490,9 +490,14 @@ def is_allowed(task: Task, event: Event) -> bool:
 
 def wrong_state_error(task: Task, event: Event) -> UsageError:
     """Return the error for an action that does not apply to a task in its current state."""
-    return UsageError(
-        f"task {task.id[:8]} {_STATE_DESCRIPTIONS[task.state]}; {_EVENT_REQUIREMENTS[event]}"
-    )
+    short_id = task.id[:8]
+    remedy = _EVENT_REQUIREMENTS[event]
+    if task.is_own and event in ("answered", "rejected", "retried"):
+        if task.state == "needs_input" and not task.code.needs_baseline:
+            remedy += f"; continue it with `peer task answer {short_id} TEXT`"
+        elif is_allowed(task, "rejected"):
+            remedy += f"; return it to its agent with `peer task reject {short_id} WHY`"
+    return UsageError(f"task {short_id} {_STATE_DESCRIPTIONS[task.state]}; {remedy}")
 
 
 def is_question_handled(peer: LocalPeer, task: Task) -> bool:

@@ -270,7 +270,7 @@ def _describe_file(file: FilePatch, inputs: InputChanges, deleted: set[str]) -> 
         added=file.added,
         removed=file.removed,
         is_binary=file.is_binary,
-        affects_check=any(map(inputs.classify, (file.path, file.old_path))),
+        affects_check=any(map(inputs.affects_check, {file.path, file.old_path})),
         patch=escape_bytes(file.patch),
         is_omitted=file.is_omitted,
         is_restored=file.status == "A" and file.path in deleted,

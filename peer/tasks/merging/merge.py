@@ -380,8 +380,9 @@ def select_tasks(
                 f"to merge both, run `peer task merge {' '.join(reverted)} {task.id[:8]}{option}`",
             )
         elif ids and blocker:
+            subject = "it" if blocker.id == task.id else task.id[:8]
             raise UsageError(
-                f"task {blocker.id[:8]} is not done, so {task.id[:8]} cannot be merged; see "
+                f"task {blocker.id[:8]} is not done, so {subject} cannot be merged; see "
                 f"`peer task show {blocker.id[:8]}`"
             )
         else:

@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 from peer.git.user_repository import UserRepository
-from peer.platform.shell import build_shell_command, quote_posix
+from peer.platform.shell import build_shell_command, find_posix_shell, quote_posix
 from peer.platform.temporary import open_temporary_directory
 from peer.tasks.merging.commit_message import CommitMessage
 from peer.tasks.merging.errors import MergeError
@@ -29,7 +29,10 @@ def open_editor(repository: UserRepository, message: CommitMessage) -> str:
         path = Path(folder, "COMMIT_EDITMSG")  # Editors recognise the format by this name.
         try:
             path.write_bytes(f"{message.text}\n{_INSTRUCTIONS.format(message.task[:8])}".encode())
-            command = build_shell_command(f"{editor} {quote_posix(path.as_posix())}")
+            argument = quote_posix(path.as_posix())
+            # As with git, the editor's command can refer to the file as `$1`.
+            prefix = f"set -- {argument}; " if find_posix_shell() else ""
+            command = build_shell_command(f"{prefix}{editor} {argument}")
             subprocess.run(command, stdout=_STDERR_FD, check=True)  # Stdout may be a JSON document.
             lines = path.read_text(encoding="utf-8-sig", errors="replace").split("\n")
         except (OSError, subprocess.CalledProcessError) as error:

@@ -71,6 +71,13 @@ class InputChanges:
             return "mixed" if path.endswith(".py") else "test"
         return None
 
+    def affects_check(self, path: str) -> bool:
+        """Return whether a changed file is an input. In product code, only its tests count."""
+        role = self.classify(path)
+        if role == "mixed" and path.endswith((".py", ".rs")) and not classify_name(path):
+            return self._restore_file(path, role) != self._result.entries.get(path)
+        return role is not None
+
     @cached_property
     def originals(self) -> dict[str, TreeEntry | None]:
         """The base's version of each changed input, or None if the input is new."""

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 import click
 
 from peer.api.peer import Peer
-from peer.cli.acceptance import ask_about_findings, print_refusal, suggest_other_tasks
+from peer.cli.acceptance import ask_about_findings, print_refusal, suggest_alternatives
 from peer.cli.arguments import id_argument, require_text, text_options
 from peer.cli.commands.task import group
 from peer.cli.errors import print_error
@@ -35,7 +35,7 @@ from peer.tasks.policy.acceptance import record_shown
 from peer.tasks.submission import commands
 from peer.tasks.submission.current_repository import describe_uncommitted_files
 from peer.views.models import TaskSummary
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.tasks import PLAN
 
 _into_option = click.option(
@@ -70,6 +70,11 @@ def show_task_diff(invocation: Invocation, id: str, stat: bool, path: str, into:
     """
     peer = _open_synced_peer(invocation)
     diff = peer.task_diff(id.lower(), is_review=not stat, path=path, into=into)
+    if path and not diff.files:
+        raise NotFoundError(
+            f"task {id[:8]} changes no file named {path!r}",
+            f"list its files with `peer task diff {id[:8]} --stat`",
+        )
     if not path:
         shown_ids = {*diff.evidence, *(finding.task for finding in diff.findings)}
         record_shown(peer.local, shown_ids, diff.findings)
@@ -129,7 +134,7 @@ def merge_tasks(
             )
     except AcceptanceNeededError as error:
         print_refusal(peer, error.findings)
-        suggest_other_tasks(peer, prefixes, error.findings, into)
+        suggest_alternatives(peer, prefixes, error.findings, into)
         output.print_result(invocation, {"merged": [], "findings": error.findings}, list)
         raise
     except MergeError as error:
@@ -146,7 +151,7 @@ def merge_tasks(
     output.print_committed(invocation, document, lambda: format_merge(outcome, tasks))
     if findings:
         print_refusal(peer, findings)
-        suggest_other_tasks(peer, prefixes, findings, into)
+        suggest_alternatives(peer, prefixes, findings, into)
     _exit_with_failures(outcome.failures)
 
 
