@@ -279,3 +279,12 @@ def test_views_offer_no_task_behind_a_held_one(shop: RepositoryPeer) -> None:
 def test_report_names_the_files_that_a_result_lacks(shop: RepositoryPeer) -> None:
     run_task(shop, "echo {} | tee a > .mcp.json")
     assert ".mcp.json" in shop.cli("status", "report", "--as", "core").stdout
+
+
+def test_merge_names_a_result_that_is_checked_again_after_a_cancellation(
+    shop: RepositoryPeer,
+) -> None:
+    cancelled, later = run_task(shop, "touch a"), run_task(shop, "touch b", check="test -f b")
+    shop.command(cancelled, "cancel")
+    assert shop.reload(later).state == "merging"
+    assert later.id[:8] in shop.cli("task", "merge", "--as", "core").stderr

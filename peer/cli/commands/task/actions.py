@@ -149,10 +149,19 @@ def merge_tasks(
     ]
     document = outcome.to_json() | {"findings": findings}
     output.print_committed(invocation, document, lambda: format_merge(outcome, tasks))
+    if not ids:
+        _mention_pending_checks(peer)
     if findings:
         print_refusal(peer, findings)
         suggest_alternatives(peer, prefixes, findings, into)
     _exit_with_failures(outcome.failures)
+
+
+def _mention_pending_checks(peer: Peer) -> None:
+    """Name the results that are being checked, as ready ones are again after a cancellation."""
+    for task in peer.home.tasks.list_by_state(("merging",)):
+        if task.is_own and task.code.queue:
+            output.print_line(f"{task.id[:8]} was left out: it is still being checked", err=True)
 
 
 def _print_check_output(error: MergeError) -> None:
