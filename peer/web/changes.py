@@ -28,8 +28,14 @@ MAX_LINES_PER_FILE = 600  # Larger patches load on demand.
 MAX_LINES_PER_PAGE = 4_000
 MAX_LINES_PER_REQUEST = 2_000
 MAX_FILE_BYTES = 16 << 20
+MAX_IMAGE_BYTES = 4 << 20
+MAX_PREVIEWED_FILES = 30
 EXPANDED_LINES = 20
 _CHARS_PER_LINE = 100  # A longer line counts as several.
+_IMAGE_SIGNATURE = re.compile(  # SVG is excluded because it can contain scripts.
+    rb"(?P<png>\x89PNG\r\n\x1a\n)|(?P<jpeg>\xff\xd8\xff)|(?P<gif>GIF8[79]a)|(?P<webp>RIFF.{4}WEBP)",
+    re.DOTALL,
+)
 
 
 def _read_diff(peer: Peer, scope: Mapping[str, str]) -> TaskDiff:
@@ -54,6 +60,9 @@ def build_changes(peer: Peer, scope: Mapping[str, str]) -> Row | None:
         return {"error": str(error), "commit": "", "version": "error", "files": [], "diff": None}
     files = lay_out_files(diff.files)
     _add_blocks(files)
+    for row in [row for row in files if row["diff"].is_binary][:MAX_PREVIEWED_FILES]:
+        blobs = _get_blobs(row["diff"])
+        row["previews"] = {side: bool(_read_image(peer, diff, blobs[side])) for side in blobs}
     return {
         "error": "",
         "commit": diff.commit or "",
@@ -107,6 +116,7 @@ def _describe_file(key: str, file: FileDiff) -> Row:
         "path": escape_path(file.path),
         "facts": describe_file_change(file),
         "lines": [],
+        "previews": {},
         "next_position": None,
         "expanded_lines": EXPANDED_LINES,
     }
@@ -182,12 +192,43 @@ def _read_number(query: Mapping[str, str], name: str) -> int:
     return int(query[name])
 
 
-def _read_new_lines(peer: Peer, diff: TaskDiff, file: FileDiff) -> list[str]:
+def read_preview(peer: Peer, scope: Mapping[str, str], key: str, side: str) -> tuple[bytes, str]:
+    """Return the content and media type of a file's version `before` or `after` a change.
+
+    Raises:
+        NotFoundError: The change has no such version, or it is too large or not a raster image.
+    """
+    diff = _read_diff(peer, scope)
+    file = index_files(diff.files).get(key)
+    blob = _get_blobs(file).get(side) if file else None
+    if blob and (image := _read_image(peer, diff, blob)):
+        return image
+    raise NotFoundError("the change has no such image; reload the page")
+
+
+def _get_blobs(file: FileDiff) -> dict[str, str]:
+    blobs = {"before": file.old_blob, "after": file.new_blob}
+    return {side: blob for side, blob in blobs.items() if blob}
+
+
+def _read_image(peer: Peer, diff: TaskDiff, blob: str) -> tuple[bytes, str] | None:
+    content = _read_blob(peer, diff, blob, MAX_IMAGE_BYTES) or b""
+    signature = _IMAGE_SIGNATURE.match(content)
+    return (content, f"image/{signature.lastgroup}") if signature else None
+
+
+def _read_blob(peer: Peer, diff: TaskDiff, blob: str, max_bytes: int) -> bytes | None:
     for queue_id in {peer.home.tasks.get(task_id).code.queue for task_id in diff.tasks}:
         git = open_mirror(peer.local, peer.home.merge_queues.get(queue_id)).git
-        output = git.run_bounded("cat-file", "blob", file.new_blob, max_bytes=MAX_FILE_BYTES)
+        output = git.run_bounded("cat-file", "blob", blob, max_bytes=max_bytes)
         if not output.error:
-            return output.stdout.decode(errors="backslashreplace").removesuffix("\n").split("\n")
+            return output.stdout
+    return None
+
+
+def _read_new_lines(peer: Peer, diff: TaskDiff, file: FileDiff) -> list[str]:
+    if (content := _read_blob(peer, diff, file.new_blob, MAX_FILE_BYTES)) is not None:
+        return content.decode(errors="backslashreplace").removesuffix("\n").split("\n")
     raise NotFoundError("the file is deleted or too large to expand; read it with git")
 
 

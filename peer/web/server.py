@@ -46,6 +46,7 @@ from peer.platform.web import allow_port_reuse
 from peer.storage import open_home_in
 from peer.storage.paths import Identity
 from peer.web import actions, auth, json_api, pages, review
+from peer.web.changes import read_preview
 from peer.web.models import FormHandler, FormResult, PageBuilder, PageRequest
 from peer.web.sync import DashboardSync
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
@@ -211,6 +212,7 @@ def create_app(dashboard: Dashboard) -> ASGIApp:
     other_routes = [
         Route("/enter", partial(_handle_login, dashboard), methods=["GET"]),
         Route("/logout", partial(_handle_logout, dashboard), methods=["POST"]),
+        Route("/changes/{key}/{side}", partial(_handle_image, dashboard), methods=["GET"]),
         Route("/live", partial(_handle_events, dashboard), methods=["GET"]),
     ]
     return AuthMiddleware(
@@ -270,6 +272,18 @@ async def _handle_page(dashboard: Dashboard, build_page: PageBuilder, request: R
                 return HTMLResponse(pages.render_page(peer, build_page, page_request))
             except SomaError as error:
                 return HTMLResponse(pages.render_error_page(peer, error), _get_status_code(error))
+
+    return await run_in_threadpool(respond)
+
+
+async def _handle_image(dashboard: Dashboard, request: Request) -> Response:
+    def respond() -> Response:
+        with dashboard.open_peer() as peer:
+            try:
+                image, media_type = read_preview(peer, request.query_params, **request.path_params)
+            except SomaError as error:
+                return PlainTextResponse(str(error), _get_status_code(error))
+            return Response(image, media_type=media_type)
 
     return await run_in_threadpool(respond)
 

@@ -13,7 +13,8 @@ from peer.agents.claude.engine import ClaudeEngine
 from peer.agents.codex.engine import CodexEngine
 from peer.core.config.settings_editor import update_settings
 from peer.tasks.dispatch import launcher
-from peer.web import highlight, merging
+from peer.tasks.merging.gate import list_findings
+from peer.web import changes, highlight, merging
 from tests.support import homes
 from tests.support.polling import wait_until
 from tests.support.tasks.cli import claim_next_task
@@ -246,6 +247,37 @@ def test_context_is_served_only_for_the_files_of_that_change(
     for name in ("test.sh", run_git(shop.repo, "rev-parse", "HEAD:test.sh")):
         web.get(f"/changes/{name}?task={task.id}&{query}", 404)
     web.get(f"/changes/{key}?task={task.id}&position=-1", 400)
+
+
+def test_only_small_raster_images_of_that_change_are_previewed(
+    shop: RepositoryPeer, web: WebClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(changes, "MAX_IMAGE_BYTES", 50)
+    shop.commit_files({"a": "GIF89a\0"})
+    task = shop.add_task(check="true")
+    shop.run_until_idle(
+        r"printf '\211PNG\r\n\032\n\0' > a; printf '\377\330\377\0' > b;"
+        r" printf 'RIFF\n\0\0\0WEBP' > c; printf 'GIF89a\0%99s' . > large.gif;"
+        r" printf '<svg/>\0' > svg.png; echo '<svg/>' > text.svg; echo ok"
+    )
+    other = shop.add_task("add a logo")
+    shop.run_until_idle("touch logo; echo ok")
+    page = web.get(f"/tasks/{task.id}")
+    urls = re.findall(r'<img src="([^"]+)"', page)
+    for url, kind in zip(urls, ("gif", "png", "jpeg", "webp"), strict=True):
+        headers = web.client.get(url).headers
+        assert headers["content-type"] == f"image/{kind}"
+        assert headers["x-content-type-options"] == "nosniff"
+    assert web.client.get(urls[0].replace("task=", "tasks=")).content == b"GIF89a\0"
+    web.get(urls[0].replace(task.id, other.id), 404)
+    web.get(urls[2].replace("after", "before"), 404)
+    for key in (*re.findall(r'data-key="(\w+)"', page)[3:], run_git(shop.repo, "rev-parse", ":a")):
+        web.get(f"/changes/{key}/after?task={task.id}", 404)
+    assert {"a", "b", "c"} <= {
+        finding.path
+        for finding in list_findings(shop.peer, [shop.reload(task)])
+        if not finding.is_accepted
+    }
 
 
 def test_failure_of_one_branch_is_reported_and_its_task_can_go_into_another(
