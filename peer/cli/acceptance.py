@@ -23,7 +23,7 @@ from peer.platform.shell import quote_argument
 from peer.platform.terminal import is_terminal
 from peer.tasks.lifecycle.evidence import list_changed_tests
 from peer.tasks.merging.gate import list_findings
-from peer.tasks.merging.merge import list_unaffected_tasks, select_tasks
+from peer.tasks.merging.merge import list_mergeable_tasks, list_unaffected_tasks
 from peer.tasks.policy.acceptance import Finding, encode_path, record_shown
 from soma_protocol.errors import SomaError
 
@@ -34,15 +34,16 @@ _MAX_PREVIEW_CHARS = 4_000
 def ask_about_findings(peer: Peer, ids: Sequence[str], into: str = "") -> None:
     """At a terminal, ask about each finding that would hold back a merge of some tasks.
 
-    The first refusal ends the questions. The tasks before it stay accepted.
+    The first refusal ends the questions. The tasks before it stay accepted. Nothing is asked about
+    a branch that the merge refuses anyway, such as for an outdated diff or a conflict.
     """
     if not (is_terminal(sys.stdin) and is_terminal(sys.stderr)) or get_agent_name(peer.caller):
         return
     peer.refresh_merges()
-    for task in select_tasks(peer.local, ids, into)[0]:
+    for task in list_mergeable_tasks(peer.local, ids, into):
         findings = []
         with suppress(SomaError):  # The merge reports the error.
-            findings = list_findings(peer.local, [task] if task.code.landed else [])
+            findings = list_findings(peer.local, [task])
         if not (shown := [finding for finding in findings if not finding.is_accepted]):
             continue
         title = output.sanitize_line(one_line(task.text, 70))

@@ -191,6 +191,18 @@ def merge_tasks(
     return outcome
 
 
+def list_mergeable_tasks(peer: LocalPeer, ids: Sequence[str], into: str = "") -> list[Task]:
+    """Return the selected tasks with commits whose merge would get as far as their acceptance."""
+    landed = [task for task in select_tasks(peer, ids, into)[0] if task.code.landed]
+    failures: list[QueueFailure] = []
+    batches = _list_batches(group_by_branch(peer, landed, into, failures))
+    for groups, members, target in _select_reviewed(peer, batches, failures, is_all=not ids):
+        with collect_failure(failures, members, target):
+            for group in groups:
+                _prepare_commits(peer, group, load_reviewed_commits(peer))
+    return [task for task in landed if not any(task.id in failure.tasks for failure in failures)]
+
+
 def _list_batches(groups: Sequence[BranchGroup]) -> list[_Batch]:
     """Combine the group of each branch with that of its uncommitted changes."""
     batches: dict[tuple[str, str], _Batch] = {}
@@ -430,6 +442,20 @@ def _replay_tasks(
 ) -> Replay:
     """Apply the missing commits of some tasks to the user's commit, and check the result."""
     branch = group[0][0]
+    originals, commits = _prepare_commits(peer, group, reviewed)
+    if not commits:
+        return Replay(branch, commits)
+    require_acceptance(peer, list(dict.fromkeys(step.task for step in commits)), commits)
+    replay = check_replay(peer, branch, commits, originals, log, recheck=recheck)
+    require_acceptance(peer, replay.downgraded)
+    return replay
+
+
+def _prepare_commits(
+    peer: LocalPeer, group: BranchGroup, reviewed: ReviewedCommits
+) -> tuple[list[TaskCommit], list[TaskCommit]]:
+    """Return the missing commits and their replays, or raise MergeError if they are refused."""
+    branch = group[0][0]
     originals = [step for view, tasks in group for step in view.list_missing_commits(tasks)]
     try:
         commits = branch.replay_commits(originals)
@@ -439,15 +465,12 @@ def _replay_tasks(
         raise conflict from error
     _check_undone_changes(peer, branch, originals, commits)
     if not commits:
-        return Replay(branch, commits)
+        return originals, commits
     if not branch.is_uncommitted:
         branch.repository.require_identity()  # The checks can take minutes.
     _check_reviewed(branch, commits[-1].commit, originals, reviewed)
     _check_paths(peer, branch, commits)
-    require_acceptance(peer, list(dict.fromkeys(step.task for step in commits)), commits)
-    replay = check_replay(peer, branch, commits, originals, log, recheck=recheck)
-    require_acceptance(peer, replay.downgraded)
-    return replay
+    return originals, commits
 
 
 def _check_undone_changes(
