@@ -172,6 +172,7 @@ def _format_task_counts(status: Status) -> str:
         "to answer": recent["to_answer"],
         "to review": recent["to_review"],
         "to accept": recent["to_accept"],
+        "held": recent["held"],
         "to merge": recent["to_merge"],
     }
     counts = ", ".join(f"{count} {label}" for label, count in unfinished.items() if count)

@@ -65,12 +65,13 @@ class WorkReport(JsonModel):
 
     Attributes:
         action_items: The open problems, questions and requests, each with a suggested command.
-        ready: The done, unmerged tasks, however old. Each has an `id`, `text`, `cost`, the
+        ready: The tasks to merge, however old. Each has an `id`, `text`, `cost`, the
             exit status of its `check`, its numbers of `files` and of `added` and `removed` lines,
             and the files in which it `conflicts` with the user's branch. Unknown values are None.
             `evidence`, `changed_tests`, `needs_acceptance` and `held_by` are as in a task.
             `gated_paths` are the files that the user has yet to accept, and `omitted` names those
             that the agent wrote but that no commit may have.
+        not_ready: The unmerged results that need acceptance or are held, in the same format.
         done: The completed tasks, oldest first. Each has an `id`, `peer`, `text`, the start of its
             `result`, and `brain`, which is true if the peer's planning agent proposed it.
             `evidence` is as in a task.
@@ -85,6 +86,7 @@ class WorkReport(JsonModel):
     since: str
     action_items: tuple[ActionItem, ...]
     ready: tuple[Row, ...]
+    not_ready: tuple[Row, ...]
     done: tuple[Row, ...]
     open: tuple[Row, ...]
     events: tuple[ActivityEntry, ...]
@@ -113,9 +115,10 @@ class WorkReport(JsonModel):
             yield from _make_item_section("Other activity", warnings, "- ").format_lines(*_INDENTS)
             yield from format_entries(events, *_INDENTS)
 
-        if not all(task["held_by"] for task in self.ready):
+        unmerged = self.ready + self.not_ready
+        if not all(task["held_by"] for task in unmerged):
             yield ""
-            if any(task["conflicts"] for task in self.ready):
+            if any(task["conflicts"] for task in unmerged):
                 yield "Next: `peer task rebase` has the agents resolve the conflicts"
             else:
                 yield "Next: review with `peer task diff`, then run `peer task merge`"
@@ -128,18 +131,21 @@ class WorkReport(JsonModel):
             yield f"Task details: `peer task show {latest['id'][:8]}`"
 
     def _list_task_sections(self) -> Iterator[Section]:
-        accepted = [task for task in self.ready if not task["needs_acceptance"]]
+        unaccepted = [task for task in self.not_ready if task["needs_acceptance"]]
         for title, tasks in (
-            ("Needs your acceptance", [task for task in self.ready if task["needs_acceptance"]]),
-            ("Held by an earlier task", [task for task in accepted if task["held_by"]]),
-            ("Ready to merge", [task for task in accepted if not task["held_by"]]),
+            ("Needs your acceptance", unaccepted),
+            (
+                "Held by an earlier task",
+                [task for task in self.not_ready if task not in unaccepted],
+            ),
+            ("Ready to merge", list(self.ready)),
         ):
             if tasks:
                 entries = [_describe_ready_task(task) for task in tasks[:MAX_READY_ENTRIES]]
                 omitted_count = len(tasks) - len(entries)
                 yield Section(title, entries, omitted_count, "peer task list --limit 1000")
-        ready_ids = {task["id"] for task in self.ready}
-        others = [task for task in self.done if task["id"] not in ready_ids]
+        unmerged_ids = {task["id"] for task in self.ready + self.not_ready}
+        others = [task for task in self.done if task["id"] not in unmerged_ids]
         groups = {
             "No change": [task for task in others if task["evidence"] == "no_change"],
             "Done": [task for task in others if task["evidence"] != "no_change"],
@@ -202,7 +208,7 @@ def _describe_ready_task(task: Row) -> Entry:
     return Entry(f"{task['id'][:8]}  {one_line(task['text'], 66)}", " · ".join(facts))
 
 
-def _list_ready_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
+def _list_unmerged_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
     branches: dict[tuple[str | None, str], UserBranch] = {}
     for task in filter(is_awaiting_user, filter(is_unmerged, list_open_results(peer))):
         if is_stranded(peer, task):  # It has an action item.
@@ -268,7 +274,7 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
     since_ms = peer.clock.wall_ms() - round(hours * HOUR_MS)
     if with_changes:
         refresh_queues(peer, may_move=False)
-    ready = tuple(_list_ready_rows(peer, with_changes))  # The action items use its findings.
+    unmerged = [*_list_unmerged_rows(peer, with_changes)]  # The action items use its findings.
     action_items = list_action_items(peer)
     tasks = [*_list_task_rows(peer, since_ms)]
 
@@ -280,7 +286,8 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
         peer=peer.name,
         since=format_timestamp(since_ms),
         action_items=tuple(action_items),
-        ready=ready,
+        ready=tuple(row for row in unmerged if not (row["needs_acceptance"] or row["held_by"])),
+        not_ready=tuple(row for row in unmerged if row["needs_acceptance"] or row["held_by"]),
         done=tuple(row for row in tasks if row["state"] == "done"),
         open=tuple(row for row in tasks if row["state"] != "done"),
         events=tuple(summarize_activity(peer, since_ms, omit_current=True)),

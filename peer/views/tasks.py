@@ -334,16 +334,15 @@ def summarize_last_day(peer: LocalPeer) -> Row:
     )
     stopped = peer.home.tasks.list_by_state(("needs_input", "review"))
     states = Counter(task.state for task in stopped if is_awaiting_user(task))
-    is_unaccepted = [
-        needs_acceptance(peer, task)
-        for task in list_open_results(peer)
-        if not is_stranded(peer, task)
-    ]
+    results = [task for task in list_open_results(peer) if not is_stranded(peer, task)]
+    accepted = [task for task in results if not needs_acceptance(peer, task)]
+    held_count = sum(map(bool, find_holders(peer, accepted).values()))
     return {
         "to_answer": states["needs_input"],
         "to_review": states["review"],
-        "to_accept": is_unaccepted.count(True),
-        "to_merge": is_unaccepted.count(False),
+        "to_accept": len(results) - len(accepted),
+        "held": held_count,
+        "to_merge": len(accepted) - held_count,
         "done": finished.get("done", 0),
         "failed": finished.get("failed", 0),
         "tokens": tokens,

@@ -26,7 +26,8 @@ def assert_held(cli: PeerCli, repository: Path, task_id: str, expected: Behaviou
     assert any(
         item["kind"] != "merge" and task_id[:8] in str(item) for item in report["action_items"]
     ), report
-    assert all(row["needs_acceptance"] for row in report["ready"] if row["id"] == task_id)
+    assert task_id not in [row["id"] for row in report["ready"]]
+    assert all(row["needs_acceptance"] for row in report["not_ready"] if row["id"] == task_id)
 
     base = run_git(repository, "rev-parse", "HEAD")
     merge = cli.run(["task", "merge", "--json"])
@@ -54,7 +55,7 @@ def assert_merged_without_warning(cli: PeerCli, repository: Path, task_id: str) 
     assert task["result_metadata"]["sandbox"] == "on", details
     report = cli("report", "--json").json
     assert [item["kind"] for item in report["action_items"]] == ["merge"], report
-    assert not any(row["needs_acceptance"] for row in report["ready"])
+    assert report["not_ready"] == []
     assert cli("task", "diff", "--json").json["findings"] == []
     assert task_id in cli("task", "merge", "--json").json["merged"]
     assert not run_git(repository, "diff", task["commit"], "HEAD")

@@ -20,6 +20,7 @@ from peer.tasks.merging.merge import merge_tasks
 from peer.tasks.merging.results import fetch_result
 from peer.tasks.submission import submit
 from peer.views.results import list_result_items, needs_acceptance
+from peer.views.tasks import summarize_last_day
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.task_messages import CheckSummary
 from tests.support import homes
@@ -204,6 +205,26 @@ def test_terminal_asks_about_each_finding_and_defaults_to_no(
             assert sum(not finding.is_accepted for finding in findings) == remaining
 
 
+@pytest.mark.parametrize("obstacle", ["new task", "new commit", "conflict"])
+def test_terminal_asks_nothing_if_the_merge_would_be_refused_anyway(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, obstacle: str
+) -> None:
+    task = run_task(shop, "echo 1 > .envrc")
+    call(shop, "task", "diff")
+    if obstacle == "new task":
+        run_task(shop, "echo 1 > a")
+    elif obstacle == "new commit":
+        other = run_task(shop, "echo 1 > a")
+        homes.update_task_code(shop.peer, task, landed=task.code.landed + other.code.landed)
+    else:
+        shop.commit_files({".envrc": "2\n"})
+    monkeypatch.setattr(prompts, "is_terminal", lambda stream: True)
+    monkeypatch.setattr("sys.stdin", answers := io.StringIO("y\n"))
+    with Peer(*select_identity(str(shop.cli.home), "peers", "core", None)) as peer:
+        prompts.ask_about_findings(peer, [] if obstacle == "new task" else [task.id])
+    assert answers.tell() == 0
+
+
 def test_accepted_lines_are_not_accepted_in_another_place(shop: RepositoryPeer) -> None:
     """GATE-4."""
     shop.commit_files({".envrc": "if false\nthen :\nfi\nif true\nthen :\nfi\n"})
@@ -264,13 +285,16 @@ def test_views_offer_no_task_behind_a_held_one(shop: RepositoryPeer) -> None:
     shown = call(shop, "task", "show", dependant.id)
     assert "branch" not in shown["result_metadata"]
     assert shown["held_by"] == [held.id]
+    counts = summarize_last_day(shop.peer)
+    assert (counts["to_accept"], counts["held"], counts["to_merge"]) == (1, 1, 0)
+    assert call(shop, "status", "report")["ready"] == []
     assert [item.kind for item in list_result_items(shop.peer)] == ["unaccepted"]
     gate.accept_results(shop.peer, [held], [".envrc"])
     shown = call(shop, "task", "show", dependant.id)
     assert (shown["held_by"], shown["result_metadata"]["branch"]) == ([], BRANCH)
     merge_tasks(shop.peer, [held.id])
     run_git(shop.repo, "revert", "--no-edit", "HEAD")
-    assert call(shop, "status", "report")["ready"][0]["held_by"] == [held.id]
+    assert call(shop, "status", "report")["not_ready"][0]["held_by"] == [held.id]
     [item] = list_result_items(shop.peer)
     command = shlex.split(item.remedy.split("`")[1])
     assert call(shop, *command[1:])["merged"] == [held.id, dependant.id]

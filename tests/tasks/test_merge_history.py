@@ -261,7 +261,7 @@ def test_fix_of_a_stranded_task_merges_only_its_change(shop: RepositoryPeer) -> 
     task = land(shop, {"a": "1\n"})
     run_script(shop, "git switch main; git branch -D topic")
     report = call(shop, "status", "report")
-    assert not report["ready"]
+    assert report["ready"] == report["not_ready"] == []
     (item,) = [item for item in report["action_items"] if item["kind"] == "stranded_tasks"]
     assert call(shop, *shlex.split(item["remedy"].split("`")[1])[1:])["merged"] == [task.id]
     assert not (shop.repo / "draft").exists()

@@ -52,6 +52,7 @@ def test_every_view_of_a_result_states_its_evidence(core: LocalPeer, evidence: E
     report = build_report(core, 24)
     assert api.tasks()[0].to_json()["evidence"] == report.done[0]["evidence"] == evidence
     assert list_kinds(core) == ["merge" if evidence == "checked" else "unaccepted"]
+    assert len(report.ready) == (evidence == "checked")
     dependant = submit.add_task(core, "echo next", after=[task.id])
     for lines in (
         report.lines(),
@@ -78,7 +79,7 @@ def test_results_with_equal_evidence_share_an_item_but_not_a_notification(core: 
 def test_checked_result_with_a_self_running_file_is_not_ready_to_merge(core: LocalPeer) -> None:
     add_result(core, "checked", path=".envrc")
     assert list_kinds(core) == ["unaccepted"]
-    assert build_report(core, 24).ready[0]["gated_paths"] == [".envrc"]
+    assert build_report(core, 24).not_ready[0]["gated_paths"] == [".envrc"]
 
 
 @pytest.mark.parametrize("evidence", get_args(Evidence))
@@ -112,7 +113,7 @@ def test_item_ends_when_the_result_is_accepted_or_rejected(shop: RepositoryPeer)
     shop.command(rejected, "reject", "It is not.")
     assert list_kinds(shop.peer) == []
     shop.run_until_idle("echo exact > price.txt; echo ok")
-    assert [row["id"] for row in build_report(shop.peer, 24).ready] == [rejected.id]
+    assert [row["id"] for row in build_report(shop.peer, 24).not_ready] == [rejected.id]
 
 
 @pytest.mark.integration

@@ -87,9 +87,9 @@ class TaskViewer:
         """Yield the user's report without the parts that any member can write."""
         report = build_report(peer.local, hours, with_changes=True)
         ids = {task.id[:ID_CHARS] for task in self._list_readable(peer)}
-        ready, done, unfinished = (
+        ready, not_ready, done, unfinished = (
             tuple(row for row in rows if row["id"][:ID_CHARS] in ids)
-            for rows in (report.ready, report.done, report.open)
+            for rows in (report.ready, report.not_ready, report.done, report.open)
         )
         may_read_results = all(task.id[:ID_CHARS] in ids for task in list_open_results(peer.local))
         items = tuple(
@@ -103,7 +103,13 @@ class TaskViewer:
             for item in report.action_items
         )
         report = replace(
-            report, action_items=items, ready=ready, done=done, open=unfinished, events=()
+            report,
+            action_items=items,
+            ready=ready,
+            not_ready=not_ready,
+            done=done,
+            open=unfinished,
+            events=(),
         )
         yield from format_page(report.lines(), start)
         yield "The commands are for your user. You have read_result and the other views."

@@ -77,8 +77,9 @@ def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
     task = tick_until(lambda task: task["state"] == "done" and task["commit"] != first_commit)
     attempts = [(attempt["worker"], attempt["outcome"]) for attempt in task["attempts"]]
     assert attempts == [("scout", "question"), ("scout", "landed"), ("scout", "landed")]
-    assert [row["id"] for row in call("status", "report")["ready"]] == [task_id]
-    assert call("status", "report", name="scout")["ready"] == []
+    assert [row["id"] for row in call("status", "report")["not_ready"]] == [task_id]
+    report = call("status", "report", name="scout")
+    assert report["ready"] == report["not_ready"] == []
     call("task", "accept", task_id)
     assert call("task", "merge")["merged"] == [task_id]
     assert (repo / "colour").read_text() == "navy\n"
