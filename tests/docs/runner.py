@@ -214,7 +214,10 @@ def _reset_home(page: Path) -> Path:
     snapshot = None if page in STANDALONE_PAGES else _snapshot_base_page()
     # Every page uses the same path, because a peer stores the absolute path of its shared folder.
     home = _create_base_directory() / "kay"
-    shutil.rmtree(home, ignore_errors=True)
+    deadline = time.monotonic() + 30
+    # A worker that had not taken its lock when the previous page ended may still write here.
+    while home.exists() and time.monotonic() < deadline:
+        shutil.rmtree(home, ignore_errors=True)
     if snapshot is None:
         home.mkdir()
     else:
@@ -234,7 +237,7 @@ def _apply_corrections(markdown: str, corrections: list[tuple[Step, list[str]]])
 def _wait_for_workers(home: Path) -> None:
     """Give workers time to exit, because the next page deletes and reuses their directory."""
     deadline = time.monotonic() + 30
-    for path in list(home.rglob("worker-*.lock")):
+    for path in list(home.rglob("worker-*.lock")) + list(home.rglob("merge*.lock")):
         while is_held(str(path.parent), path.name) and time.monotonic() < deadline:
             time.sleep(0.1)
 
