@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -48,6 +49,23 @@ def review_changed_tests(browser: Browser) -> None:
     browser.press("Accept")
 
 
+def navigate_with_keys(browser: Browser, task_id: str, next_id: str) -> None:
+    browser.visit(f"/tasks/{task_id}")
+    browser.type_keys("tbilling/invoice\n")
+    assert browser.count(".file-list li:not([hidden])") == 1
+    assert browser.count(f"{MODULE}[aria-current]")
+    for hidden_count in (1, 0):
+        browser.type_keys("x")
+        assert browser.count(f"{MODULE} .diff[hidden]") == hidden_count
+    browser.type_keys("k")
+    assert browser.count(f".file[aria-current] + {MODULE}")
+    browser.type_keys("a")
+    assert browser.count("#decision:focus .acceptance input:not(:checked)") == 1
+    for key, target in (("n", next_id), ("p", task_id)):
+        browser.type_keys(key)
+        browser.wait_for_page(f"/tasks/{target}")
+
+
 def review_large_file(browser: Browser) -> None:
     assert "islands" in browser.text
     assert "10001,mainland" not in browser.text
@@ -70,11 +88,12 @@ def test_ten_task_plan_is_reviewed_accepted_and_merged(
         "readme": "unchecked",
         "floats": "no_change",
     }
+    plan = homes.list_plan_tasks(shop.peer, tasks["rounding"])
     start = run_git(shop.repo, "rev-parse", "HEAD")
     with open_dashboard(shop.cli, "core") as browser:
-        browser.visit(f"/tasks/{tasks['rounding'].id}")
+        navigate_with_keys(browser, plan[0].id, plan[1].id)
         review_changed_tests(browser)
-        for task in homes.list_plan_tasks(shop.peer, tasks["rounding"])[1:]:
+        for task in plan[1:]:
             browser.type_keys("n")
             browser.wait_for_page(f"/tasks/{task.id}")
             assert browser.count(f"#decision [data-evidence={derive_evidence(task)}]")
@@ -107,6 +126,21 @@ def test_ten_task_plan_is_reviewed_accepted_and_merged(
     assert log.count("Signed-off-by: Me <me@example.org>") == 9
     assert "billing: round tax half up" in log
     assert (shop.repo / WORKFLOW).exists()
+
+
+def test_image_is_shown_before_and_after_the_change(shop: RepositoryPeer) -> None:
+    shutil.copy(Path(__file__).parents[2] / "docs/dashboard.png", shop.repo / "screen.png")
+    run_git(shop.repo, "add", "screen.png")
+    run_git(shop.repo, "commit", "-m", "Add a screenshot")
+    task = shop.add_task(check="true")
+    shop.run_until_idle("echo >> screen.png; echo ok")
+    with open_dashboard(shop.cli, "core") as browser:
+        browser.visit(f"/tasks/{task.id}")
+        script = "return [...document.images].map((image) => image.naturalWidth > 0)"
+        assert browser.driver.execute_script(script) == [True, True]
+        assert "screen.png" in browser.read(".acceptance")
+        browser.check_layout("review-image")
+        assert browser.console_messages == []
 
 
 def test_live_update_keeps_the_review_and_resets_only_the_changed_files(
