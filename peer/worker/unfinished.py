@@ -122,6 +122,17 @@ def describe_reminder(shortfall: Shortfall, state: WorkspaceState) -> str:
     return f"{_REMINDERS[shortfall].format(quote_untrusted(state.stray_work))}\n{_NEXT_STEPS}"
 
 
+def combine_results(first: AttemptOutcome, second: AttemptOutcome) -> AttemptOutcome:
+    """Return the outcome of a reminded agent, with its first message if that was the result.
+
+    The result of a task without a change is its text, and a shorter second message such as "see
+    above" must not replace it.
+    """
+    if second.metadata.changed or len(second.result) >= len(first.result):
+        return second
+    return replace(second, result=f"{first.result}\n\n{second.result}")
+
+
 def build_question(
     shortfall: Shortfall, state: WorkspaceState, turns: Sequence[AttemptOutcome]
 ) -> AttemptOutcome:

@@ -33,7 +33,12 @@ from peer.terminal.state import is_attached
 from peer.worker.attempt import Attempt
 from peer.worker.commit_proposal import select_proposal
 from peer.worker.prompt import REVIEWED_DIFF, UNCOMMITTED_DIFF, describe_refusal, describe_workspace
-from peer.worker.unfinished import build_question, describe_reminder, find_shortfall
+from peer.worker.unfinished import (
+    build_question,
+    combine_results,
+    describe_reminder,
+    find_shortfall,
+)
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
@@ -115,7 +120,7 @@ def _run_until_finished(attempt: Attempt, work: Work) -> AttemptOutcome:
             second = replace(second, metadata=first.metadata)
     remaining = find_shortfall(second, state, earlier, reminded_of=shortfall)
     if remaining is None:
-        return second
+        return combine_results(first, second)
     # A secret would no longer be recognised once the text has been shortened.
     return build_question(
         remaining, state, [_mask_secrets(attempt, turn) for turn in (first, second)]

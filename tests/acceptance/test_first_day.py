@@ -57,6 +57,9 @@ class Model:
             if not request.tool_results:
                 return shell_call(program, f"tail -n 1 {MODULE}")
             return f"{program} objects to: {request.tool_results[-1]}"
+        if REVIEW_REQUEST in request.history:  # The agent was reminded to finish.
+            finish = ToolCall("mcp__peer__finish", {"text": "See above."})
+            return "Done." if request.tool_results else finish
         function = re.findall(r"Add the function (\w+)", request.user)[0]
         if not request.tool_results:
             return shell_call(program, f"printf '\\ndef {function}(job): ...\\n' >>{MODULE}")

@@ -321,3 +321,15 @@ def test_work_is_stray_only_if_the_result_lacks_it(
     state = load_state(str(shop.get_task_dir(task)))
     assert state is not None
     assert state.stray_work.startswith(place) if place else not state.stray_work
+
+
+@pytest.mark.integration
+def test_an_answer_is_kept_when_the_reminded_agent_only_refers_to_it(shop: RepositoryPeer) -> None:
+    task = shop.add_task()
+    shop.run_until_idle(
+        """if test -e turn.log; then echo '{"result": "See above."}';"""
+        " else touch turn.log; echo The rounding is correct already.; fi"
+    )
+    task = shop.reload(task)
+    assert task.state == "done"
+    assert task.result == "The rounding is correct already.\n\nSee above."
