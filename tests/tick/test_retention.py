@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import subprocess
 from pathlib import Path
 
@@ -34,6 +35,7 @@ from tests.support.network import (
     make_insight,
     make_network,
 )
+from tests.support.tasks.git_repositories import FINISH
 
 HOURS = 24.0
 _GIT_IDENTITY = ("-c", "user.name=Me", "-c", "user.email=me@example.org")
@@ -547,7 +549,7 @@ def test_old_tasks_are_deleted_unless_they_have_dependents_or_uncommitted_files(
     shop = tmp_path / "shop"
     for args in ("init -q shop", "-C shop commit -q --allow-empty -m begun"):
         subprocess.run(["git", *_GIT_IDENTITY, *args.split()], cwd=tmp_path, check=True)
-    engine_command = "sh -c 'echo left > ignored.log; echo x'"
+    engine_command = shlex.join(["sh", "-c", f"echo left > ignored.log; {FINISH}"])
     settings_editor.save_setting(peer.folder or "", "engines.hand", engine_command)
     (shop / ".git" / "info" / "exclude").write_text("*.log\n")
     submit.add_task(peer, "leave a log", options=TaskOptions(engine="hand", repo=str(shop)))
