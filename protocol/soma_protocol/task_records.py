@@ -23,7 +23,7 @@ Baseline = Literal["pending", "passed", "failed", "skipped"]
 
 @record(kw_only=True)
 class RepositoryConfig:
-    """The content of a repository's `.peer.toml`.
+    """The content of a repository's `.peer.toml`, or the commands that were detected instead.
 
     Attributes:
         setup: The shell command that prepares a checkout, before each attempt and each check.
@@ -32,6 +32,7 @@ class RepositoryConfig:
         hosts: The hosts that the commands ask to reach.
         ports: The local TCP ports that the commands ask to reach.
         timeout: The time limit for one run of setup and the checks together, in minutes.
+        detected: The tools, such as `npm`, whose commands were detected. The file cannot set it.
     """
 
     setup: Text = ""
@@ -42,6 +43,7 @@ class RepositoryConfig:
         tuple[Annotated[int, Between(1, 65_535)], ...], AtMost(MAX_CONFIG_ENTRIES)
     ] = ()
     timeout: Annotated[int, Between(1, MAX_CHECK_MINUTES)] = 60
+    detected: Annotated[tuple[Line, ...], AtMost(MAX_CONFIG_ENTRIES)] = ()
 
 
 @record(kw_only=True)

@@ -88,7 +88,7 @@ def _parse_config(source: str) -> RepositoryConfig:
 
 
 def _find_value_problem(key: str, value: Any) -> str:
-    known_keys = field_names(RepositoryConfig)
+    known_keys = [name for name in field_names(RepositoryConfig) if name != "detected"]
     if key not in known_keys:
         choices = get_close_matches(key, known_keys, 1) or known_keys
         return f"unknown key {key[:40]!r}; use {', '.join(choices)}"

@@ -1,0 +1,1 @@
+"""Known package managers and build tools, and the detection of setup and check commands."""

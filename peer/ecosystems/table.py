@@ -1,0 +1,143 @@
+"""The table of package managers and build tools.
+
+Detection, the sandbox's default hosts, the download caches and the keys of prepared environments
+all come from it, so supporting another tool means adding a row.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from fnmatch import fnmatchcase
+
+from soma_protocol.records import record
+
+
+@record(kw_only=True)
+class Ecosystem:
+    """A package manager or build tool.
+
+    Attributes:
+        name: The name that users see.
+        manifests: Patterns for the names of the files that declare its dependencies or settings.
+        locks: The names of its lock files.
+        hosts: The hosts of its public registry.
+        caches: Its download caches on Linux and macOS, relative to HOME.
+    """
+
+    name: str
+    manifests: tuple[str, ...]
+    locks: tuple[str, ...] = ()
+    hosts: tuple[str, ...] = ()
+    caches: tuple[str, ...] = ()
+
+
+_PYPI = ("pypi.org", "files.pythonhosted.org")
+_NPM = ("registry.npmjs.org",)
+_MAVEN_CENTRAL = ("repo.maven.apache.org", "repo1.maven.org")
+
+
+def _name_caches(*names: str) -> tuple[str, ...]:
+    return tuple(f"{parent}/{name}" for name in names for parent in (".cache", "Library/Caches"))
+
+
+ECOSYSTEMS = (
+    Ecosystem(
+        name="uv",
+        manifests=("pyproject.toml", "uv.toml", ".python-version"),
+        locks=("uv.lock",),
+        hosts=_PYPI,
+        caches=(".cache/uv", ".local/share/uv/python"),
+    ),
+    Ecosystem(
+        name="Poetry",
+        manifests=("pyproject.toml", "poetry.toml"),
+        locks=("poetry.lock",),
+        hosts=_PYPI,
+        caches=_name_caches("pypoetry/artifacts", "pypoetry/cache"),
+    ),
+    Ecosystem(
+        name="pip",
+        manifests=("pyproject.toml", "setup.py", "setup.cfg", "*requirements*.txt"),
+        hosts=_PYPI,
+        caches=_name_caches("pip"),
+    ),
+    Ecosystem(
+        name="pnpm",
+        manifests=("package.json", "pnpm-workspace.yaml", ".npmrc"),
+        locks=("pnpm-lock.yaml",),
+        hosts=_NPM,
+        caches=(".cache/pnpm-store", ".cache/node/corepack", *_name_caches("pnpm")),
+    ),
+    Ecosystem(
+        name="Yarn",
+        manifests=("package.json", ".yarnrc", ".yarnrc.yml"),
+        locks=("yarn.lock",),
+        hosts=(*_NPM, "registry.yarnpkg.com", "repo.yarnpkg.com"),
+        caches=(".cache/yarn", ".yarn/berry", ".cache/node/corepack"),
+    ),
+    Ecosystem(
+        name="npm",
+        manifests=("package.json", ".npmrc"),
+        locks=("package-lock.json", "npm-shrinkwrap.json"),
+        hosts=_NPM,
+        caches=(".npm/_cacache",),
+    ),
+    Ecosystem(
+        name="Cargo",
+        manifests=("Cargo.toml", "rust-toolchain", "rust-toolchain.toml"),
+        locks=("Cargo.lock",),
+        hosts=("index.crates.io", "static.crates.io"),
+        caches=(".cargo/registry", ".cargo/git"),
+    ),
+    Ecosystem(
+        name="Go",
+        manifests=("go.mod", "go.work"),
+        locks=("go.sum", "go.work.sum"),
+        hosts=("proxy.golang.org", "sum.golang.org"),
+        caches=("go/pkg", *_name_caches("go-build")),
+    ),
+    Ecosystem(
+        name="Maven",
+        manifests=("pom.xml", "maven-wrapper.properties"),
+        hosts=_MAVEN_CENTRAL,
+        caches=(".m2/repository", ".m2/wrapper"),
+    ),
+    Ecosystem(
+        name="Gradle",
+        manifests=("*.gradle", "*.gradle.kts", "gradle*.properties", "*.versions.toml"),
+        locks=("gradle.lockfile",),
+        hosts=(
+            *_MAVEN_CENTRAL,
+            "plugins.gradle.org",
+            "plugins-artifacts.gradle.org",
+            "services.gradle.org",
+        ),
+        caches=(".gradle/caches/modules-2", ".gradle/wrapper"),
+    ),
+    Ecosystem(
+        name="Bundler",
+        manifests=("Gemfile", "*.gemspec", ".ruby-version"),
+        locks=("Gemfile.lock",),
+        hosts=("rubygems.org", "index.rubygems.org"),
+        caches=(".bundle/cache",),
+    ),
+    Ecosystem(
+        name="CMake",
+        manifests=("CMakeLists.txt", "CMakePresets.json"),
+    ),
+)
+
+
+def _merge(groups: Iterable[tuple[str, ...]]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(entry for group in groups for entry in group))
+
+
+REGISTRY_HOSTS = _merge(ecosystem.hosts for ecosystem in ECOSYSTEMS)
+CACHE_DIRECTORIES = _merge(ecosystem.caches for ecosystem in ECOSYSTEMS)
+_DEPENDENCY_FILES = _merge(ecosystem.manifests + ecosystem.locks for ecosystem in ECOSYSTEMS)
+
+
+def is_dependency_file(path: str) -> bool:
+    """Return whether a path, with forward slashes, names a manifest or a lock file."""
+    name = path.rpartition("/")[2]
+    return any(fnmatchcase(name, pattern) for pattern in _DEPENDENCY_FILES)
