@@ -148,7 +148,9 @@ class TaskSummary(JsonModel):
         agent: The engine and model that last ran the task, or the address of a peer that has not
             reported them.
         engine: The engine that last ran the task, on whichever peer, or None if it is unknown.
-        model: That engine's model, or None if it is unknown.
+        model: That engine's model, or the expected one before the first run. None if unknown.
+        lacks: The customisations that the agent does not get, each with `kind`, `name` and
+            `reason`.
         lease_renewed_at: The time at which a remote worker last renewed its lease.
         lifecycle: The state of the local agent until the task ends: warm, busy, idle, paused, dead,
             stuck or compacted.
@@ -209,6 +211,7 @@ class TaskSummary(JsonModel):
     is_claimable: bool
     engine: str | None = None
     model: str | None = None
+    lacks: tuple[Row, ...] = ()
     evidence: Evidence | None = None
     changed_tests: tuple[str, ...] = ()
     needs_acceptance: bool = False

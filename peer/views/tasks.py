@@ -97,7 +97,8 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         ),
         agent=str(ran or runs[-1].engine) if runs else None,
         engine=ran.engine if ran else None,
-        model=(ran.model or None) if ran else None,
+        model=(ran.model if ran else task.origin.model) or None,
+        lacks=tuple(map(wire.dump, task.origin.lacks)),
         lease_renewed_at=_get_last_renewal(peer, task),
         lifecycle=_get_agent_lifecycle(peer, task, runs),
         priority=task.priority,
@@ -248,7 +249,12 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
     queue = peer.home.merge_queues.find(task.code.queue)
     # Only the submitter has the branch, and the field `commit` replaces the one in the metadata.
     shared = project(
-        SharedMetadata, task.result_metadata, branch=None, commit=None, commit_message=None
+        SharedMetadata,
+        task.result_metadata,
+        branch=None,
+        commit=None,
+        commit_message=None,
+        lacks=None,
     )
     metadata = dict(sorted(wire.dump_changed(shared).items()))
     if queue is not None and is_on_peer_branch(peer, task) and not queue.state.snapshot:
@@ -257,7 +263,7 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
     return {
         "options": wire.dump_changed(task.options),
         "destination": describe_squad(peer, task.options.squad) if task.options.squad else None,
-        "origin": wire.dump_changed(replace(task.origin, account="")),
+        "origin": wire.dump_changed(replace(task.origin, account="", model="", lacks=())),
         "failed_attempts": task.failed_attempts,
         "key": task.key,
         "attempts": _summarize_attempts(peer, task),

@@ -47,6 +47,7 @@ from peer.worker.open_attempts import record_attempt, record_directory
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
+from soma_protocol.task_messages import Lack
 from soma_protocol.tasks import PLAN
 
 SKILL_INPUT = "skill"  # In the inputs directory.
@@ -68,6 +69,7 @@ class Attempt:
             earlier task still hold it.
         is_trusted: Whether the user wrote the task and no other peer has influenced it.
         write_log: Appends a line to the task's log.
+        lacks: The customisations that the agent does not get. They are reported with the outcome.
         remarks: Sections for the agent's next prompt about the state of its working directory.
     """
 
@@ -77,6 +79,7 @@ class Attempt:
         self.peer = peer
         self.task = task
         self.lock_fd = lock_fd
+        self.lacks: list[Lack] = []
         self.remarks: list[str] = []
         self.write_log = log
         self._last_check_ms = peer.clock.monotonic_ms()

@@ -35,6 +35,7 @@ from soma_protocol.wire import (
 MAX_RECORD_ATTEMPTS = 50  # A record lists the latest ones.
 MAX_RECORD_NOTES = 50  # Likewise.
 MAX_RECORD_USAGE = 100  # Likewise.
+MAX_LACKS = 12
 MAX_PREDECESSORS = 256
 MAX_BATCH_TASKS = 1_000
 
@@ -165,6 +166,21 @@ class ChangeStat:
     deletions: Count = 0
 
 
+@record
+class Lack:
+    """A customisation that a task's agent does not get.
+
+    Attributes:
+        kind: The cause, such as `hooks`, `uncommitted`, `import` or `server`.
+        name: The file or the feature.
+        reason: The explanation for the user, with the fix if there is one.
+    """
+
+    kind: Word
+    name: Line
+    reason: Line
+
+
 @record(kw_only=True)
 class SharedMetadata:
     """The facts about a result that other peers get. All of them are claims by the sender.
@@ -187,6 +203,7 @@ class SharedMetadata:
         commit_message: The agent's proposal for the message of its commit.
         learned: The start of the agent's lesson.
         sandbox: How the agent was confined.
+        lacks: The customisations that the worker could not give the agent.
         accepted: Whether the result has passed its review.
     """
 
@@ -209,6 +226,7 @@ class SharedMetadata:
     commit_message: Text | None = None
     learned: Text | None = None
     sandbox: Line | None = None
+    lacks: Annotated[tuple[Lack, ...], AtMost(MAX_LACKS)] | None = None
     check: CheckSummary | None = None
     review: ReviewSummary | None = None
     accepted: bool | None = None

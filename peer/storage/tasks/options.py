@@ -7,7 +7,7 @@ A field that is declared here is stored and shown, but never sent, and no other 
 from __future__ import annotations
 
 from soma_protocol.records import record
-from soma_protocol.task_messages import SharedOptions, SharedOrigin
+from soma_protocol.task_messages import Lack, SharedOptions, SharedOrigin
 from soma_protocol.tasks import Event
 
 
@@ -63,6 +63,8 @@ class TaskOrigin(SharedOrigin):
         is_planned: Whether the task comes from a draft that the user accepted.
         requested_on: For the method `plan`, the option `on` before any default, for its tasks.
         requested_squad: The same for `squad`.
+        model: The model that was expected to run the task, if it was known.
+        lacks: The customisations that its agent was expected to lack.
     """
 
     account: str = ""
@@ -72,6 +74,8 @@ class TaskOrigin(SharedOrigin):
     is_planned: bool = False
     requested_on: str = ""
     requested_squad: str = ""
+    model: str = ""
+    lacks: tuple[Lack, ...] = ()
 
     @property
     def is_reply(self) -> bool:

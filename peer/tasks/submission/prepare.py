@@ -61,6 +61,7 @@ from peer.terminal.tmux import require_tmux
 from soma_protocol import canonical, wire
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.records import record, replace
+from soma_protocol.task_messages import Lack
 from soma_protocol.tasks import PLAN, SHELL, THINK, Level, infer_method
 
 
@@ -75,6 +76,8 @@ class PreparedTasks:
         parent: The task whose agent submits them, if any.
         may_warn: Whether there is a submitter who may be told about this machine.
         runners: By task, the local engine or the other peer that is expected to run it.
+        models: By agent task, its expected model, or "" if its program or its worker decides.
+        lacks: By agent task, the customisations that its agent will not get.
         warnings: The ways in which the tasks may not run as the submitter expects.
         blockers: The reasons why they will have to wait.
         snapshots: The uncommitted changes from which tasks start, by absolute repository path.
@@ -88,6 +91,8 @@ class PreparedTasks:
     parent: Task | None = None
     may_warn: bool = False
     runners: dict[str, str | None] = field(default_factory=dict)
+    models: dict[str, str] = field(default_factory=dict)
+    lacks: dict[str, list[Lack]] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
     blockers: list[str] = field(default_factory=list)
     snapshots: dict[str, TreeSnapshot] = field(default_factory=dict)

@@ -355,7 +355,11 @@ def _insert_task(
         options,
         now_ms,
         key=None if prepared.plan else prepared.key,
-        origin=task.origin,
+        origin=replace(
+            task.origin,
+            model=prepared.models.get(name, ""),
+            lacks=tuple(prepared.lacks.get(name, ())),
+        ),
         priority=task.priority,
         after=dependencies,
         not_before_ms=next_occurrence_ms(peer, options.every, now_ms) if options.every else 0,
