@@ -34,6 +34,15 @@ def delete_tree(path: str) -> None:
         shutil.rmtree(path, onerror=_retry_read_only)
 
 
+def delete_entry(name: str, directory: int) -> None:
+    """Delete an existing file, link or directory in an open directory, which may be hostile."""
+    if stat.S_ISDIR(os.stat(name, dir_fd=directory, follow_symlinks=False).st_mode):
+        _empty_directory(name, directory)
+        os.rmdir(name, dir_fd=directory)
+    else:
+        os.unlink(name, dir_fd=directory)
+
+
 def is_real_directory(path: str) -> bool:
     """Return whether a path is a directory and not a link or junction to one."""
     try:
@@ -62,9 +71,9 @@ def make_accessible(path: str, parent: int | None = None) -> None:
         os.chmod(path, stat.S_IRWXU, dir_fd=parent, follow_symlinks=False)
 
 
-def _empty_directory(path: str) -> None:
+def _empty_directory(path: str, parent: int | None = None) -> None:
     """Delete a directory's content depth first, with one open descriptor at any depth."""
-    current = _open_directory(path, None)
+    current = open_accessible_directory(path, parent)
     ancestors: list[tuple[os.stat_result, list[str]]] = []
     try:
         pending = _unlink_files(current)
@@ -72,7 +81,7 @@ def _empty_directory(path: str) -> None:
             previous = current
             if pending:
                 ancestors.append((os.fstat(current), pending))
-                current = _open_directory(pending[-1], previous)
+                current = open_accessible_directory(pending[-1], previous)
                 os.close(previous)
                 pending = _unlink_files(current)
                 continue
@@ -86,7 +95,8 @@ def _empty_directory(path: str) -> None:
         os.close(current)
 
 
-def _open_directory(name: str, parent: int | None) -> int:
+def open_accessible_directory(name: str, parent: int | None) -> int:
+    """Open a directory whatever its permissions are, without following a link to it."""
     make_accessible(name, parent)
     return os.open(name, os.O_RDONLY | O_DIRECTORY | O_NOFOLLOW, dir_fd=parent)
 

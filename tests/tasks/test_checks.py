@@ -140,7 +140,7 @@ def test_processes_of_a_killed_caller_are_ended_but_not_before(
             caller.kill()
     clean_up_checks(project.peer)
     assert not is_process_running(int(pid_file.read_text()))
-    assert not list(Path(project.peer.folder or "").glob("checks/*/work"))
+    assert not list(Path(project.peer.folder or "").glob("checks/*/*"))
 
 
 def test_agents_task_runs_no_command_without_a_sandbox(

@@ -20,10 +20,13 @@ from peer.platform.deletion import delete_tree
 from peer.sandbox.process import kill_leftover_processes
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks.rows import Task
+from peer.tasks.workspace.private_copy import recycle_copy
 from soma_protocol.records import record
 
 _CHECKS_DIR = "checks"  # In the identity's directory.
 _ID_FILE = "id"
+# A slot's path is as long as that of a task's directory, which `private_copy` relies on.
+_SLOT_PREFIX = "peer-check-directory-"
 
 
 @record
@@ -52,16 +55,18 @@ def open_check_slot(peer: LocalPeer, task: Task | None) -> Iterator[CheckSlot]:
     parent = os.path.join(peer.folder, _CHECKS_DIR)
     make_private_folder(parent)
     for number in count():
-        directory = os.path.join(parent, str(number))
-        with lock.try_acquire(parent, f"{number}.lock") as is_locked:
+        directory = os.path.join(parent, f"{_SLOT_PREFIX}{number:04}")
+        with lock.try_acquire(parent, f"{number:04}.lock") as is_locked:
             if not (is_locked and _clear_slot(peer, directory)):
                 continue
             name = f"{peer.address}/{task.id if task else '-'}:{peer.entropy.random_bytes(8).hex()}"
             make_private_folder(directory)
             Path(directory, _ID_FILE).write_text(name, encoding="utf-8")
             try:
-                with lock.try_acquire_inheritable(parent, f"{number}.process.lock") as lock_fd:
+                with lock.try_acquire_inheritable(parent, f"{number:04}.process.lock") as lock_fd:
                     yield CheckSlot(directory, name, lock_fd)
+                if not lock.is_held(parent, f"{number:04}.process.lock"):
+                    recycle_copy(directory)
             finally:
                 with suppress(OSError):  # A leftover must not change the check's verdict.
                     delete_tree(directory)
@@ -73,8 +78,8 @@ def clean_up_checks(peer: LocalPeer) -> None:
     if peer.folder is None:
         return
     parent = os.path.join(peer.folder, _CHECKS_DIR)
-    for name in filter(str.isdigit, glob.glob("*", root_dir=parent)):
-        with lock.try_acquire(parent, f"{name}.lock") as is_orphaned:
+    for name in glob.glob(f"{_SLOT_PREFIX}*", root_dir=parent):
+        with lock.try_acquire(parent, f"{name.removeprefix(_SLOT_PREFIX)}.lock") as is_orphaned:
             if is_orphaned:
                 _clear_slot(peer, os.path.join(parent, name))
 

@@ -19,6 +19,7 @@ from soma_protocol import DAY_MS
 PACKAGES = "packages"
 PASSES = "passes"
 COPIES = "copies"
+SPARES = "spares"
 KEEP_UNUSED_MS = 30 * DAY_MS
 _REPOSITORIES_DIR = "repositories"  # In the identity's directory.
 

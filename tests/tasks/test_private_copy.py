@@ -1,0 +1,259 @@
+"""Saving the files of setup, and restoring them in other directories."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import stat
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from peer.platform.cloning import CHUNK_BYTES
+from peer.tasks.workspace import private_copy
+from peer.tasks.workspace.private_copy import (
+    CopyError,
+    NotRelocatableError,
+    recycle_copy,
+    restore_files,
+    save_files,
+)
+
+pytestmark = pytest.mark.posix
+needs_spares = pytest.mark.skipif(not private_copy.CAN_RECYCLE, reason="only Linux keeps spares")
+
+
+class Runs:
+    """The directories of a setup, of a later check and of an agent."""
+
+    def __init__(self, root: Path) -> None:
+        self.setup = root / "checks/slot-0"
+        self.check = root / "checks/slot-1"
+        self.agent = root / "tasks/task-id"
+        self.saved = root / "saved"
+        self.spares = root / "spares"
+        self.outside = write(root / "outside/secret", b"secret").parent
+        for parent in (self.setup, self.check, self.agent):
+            (parent / "repo").mkdir(parents=True)
+        write(self.setup / "repo/deps/lib/code", b"honest")
+        write(self.setup / "repo/deps/tool", b"tool").chmod(0o555)
+        write(self.setup / "repo.home/.cache/archive", b"honest")
+        (self.setup / "repo/deps/link").symlink_to("tool")
+
+    def save(self) -> None:
+        save_files(str(self.setup), ["repo", "repo.home"], str(self.saved))
+
+    def restore(self, parent: Path) -> None:
+        restore_files(str(self.saved), str(parent), spares=str(self.spares))
+
+
+@pytest.fixture
+def runs(tmp_path: Path) -> Runs:
+    return Runs(tmp_path)
+
+
+def write(path: Path, content: bytes) -> Path:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(content)
+    return path
+
+
+def describe(path: Path) -> object:
+    """Return everything about a tree that a program could depend on."""
+    status = path.lstat()
+    if path.is_symlink():
+        return os.readlink(path)
+    attributes: list[str] = []
+    if sys.platform == "linux":
+        attributes = os.listxattr(path)
+    metadata = (status.st_mode, status.st_mtime_ns, status.st_nlink, attributes)
+    if path.is_dir():
+        return metadata, {child.name: describe(child) for child in path.iterdir()}
+    return metadata, path.is_file() and path.read_bytes()
+
+
+def test_copy_equals_the_original_after_another_copy_was_changed(runs: Runs) -> None:
+    write(runs.setup / "repo/deps/empty", b"")
+    runs.save()
+    runs.restore(runs.agent)
+    write(runs.agent / "repo/deps/lib/code", b"forged")
+    tracked = write(runs.check / "repo/source", b"result")
+    runs.restore(runs.check)
+    for name in ("repo/deps", "repo.home"):
+        assert describe(runs.check / name) == describe(runs.setup / name)
+    assert tracked.read_bytes() == b"result"
+
+
+@pytest.mark.parametrize("overhang", [-1, 0, 1, 5, 6, 7, 12, 13, 14])
+def test_absolute_paths_lead_to_the_copy_also_across_chunks(runs: Runs, overhang: int) -> None:
+    def build_content(parent: Path) -> bytes:
+        return bytes(parent).rjust(CHUNK_BYTES + overhang, b"\0") + b"/repo\0" + bytes(parent)
+
+    write(runs.setup / "repo/binary", build_content(runs.setup)).chmod(0o444)
+    (runs.setup / "repo/link").symlink_to(runs.setup / "repo.home")
+    runs.save()
+    runs.restore(runs.agent)
+    assert (runs.agent / "repo/binary").read_bytes() == build_content(runs.agent)
+    assert (runs.agent / "repo/link").readlink() == runs.agent / "repo.home"
+
+
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [
+        ("repo/a.jar", b"PK\3\4 checks/slot-0"),
+        ("repo/escaped", b"checks%2Fslot-0"),
+        ("repo/file+checks+slot-0", b""),
+        ("repo.home/.cache/pypoetry/virtualenvs/shop-AbCd-py3.12/pyvenv.cfg", b""),
+    ],
+)
+def test_files_that_cannot_be_rewritten_are_restored_only_in_place(
+    runs: Runs, name: str, content: bytes
+) -> None:
+    write(runs.setup / name, content)
+    runs.save()
+    with pytest.raises(NotRelocatableError):
+        runs.restore(runs.agent)
+    assert not list((runs.agent / "repo").iterdir())
+    runs.restore(runs.setup)
+    restore_files(str(runs.saved), str(runs.agent), select=lambda path: path.endswith("archive"))
+    assert os.listdir(runs.agent / "repo.home/.cache") == ["archive"]
+
+
+def test_hostile_content_is_saved_without_following_or_expanding_it(runs: Runs) -> None:
+    source = runs.setup / "repo"
+    (source / "escape").symlink_to(runs.outside)
+    os.mkfifo(source / "fifo")
+    write(source / "setuid", b"x").chmod(0o4755)
+    os.truncate(write(source / "sparse", b""), 16 * CHUNK_BYTES)
+    os.link(source / "setuid", source / "second-name")
+    write(source / "locked/file", b"x").parent.chmod(0)
+    runs.save()
+    runs.restore(runs.check)
+    copy = runs.check / "repo"
+    assert b"secret" not in [blob.read_bytes() for blob in runs.saved.glob("*/*")]
+    assert not (copy / "fifo").exists()
+    assert stat.S_IMODE((copy / "setuid").stat().st_mode) == 0o755
+    assert (copy / "sparse").stat().st_size == 16 * CHUNK_BYTES
+    assert (copy / "sparse").stat().st_blocks <= (source / "sparse").stat().st_blocks
+    assert (copy / "locked/file").exists()
+
+
+def test_hard_link_out_of_the_sandbox_is_refused(runs: Runs) -> None:
+    os.link(runs.outside / "secret", runs.setup / "repo/stolen")
+    with pytest.raises(CopyError):
+        runs.save()
+
+
+@pytest.mark.parametrize(
+    "limit", ["MAX_ENTRIES", "MAX_DEPTH", "MAX_TOTAL_BYTES", "MAX_MANIFEST_BYTES"]
+)
+def test_files_over_a_limit_are_refused(
+    runs: Runs, monkeypatch: pytest.MonkeyPatch, limit: str
+) -> None:
+    monkeypatch.setattr(private_copy, limit, 2)
+    with pytest.raises(CopyError):
+        runs.save()
+
+
+def test_link_in_the_checkout_is_refused_or_replaced_but_never_followed(runs: Runs) -> None:
+    runs.save()
+    (runs.check / "repo/deps").symlink_to(runs.outside)
+    with pytest.raises(CopyError):
+        restore_files(str(runs.saved), str(runs.check), may_replace=lambda path: False)
+    runs.restore(runs.check)
+    assert os.listdir(runs.outside) == ["secret"]
+
+
+@pytest.mark.parametrize("pattern", ["*.json", "*/*"])
+def test_truncated_store_is_refused(runs: Runs, pattern: str) -> None:
+    runs.save()
+    next(runs.saved.glob(pattern)).write_bytes(b"")
+    with pytest.raises(CopyError):
+        runs.restore(runs.check)
+
+
+def forge_content(library: Path, _: Path) -> None:
+    status = (library / "code").stat()
+    os.utime(write(library / "code", b"forged"), ns=(status.st_atime_ns, status.st_mtime_ns))
+
+
+def replace_with_link(library: Path, outside: Path) -> None:
+    shutil.rmtree(library)
+    library.symlink_to(outside)
+
+
+def replace_with_fifo(library: Path, _: Path) -> None:
+    (library / "code").unlink()
+    os.mkfifo(library / "code")
+
+
+def set_attribute(library: Path, _: Path) -> None:
+    if sys.platform == "linux":
+        try:
+            os.setxattr(library, "user.planted", b"1")
+        except OSError:
+            pytest.skip("the file system has no extended attributes")
+
+
+@needs_spares
+@pytest.mark.parametrize(
+    "tamper",
+    [
+        forge_content,
+        replace_with_link,
+        replace_with_fifo,
+        set_attribute,
+        lambda library, _: write(library / "planted/module", b""),
+        lambda library, _: write(library / "../../planted", b""),
+        lambda library, _: library.rename(library.with_name("moved")),
+        lambda library, _: library.chmod(0),
+        lambda library, _: (library / "code").chmod(0o777),
+        lambda library, _: os.utime(library / "code", (1, 1)),
+        lambda library, outside: os.link(library / "code", outside.parent / "handle"),
+    ],
+)
+def test_recycled_copy_keeps_intact_files_and_nothing_that_a_run_changed(
+    runs: Runs, tamper: Callable[[Path, Path], object]
+) -> None:
+    runs.save()
+    runs.restore(runs.check)
+    packages = runs.check / "repo/deps"
+    tamper(packages / "lib", runs.outside)
+    with (packages / "tool").open("rb") as intact:
+        recycle_copy(str(runs.check))
+        (runs.check / "repo").mkdir()
+        runs.restore(runs.check)
+        assert os.path.samestat(os.fstat(intact.fileno()), (packages / "tool").stat())
+    assert describe(packages) == describe(runs.setup / "repo/deps")
+    assert os.listdir(runs.check / "repo") == ["deps"]
+    assert os.listdir(runs.outside) == ["secret"]
+
+
+@needs_spares
+def test_check_never_gets_the_copy_of_an_agent(runs: Runs) -> None:
+    runs.save()
+    runs.restore(runs.agent)
+    with (runs.agent / "repo/deps/lib/code").open("r+b") as held:
+        recycle_copy(str(runs.agent))
+        runs.restore(runs.check)
+        held.write(b"forged")
+    assert (runs.check / "repo/deps/lib/code").read_bytes() == b"honest"
+
+
+@pytest.mark.integration
+def test_moved_virtual_environment_imports_the_code_of_its_own_checkout(runs: Runs) -> None:
+    venv = runs.setup / "repo/.venv"
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
+    site = next(venv.glob("lib/*/site-packages"))
+    write(site / "finder.py", b"import sys; sys.path.append('%b')" % bytes(venv.parent))
+    write(site / "editable.pth", b"import finder")
+    write(venv / "bin/shop", b"#!%b/bin/python\nimport shop" % bytes(venv)).chmod(0o755)
+    subprocess.run([venv / "bin/python", "-m", "compileall", "-q", site], check=True)
+    runs.save()
+    write(runs.setup / "repo/shop.py", b"raise SystemExit(3)")
+    write(runs.agent / "repo/shop.py", b"raise SystemExit(4)")
+    runs.restore(runs.agent)
+    assert subprocess.run([runs.agent / "repo/.venv/bin/shop"], check=False).returncode == 4
