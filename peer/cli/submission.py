@@ -94,6 +94,8 @@ def require_baseline(peer: Peer, task: TaskSummary) -> None:
         return
     if check := peer.task(task.id).details["check"]:
         click.echo("\n".join(format_quoted_text(check["output"])), err=True)
+    for hint in task.hints:
+        output.print_warning(hint)
     short_id = task.id[: output.ID_CHARS]
     raise HumanNeededError(
         f"task {short_id} cannot start: {task.reason}; commit a fix and run `peer task rebase`, or "

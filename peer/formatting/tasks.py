@@ -18,7 +18,7 @@ from peer.formatting.output import (
     format_table,
     sanitize_line,
 )
-from peer.formatting.terminal import truncate_line
+from peer.formatting.terminal import truncate_line, wrap_advice
 from peer.tasks.lifecycle.evidence import (
     describe_evidence,
     describe_result,
@@ -287,6 +287,8 @@ def _format_result(task: TaskSummary) -> Iterator[str]:
     if task.evidence:
         yield f"  evidence   {sanitize_line(describe_result(task.evidence, task.changed_tests))}"
     yield from _format_result_metadata(details)
+    for hint in task.hints:
+        yield from wrap_advice(f"  hint       {sanitize_line(hint)}", _COLUMNS)
     if conflicts := details.get("conflicts"):
         yield f"  conflicts  with your branch in {sanitize_line(', '.join(conflicts))}"
         yield "             `peer task rebase` lets the agent resolve them"
@@ -323,7 +325,7 @@ def _format_result_metadata(details: Row) -> Iterator[str]:
         yield "  commit message"
         yield from format_quoted_text(message["text"])
     for name, value in details["result_metadata"].items():
-        if name == "accepted":  # The task's state already shows this.
+        if name in ("accepted", "refusals"):  # The task's state and hints already show these.
             continue
         yield f"  {sanitize_line(name):<10} {sanitize_line(_format_metadata(name, value))}"
         if name == "check" and details["check"] and details["check"]["status"]:
@@ -353,10 +355,11 @@ def format_task_outcome(task: TaskSummary, start: int, max_chars: int) -> list[s
     if task.evidence and task.changed_tests:
         parts.insert(0, f"evidence: {describe_result(task.evidence, task.changed_tests)}")
     for name, value in metadata.items() if has_ended else ():
-        parts.append(f"{name}: {_format_metadata(name, value)}")
+        if name != "refusals":
+            parts.append(f"{name}: {_format_metadata(name, value)}")
         if name == "check" and task.details["check"] and task.details["check"]["status"]:
             parts.append(task.details["check"]["output"])
-    outcome = "\n".join(filter(None, parts))
+    outcome = "\n".join(filter(None, [*parts, *task.hints]))
     end = start + max_chars
     if outcome[start:end]:
         is_reported = task.result or task.question

@@ -19,17 +19,6 @@ from urllib.parse import urlsplit
 from peer.core.local_peer import LocalPeer
 from peer.storage import state_keys
 
-PUBLIC_INDEX_HOSTS = (
-    "pypi.org",
-    "files.pythonhosted.org",
-    "registry.npmjs.org",
-    "registry.yarnpkg.com",
-    "repo.yarnpkg.com",
-    "index.crates.io",
-    "static.crates.io",
-    "proxy.golang.org",
-    "sum.golang.org",
-)
 _INDEX_VARIABLES = (
     "PIP_INDEX_URL",
     "PIP_EXTRA_INDEX_URL",

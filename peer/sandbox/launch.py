@@ -20,6 +20,7 @@ from peer.sandbox.environment import PROXY_VARIABLES
 from peer.sandbox.kernel_settings import READ_ONLY_MOUNT
 from peer.sandbox.policy import Sandbox
 from peer.sandbox.ports import LOOPBACK_HOSTS, build_listener_script
+from peer.sandbox.proxy_log import UNSET_RECORDER, install_recorder
 from peer.sandbox.toolchains import program_paths, system_directories
 from peer.storage.paths import get_default_home
 from soma_protocol.errors import UsageError
@@ -134,6 +135,7 @@ def launch_in_sandbox(
 
     # srt itself needs the user's HOME, because a version manager may provide `node`.
     environment["HOME"] = os.path.expanduser("~")
+    environment |= install_recorder(sandbox.control)
     srt_command = [srt, "--settings", settings_path, "--", "/bin/sh", script_path]
     return Launch(srt_command, sandbox.control, environment)
 
@@ -190,7 +192,7 @@ def _build_script(sandbox: Sandbox, command: Sequence[str]) -> str:
     # Without the final `exit`, the shell would be replaced by the command, and srt reports exit
     # status 0 for a command that SIGTERM or SIGINT has ended.
     return (
-        f"{export_statements(sandbox)}"
+        f"{UNSET_RECORDER}{export_statements(sandbox)}"
         f"cd {quote_posix(sandbox.directory)} || exit 126\n"
         f'{join_posix(command)} "$@"\n'
         "exit $?\n"

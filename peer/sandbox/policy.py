@@ -24,12 +24,15 @@ from urllib.parse import urlsplit
 from peer.catalog import list_programs
 from peer.core.config.providers import list_key_sources
 from peer.core.local_peer import LocalPeer
+from peer.ecosystems.table import REGISTRY_HOSTS
 from peer.platform.shell import split_command
 from peer.platform.temporary import open_temporary_directory
 from peer.sandbox import indexes, toolchains
 from peer.sandbox.account_paths import list_account_paths
+from peer.sandbox.credentials import CREDENTIAL_PATHS, SYSTEM_SECRETS
 from peer.sandbox.environment import allowed_environment
 from peer.sandbox.kernel_settings import protect_kernel_settings
+from peer.sandbox.paths import find_innermost, has_prefix
 from peer.sandbox.ports import CAN_FORWARD_PORTS, LOOPBACK_HOSTS, MIN_PORT, PROXY_PORTS, relay_port
 from peer.storage.paths import (
     SANDBOX_FOLDER_PREFIX,
@@ -49,27 +52,6 @@ SandboxMode = Literal["on", "off", "unavailable", "no-shell"]
 # The path must be short. Socket paths are limited to about 100 bytes, and with a long path Claude
 # Code falls back to a directory that all of the user's sessions share.
 _TEMPORARY_ROOT = "/tmp" if os.name == "posix" else None
-# Relative to the user's home.
-_CREDENTIAL_PATHS = (
-    ".ssh",
-    ".gnupg",
-    ".aws",
-    ".netrc",
-    ".git-credentials",
-    ".git-credential-cache",
-    ".cache/git/credential",
-    ".config/git/credentials",
-    ".config/gh",
-    ".config/glab-cli",
-    ".pgpass",
-    ".pg_service.conf",
-    ".postgresql",
-    ".cache/huggingface/token",
-    ".cache/huggingface/stored_tokens",
-    ".config/gcloud",
-)
-# These are readable only if the worker runs as root or belongs to a privileged group.
-_SYSTEM_SECRETS = ("/etc/shadow*", "/etc/gshadow*", "/etc/ssh/*_key", "/etc/ssl/private")
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 _HOST = re.compile(r"[\w.:-]+", re.ASCII)  # A wildcard would allow other hosts too.
 
@@ -154,7 +136,7 @@ def open_sandbox(
     """
     work = peer.settings.work
     package_indexes = indexes.configured_indexes(indexes.load_index_variables(peer) | os.environ)
-    hosts = [*indexes.PUBLIC_INDEX_HOSTS, *indexes.index_hosts(package_indexes)]
+    hosts = [*REGISTRY_HOSTS, *indexes.index_hosts(package_indexes)]
     environment = package_indexes | allowed_environment(os.environ, work.env.split())
     if rustup_home := toolchains.find_rustup_home(environment):
         environment["RUSTUP_HOME"] = rustup_home
@@ -219,7 +201,7 @@ def _select_readable_paths(
         path
         for path in [*toolchains.toolchain_paths(environment, programs), *index_paths]
         if not _is_below(path, [*peer_paths, *credential_paths])
-        and not _has_prefix(user_home, [os.path.realpath(path)])
+        and not has_prefix(user_home, [os.path.realpath(path)])
     ]
     # The other runs keep their logins and the sockets of their tools there.
     temporary_root = _locate_temporary_root()
@@ -232,15 +214,20 @@ def _select_readable_paths(
     hidden = [
         path
         for path in dict.fromkeys(private)
-        if _has_prefix(path, visible) and path not in named_by_owner
+        if has_prefix(path, visible) and path not in named_by_owner
     ]
     readable = list(system)
     for path in sorted(resolved):
-        if _find_innermost(path, [*readable, *hidden]) not in readable:
+        if find_innermost(path, [*readable, *hidden]) not in readable:
             readable.append(path)
     # A link on the way to a path is hidden unless the sandbox is given that spelling too.
-    readable += [path for path in paths if not _has_prefix(path, readable)]
+    readable += [path for path in paths if not has_prefix(path, readable)]
     return readable, hidden
+
+
+def list_private_paths(peer: LocalPeer) -> list[str]:
+    """Return the resolved paths of the peer's own data and of the user's known credentials."""
+    return [*_peer_paths(peer), *_credential_paths(peer)]
 
 
 def _peer_paths(peer: LocalPeer) -> list[str]:
@@ -260,13 +247,13 @@ def _peer_paths(peer: LocalPeer) -> list[str]:
 
 def _credential_paths(peer: LocalPeer) -> list[str]:
     logins = [path for program in list_programs() for path in program.login_paths]
-    paths = [os.path.expanduser(f"~/{name}") for name in (*_CREDENTIAL_PATHS, *logins)]
+    paths = [os.path.expanduser(f"~/{name}") for name in (*CREDENTIAL_PATHS, *logins)]
     paths += list_account_paths(peer, os.environ)
     # Each of these settings holds either the name of a variable or the path of a file.
     paths += map(
         os.path.expanduser, (*list_key_sources(peer.settings), peer.settings.telegram.token)
     )
-    for pattern in _SYSTEM_SECRETS:
+    for pattern in SYSTEM_SECRETS:
         paths += [path for path in glob.glob(pattern) if os.access(path, os.R_OK)]
     return _resolve_existing(paths)
 
@@ -285,21 +272,7 @@ def _resolve_parent(path: str) -> str:
 
 def _is_below(path: str, directories: Iterable[str]) -> bool:
     """Return whether a path leads to one of the resolved directories, or into one."""
-    return _has_prefix(os.path.realpath(path), directories)
-
-
-def _has_prefix(path: str, directories: Iterable[str]) -> bool:
-    return _find_innermost(path, directories) is not None
-
-
-def _find_innermost(path: str, directories: Iterable[str]) -> str | None:
-    """Return the longest of the directories that is the path itself or one of its parents."""
-    matches = [
-        directory
-        for directory in directories
-        if path == directory or path.startswith(os.path.join(directory, ""))
-    ]
-    return max(matches, key=len, default=None)
+    return has_prefix(os.path.realpath(path), directories)
 
 
 def _locate_temporary_root() -> str:

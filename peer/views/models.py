@@ -128,6 +128,8 @@ class TaskSummary(JsonModel):
             None if the task is in that state because its repository failed the baseline.
         reason: The reason for the current state.
         reason_code: Its code from `soma_protocol.tasks.ReasonCode`, or None if it has none.
+        hints: The hosts, ports, paths and programs that its latest attempt or failed check could
+            not use, each with its remedy.
         evidence: How far its result was verified: checked, unchecked, flaky, tests_changed or
             no_change. It is None without a result, or if there is nothing to check.
         changed_tests: The existing tests and other files of the check that it edited or deleted.
@@ -179,6 +181,7 @@ class TaskSummary(JsonModel):
     question: str | None
     reason: str | None
     reason_code: str | None
+    hints: tuple[str, ...]
     result: str | None
     submitter: str
     submitted_by: str

@@ -13,6 +13,7 @@ from peer.sessions.routing import load_readable_head
 from peer.storage.mail.messages import StoredMessage
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
+from peer.tasks.workspace.hints import prepend_hints
 from peer.views.models import ActionItem, make_action_item
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Encrypted, Question, load_stored_item
@@ -42,6 +43,7 @@ def list_task_questions(peer: LocalPeer) -> Iterator[ActionItem]:
         if task.is_stopped_short:
             text = _describe_stop(task)
             remedy += f", or {describe_early_acceptance(task)}"
+        remedy = prepend_hints(peer, task, remedy)
         yield make_action_item(peer, "task_question", short_id, text, remedy, task.since_ms)
 
 

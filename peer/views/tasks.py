@@ -26,6 +26,7 @@ from peer.tasks.lifecycle.merge_records import is_reverted, is_stranded
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.policy.permissions import is_approved
+from peer.tasks.workspace.hints import list_task_hints, prepend_hints
 from peer.terminal.state import is_attached
 from peer.views import models
 from peer.views.models import ActionItem, ActionKind, make_action_item
@@ -77,6 +78,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         else None,
         reason=reason or None,
         reason_code=task.reason_code or None,
+        hints=list_task_hints(peer, task),
         result=_get_visible_result(peer, task),
         evidence=derive_evidence(task),
         changed_tests=list_changed_tests(task),
@@ -392,6 +394,7 @@ def list_task_items(peer: LocalPeer, *, summarize: bool = True) -> list[ActionIt
                 f"read the details with `peer task show {short_id}`, then retry it with `peer task "
                 f"retry {short_id}` or dismiss it with `peer task cancel {short_id}`"
             )
+            remedy = prepend_hints(peer, task, remedy)
         since_ms = task.since_ms
         items.append(make_action_item(peer, kind, short_id, text, remedy, since_ms))
     if summarize and (omitted_count := len(items) - MAX_LISTED_TASKS) > 1:
@@ -424,6 +427,7 @@ def _list_failed_baselines(peer: LocalPeer) -> Iterator[ActionItem]:
             f"read the output with `peer task show {short_id}`; commit a fix and run `peer task "
             f"rebase`, or start anyway with `peer task retry {short_id} --no-baseline`"
         )
+        remedy = prepend_hints(peer, first, remedy)
         yield make_action_item(peer, "failed_baseline", short_id, text, remedy, first.since_ms)
 
 

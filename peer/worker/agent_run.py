@@ -10,6 +10,7 @@ derived from the events that the engine prints.
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from uuid import UUID
 
 from peer.agents.acp.engine import AcpEngine
@@ -84,8 +85,11 @@ def run_agent(attempt: Attempt) -> AttemptOutcome:
                 retry_at_ms=now_ms,
             )
         try:
-            with attempt.open_sandbox(choice.engine.arguments) as sandbox:
-                run = _RunSupervisor(attempt, choice, sandbox)
+            with (
+                attempt.open_sandbox(choice.engine.arguments) as sandbox,
+                attempt.collect_refusals(sandbox) as scan_output,
+            ):
+                run = _RunSupervisor(attempt, choice, sandbox, scan_output)
                 outcome = run.run()
         except OSError as error:
             return AttemptOutcome(error=f"cannot prepare the agent's files ({error})")
@@ -117,9 +121,16 @@ class _RunSupervisor:
         is_engine_paused: Whether the run ended because its engine cannot be used for a while.
     """
 
-    def __init__(self, attempt: Attempt, choice: EngineChoice, sandbox: Sandbox | None) -> None:
+    def __init__(
+        self,
+        attempt: Attempt,
+        choice: EngineChoice,
+        sandbox: Sandbox | None,
+        scan_output: Callable[[str], None],
+    ) -> None:
         self.is_engine_paused = False
         self._sandbox = sandbox
+        self._scan_output = scan_output
         self._subtask_starts = set[tuple[str, int]]()
         self._attempt = attempt
         self._choice = choice
@@ -314,6 +325,7 @@ class _RunSupervisor:
     def _handle_stderr(self, line: str) -> None:
         self._last_output_ms = self._peer.clock.monotonic_ms()
         self._progress.add_stderr(clean_text(line))
+        self._scan_output(line)
         self._attempt.write_log(clean_text(line))
 
     def _poll(self, process: TaskProcess, turn: Turn) -> AttemptOutcome | None:
@@ -469,6 +481,8 @@ class _RunSupervisor:
             self._set_state("idle")
         elif event.text or event.calls:
             self._set_state("busy")
+        outputs = [entry.text for entry in event.transcript if entry.kind in ("result", "error")]
+        self._scan_output("\n".join(outputs))
         if event.transcript:
             append_transcript(self._attempt.folder, event.transcript)
         elif event.text:

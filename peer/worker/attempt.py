@@ -23,6 +23,7 @@ from peer.platform.deletion import delete_tree
 from peer.sandbox.launch import Launch, launch_in_sandbox, offline_prefix
 from peer.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxMode, open_sandbox
 from peer.sandbox.process import TaskProcess
+from peer.sandbox.refusals import RefusalFinder
 from peer.storage import state_keys
 from peer.storage.paths import get_home_root, make_private_folder
 from peer.storage.tasks.rows import Task
@@ -48,6 +49,7 @@ from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 from soma_protocol.task_messages import Lack
+from soma_protocol.task_records import Refusal
 from soma_protocol.tasks import PLAN
 
 SKILL_INPUT = "skill"  # In the inputs directory.
@@ -71,6 +73,7 @@ class Attempt:
         write_log: Appends a line to the task's log.
         lacks: The customisations that the agent does not get. They are reported with the outcome.
         remarks: Sections for the agent's next prompt about the state of its working directory.
+        refusals: The resources that its setup, command or agent could not use.
     """
 
     def __init__(
@@ -81,6 +84,7 @@ class Attempt:
         self.lock_fd = lock_fd
         self.lacks: list[Lack] = []
         self.remarks: list[str] = []
+        self.refusals: list[Refusal] = []
         self.write_log = log
         self._last_check_ms = peer.clock.monotonic_ms()
         self._heartbeat_seq = self._lease_age_ms = 0
@@ -223,6 +227,7 @@ class Attempt:
             )
         except (OSError, SomaError) as error:
             return AttemptOutcome(error=f"cannot set up the working directory: {error}")
+        self.refusals += result.refusals
         if result.status == 0:
             return None
         if queue.state.baseline != "skipped" and not setup.has_saved_changes(
@@ -317,6 +322,13 @@ class Attempt:
         ) as sandbox:
             record_directory(self.peer, self.task.id, os.path.dirname(sandbox.control))
             yield sandbox
+
+    @contextmanager
+    def collect_refusals(self, sandbox: Sandbox | None) -> Iterator[Callable[[str], None]]:
+        """Yield a function that takes the output of commands, and extend `refusals` afterwards."""
+        finder = RefusalFinder(self.peer, sandbox, is_trusted=self.is_trusted)
+        yield finder.add_output
+        self.refusals += finder.list_refusals()
 
     @contextmanager
     def confine_snapshot(self) -> Iterator[Confine]:

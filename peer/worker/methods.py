@@ -168,16 +168,20 @@ def _run_command(attempt: Attempt) -> AttemptOutcome:
         with (
             attempt.open_sandbox(command)
             if _is_command_confined(task)
-            else nullcontext() as sandbox
+            else nullcontext() as sandbox,
+            attempt.collect_refusals(sandbox) as scan_output,
         ):
-            return _collect_output(attempt, command, sandbox)
+            return _collect_output(attempt, command, sandbox, scan_output)
     except OSError as error:
         program = error.filename or task.method
         return AttemptOutcome(error=f"cannot run {program} ({error.strerror})", is_permanent=True)
 
 
 def _collect_output(
-    attempt: Attempt, command: list[str], sandbox: Sandbox | None
+    attempt: Attempt,
+    command: list[str],
+    sandbox: Sandbox | None,
+    scan_output: Callable[[str], None],
 ) -> AttemptOutcome:
     """Run a command. Only a shell task's result includes stderr, as in a terminal."""
     task = attempt.task
@@ -192,6 +196,7 @@ def _collect_output(
         while kept_chars - len(lines[0]) > 2 * MAX_RESULT_CHARS:  # Blank lines are stripped later.
             kept_chars -= len(lines.popleft()) + 1
         attempt.write_log(line)
+        scan_output(line)
 
     def handle_stderr(line: str) -> None:
         if line.strip():

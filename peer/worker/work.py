@@ -39,7 +39,7 @@ from peer.worker.unfinished import (
     describe_reminder,
     find_shortfall,
 )
-from soma_protocol import HOUR_MS
+from soma_protocol import HOUR_MS, task_records
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import PLAN
@@ -68,6 +68,7 @@ def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
     except (OSError, SomaError) as error:
         return _describe_error(error)
     outcome = _mask_secrets(attempt, _run_until_finished(attempt, work))
+    outcome = _add_refusals(attempt, outcome)
     if attempt.task.is_coordinated_here and attempt.task.is_own:
         return outcome
     try:
@@ -75,6 +76,18 @@ def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
         return _pack_result(attempt, outcome) if attempt.task.is_replica else outcome
     except (OSError, SomaError) as error:
         return outcome if outcome.error else _describe_error(error)
+
+
+def _add_refusals(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
+    """Add an attempt's refusals to its metadata. After a success, only refused hosts matter."""
+    has_failed = outcome.error or outcome.question or outcome.metadata.gave_up
+    relevant = [refusal for refusal in attempt.refusals if has_failed or refusal.kind == "host"]
+    refusals = tuple(dict.fromkeys(relevant))[: task_records.MAX_REFUSALS]
+    if outcome.error:  # The metadata of such an outcome is not stored.
+        task = attempt.peer.home.tasks.get_by_row_id(attempt.task.row_id)
+        if refusals != task.result_metadata.refusals:
+            _store_result(attempt, task.result, replace(task.result_metadata, refusals=refusals))
+    return replace(outcome, metadata=replace(outcome.metadata, refusals=refusals))
 
 
 def _describe_error(error: Exception) -> AttemptOutcome:

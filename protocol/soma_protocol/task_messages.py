@@ -13,7 +13,7 @@ from typing import Annotated, Any, ClassVar, Literal
 from soma_protocol import limits
 from soma_protocol.names import address_pattern, session_pattern
 from soma_protocol.records import record
-from soma_protocol.task_records import MergeQueueState, TaskCode
+from soma_protocol.task_records import MergeQueueState, Refusals, TaskCode
 from soma_protocol.tasks import Level, Outcome, ReasonCode, State, Verdict
 from soma_protocol.wire import (
     AddressText,
@@ -123,6 +123,7 @@ class CheckSummary:
         is_flaky: Whether the same files failed before they passed.
         base_status: The exit code with the base's versions of `check_inputs`, if those were run.
         base_output: The end of that run's output, if it failed.
+        refusals: The resources that a failed `command` could not use.
     """
 
     status: int = 0
@@ -135,6 +136,7 @@ class CheckSummary:
     is_flaky: bool = False
     base_status: int | None = None
     base_output: Text = ""
+    refusals: Refusals = ()
 
 
 @record(kw_only=True)
@@ -203,6 +205,7 @@ class SharedMetadata:
         commit_message: The agent's proposal for the message of its commit.
         learned: The start of the agent's lesson.
         sandbox: How the agent was confined.
+        refusals: The resources that the latest attempt could not use.
         lacks: The customisations that the worker could not give the agent.
         accepted: Whether the result has passed its review.
     """
@@ -227,6 +230,7 @@ class SharedMetadata:
     learned: Text | None = None
     sandbox: Line | None = None
     lacks: Annotated[tuple[Lack, ...], AtMost(MAX_LACKS)] | None = None
+    refusals: Refusals = ()
     check: CheckSummary | None = None
     review: ReviewSummary | None = None
     accepted: bool | None = None

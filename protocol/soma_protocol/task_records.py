@@ -16,9 +16,37 @@ MAX_FAILED_WORK = 6
 MAX_LANDED_COMMITS = 64  # Per task: its first commit and its follow-ups.
 MAX_CONFIG_ENTRIES = 64
 MAX_CHECK_MINUTES = 720
+MAX_REFUSALS = 8
+# A subject appears in suggested commands, so it has no quotes, wildcards or control characters.
+REFUSAL_SUBJECT = r"[A-Za-z0-9/_][A-Za-z0-9 /._@+,:=\u00c0-\u052f\u3041-\ud7a3-]{0,199}"
 
 Commit = Annotated[str, Matches(r"[0-9a-f]{40}|[0-9a-f]{64}", 64)]
 Baseline = Literal["pending", "passed", "failed", "skipped"]
+RefusalKind = Literal[
+    "host", "unreachable", "program", "port", "path", "read_only", "direct", "private"
+]
+
+
+@record(kw_only=True)
+class Refusal:
+    """A host, port, path or program that a task's command could not use.
+
+    Attributes:
+        kind: A refused `host`, an allowed but `unreachable` one, a missing `program`, a local
+            `port`, a hidden `path`, a `read_only` one, a `direct` connection past the proxy, or a
+            `private` path that should stay hidden.
+        subject: Its name, number or absolute path.
+        machine: The peer that ran the command.
+        setting: The hosts or paths that this peer allows already; absent if they are too many.
+    """
+
+    kind: RefusalKind
+    subject: Annotated[str, Matches(REFUSAL_SUBJECT, 200)]
+    machine: AddressText
+    setting: Line | None = None
+
+
+Refusals = Annotated[tuple[Refusal, ...], AtMost(MAX_REFUSALS)]
 
 
 @record(kw_only=True)

@@ -295,6 +295,8 @@ def _print_result(invocation: Invocation, peer: Peer, task: TaskSummary) -> None
     elif task.question is not None:
         click.echo("\n".join(format_quoted_text(task.question)), err=True)
     require_baseline(peer, task)
+    for hint in task.hints:
+        output.print_warning(hint)
     if (stored := peer.home.tasks.get(task.id)).is_stopped_short:
         raise HumanNeededError(
             f"task {short_id} is unfinished; continue it with `peer task answer {short_id} TEXT`,"

@@ -95,7 +95,7 @@ def select_worker_metadata(metadata: SharedMetadata) -> SharedMetadata:
         paths = getattr(metadata, name)[:_MAX_LISTED_PATHS]
         values[name] = tuple(one_line(path, 200) for path in paths)
     values["commit_message"] = limit_proposal(metadata.commit_message or "") or None
-    return SharedMetadata(**values)
+    return SharedMetadata(**values, refusals=metadata.refusals)
 
 
 def truncate_for_message(text: str, max_bytes: int = _MAX_TEXT_BYTES) -> str:

@@ -17,6 +17,7 @@ from peer.tasks.merging.unmerged import (
     UserBranch,
 )
 from peer.tasks.workspace.checks import CheckResult, run_checks
+from peer.tasks.workspace.hints import describe_refusals
 from peer.tasks.workspace.repo_config import read_repository_config
 from peer.tasks.workspace.runner import CheckBlockedError
 from soma_protocol.records import replace
@@ -152,10 +153,10 @@ def _check_results(
         history = [branch.base, *(step.commit for step in commits)]
         index = bisect_left(history, True, key=lambda commit: check(commit).status != 0)
         culprit = commits[index - 1].task if index else None
-        raise _build_check_error(branch, culprit, check(history[index]))
+        raise _build_check_error(peer, branch, culprit, check(history[index]))
     for command, (task, _, commit) in {step.task.options.check: step for step in commits}.items():
         if command and not has_passed(commit, command) and is_broken(commit, task):
-            raise _build_check_error(branch, task, check(commit, task))
+            raise _build_check_error(peer, branch, task, check(commit, task))
     is_failing = any(result.status for result in results.values())
     downgraded = revise_evidence(peer, branch, queue, commits, results)
     checked_by = frozenset(filter(None, coordinators))
@@ -184,7 +185,9 @@ def _collect_passes(
     return passes
 
 
-def _build_check_error(branch: UserBranch, task: Task | None, result: CheckResult) -> MergeError:
+def _build_check_error(
+    peer: LocalPeer, branch: UserBranch, task: Task | None, result: CheckResult
+) -> MergeError:
     step = "setup" if result.is_setup else "check"
     state = branch.queue.state
     is_behind = branch.head != state.root
@@ -204,7 +207,8 @@ def _build_check_error(branch: UserBranch, task: Task | None, result: CheckResul
             f"the {step} fails with task {task.id[:8]} on top of {target}, so the branch is "
             f"unchanged; to have its agent fix that, run {remedy}"
         )
-    error = MergeError(message)
+    hints = describe_refusals(peer, result.refusals, state.config)
+    error = MergeError("; ".join([message, *hints]))
     error.check_output = result.output
     error.can_rebase = (task is None or is_behind) and not is_snapshot
     return error

@@ -327,6 +327,9 @@ def _extract_metadata(peer: LocalPeer, task: Task, item: Item, event: TaskEvent)
         ResultMetadata,
         updates.select_worker_metadata(event.result_metadata),
         by=item.head.author,
+        refusals=tuple(
+            replace(refusal, machine=item.head.author) for refusal in event.result_metadata.refusals
+        ),
         message=item.id,
         files=tuple(hashes),
         sha256=tuple(hashes.values()),

@@ -148,6 +148,7 @@ def _shorten_record(record: TaskRecord, detail_bytes: int) -> TaskRecord:
     """Limit the notes, the check's output and each list of paths to about `detail_bytes` each."""
     metadata = record.result_metadata
     max_paths = detail_bytes // 256
+    metadata = replace(metadata, refusals=metadata.refusals[:max_paths])
     note_bytes = max(detail_bytes // max(len(record.notes), 1), 2 * _MIN_DETAIL_BYTES)
     if metadata.check is not None:
         check = replace(
@@ -155,6 +156,7 @@ def _shorten_record(record: TaskRecord, detail_bytes: int) -> TaskRecord:
             output=metadata.check.output[-detail_bytes:],
             base_output=metadata.check.base_output[-detail_bytes:],
             check_inputs=metadata.check.check_inputs[: max(max_paths, 1)],
+            refusals=metadata.check.refusals[:max_paths],
         )
         metadata = replace(metadata, check=check)
     if metadata.review is not None:

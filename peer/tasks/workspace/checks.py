@@ -45,7 +45,7 @@ from peer.tasks.workspace.runner import (
 )
 from soma_protocol.errors import HomeError, UsageError
 from soma_protocol.records import record, replace
-from soma_protocol.task_records import RepositoryConfig
+from soma_protocol.task_records import Refusal, RepositoryConfig
 
 HISTORY_DEPTH = 50  # Commits. As in most CI systems, a check does not get the whole history.
 MAX_REMEMBERED_PASSES = 500  # Per repository.
@@ -64,6 +64,7 @@ class CheckResult:
         sandbox: The sandbox mode in which it ran, or "" if nothing ran.
         is_task_check: Whether it is the task's own check.
         is_flaky: Whether a check has failed on the same files before this pass.
+        refusals: The resources that a failed run could not use; `hints` explains them.
     """
 
     status: int = 0
@@ -73,6 +74,7 @@ class CheckResult:
     sandbox: str = ""
     is_task_check: bool = False
     is_flaky: bool = False
+    refusals: tuple[Refusal, ...] = ()
 
     @property
     def has_failed_check(self) -> bool:
@@ -188,7 +190,9 @@ def run_directory_check(
     def run_once() -> CheckResult:
         with open_runner(peer, task, [task], RepositoryConfig(), log, should_stop) as (runner, _):
             end = runner.run_steps([Step(command)], directory, inputs=inputs)
-        return CheckResult(end.status, end.output, command, False, runner.sandbox_mode, True)
+        return CheckResult(
+            end.status, end.output, command, False, runner.sandbox_mode, True, refusals=end.refusals
+        )
 
     return _repeat_failure(run_once(), run_once, log)
 
@@ -315,9 +319,10 @@ def _run_in_checkout(
             inputs=inputs,
             additions=additions,
         )
-    return _build_result(
+    result = _build_result(
         commands, positions[end.index], end.status, end.output, runner.sandbox_mode
     )
+    return replace(result, refusals=end.refusals)
 
 
 def _build_result(

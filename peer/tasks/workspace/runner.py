@@ -26,9 +26,11 @@ from peer.sandbox.launch import Launch, launch_in_sandbox
 from peer.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxAdditions, SandboxMode, open_sandbox
 from peer.sandbox.probe import update_sandbox_problem
 from peer.sandbox.process import TaskProcess, check_wrap_command
+from peer.sandbox.refusals import RefusalFinder
 from peer.tasks.policy.confinement import describe_missing_sandbox
 from soma_protocol.errors import HumanNeededError, SomaError
 from soma_protocol.records import record
+from soma_protocol.task_records import Refusal
 
 TIMEOUT_STATUS = 124  # As reported by timeout(1).
 MAX_OUTPUT_LINES = 80
@@ -75,11 +77,13 @@ class StepResult:
         index: The position of the last step that started.
         status: Its exit status.
         output: The end of its output.
+        refusals: The resources that the steps could not use, if they failed.
     """
 
     index: int
     status: int
     output: str
+    refusals: tuple[Refusal, ...] = ()
 
 
 def build_unconfined_environment(peer: LocalPeer, *, is_trusted: bool) -> dict[str, str]:
@@ -221,14 +225,18 @@ class CommandRunner:
                         additions=additions,
                     )
                 )
-            result = _follow_steps(self, steps, start)
+            finder = RefusalFinder(self.peer, sandbox, is_trusted=self.is_trusted)
+            result = _follow_steps(self, steps, start, finder)
         if result.index < 0:
             raise OSError(f"the command did not start: {one_line(result.output, 200)}")
         return result
 
 
 def _follow_steps(
-    runner: CommandRunner, steps: Sequence[Step], start: Callable[[Sequence[str]], TaskProcess]
+    runner: CommandRunner,
+    steps: Sequence[Step],
+    start: Callable[[Sequence[str]], TaskProcess],
+    finder: RefusalFinder,
 ) -> StepResult:
     timeout_minutes = runner.timeout_minutes
     marker = f"peer-step-{runner.peer.entropy.random_bytes(8).hex()}"
@@ -247,6 +255,7 @@ def _follow_steps(
                 if text or not has_marker:
                     last_lines.append(text[-MAX_OUTPUT_CHARS:])
                     runner.log(text)
+                    finder.add_output(text)
                 if has_marker and index + 1 < len(steps):
                     index += 1
                     last_lines.clear()
@@ -266,7 +275,8 @@ def _follow_steps(
         runner.log(last_lines[-1])
     elif status == 0 and index + 1 < len(steps):
         status = 1  # A sandbox that was killed may report success.
-    return StepResult(index, status, "\n".join(last_lines)[-MAX_OUTPUT_CHARS:])
+    refusals = finder.list_refusals() if status else ()
+    return StepResult(index, status, "\n".join(last_lines)[-MAX_OUTPUT_CHARS:], refusals)
 
 
 def _build_script(step: Step, marker: str) -> str:

@@ -111,7 +111,9 @@ def run_setup(runner: CommandRunner, queue: MergeQueue, task: Task) -> CheckResu
         additions=replace(prepare_additions(peer, queue, workspace), writable=(listings,)),
     )
     _record_changes(runner, workspace, listings)
-    return CheckResult(end.status, end.output, command, True, runner.sandbox_mode)
+    return CheckResult(
+        end.status, end.output, command, True, runner.sandbox_mode, refusals=end.refusals
+    )
 
 
 def has_saved_changes(peer: LocalPeer, queue: MergeQueue, task: Task) -> bool:

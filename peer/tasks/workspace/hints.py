@@ -1,0 +1,136 @@
+"""Explain a sandbox's refusals, each with the line that allows the host, port or path.
+
+Refusals travel between peers as data, and the reader's own machine words them. Another peer can
+therefore choose a name in a suggested command, but not the command.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import posixpath
+import re
+from collections.abc import Sequence
+
+from peer.core.local_peer import LocalPeer
+from peer.platform.shell import quote_posix
+from peer.sandbox.credentials import may_hold_credentials
+from peer.sandbox.paths import has_prefix
+from peer.storage.tasks.rows import Task
+from peer.tasks.workspace.repo_config import CONFIG_FILE, find_host_problem, find_port_problem
+from soma_protocol.task_records import Refusal, RepositoryConfig
+
+# Loopback and link-local addresses are left out: they lead to local services and cloud credentials.
+_ADDRESS = r"(?!127\.|169\.254\.)[1-9]\d{0,2}(\.(0|[1-9]\d{0,2})){3}"
+_PLAIN_SETTING = r"""[\w ~/.*@+,:='"-]*"""
+_HINTS = {
+    "closed": "the sandbox on {machine} refused {subjects}; use a public host name instead",
+    "unreachable": (
+        "{machine} could not reach {subjects}, although the sandbox allows it; check the network "
+        "and HTTPS_PROXY there, or configure a mirror"
+    ),
+    "program": (
+        "the command found no {subjects} on {machine}; install it there, then run `peer agent "
+        "list` in a terminal that finds it, which records your PATH"
+    ),
+    "direct": (
+        "the sandbox on {machine} allows no direct connection to {subjects}; use a remote host "
+        "through $HTTPS_PROXY, or submit a local task with --no-sandbox"
+    ),
+    "local_port": (
+        "the sandbox on {machine} blocks the local port {subjects}; use a repository with `ports` "
+        f"in {CONFIG_FILE}, or submit a local task with --no-sandbox"
+    ),
+    "read_only": (
+        "the sandbox on {machine} cannot write {subjects}; write to the working directory, $HOME "
+        "or $TMPDIR instead, and install packages there"
+    ),
+    "private": (
+        "the sandbox on {machine} hides {subjects}, which may give access to credentials; pass "
+        f"only the data that the task needs, with --attach or `copy` in {CONFIG_FILE}"
+    ),
+}
+
+
+def list_task_hints(peer: LocalPeer, task: Task) -> tuple[str, ...]:
+    """Return the hints for a task's latest failed check and its latest attempt."""
+    metadata = task.result_metadata
+    refusals = (*(metadata.check.refusals if metadata.check else ()), *metadata.refusals)
+    if not refusals:
+        return ()
+    queue = peer.home.merge_queues.find(task.code.queue)
+    return describe_refusals(peer, refusals, queue.state.config if queue else None)
+
+
+def prepend_hints(peer: LocalPeer, task: Task, remedy: str) -> str:
+    """Return a task's hints, followed by the general remedy for its state."""
+    return "; ".join([*list_task_hints(peer, task), remedy])
+
+
+def describe_refusals(
+    peer: LocalPeer, refusals: Sequence[Refusal], config: RepositoryConfig | None
+) -> tuple[str, ...]:
+    """Return one sentence for each kind of refusal and machine: the problem, then the fix.
+
+    Args:
+        peer: The local peer.
+        refusals: The refusals, which may be another peer's claims.
+        config: The repository's configuration, or None for a task without a repository.
+    """
+    groups: dict[tuple[str, str], list[Refusal]] = {}
+    for refusal in refusals:
+        groups.setdefault((_select_remedy(refusal, config), refusal.machine), []).append(refusal)
+    hints = []
+    for (remedy, address), group in groups.items():
+        machine = peer.short_name(address)
+        subjects = list(dict.fromkeys(refusal.subject for refusal in group))
+        listed = ", ".join(subjects)
+        if remedy in _HINTS:
+            hints.append(_HINTS[remedy].format(machine=machine, subjects=listed))
+            continue
+        if config is not None and remedy in ("hosts", "ports"):
+            fix = _suggest_config_line(config, remedy, subjects)
+        else:
+            setting = group[0].setting
+            if address == peer.address:
+                setting = getattr(peer.settings.work, remedy.removeprefix("work."))
+            fix = f"{_suggest_setting(remedy, setting, subjects)} on {machine}"
+        verb = {"ports": "blocks the local port", "work.read": "hides"}.get(remedy, "refused")
+        hints.append(f"the sandbox on {machine} {verb} {listed}; {fix}")
+    return tuple(hints)
+
+
+def _select_remedy(refusal: Refusal, config: RepositoryConfig | None) -> str:
+    """Return a key of `.peer.toml`, the name of a setting, or a key of `_HINTS`."""
+    subject = refusal.subject
+    if refusal.kind == "host":
+        if find_host_problem(subject):
+            return "work.hosts" if re.fullmatch(_ADDRESS, subject, re.ASCII) else "closed"
+        return "work.hosts" if config is None else "hosts"
+    if refusal.kind == "port":
+        is_valid = subject.isdecimal() and not find_port_problem(int(subject))
+        return "ports" if is_valid and config is not None else "local_port"
+    if refusal.kind == "path":
+        is_plain = subject == posixpath.normpath("/" + subject.lstrip("/"))
+        is_private = may_hold_credentials(subject) or has_prefix(os.path.expanduser("~"), [subject])
+        return "work.read" if is_plain and not is_private else "private"
+    return refusal.kind
+
+
+def _suggest_config_line(config: RepositoryConfig, key: str, subjects: Sequence[str]) -> str:
+    hosts = [host for host in config.hosts if not find_host_problem(host)]
+    entries = [*hosts, *subjects] if key == "hosts" else [*config.ports, *map(int, subjects)]
+    line = f"{key} = {json.dumps(list(dict.fromkeys(entries)))}"
+    creation = " (`peer task init` creates it)" if config.detected else ""
+    return (
+        f"to allow it, commit `{line}` in {CONFIG_FILE}{creation}, then run `peer task rebase` and "
+        "approve the request"
+    )
+
+
+def _suggest_setting(name: str, current: str | None, subjects: Sequence[str]) -> str:
+    added = " ".join(f'"{subject}"' if " " in subject else subject for subject in subjects)
+    if current is None or not re.fullmatch(_PLAIN_SETTING, current):
+        return f"to allow it for every task, add {added} to the setting {name}"
+    value = current if f" {added} " in f" {current} " else f"{current} {added}".strip()
+    return f"to allow it for every task, run `peer config set {name} {quote_posix(value)}`"
