@@ -43,7 +43,7 @@ _HINTS = {
     ),
     "read_only": (
         "the sandbox on {machine} cannot write {subjects}; write to the working directory, $HOME "
-        "or $TMPDIR instead, and install packages there"
+        "or $TMPDIR instead, and install toolchains outside the task"
     ),
     "private": (
         "the sandbox on {machine} hides {subjects}, which may give access to credentials; pass "
@@ -91,10 +91,7 @@ def describe_refusals(
         if config is not None and remedy in ("hosts", "ports"):
             fix = _suggest_config_line(config, remedy, subjects)
         else:
-            setting = group[0].setting
-            if address == peer.address:
-                setting = getattr(peer.settings.work, remedy.removeprefix("work."))
-            fix = f"{_suggest_setting(remedy, setting, subjects)} on {machine}"
+            fix = f"{_suggest_setting(peer, remedy, group[0], subjects)} on {machine}"
         verb = {"ports": "blocks the local port", "work.read": "hides"}.get(remedy, "refused")
         hints.append(f"the sandbox on {machine} {verb} {listed}; {fix}")
     return tuple(hints)
@@ -118,8 +115,11 @@ def _select_remedy(refusal: Refusal, config: RepositoryConfig | None) -> str:
 
 
 def _suggest_config_line(config: RepositoryConfig, key: str, subjects: Sequence[str]) -> str:
-    hosts = [host for host in config.hosts if not find_host_problem(host)]
-    entries = [*hosts, *subjects] if key == "hosts" else [*config.ports, *map(int, subjects)]
+    entries: list[str | int]
+    if key == "hosts":
+        entries = [*(host for host in config.hosts if not find_host_problem(host)), *subjects]
+    else:
+        entries = [*config.ports, *map(int, subjects)]
     line = f"{key} = {json.dumps(list(dict.fromkeys(entries)))}"
     creation = " (`peer task init` creates it)" if config.detected else ""
     return (
@@ -128,9 +128,18 @@ def _suggest_config_line(config: RepositoryConfig, key: str, subjects: Sequence[
     )
 
 
-def _suggest_setting(name: str, current: str | None, subjects: Sequence[str]) -> str:
+def _suggest_setting(peer: LocalPeer, name: str, refusal: Refusal, subjects: Sequence[str]) -> str:
+    if refusal.machine == peer.address:
+        current = getattr(peer.settings.work, name.removeprefix("work."))
+        identity = ""
+    else:
+        current = refusal.setting
+        # The command then fails on any other machine, whose settings it would overwrite.
+        identity = f" --as {peer.short_name(refusal.machine)}"
     added = " ".join(f'"{subject}"' if " " in subject else subject for subject in subjects)
     if current is None or not re.fullmatch(_PLAIN_SETTING, current):
         return f"to allow it for every task, add {added} to the setting {name}"
     value = current if f" {added} " in f" {current} " else f"{current} {added}".strip()
-    return f"to allow it for every task, run `peer config set {name} {quote_posix(value)}`"
+    return (
+        f"to allow it for every task, run `peer config set {name} {quote_posix(value)}{identity}`"
+    )
