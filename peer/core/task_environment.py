@@ -10,6 +10,7 @@ from peer.core.local_peer import LocalPeer
 WAITING_LOCK = "waiting.lock"  # Held by the one worker that waits for a future task.
 ATTEMPT_LOCK = "attempt.lock"  # In a task's directory. Held by the worker that runs an attempt.
 OPEN_ATTEMPTS = "attempts"  # In the identity's directory: the records of `open_attempts`.
+OPEN_WORKSPACES = "workspaces"  # Also there: an empty file for each task that has a workspace.
 TASK_VARIABLE = "PEER_TASK"  # The attempt that a process belongs to, as `ADDRESS/TASK:ATTEMPT`.
 AGENT_VARIABLE = "PEER_AGENT"  # The address that a task's processes send messages as.
 
@@ -21,8 +22,17 @@ def is_called_by_agent() -> bool:
 
 def list_open_attempts(peer: LocalPeer) -> list[str]:
     """Return the IDs of the tasks with an attempt that its worker has not ended."""
+    return _list_records(peer, OPEN_ATTEMPTS)
+
+
+def list_open_workspaces(peer: LocalPeer) -> list[str]:
+    """Return the IDs of the tasks whose workspace has yet to be cleaned up."""
+    return _list_records(peer, OPEN_WORKSPACES)
+
+
+def _list_records(peer: LocalPeer, directory: str) -> list[str]:
     try:
-        return os.listdir(os.path.join(peer.folder, OPEN_ATTEMPTS)) if peer.folder else []
+        return os.listdir(os.path.join(peer.folder, directory)) if peer.folder else []
     except OSError:
         return []
 

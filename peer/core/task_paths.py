@@ -11,6 +11,7 @@ TASKS_DIR = "tasks"  # In the identity's directory: one subdirectory per task.
 MIRRORS = "mirrors"  # Also in the identity's directory: bare git repositories.
 FILES = "files"  # In a task's directory: its input files.
 RESULT_DIR = "result"  # In a task's directory: the files submitted with its result.
+OMITTED_DIR = "omitted"  # In a task's directory: uncommitted files of its deleted workspace.
 LOG = "log"  # In a task's directory: the output of its agent or command.
 TRANSCRIPT = "transcript.jsonl"  # In a task's directory: the steps of its agent.
 WORKSPACE = "repo"  # In a task's directory: the agent's working directory.

@@ -26,6 +26,7 @@ from peer.core.config.settings_recovery import load_settings_leniently
 from peer.core.local_peer import LocalPeer
 from peer.core.notification_scan import is_scan_due
 from peer.core.shared_folder import WatchdogShare
+from peer.core.task_environment import list_open_workspaces
 from peer.core.tick_report import TickReport
 from peer.health.log import PeerLog
 from peer.health.self_checks import enable_builtin_checks
@@ -86,7 +87,9 @@ def _start_worker(peer: LocalPeer) -> None:
     """Start the worker process if there is work. It does not need the shared folder."""
     with suppress(HomeError):
         has_work = peer.settings.telegram.chat or statistics.has_task_work(peer.home.db)
-        if peer.folder is not None and (has_work or is_scan_due(peer)):
+        if peer.folder is not None and (
+            has_work or is_scan_due(peer) or list_open_workspaces(peer)
+        ):
             from peer.tasks.dispatch.launcher import start_worker
 
             start_worker(peer)

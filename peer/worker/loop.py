@@ -40,6 +40,7 @@ from peer.tasks.policy import permissions
 from peer.tasks.submission import submit
 from peer.tasks.transfer import artifacts
 from peer.tasks.workspace.check_slots import clean_up_checks
+from peer.tasks.workspace.cleanup import release_workspaces
 from peer.tasks.workspace.network_access import withdraw_obsolete_requests
 from peer.tick.overlap import publish_announcements
 from peer.tick.presence import fetch_spending, publish_presence
@@ -118,6 +119,7 @@ def _run_until_idle(
             publish_announcements(peer)
         merge_thread.wake()
         _notify_user(peer)
+        release_workspaces(peer)
         if merge_thread.is_busy:
             update_inhibitor(peer, inhibitor)
         if merge_thread.wait_for_step():

@@ -48,6 +48,7 @@ from peer.tasks.verification.fingerprints import (
     list_failed_commits,
 )
 from peer.tasks.workspace import checks
+from peer.tasks.workspace.cleanup import release_workspaces
 from peer.tasks.workspace.repositories import (
     find_user_repository,
     join_merge_queue,
@@ -62,7 +63,7 @@ from peer.tasks.workspace.runner import (
     CheckBlockedError,
     CheckStoppedError,
 )
-from peer.tasks.workspace.worktree import delete_workspace
+from peer.tasks.workspace.worktree import delete_workspace, has_state
 from peer.worker.attempt import find_work_blocker, open_task_log
 from peer.worker.methods import reload_settings
 from soma_protocol.errors import SomaError, UsageError
@@ -97,6 +98,7 @@ def run_merge_queues(
                 _run_next_step(peer, queue_id, should_stop)
                 _publish_changes(peer, queue_id)
                 after_step()
+                release_workspaces(peer)
                 if peer.folder and peer.home.tasks.exists(queue_id):
                     _delete_task_lock(peer, queue_id)
 
@@ -154,7 +156,7 @@ def _delete_merged_workspaces(peer: LocalPeer, queue: MergeQueue) -> None:
     merged = [
         task
         for task in home.tasks.list_by_queue(queue.id)
-        if task.code.merged and os.path.lexists(locate_working_directory(peer, task))
+        if task.code.merged and has_state(get_task_dir(peer, task.id))
     ]
     for task in merged:
         delete_workspace(get_task_dir(peer, task.id))

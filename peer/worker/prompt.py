@@ -74,6 +74,10 @@ _FRESH_CHECKOUT = (
     " or sets up, but none that you add, such as installed packages. Changes to .peer.toml have no"
     " effect on this task."
 )
+_RECREATED = (
+    "Your working directory was created again from your saved work. The ignored files that you"
+    " wrote and the packages that you installed yourself are gone."
+)
 _MOVED = (
     "Your working directory has been updated to the latest accepted commits, and your own changes"
     " are applied on top. Read a file again before you edit it."
@@ -220,6 +224,8 @@ def build_prompt(attempt: Attempt, run: AgentRun | None, *, has_tools: bool = Tr
 def describe_workspace(workspace: PreparedWorkspace) -> list[str]:
     """Return the sections of a prompt that say how an agent's files have changed meanwhile."""
     sections = [_MOVED] if workspace.has_moved else []
+    if workspace.is_recreated:
+        sections.append(_RECREATED)
     for heading, paths in (
         (_MARKED_CONFLICTS, workspace.marked_conflicts),
         (_UNMARKED_CONFLICTS, workspace.unmarked_conflicts),

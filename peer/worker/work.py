@@ -27,6 +27,7 @@ from peer.tasks.submission.request import NewTask
 from peer.tasks.transfer import artifacts, attempt_logs
 from peer.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.tasks.workspace import worktree
+from peer.tasks.workspace.cleanup import make_room_for_workspace
 from peer.tasks.workspace.repositories import join_merge_queue, lacks_merge_queue, open_mirror
 from peer.tasks.workspace.setup import list_modified_paths
 from peer.terminal.state import is_attached
@@ -203,6 +204,7 @@ def _prepare_directory(attempt: Attempt, correction: str) -> AttemptOutcome | No
     is_finished = task.result is not None and not correction and not is_attached(attempt.peer, task)
     attempt.remarks = [correction] if correction else []
     if task.options.repo:
+        make_room_for_workspace(attempt.peer, task)
         with attempt.confine_snapshot() as confine:
             prepared = worktree.prepare_workspace(attempt.peer, task, confine)
         attempt.remarks += describe_workspace(prepared)

@@ -168,7 +168,9 @@ def test_retention_keeps_unmerged_work_and_finally_deletes_the_git_mirror(
     shop.run_merge_queues()
     assert not list(shop.get_task_dir(task).glob("repo*"))
     assert run_git(shop.repo, "branch", "--format=%(refname:short)") == "main"
-    assert (shop.get_task_dir(failed) / "repo").exists()
+    assert (
+        run_git(shop.get_mirror(failed), "show", f"{shop.reload(failed).code.saved}:attempt") == ""
+    )
     shop.command(failed, "cancel")
     assert shop.list_mirrors(), "the next submission builds on it"
     shop.delete_finished_tasks()

@@ -36,6 +36,7 @@ from peer.storage import state_keys
 from peer.storage.paths import get_home_root, write_private
 from peer.tasks.dispatch.shell_logins import is_login_needed
 from peer.tasks.lifecycle.merge_state import list_ready_tasks
+from peer.tasks.workspace.in_use import list_tasks_with_workspace
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HomeError
 
@@ -131,8 +132,10 @@ def _is_worker_needed(peer: LocalPeer) -> bool:
         return True
     if list_free_merge_queues(peer) or peer.home.transfers.has_pending() or is_login_needed(peer):
         return True
-    # The agent of a dead worker may still run, even if its task has been stopped since.
-    for task_id in list_open_attempts(peer):
+    # The agent of a dead worker may still run, even if its task has been stopped since. The
+    # workspace of a finished task takes too long to delete in a tick.
+    finished_ids = [task.id for task in list_tasks_with_workspace(peer) if task.is_finished]
+    for task_id in (*list_open_attempts(peer), *finished_ids):
         if not lock.is_held(get_task_dir(peer, task_id), ATTEMPT_LOCK):
             return True
     tasks = peer.home.tasks

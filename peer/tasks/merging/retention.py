@@ -10,7 +10,7 @@ import os
 from contextlib import suppress
 
 from peer.core.local_peer import LocalPeer
-from peer.core.task_paths import WORKSPACE, get_task_dir
+from peer.core.task_paths import OMITTED_DIR, WORKSPACE, get_task_dir
 from peer.git.mirror import list_mirrors
 from peer.platform.deletion import delete_tree
 from peer.storage import state_keys
@@ -20,8 +20,9 @@ from peer.tasks.lifecycle.merge_records import load_merge_record
 from peer.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.workspace import worktree
+from peer.tasks.workspace.in_use import expects_more_runs, unregister_workspace
 from peer.tasks.workspace.repositories import open_mirror, release_unused_commits
-from peer.tasks.workspace.repository_data import prune_repository_data
+from peer.tasks.workspace.repository_data import delete_spares, prune_repository_data
 from soma_protocol.errors import SomaError
 
 _UNCONFIRMED_MERGE_DAYS = 90  # Added while a task's repository cannot be read.
@@ -73,6 +74,8 @@ def delete_old_tasks(peer: LocalPeer) -> None:
     if peer.folder is not None:
         _delete_unused_mirrors(peer, peer.folder, unused_queues)
         prune_repository_data(peer)
+        if not expects_more_runs(peer):
+            delete_spares(peer)
 
 
 def _delete_unused_records(peer: LocalPeer) -> None:
@@ -117,6 +120,7 @@ def _delete_task_files(peer: LocalPeer, task: Task) -> str:
         if task.options.repo and task.is_own and not task.code.merged:
             _check_working_directory(peer, task)
         delete_tree(folder)
+        unregister_workspace(peer, task)
     except SomaError as error:
         return str(error)
     except OSError as error:
@@ -129,13 +133,15 @@ def _check_working_directory(peer: LocalPeer, task: Task) -> None:
     folder = get_task_dir(peer, task.id)
     directory = os.path.join(folder, WORKSPACE)
     state = worktree.load_state(folder)
+    if state is not None and not state.has_directory:
+        directory = os.path.join(folder, OMITTED_DIR)
     if state is None or not os.path.lexists(directory):
         return
     if state.has_unsaved_work:
         raise SomaError(f"{directory} may hold work that never reached your repository")
     config = peer.home.merge_queues.get(task.code.queue).state.config
     if state.omitted_paths and not (config.setup or config.copy):  # These leave files anyway.
-        raise SomaError(f"{directory} has files that are in no commit: {state.omitted_paths}")
+        raise SomaError(f"{directory} has files that are in no commit")
 
 
 def _delete_unused_mirrors(peer: LocalPeer, folder: str, deleted_queue_ids: list[str]) -> None:

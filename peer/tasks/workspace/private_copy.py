@@ -156,6 +156,11 @@ def restore_files(
             restorer.merge_directory(directory, spare, "")
 
 
+def is_recyclable(parent: str) -> bool:
+    """Return whether a run's directories hold a private copy that another run could use."""
+    return os.path.exists(os.path.join(parent, _POOL_FILE))
+
+
 def recycle_copy(parent: str) -> None:
     """Move a run's checkout and HOME away as a spare, if they hold a private copy.
 

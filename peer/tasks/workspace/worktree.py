@@ -24,7 +24,7 @@ from contextlib import suppress
 from typing import Any
 
 from peer.core.local_peer import LocalPeer
-from peer.core.task_paths import get_task_dir
+from peer.core.task_paths import OMITTED_DIR, get_task_dir
 from peer.git.agent_commits import read_agent_messages
 from peer.git.command import infer_object_format
 from peer.git.external_content import list_external_content
@@ -41,6 +41,8 @@ from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.workspace.checkout import create_checkout, delete_checkout, replace_git_directory
+from peer.tasks.workspace.in_use import register_workspace
+from peer.tasks.workspace.private_copy import recycle_copy
 from peer.tasks.workspace.repositories import find_user_repository, require_mirror
 from peer.tasks.workspace.setup import (
     has_saved_changes,
@@ -54,6 +56,7 @@ from soma_protocol.records import field_names, record, replace
 
 _STATE_FILE = "workspace.json"
 _JUDGED_OUTCOMES = ("landed", "conflict", "check_failed", "rejected")
+_MAX_OMITTED_PATHS = 200
 _SAVED_MESSAGE = "Save the work of an attempt"
 
 
@@ -69,8 +72,9 @@ class WorkspaceState:
         commit: A child of `base` with the files as they were last prepared or saved, or "".
         has_directory: Whether the working directory is complete.
         has_unsaved_work: Whether an agent may have changed files since `commit`.
-        omitted_paths: A short list of the files that the last snapshot left out, for messages.
-        reserved_paths: The same for only those that git does not ignore.
+        started_ns: The file system's time at which an agent first ran in this directory, or 0.
+        omitted_paths: The first of the paths that the last snapshot left out.
+        reserved_paths: A short list of those that git does not ignore, for messages.
         conflicts: All paths that have had a conflict.
         unmarked_conflicts: Those in which git could not mark it, such as deleted or binary files.
         saved: The commit that `save_workspace` last returned, or "".
@@ -85,7 +89,8 @@ class WorkspaceState:
     commit: str = ""
     has_directory: bool = False
     has_unsaved_work: bool = False
-    omitted_paths: str = ""
+    started_ns: int = 0
+    omitted_paths: Sequence[str] = ()
     reserved_paths: str = ""
     conflicts: Sequence[str] = ()
     unmarked_conflicts: Sequence[str] = ()
@@ -104,12 +109,14 @@ class PreparedWorkspace:
         has_moved: Whether it has other tasks' or the user's changes that the last attempt lacked.
         marked_conflicts: The paths that now contain conflict markers.
         unmarked_conflicts: The other paths that conflict.
+        is_recreated: Whether it replaces a deleted directory in which an agent has worked.
     """
 
     directory: str
     has_moved: bool = False
     marked_conflicts: tuple[str, ...] = ()
     unmarked_conflicts: tuple[str, ...] = ()
+    is_recreated: bool = False
 
 
 def prepare_workspace(peer: LocalPeer, task: Task, confine: Confine) -> PreparedWorkspace:
@@ -124,6 +131,7 @@ def prepare_workspace(peer: LocalPeer, task: Task, confine: Confine) -> Prepared
         UsageError: The task cannot continue without the user's help.
         SomaError: Git failed.
     """
+    register_workspace(peer, task)
     return _Workspace(peer, task, confine).prepare()
 
 
@@ -136,7 +144,9 @@ def save_setup_changes(peer: LocalPeer, task: Task, confine: Confine) -> None:
 def mark_unsaved(task_folder: str) -> None:
     """Record that an agent is about to change the files of a task's checkout, if it has one."""
     if (state := load_state(task_folder)) is not None:
-        store_state(task_folder, replace(state, has_unsaved_work=True))
+        os.utime(task_folder)
+        started_ns = state.started_ns or os.stat(task_folder).st_mtime_ns
+        store_state(task_folder, replace(state, has_unsaved_work=True, started_ns=started_ns))
 
 
 def save_workspace(peer: LocalPeer, task: Task, confine: Confine) -> tuple[str, WorkspaceState]:
@@ -157,6 +167,11 @@ def save_workspace(peer: LocalPeer, task: Task, confine: Confine) -> tuple[str, 
     """
     workspace = _Workspace(peer, task, confine)
     return workspace.save(), workspace.state
+
+
+def has_state(task_folder: str) -> bool:
+    """Return whether a task has a checkout, or the state of one that was deleted."""
+    return os.path.exists(os.path.join(task_folder, _STATE_FILE))
 
 
 def load_state(task_folder: str) -> WorkspaceState | None:
@@ -190,6 +205,8 @@ def delete_workspace(task_folder: str) -> None:
         OSError: Something could not be deleted.
     """
     delete_tree(os.path.join(task_folder, _STATE_FILE))
+    delete_tree(os.path.join(task_folder, OMITTED_DIR))
+    recycle_copy(task_folder)
     delete_checkout(locate_workspace(task_folder))
 
 
@@ -243,6 +260,7 @@ class _Workspace:
             has_moved=previous.base not in ("", self._base),
             marked_conflicts=tuple(path for path in result.conflicts if path not in unmarked),
             unmarked_conflicts=unmarked,
+            is_recreated=previous.started_ns != self.state.started_ns,
         )
 
     def save(self) -> str:
@@ -343,7 +361,7 @@ class _Workspace:
             agent_messages=messages,
             stray_work=format_paths(places),
             has_unsaved_work=False,
-            omitted_paths=format_paths(snapshot.ignored_paths + snapshot.reserved_paths),
+            omitted_paths=(snapshot.reserved_paths + snapshot.ignored_paths)[:_MAX_OMITTED_PATHS],
             reserved_paths=format_paths(snapshot.reserved_paths),
         )
 
@@ -351,6 +369,7 @@ class _Workspace:
         """Replace the checkout with one that has a commit's files on top of the attempt's base."""
         if self.state.has_directory:
             self._update(has_directory=False, has_unsaved_work=False)
+        self.state = replace(self.state, started_ns=0)
         git = create_checkout(self._peer, self._queue, self._mirror, commit, self._checkout)
         # Nothing has run in the new checkout yet.
         git.run("reset", "--quiet", self._base)
