@@ -218,6 +218,7 @@ def set_attribute(library: Path, _: Path) -> None:
 def test_recycled_copy_keeps_intact_files_and_nothing_that_a_run_changed(
     runs: Runs, tamper: Callable[[Path, Path], object]
 ) -> None:
+    """DISK-2."""
     runs.save()
     runs.restore(runs.check)
     packages = runs.check / "repo/deps"
