@@ -26,6 +26,7 @@ BENCHMARKS = (
     "web",
     "tasks",
     "night",
+    "overhead",
     "sandbox",
     "authority",
     "roster",

@@ -56,14 +56,8 @@ _TIMEOUT_S = 1_800
 
 def run(rounds: int) -> None:
     """Measure the night and the transfers."""
-    search_path = f"{_SRT_DIRECTORY}{os.pathsep}{os.environ['PATH']}"
-    identity = {
-        f"GIT_{role}_{field}": "kay@example.org"
-        for role in ("AUTHOR", "COMMITTER")
-        for field in ("NAME", "EMAIL")
-    }
-    with patch.dict(os.environ, identity, PATH=search_path):
-        if find_program("srt") is None:
+    with prepare_variables() as has_sandbox:
+        if not has_sandbox:
             print("\nThe night is not measured: there is no sandbox; run `make sandbox`")
             return
         trials = {"script": _measure_script, "peer": _measure_peers}
@@ -74,20 +68,35 @@ def run(rounds: int) -> None:
     print_verdict("second task", "under 1 MB", f"{second:,} bytes", is_met)
 
 
-def _git(directory: Path, *arguments: str) -> str:
+@contextmanager
+def prepare_variables() -> Iterator[bool]:
+    """Set git's identity, put the sandbox on PATH, and yield whether it is installed."""
+    search_path = f"{_SRT_DIRECTORY}{os.pathsep}{os.environ['PATH']}"
+    identity = {
+        f"GIT_{role}_{field}": "kay@example.org"
+        for role in ("AUTHOR", "COMMITTER")
+        for field in ("NAME", "EMAIL")
+    }
+    with patch.dict(os.environ, identity, PATH=search_path):
+        yield find_program("srt") is not None
+
+
+def run_git(directory: Path, *arguments: str) -> str:
+    """Run git, and return its output."""
     process = subprocess.run(
         ["git", *arguments], cwd=directory, capture_output=True, check=True, text=True
     )
     return process.stdout.strip()
 
 
-def _commit(directory: Path, message: str) -> None:
-    _git(directory, "add", ".")
-    _git(directory, "commit", "--message", message)
+def commit_all(directory: Path, message: str) -> None:
+    """Commit all files of a repository."""
+    run_git(directory, "add", ".")
+    run_git(directory, "commit", "--message", message)
 
 
 @contextmanager
-def _open_repository() -> Iterator[Path]:
+def open_repository() -> Iterator[Path]:
     """Yield a new repository. Its parent directory is free for other files."""
     # A sandbox replaces /dev/shm and /tmp with its own.
     with tempfile.TemporaryDirectory(prefix="bench-", dir="/var/tmp") as directory:
@@ -97,8 +106,8 @@ def _open_repository() -> Iterator[Path]:
         (repository / "notes.txt").write_text("fine\n")
         (repository / ".gitignore").write_text("deps\n")
         (repository / ".peer.toml").write_text(f'setup = "{SETUP}"\ncheck = "{CHECK}"\n')
-        _git(repository, "init", "--initial-branch=main")
-        _commit(repository, "Begin")
+        run_git(repository, "init", "--initial-branch=main")
+        commit_all(repository, "Begin")
         yield repository
 
 
@@ -108,7 +117,7 @@ def _require_all_files(repository: Path) -> None:
 
 
 def _measure_script() -> float:
-    with _open_repository() as repository:
+    with open_repository() as repository:
         seconds = measure(partial(_run_script, repository))
         _require_all_files(repository)
         return seconds
@@ -117,18 +126,18 @@ def _measure_script() -> float:
 def _run_script(repository: Path) -> None:
     base = repository.parent
     mirror = base / "mirror.git"
-    _git(base, "clone", "--bare", str(repository), str(mirror))
+    run_git(base, "clone", "--bare", str(repository), str(mirror))
 
     def clone(name: str) -> Path:
-        _git(base, "clone", "--no-local", str(mirror), name)
+        run_git(base, "clone", "--no-local", str(mirror), name)
         return base / name
 
     def land(workspace: Path) -> None:
         checkout = clone(f"{workspace.name}-check")
-        _git(checkout, "fetch", str(workspace), "main")
-        _git(checkout, "cherry-pick", "FETCH_HEAD")
+        run_git(checkout, "fetch", str(workspace), "main")
+        run_git(checkout, "cherry-pick", "FETCH_HEAD")
         _run_in_sandbox(checkout, SETUP, CHECK)
-        _git(checkout, "push", "origin", "main")
+        run_git(checkout, "push", "origin", "main")
         for directory in (checkout, workspace):
             shutil.rmtree(directory)
 
@@ -138,12 +147,12 @@ def _run_script(repository: Path) -> None:
         def work(name: str) -> Any:
             workspace = clone(name)
             _run_in_sandbox(workspace, SETUP, f"sh agent.sh {name}")
-            _commit(workspace, name)
+            commit_all(workspace, name)
             return merge_queue.submit(land, workspace)
 
         for landing in list(agents.map(work, [f"step{number}" for number in range(TASKS)])):
             landing.result()
-    _git(repository, "pull", "--ff-only", str(mirror), "main")
+    run_git(repository, "pull", "--ff-only", str(mirror), "main")
 
 
 def _run_in_sandbox(directory: Path, *commands: str) -> None:
@@ -158,19 +167,19 @@ def _run_in_sandbox(directory: Path, *commands: str) -> None:
         subprocess.run(argv, cwd=directory, capture_output=True, check=True)
 
 
-class _Team:
-    """A laptop and two workers, each with its own home, that share a folder."""
+class Team:
+    """A laptop and its workers, each with its own home, that share a folder."""
 
-    def __init__(self, repository: Path) -> None:
+    def __init__(self, repository: Path, workers: Sequence[str] = WORKERS) -> None:
         self.repository = repository
         self.share = repository.parent / "drive"
         self.call("laptop", "init", str(self.share), "--no-passphrase", "--every", "never")
-        for name in WORKERS:
+        for name in workers:
             code = self.call("laptop", "member", "invite", name, "--squad", "dev")["code"]
             self.call(name, "join", str(self.share), "--code", code, "--every", "never")
             self.call(name, "config", "set", "engines.script", "sh agent.sh")
             self.call(name, "config", "set", "work.normal", "script")
-        for name in [*WORKERS, "laptop"] * 2:
+        for name in [*workers, "laptop"] * 2:
             self.call(name, "tick")
 
     def start(self, name: str, *arguments: str, **options: Any) -> subprocess.Popen[bytes]:
@@ -194,19 +203,30 @@ class _Team:
         return json.loads(output or b"null")
 
     def open(self, name: str) -> Peer:
+        """Open the peer of one machine."""
         return Peer.open(home=str(self.repository.parent / name / "home"))
 
     def stop_workers(self) -> None:
         """End the background processes of these homes."""
-        homes = {str(self.repository.parent / name / "home") for name in (*WORKERS, "laptop")}
-        for process in psutil.process_iter(["cmdline"]):
-            if homes.intersection(process.info["cmdline"] or ()):
-                with suppress(psutil.NoSuchProcess):
-                    process.kill()
+        for process in self._list_workers():
+            with suppress(psutil.NoSuchProcess):
+                process.kill()
         time.sleep(_POLL_INTERVAL_S)
 
+    def wait_for_workers(self) -> None:
+        """Wait until the background processes of these homes have run out of work."""
+        psutil.wait_procs(self._list_workers(), _TIMEOUT_S)
 
-def _iter_until_done(peer: Peer, count: int) -> Iterator[None]:
+    def _list_workers(self) -> list[psutil.Process]:
+        homes = {str(self.repository.parent / name / "home") for name in (*WORKERS, "laptop")}
+        return [
+            process
+            for process in psutil.process_iter(["cmdline"])
+            if homes.intersection(process.info["cmdline"] or ())
+        ]
+
+
+def iter_until_done(peer: Peer, count: int) -> Iterator[None]:
     """Yield regularly until a number of tasks is done on a peer."""
     deadline = time.monotonic() + _TIMEOUT_S
     while (states := peer.home.tasks.count_by_state()).get("done", 0) < count:
@@ -217,8 +237,8 @@ def _iter_until_done(peer: Peer, count: int) -> Iterator[None]:
 
 
 def _measure_peers() -> float:
-    with _open_repository() as repository:
-        team = _Team(repository)
+    with open_repository() as repository:
+        team = Team(repository)
         plan = repository.parent / "plan.toml"
         tables = [f'[[task]]\nname = "t{number}"\ntext = "step{number}"' for number in range(TASKS)]
         plan.write_text("\n".join(['squad = "dev"', *tables]))
@@ -228,24 +248,30 @@ def _measure_peers() -> float:
             time.sleep(3)  # The daemons start.
             seconds = measure(partial(_run_night, team, plan))
         finally:
-            _stop_processes(daemons)
+            stop_processes(daemons)
             team.stop_workers()
         _require_all_files(repository)
         return seconds
 
 
-def _run_night(team: _Team, plan: Path) -> None:
-    team.call("laptop", "do", "--plan", str(plan))
-    with team.open(WORKERS[0]) as coordinator:
-        for _ in _iter_until_done(coordinator, TASKS):
-            pass
-    with team.open("laptop") as laptop:
-        for _ in _iter_until_done(laptop, TASKS):
-            team.call("laptop", "tick")
+def _run_night(team: Team, plan: Path) -> None:
+    run_plan(team, plan, TASKS)
     team.call("laptop", "task", "merge")
 
 
-def _stop_processes(processes: Sequence[subprocess.Popen[bytes]]) -> None:
+def run_plan(team: Team, plan: Path, count: int) -> None:
+    """Submit a plan with a number of tasks, and wait until the laptop has their results."""
+    team.call("laptop", "do", "--plan", str(plan))
+    with team.open(WORKERS[0]) as coordinator:
+        for _ in iter_until_done(coordinator, count):
+            pass
+    with team.open("laptop") as laptop:
+        for _ in iter_until_done(laptop, count):
+            team.call("laptop", "tick")
+
+
+def stop_processes(processes: Sequence[subprocess.Popen[bytes]]) -> None:
+    """End processes, and wait for them."""
     for process in processes:
         process.terminate()
     for process in processes:
@@ -254,20 +280,20 @@ def _stop_processes(processes: Sequence[subprocess.Popen[bytes]]) -> None:
 
 def _measure_transfers() -> list[int]:
     """Return the bytes that all peers write to the shared folder for each of two tasks."""
-    with _open_repository() as repository:
+    with open_repository() as repository:
         for _ in range(10):
             (repository / "data.bin").write_bytes(os.urandom(HISTORY_BYTES // 10))
-            _commit(repository, "Change the data")
-        team = _Team(repository)
+            commit_all(repository, "Change the data")
+        team = Team(repository)
         sizes: dict[tuple[Path, int], int] = {}
         totals = [_record_sizes(team.share, sizes)]
         try:
             for number in (1, 2):
                 (repository / "notes.txt").write_text(f"evening {number}\n")
-                _commit(repository, "Change the notes")
+                commit_all(repository, "Change the notes")
                 team.call("laptop", "do", "--squad", "dev", f"step{number}")
                 with team.open("laptop") as laptop:
-                    for _ in _iter_until_done(laptop, number):
+                    for _ in iter_until_done(laptop, number):
                         for name in (*WORKERS, "laptop"):
                             # A file is deleted only after its recipient has ticked.
                             _record_sizes(team.share, sizes)
