@@ -122,6 +122,14 @@ def test_files_that_cannot_be_rewritten_are_restored_only_in_place(
     assert os.listdir(runs.agent / "repo.home/.cache") == ["archive"]
 
 
+def test_cached_editable_wheel_of_uv_is_moved_unchanged(runs: Runs) -> None:
+    name = "repo.home/.cache/uv/sdists-v9/editable/hash/id/shop.whl"
+    wheel = write(runs.setup / name, b"PK\3\4 checks/slot-0")
+    runs.save()
+    runs.restore(runs.agent)
+    assert (runs.agent / name).read_bytes() == wheel.read_bytes()
+
+
 def test_hostile_content_is_saved_without_following_or_expanding_it(runs: Runs) -> None:
     source = runs.setup / "repo"
     (source / "escape").symlink_to(runs.outside)

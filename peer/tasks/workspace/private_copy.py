@@ -59,6 +59,8 @@ _SEALED_FORMATS = (b"PK\3\4", b"\x1f\x8b", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\x
 _HASHED_ENVIRONMENT = re.compile(
     rf"{re.escape(_HOME)}/(.*/)?(\.?virtualenvs|pdm/venvs|hatch/env)/.*/pyvenv\.cfg"
 )
+# uv finds these wheels by the checkout's path, so a run at another location ignores them.
+_EDITABLE_WHEEL = re.compile(rf"{re.escape(_HOME)}/.*/uv/sdists-v\d+/editable/.*\.whl")
 
 PathFilter = Callable[[str], bool]
 
@@ -282,7 +284,7 @@ class _Saver:
             position += len(chunk)
             tail = window[-len(location) :]
             yield chunk
-        if is_immovable:
+        if is_immovable and not _EDITABLE_WHEEL.fullmatch(path):
             self.immovable_paths.append(path)
 
     def _store_blob(self, chunks: Iterable[bytes], size: int) -> str:
