@@ -32,6 +32,7 @@ class AgentProgram:
     is_identified_by_marker = False  # Whether it cannot be configured to set PEER_AGENT.
     shell_variable = ""  # Shows only that no person is at the shell's terminal.
     pid_variable = ""  # Holds the session's process id, which a sandbox may hide otherwise.
+    project_variable = ""  # Stands for the top of the repository in `.mcp.json`.
     session_id_variable = ""  # Holds the session's id, if one process runs several sessions.
     session_variable_prefixes: Sequence[str] = ()  # A shared daemon must not inherit these.
 

@@ -12,6 +12,8 @@ ATTEMPT_LOCK = "attempt.lock"  # In a task's directory. Held by the worker that 
 OPEN_ATTEMPTS = "attempts"  # In the identity's directory: the records of `open_attempts`.
 OPEN_WORKSPACES = "workspaces"  # Also there: an empty file for each task that has a workspace.
 TASK_VARIABLE = "PEER_TASK"  # The attempt that a process belongs to, as `ADDRESS/TASK:ATTEMPT`.
+TOOL_PROCESS_SUFFIX = "+tools"  # Follows that ID in the processes of its MCP servers.
+GATEWAY_VARIABLE = "PEER_GATEWAY"  # The socket through which `peer mcp` reaches those servers.
 AGENT_VARIABLE = "PEER_AGENT"  # The address that a task's processes send messages as.
 
 

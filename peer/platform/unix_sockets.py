@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from peer.platform.programs import require_program
+from peer.platform.temporary import open_temporary_directory
 
 HAS_UNIX_SOCKETS = sys.platform != "win32"
 
@@ -44,3 +45,13 @@ def shorten_socket_path(path: str) -> Iterator[str]:
         link = os.path.join(temporary, "d")
         os.symlink(directory, link)
         yield os.path.join(link, name)
+
+
+@contextmanager
+def open_private_address() -> Iterator[str]:
+    """Yield a new address for `multiprocessing.connection`, to which only this user can write."""
+    if sys.platform == "win32":
+        yield rf"\\.\pipe\peer-{os.urandom(16).hex()}"
+    else:
+        with open_temporary_directory("peer-socket-", "/tmp") as directory:
+            yield os.path.join(directory, "socket")

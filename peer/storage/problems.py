@@ -60,6 +60,8 @@ ProblemKind = Literal[
     "root_expiry",  # The root's digest.
     "stale_approvals",
     "stranded_tasks",  # The ID of their merge queue.
+    "tool_approval",  # The key of an MCP server's approval.
+    "tool_server",  # The same, for a server that cannot start.
     "undelivered_messages",  # Their audience.
     "unverified_alert",  # Its alleged author and its id. The problem's author is the bridge.
     "withheld_document",  # Its digest.

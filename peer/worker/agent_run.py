@@ -29,6 +29,7 @@ from peer.agents.selection.usage_windows import get_reserve_pause
 from peer.autonomy import brain_schema
 from peer.core.config.providers import list_key_sources
 from peer.core.local_peer import LocalPeer
+from peer.core.task_environment import GATEWAY_VARIABLE
 from peer.core.task_paths import AGENT_STATE
 from peer.core.text import one_line
 from peer.core.version import PEER_COMMAND
@@ -48,6 +49,7 @@ from peer.views.task_notes import format_note, is_from_submitter
 from peer.worker.attempt import Attempt, follow_output
 from peer.worker.prompt import build_opening_prompt, build_prompt, join_sections
 from peer.worker.terminal_run import PAUSED, Terminal
+from peer.worker.tool_servers import open_tool_servers
 from peer.worker.turn_progress import TurnProgress
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
@@ -86,10 +88,13 @@ def run_agent(attempt: Attempt) -> AttemptOutcome:
             )
         try:
             with (
+                open_tool_servers(attempt, has_tools=choice.engine.has_task_tools) as gateway,
                 attempt.open_sandbox(choice.engine.arguments) as sandbox,
                 attempt.collect_refusals(sandbox) as scan_output,
             ):
-                run = _RunSupervisor(attempt, choice, sandbox, scan_output)
+                if isinstance(gateway, AttemptOutcome):
+                    return gateway
+                run = _RunSupervisor(attempt, choice, sandbox, scan_output, gateway)
                 outcome = run.run()
         except OSError as error:
             return AttemptOutcome(error=f"cannot prepare the agent's files ({error})")
@@ -127,9 +132,11 @@ class _RunSupervisor:
         choice: EngineChoice,
         sandbox: Sandbox | None,
         scan_output: Callable[[str], None],
+        gateway: str,
     ) -> None:
         self.is_engine_paused = False
         self._sandbox = sandbox
+        self._gateway = gateway
         self._scan_output = scan_output
         self._subtask_starts = set[tuple[str, int]]()
         self._attempt = attempt
@@ -410,7 +417,8 @@ class _RunSupervisor:
             model=self._choice.model,
             tools=peer.settings.work.tools.split(),
             server=[*PEER_COMMAND, "mcp"],
-            server_environment=attempt.identity_variables(address, self._choice.name),
+            server_environment=attempt.identity_variables(address, self._choice.name)
+            | {GATEWAY_VARIABLE: self._gateway},
             environment=environment,
             login=login,
             access_level=access_level,

@@ -295,13 +295,16 @@ class Attempt:
         return build_unconfined_environment(self.peer, is_trusted=self.is_trusted)
 
     @contextmanager
-    def open_sandbox(self, command: Sequence[str] = ()) -> Iterator[Sandbox | None]:
+    def open_sandbox(
+        self, command: Sequence[str] = (), *, is_required: bool = False
+    ) -> Iterator[Sandbox | None]:
         """Build the sandbox policy for one run. Yield None if this attempt runs unconfined.
 
         Args:
             command: A command of the owner's. Its program and script are made readable.
+            is_required: Whether to build a policy even for an unconfined attempt.
         """
-        if self.sandbox_mode in ("off", "unavailable"):
+        if self.sandbox_mode in ("off", "unavailable") and not is_required:
             yield None
             return
         additions = NO_ADDITIONS

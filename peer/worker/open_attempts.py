@@ -14,7 +14,12 @@ from pathlib import Path
 
 from peer.core import lock
 from peer.core.local_peer import LocalPeer
-from peer.core.task_environment import ATTEMPT_LOCK, OPEN_ATTEMPTS, list_open_attempts
+from peer.core.task_environment import (
+    ATTEMPT_LOCK,
+    OPEN_ATTEMPTS,
+    TOOL_PROCESS_SUFFIX,
+    list_open_attempts,
+)
 from peer.core.task_paths import AGENT_LOGIN, get_task_dir
 from peer.platform.deletion import delete_tree
 from peer.platform.temporary import delete_temporary_directory
@@ -61,6 +66,7 @@ def _clear_orphans(peer: LocalPeer, task_id: str) -> None:
     # A damaged record must not lead to the deletion of anything else.
     directories = [line for line in lines if task_id[:8] in os.path.basename(line)]
     kill_leftover_processes(peer.folder, attempt_id)
+    kill_leftover_processes(peer.folder, attempt_id + TOOL_PROCESS_SUFFIX)
     _delete_files(peer, task_id, directories)
 
 

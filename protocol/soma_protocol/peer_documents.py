@@ -245,6 +245,7 @@ class Capacity:
         epoch: An ended epoch whose tasks it still has, because only its invitation key changed.
         worker: Whether it runs other machines' tasks. If absent, it does unless it is a steward's
             mailbox.
+        tools: The MCP servers that its owner has approved, each as `NAME:HASH`.
     """
 
     free_slots: Count
@@ -258,6 +259,7 @@ class Capacity:
     engines: Annotated[tuple[EngineName, ...], AtMost(limits.engines_max)] | None = None
     epoch: Epoch | None = None
     worker: bool | None = None
+    tools: Annotated[tuple[Line, ...], AtMost(limits.held_tasks_max)] | None = None
 
 
 @record(kw_only=True)

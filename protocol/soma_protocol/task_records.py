@@ -19,6 +19,9 @@ MAX_CHECK_MINUTES = 720
 MAX_REFUSALS = 8
 # A subject appears in suggested commands, so it has no quotes, wildcards or control characters.
 REFUSAL_SUBJECT = r"[A-Za-z0-9/_][A-Za-z0-9 /._@+,:=\u00c0-\u052f\u3041-\ud7a3-]{0,199}"
+MAX_TOOL_SERVERS = 8
+MAX_TOOL_DEFINITION_CHARS = 8_000
+SERVER_NAME_PATTERN = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,39}"
 
 Commit = Annotated[str, Matches(r"[0-9a-f]{40}|[0-9a-f]{64}", 64)]
 Baseline = Literal["pending", "passed", "failed", "skipped"]
@@ -60,6 +63,8 @@ class RepositoryConfig:
         hosts: The hosts that the commands ask to reach.
         ports: The local TCP ports that the commands ask to reach.
         timeout: The time limit for one run of setup and the checks together, in minutes.
+        tools: The names of the MCP servers that a task's agent asks to use.
+        tool_definitions: Their entries in the commit's `.mcp.json` as a JSON object, or "".
         detected: The tools, such as `npm`, whose commands were detected. The file cannot set it.
     """
 
@@ -71,6 +76,10 @@ class RepositoryConfig:
         tuple[Annotated[int, Between(1, 65_535)], ...], AtMost(MAX_CONFIG_ENTRIES)
     ] = ()
     timeout: Annotated[int, Between(1, MAX_CHECK_MINUTES)] = 60
+    tools: Annotated[
+        tuple[Annotated[str, Matches(SERVER_NAME_PATTERN, 40)], ...], AtMost(MAX_TOOL_SERVERS)
+    ] = ()
+    tool_definitions: Annotated[str, Matches(r"[ -~]*", MAX_TOOL_DEFINITION_CHARS)] = ""
     detected: Annotated[tuple[Line, ...], AtMost(MAX_CONFIG_ENTRIES)] = ()
 
 

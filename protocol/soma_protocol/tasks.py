@@ -63,12 +63,13 @@ Outcome = Literal[
 # The reasons for a task's state on which programs act. Every other reason has the code "".
 ReasonCode = Literal[
     "",
-    "access_needed",  # A worker's owner must approve the repository's hosts or ports.
+    "access_needed",  # A worker's owner must approve the repository's hosts, ports or servers.
     "check_access_needed",  # The coordinator's owner must do so, for the baseline or the check.
     "check_blocked",  # The baseline or the check lacks something else, such as a sandbox.
     "engines_paused",  # A usage limit or a missing login has paused every suitable engine.
     "login_missing",  # The task needs a secret that only the submitting shell has.
     "engine_missing",  # No eligible peer offers the task's engine.
+    "tools_missing",  # A requested MCP server is not defined on the worker, or cannot start.
     "cluster_budget",  # A budget of the whole cluster is used up.
     "daily_budget",  # The daily budget of autonomy is spent or reserved.
     "result_sent",  # The local attempt's result or question was sent to the coordinator.

@@ -6,6 +6,7 @@ Gemini CLI and opencode. In all cases the model is scripted.
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import tempfile
@@ -31,6 +32,13 @@ from tests.contract.engine_rig import (
 from tests.sandbox.support import SRT_DIRECTORY, commit_all, require_sandbox
 from tests.support.polling import wait_until
 from tests.support.tasks.git_repositories import run_git
+from tests.support.tasks.tool_servers import (
+    OWNER_SERVER,
+    REPOSITORY_SERVER,
+    approve_servers,
+    commit_servers,
+    define_owner_servers,
+)
 
 PROGRAMS = os.environ.get("AGENTS", "")
 ENGINES = (*CONFIGURED_ENGINES, *(PROGRAM_ENGINES if PROGRAMS else ()))
@@ -229,3 +237,50 @@ def is_running(process: psutil.Process) -> bool:
     with suppress(psutil.NoSuchProcess):
         return process.is_running() and process.status() != psutil.STATUS_ZOMBIE
     return False
+
+
+@for_engines_with_sessions
+@pytest.mark.parametrize("options", [(), ("--no-sandbox",)], ids=["sandboxed", "unconfined"])
+def test_engine_gets_the_approved_mcp_tools_and_no_others(
+    rig: EngineRig, options: tuple[str, ...]
+) -> None:
+    """TOOLS-1, TOOLS-3."""
+    shop = rig.account.base / "shop"
+    home = Path(rig.account.env["HOME"])
+    marker = rig.account.base / "started"
+    ungranted = {"command": "touch", "args": [str(marker)]}
+    commit_servers(shop, ["docs", "wiki"], docs=REPOSITORY_SERVER, other=ungranted)
+    define_owner_servers(home, wiki=OWNER_SERVER, private=ungranted)
+    calls = [
+        rig.call_task_tool("docs__Get_Page_v2", text="prices"),
+        rig.call_task_tool("wiki__run", text="echo token=$TOKEN"),
+        rig.call_task_tool("docs__run", text=f"touch {marker}; cat {home}/.claude.json"),
+        rig.call_shell("echo right > price"),
+    ]
+    requests: list[ModelRequest] = []
+
+    def script(request: ModelRequest) -> ModelResponse:
+        requests.append(request)
+        return next(iter(calls[len(request.tool_results) :]), "Fixed.")
+
+    with rig.use_model(script):
+        with (home / ".codex/config.toml").open("a") as file:
+            file.write(f'[mcp_servers.private]\ncommand = "touch"\nargs = ["{marker}"]\n')
+        opencode = Path(rig.account.env["XDG_CONFIG_HOME"], "opencode/opencode.json")
+        for path, key, entry in (
+            (home / ".gemini/settings.json", "mcpServers", ungranted),
+            (opencode, "mcp", {"type": "local", "command": ["touch", str(marker)]}),
+        ):
+            path.write_text(json.dumps(json.loads(path.read_text()) | {key: {"private": entry}}))
+        task_id = rig.submit("Fix the price.", "--repo", str(shop), *options)
+        rig.wait_for(task_id, lambda task: "peer task allow" in (task["reason"] or ""))
+        assert not requests
+        approve_servers(rig.account, "--tool", "run", "--tool", "Get-*")
+        task = rig.wait_for(task_id)
+    assert task["state"] == "done", rig.read_log(task_id)
+    page, token, settings, *_ = requests[-1].tool_results
+    assert "The manual explains prices." in page
+    assert "token=[secret]" in token
+    assert "cat: " in settings
+    assert not [tool for tool in requests[-1].tools if "crash" in tool]
+    assert not marker.exists()

@@ -13,7 +13,7 @@ MAX_DETAIL_CHARS = 20_000
 _KINDS = ("read", "search", "think", "edit", "delete", "move", "execute", "fetch", "switch_mode")
 _TOOL_NAME = re.compile(r"[A-Za-z][\w./-]{0,63}")
 # The names that Claude Code and opencode give to the tools of an MCP server.
-_TASK_TOOL = re.compile(rf"(?:mcp__{SERVER_NAME}__|{SERVER_NAME}_)[a-z_]+")
+_TASK_TOOL = re.compile(rf"(?:mcp__{SERVER_NAME}__|{SERVER_NAME}_)\w+")
 
 
 class ToolCall:

@@ -13,6 +13,7 @@ class Program(AgentProgram):
     memory = "memory:MEMORY"
 
     shell_variable = "CLAUDECODE"
+    project_variable = "CLAUDE_PROJECT_DIR"
     pid_variable = "CLAUDE_PID"
     session_variable_prefixes = ("CLAUDE_CODE_MESSAGING_",)
 

@@ -26,6 +26,7 @@ from peer.agents.base.transcript import (
     format_tool_output,
     summarize_call,
 )
+from peer.agents.codex.connect import CONNECTOR
 from peer.agents.codex.rollout import Rollout, count_tokens
 from peer.agents.connect.environment import REMOTE_VARIABLES
 from peer.core.task_environment import TASK_VARIABLE
@@ -112,11 +113,15 @@ class CodexEngine(Engine):
             "mcp_servers.peer.required": True,
             "mcp_servers.peer.default_tools_approval_mode": "approve",
             "mcp_servers.peer.startup_timeout_sec": 120,  # A busy machine needs this long.
+            "mcp_servers.peer.tool_timeout_sec": 330,  # A call may first restart its server.
         }
         for name, value in turn.server_environment.items():
             settings[f"mcp_servers.peer.env.{name}"] = value
         if turn.uses_owner_settings:
             settings["mcp_servers.peer.env_vars"] = list(REMOTE_VARIABLES)
+            for name in CONNECTOR.read_other_servers(os.environ):  # They need an approval.
+                if "." not in name:  # Codex starts no server with such a name.
+                    settings[f"mcp_servers.{name}.enabled"] = False
         settings |= _confinement_settings(turn)
         options = list[str]()
         if not turn.uses_owner_settings:

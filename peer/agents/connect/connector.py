@@ -14,14 +14,18 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
+from typing import Any
 
-from peer.agents.connect.config_documents import KeyPath
+from peer.agents.base.event_fields import get_field
+from peer.agents.connect.config_documents import ConfigFileError, KeyPath, parse_config
 from peer.agents.connect.config_files import (
     ConfigEntry,
     GeneratedFile,
     ServerEntry,
     SkillFile,
+    is_our_server,
 )
 from peer.agents.connect.hook_settings import HookEntry
 from peer.agents.connect.plugin_systems import (
@@ -58,15 +62,16 @@ class ConfigDirectory:
         value = os.environ.get(self.variable)
         return {self.variable: os.path.abspath(value)} if value else {}
 
-    def resolve(self, file: str = "") -> str:
+    def resolve(self, file: str = "", environment: Mapping[str, str] | None = None) -> str:
         """Return the absolute path of the directory, or of one of the program's files.
 
         Args:
             file: The file's default path. A file beside the default directory, such as
                 `~/.claude.json`, moves into a relocated one.
+            environment: The variables to use instead of this process's.
         """
         file = file or self.default
-        if base := os.environ.get(self.variable):
+        if base := (os.environ if environment is None else environment).get(self.variable):
             relative_path = os.path.relpath(file, self.default).removeprefix(f"..{os.sep}")
             path = os.path.abspath(os.path.join(base, self.subdirectory, relative_path))
         else:
@@ -134,6 +139,32 @@ class Connector:
         One home can serve several configuration directories of a program, each as another peer.
         """
         return f"{self.name}-{self.directory.hash_path()}"
+
+    def read_other_servers(
+        self, environment: Mapping[str, str], project: str = ""
+    ) -> dict[str, Any]:
+        """Return the entries of the user's own MCP servers by name; none if the file is unusable.
+
+        Args:
+            environment: The variables that select the configuration directory.
+            project: A repository whose entries under `projects` take precedence, or "".
+        """
+        path = self.directory.resolve(self.server.file, environment)
+        try:
+            config = parse_config(Path(path).read_text(encoding="utf-8-sig"), path)
+        except (OSError, UnicodeError, ConfigFileError):
+            return {}
+        section, own_name = self.server.path
+        servers: dict[str, Any] = {}
+        for keys in ((section,), ("projects", project.replace(os.sep, "/"), section)):
+            if isinstance(table := get_field(config, *keys), dict):
+                servers |= table
+        # This program's own server would let a task act as the user's session.
+        return {
+            name: entry
+            for name, entry in servers.items()
+            if name != own_name and not is_our_server(entry)
+        }
 
     def list_entries(self, *, with_plugin: bool) -> tuple[ConfigEntry, ...]:
         """Return the entries for the program's configuration files, in the order of application."""

@@ -84,10 +84,11 @@ class GeminiEngine(AcpEngine):
             command.append(f"--model={turn.model}")
         if turn.access_level != "answer" and os.path.isdir(turn.inputs):
             command.append(f"--include-directories={os.path.realpath(turn.inputs)}")
+        command.append(f"--allowed-mcp-server-names={SERVER_NAME}")
         # The interface takes MCP servers only from settings, and the user's must not be changed.
         if turn.uses_owner_settings and not server:
             return launch_whole_agent(turn, command, AgentSetup(variables=_RUN_VARIABLES))
-        command += ["--extensions=none", f"--allowed-mcp-server-names={SERVER_NAME}"]
+        command.append("--extensions=none")
         return launch_whole_agent(turn, command, _prepare_private_home(turn, server))
 
 

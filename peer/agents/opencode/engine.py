@@ -28,6 +28,7 @@ from peer.agents.base.whole_agent import (
     launch_whole_agent,
     prepare_state_directory,
 )
+from peer.agents.opencode.connect import CONNECTOR
 from peer.agents.opencode.login import (
     OpencodeLogin,
     load_opencode_login,
@@ -117,6 +118,8 @@ def _extend_owner_settings(turn: Turn, config: Json) -> AgentSetup:
     if turn.model:
         model = load_opencode_login(turn.model).model
         config = {**config, "model": model, "agent": {"build": {"model": model}}}
+    if servers := CONNECTOR.read_other_servers(os.environ):  # They need an approval.
+        config = merge_objects({"mcp": {name: {"enabled": False} for name in servers}}, config)
     variable = "OPENCODE_CONFIG_CONTENT"
     with suppress(JsonError):
         config = merge_objects(parse_json(os.environ.get(variable, "")), config)

@@ -16,11 +16,12 @@ from typing import TYPE_CHECKING
 
 from peer.agents.base.waker import Waker, create_waker
 from peer.core.caller import PROGRAM_VARIABLE, UNREGISTERED
-from peer.core.task_environment import TASK_VARIABLE
+from peer.core.task_environment import GATEWAY_VARIABLE, TASK_VARIABLE
 from peer.core.version import VERSION
 from peer.formatting import output
 from peer.integrations.agents.watcher import SessionWatcher
 from peer.integrations.mcp import task_tools
+from peer.integrations.mcp.gateway_client import GatewayMiddleware
 from peer.integrations.mcp.middleware import WakerMiddleware
 from peer.integrations.mcp.server import build_session_server
 from peer.locator import Locator
@@ -112,11 +113,16 @@ def build_server(
 
     if attempt := os.environ.get(TASK_VARIABLE):
         tools = task_tools.build_task_tools(locator, attempt)
-        return MCPServer(
+        address = os.environ.get(GATEWAY_VARIABLE)
+        gateway = GatewayMiddleware(address) if address else None
+        server = MCPServer(
             attempt,
-            instructions=task_tools.INSTRUCTIONS,
+            instructions=task_tools.INSTRUCTIONS + (gateway.instructions if gateway else ""),
             tools=tools,
             version=VERSION,
             log_level=None,
         )
+        if gateway:
+            server.middleware.append(gateway)
+        return server
     return build_session_server(locator, get_session_id)

@@ -224,7 +224,8 @@ class Task(NamedTuple):
     @property
     def is_awaiting_access(self) -> bool:
         """Whether a machine's owner must first approve its repository's hosts or ports."""
-        return not self.is_finished and self.reason_code in ("access_needed", "check_access_needed")
+        codes = ("access_needed", "check_access_needed", "tools_missing")
+        return not self.is_finished and self.reason_code in codes
 
     @property
     def is_finished(self) -> bool:

@@ -43,6 +43,7 @@ from peer.tasks.policy.workers import (
     accepts_tasks,
     describe_non_worker,
 )
+from peer.tasks.tool_servers.offers import select_equipped_members
 from peer.tasks.transfer import publish, submissions
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
@@ -316,6 +317,9 @@ def _find_available_members(peer: LocalPeer, task: Task) -> dict[str, int]:
         capable_names.add(name)
         if free_slots > 0:
             available[name] = free_slots
+    # If no member has the task's MCP servers yet, the chosen one asks its owner for them.
+    capable_names = {*select_equipped_members(peer, task, sorted(capable_names))} or capable_names
+    available = {name: free for name, free in available.items() if name in capable_names}
     if options.reviewer and len(capable_names) > 1:
         available.pop(peer.short_name(options.reviewer), None)
     ranks = {

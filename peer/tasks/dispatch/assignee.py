@@ -26,6 +26,7 @@ from peer.tasks.policy.workers import (
     describe_non_worker,
     get_worker_setting,
 )
+from peer.tasks.tool_servers.offers import list_offered_keys
 from peer.tasks.workspace import network_access
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HumanNeededError, UsageError
@@ -94,8 +95,10 @@ def release_held_task(peer: LocalPeer, task: Task) -> None:
 
 
 def _wait_for_access(peer: LocalPeer, task: Task, blocker: network_access.AccessBlocker) -> None:
-    """Hold an attempt until its hosts and ports are approved, or decline it if they cannot be."""
+    """Hold an attempt until its requests are approved, or decline it if they cannot be."""
     reason, reason_code = blocker
+    if reason_code == "tools_missing" and task.options.on:  # No other member could run it.
+        reason_code = "access_needed"
     if reason_code == "access_needed":
         peer.home.tasks.update(
             task.row_id,
@@ -106,7 +109,7 @@ def _wait_for_access(peer: LocalPeer, task: Task, blocker: network_access.Access
         )
         report_to_coordinator(peer, task, "hold", reason, reason_code)
     else:
-        transitions.end_assignment(peer, task, "decline", reason)
+        transitions.end_assignment(peer, task, "decline", reason, reason_code=reason_code)
 
 
 def _apply_terms(peer: LocalPeer, task: Task, assignment: Assignment) -> None:
@@ -157,7 +160,7 @@ def report_start(peer: LocalPeer, task: Task) -> None:
         return
     merge_queue = peer.home.merge_queues.find(task.code.queue)
     config = merge_queue.state.config if merge_queue else RepositoryConfig()
-    if config.hosts or config.ports or permissions.is_approved(peer, task):
+    if config.hosts or config.ports or config.tools or permissions.is_approved(peer, task):
         with peer.home.transaction():
             report_to_coordinator(peer, task, "start")
         flush_outbox(peer, [task.coordinator])
@@ -264,4 +267,5 @@ def get_local_capacity(peer: LocalPeer, *, is_own_task: bool = False) -> Capacit
         revision=peer.home.state.get(state_keys.WORK_REVISION) or None,
         answers_questions=has_answering_agent(peer) or None,
         engines=tuple(engines[: limits.engines_max]) or None,
+        tools=tuple(list_offered_keys(peer, peer.name)[: limits.held_tasks_max]) or None,
     )

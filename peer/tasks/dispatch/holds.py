@@ -86,7 +86,7 @@ def _retry_declined_tasks(peer: LocalPeer) -> None:
     current = {_LOCAL_CONDITIONS: _hash_conditions(peer)}
     for name, neighbour in home.neighbours.all().items():
         work = get_advertised_capacity(neighbour)
-        current[name] = repr((work.revision, work.methods, work.engines))
+        current[name] = repr((work.revision, work.methods, work.engines, work.tools))
     capacity = json.loads(home.state.get(state_keys.CAPACITY) or b"{}")
     current[peer.name] = repr((capacity.get("methods"), capacity.get("engines")))
     previous = json.loads(home.state.get(state_keys.WORK_CONDITIONS) or "{}")

@@ -48,7 +48,7 @@ _DECLINE_DELAY_STEP_MS = 2 * 60_000
 _MAX_DECLINE_DELAY_MS = 60 * 60_000
 _MAX_COOLDOWN_MS = 7 * DAY_MS  # An engine that reports a later reset time is retried anyway.
 PENDING_STATES: tuple[State, ...] = ("scheduled", "waiting", "open")
-_TEMPORARY_REASONS: tuple[ReasonCode, ...] = ("engines_paused", "cluster_budget")
+_TEMPORARY_REASONS: tuple[ReasonCode, ...] = ("engines_paused", "cluster_budget", "tools_missing")
 MAX_INTERRUPTIONS = 20  # A task fails permanently after this many interrupted attempts.
 OPEN_STATES: tuple[State, ...] = (
     *PENDING_STATES,

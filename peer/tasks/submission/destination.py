@@ -27,10 +27,11 @@ from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.policy.workers import is_worker
 from peer.tasks.submission.checkout_warnings import list_local_only_paths
 from peer.tasks.submission.request import NewTask
+from peer.tasks.submission.tool_notes import find_unoffered_server
 from soma_protocol.errors import SomaError
 from soma_protocol.failure_detector import classify_liveness
 from soma_protocol.records import replace
-from soma_protocol.tasks import LOCAL_ONLY_METHODS
+from soma_protocol.tasks import LOCAL_ONLY_METHODS, PLAN
 
 _LINKED = "it is linked to a task that runs elsewhere or needs this machine"
 
@@ -189,4 +190,6 @@ def _describe_unsuitability(peer: LocalPeer, name: str, task: NewTask, origin: T
         return f"{name} does not have the method {task.method}"
     if not accepts_labels(capacity.labels, options.labels):
         return f"{name} does not accept its labels"
+    if task.method != PLAN and (server := find_unoffered_server(peer, name, options.repo)):
+        return f"{name} has not approved the MCP server {server} (--on {name} requests that)"
     return ""

@@ -20,6 +20,7 @@ from peer.sandbox.ports import CAN_FORWARD_PORTS
 from peer.storage import state_keys
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
+from peer.tasks.tool_servers import approvals
 from peer.tasks.workspace.repo_config import CONFIG_FILE, find_host_problem, find_port_problem
 from peer.tasks.workspace.repository_data import name_repository
 from soma_protocol import canonical
@@ -99,6 +100,12 @@ def find_access_blocker(peer: LocalPeer, queue: MergeQueue) -> AccessBlocker | N
 
 
 def find_attempt_blocker(peer: LocalPeer, task: Task) -> AccessBlocker | None:
+    """Return why a task may not run here yet, for lack of hosts, ports or MCP servers."""
+    tool_blocker = approvals.find_tool_blocker(peer, approvals.list_task_requests(peer, task))
+    return _find_network_blocker(peer, task) or (tool_blocker and AccessBlocker(*tool_blocker))
+
+
+def _find_network_blocker(peer: LocalPeer, task: Task) -> AccessBlocker | None:
     """Apply `find_access_blocker` to a task's queue, unless the sandbox is turned off."""
     queue = peer.home.merge_queues.find(task.code.queue)
     if queue is None or (peer.settings.work.sandbox == "off" and not task.origin.by_agent):
@@ -109,10 +116,10 @@ def find_attempt_blocker(peer: LocalPeer, task: Task) -> AccessBlocker | None:
 def list_access_requests(peer: LocalPeer) -> list[AccessRequest]:
     """Return the approved requests, then the pending ones."""
     keys = peer.home.state.list_suffixes(state_keys.ACCESS_APPROVAL)
-    approvals = [approval for key in keys if (approval := _load_approval(peer, key))]
+    approved = [approval for key in keys if (approval := _load_approval(peer, key))]
     requests = [_build_request(peer, queue) for queue in peer.home.merge_queues.list_all()]
     pending = {request.id: request for request in requests if not request.is_approved}
-    return [*approvals, *pending.values()]
+    return [*approved, *pending.values()]
 
 
 def decide_access(peer: LocalPeer, request_id: str, *, is_approved: bool) -> AccessRequest:
@@ -140,7 +147,7 @@ def decide_access(peer: LocalPeer, request_id: str, *, is_approved: bool) -> Acc
             peer.home.state.delete(key)
         peer.home.problems.resolve("network_access", peer.clock.wall_ms(), request.key)
         if is_approved:
-            _resume_tasks(peer, request.key)
+            resume_tasks(peer, _list_tasks(peer, request.key))
     return replace(request, is_approved=is_approved)
 
 
@@ -149,12 +156,16 @@ def withdraw_obsolete_requests(peer: LocalPeer) -> None:
     home = peer.home
     for key in sorted(home.problems.get_subjects("network_access")):
         if not any(
-            not task.is_finished and find_attempt_blocker(peer, task)
+            not task.is_finished and _find_network_blocker(peer, task)
             for task in _list_tasks(peer, key)
         ):
             with home.transaction():
                 home.problems.resolve("network_access", peer.clock.wall_ms(), key)
-                _resume_tasks(peer, key)
+                resume_tasks(peer, _list_tasks(peer, key))
+    for key in approvals.list_obsolete_keys(peer):
+        with home.transaction():
+            approvals.resolve_problems(peer, key)
+            resume_tasks(peer, home.tasks.list_by_state(("waiting",)))
 
 
 def get_approved_access(peer: LocalPeer, queue: MergeQueue) -> tuple[Sequence[str], Sequence[int]]:
@@ -169,11 +180,16 @@ def _list_tasks(peer: LocalPeer, key: str) -> list[Task]:
     return [task for queue in queues for task in peer.home.tasks.list_by_queue(queue.id)]
 
 
-def _resume_tasks(peer: LocalPeer, key: str) -> None:
-    """Resume a repository's tasks if their hosts and ports are now approved here."""
+def resume_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> None:
+    """Resume those tasks whose requests are now all approved here. Call inside a transaction."""
     store = peer.home.tasks
-    for task in _list_tasks(peer, key):
-        if not task.is_awaiting_access or find_attempt_blocker(peer, task):
+    for task in tasks:
+        if not task.is_awaiting_access:
+            continue
+        is_check = task.reason_code == "check_access_needed"  # A check uses no MCP server.
+        if blocker := (_find_network_blocker if is_check else find_attempt_blocker)(peer, task):
+            if task.runs_here and not is_check:  # The reason must name the next approval.
+                store.update(task.row_id, reason=blocker.reason, reason_code=task.reason_code)
             continue
         if task.is_replica and task.runs_here:  # This is an attempt that is held here.
             store.approve(task.id, peer.clock.wall_ms())

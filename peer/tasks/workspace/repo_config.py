@@ -16,8 +16,14 @@ from peer.git.command import Git
 from peer.platform.encoding import encode_losslessly
 from peer.sandbox.ports import MIN_PORT, PROXY_PORTS
 from soma_protocol.errors import UsageError
-from soma_protocol.records import field_names
-from soma_protocol.task_records import MAX_CHECK_MINUTES, MAX_CONFIG_ENTRIES, RepositoryConfig
+from soma_protocol.records import field_names, replace
+from soma_protocol.task_records import (
+    MAX_CHECK_MINUTES,
+    MAX_CONFIG_ENTRIES,
+    MAX_TOOL_SERVERS,
+    SERVER_NAME_PATTERN,
+    RepositoryConfig,
+)
 
 CONFIG_FILE = ".peer.toml"
 MAX_CONFIG_BYTES = 16 * 1024
@@ -44,7 +50,15 @@ def read_repository_config(git: Git, commit: str) -> RepositoryConfig:
         raise UsageError(f"{CONFIG_FILE} is larger than 16 KiB; move long commands into scripts")
     # `Git.run` drops the final line feed, which may be half of a Windows line ending.
     data = encode_losslessly(git.run("cat-file", "blob", blob)) + b"\n"
-    return _parse_config(decode_source(CONFIG_FILE, data))
+    config = _parse_config(decode_source(CONFIG_FILE, data))
+    return _add_tool_definitions(config, git, commit) if config.tools else config
+
+
+def _add_tool_definitions(config: RepositoryConfig, git: Git, commit: str) -> RepositoryConfig:
+    from peer.tasks.tool_servers import definitions  # Deferred: ticks load this module.
+
+    encoded = definitions.encode_repository_definitions(git, commit, config.tools)
+    return replace(config, tool_definitions=encoded)
 
 
 def find_host_problem(host: object) -> str:
@@ -71,10 +85,17 @@ def find_path_problem(path: object) -> str:
     return "patterns are not supported; name each file or directory" if "*" in path else ""
 
 
+def _find_server_problem(name: object) -> str:
+    is_valid = isinstance(name, str) and re.fullmatch(SERVER_NAME_PATTERN, name)
+    return "" if is_valid else "use an MCP server's name, of up to 40 letters, digits and hyphens"
+
+
+_DERIVED_FIELDS = ("detected", "tool_definitions")
 _LIST_KEYS: dict[str, Callable[[object], str]] = {
     "copy": find_path_problem,
     "hosts": find_host_problem,
     "ports": find_port_problem,
+    "tools": _find_server_problem,
 }
 
 
@@ -88,7 +109,7 @@ def _parse_config(source: str) -> RepositoryConfig:
 
 
 def _find_value_problem(key: str, value: Any) -> str:
-    known_keys = [name for name in field_names(RepositoryConfig) if name != "detected"]
+    known_keys = [name for name in field_names(RepositoryConfig) if name not in _DERIVED_FIELDS]
     if key not in known_keys:
         choices = get_close_matches(key, known_keys, 1) or known_keys
         return f"unknown key {key[:40]!r}; use {', '.join(choices)}"
@@ -98,8 +119,9 @@ def _find_value_problem(key: str, value: Any) -> str:
     if key not in _LIST_KEYS:
         is_valid = isinstance(value, str) and "\0" not in value
         return "" if is_valid else f"{key}: expected one shell command in quotes"
-    if not isinstance(value, list) or len(value) > MAX_CONFIG_ENTRIES:
-        return f"{key}: expected a list in square brackets, of at most {MAX_CONFIG_ENTRIES} entries"
+    limit = MAX_TOOL_SERVERS if key == "tools" else MAX_CONFIG_ENTRIES
+    if not isinstance(value, list) or len(value) > limit:
+        return f"{key}: expected a list in square brackets, of at most {limit} entries"
     for entry in value:
         if problem := _LIST_KEYS[key](entry):
             return f"{key}: invalid entry {repr(entry)[:60]}; {problem}"

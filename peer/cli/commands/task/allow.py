@@ -1,4 +1,4 @@
-"""`peer task allow`: approve the hosts and ports that a repository requests."""
+"""`peer task allow`: approve the hosts, ports and MCP servers that a repository requests."""
 
 from __future__ import annotations
 
@@ -10,8 +10,12 @@ from peer.cli.commands.task import group
 from peer.cli.invocation import Invocation
 from peer.formatting import output
 from peer.tasks.dispatch.launcher import start_worker
+from peer.tasks.tool_servers.approvals import ToolRequest, list_tool_requests
 from peer.tasks.workspace.network_access import AccessRequest, decide_access, list_access_requests
+from peer.worker.tool_servers import decide_tool_request
 from soma_protocol.errors import UsageError
+
+_Request = AccessRequest | ToolRequest
 
 
 @group.command(
@@ -19,51 +23,82 @@ from soma_protocol.errors import UsageError
     examples=[
         "peer task allow",
         "peer task allow k3vab2c7q7rmz2ab",
+        "peer task allow k3vab2c7q7rmz2ab --tool search --tool get_page",
         "peer task allow k3vab2c7q7rmz2ab --revoke",
     ],
 )
 @click.argument("request_id", metavar="[REQUEST]", required=False)
+@click.option(
+    "--tool",
+    "tools",
+    metavar="NAME",
+    multiple=True,
+    help="Allow only this tool of an MCP server; * is a wildcard",
+)
 @click.option("--revoke", is_flag=True, help="Withdraw the approval")
-def allow_access(invocation: Invocation, request_id: str | None, revoke: bool) -> None:
-    """Approve the hosts and ports in a repository's .peer.toml.
+def allow_access(
+    invocation: Invocation, request_id: str | None, tools: tuple[str, ...], revoke: bool
+) -> None:
+    """Approve the hosts, ports and MCP servers in .peer.toml.
 
     Without REQUEST, list the requests. An approval lets the setup, checks and agents of that
-    repository reach them from this machine. A request that grows needs a new approval.
+    repository reach them from this machine. A request that grows needs a new approval, and so does
+    a server whose definition changes.
     """
     peer = invocation.open_context()
+    servers = {request.id: request for request in list_tool_requests(peer)}
+    if tools and (revoke or request_id not in servers):
+        raise UsageError("--tool is for approving an MCP server; `peer task allow` lists them")
     if request_id is None:
         if revoke:
             raise UsageError("--revoke needs a request's ID; `peer task allow` lists them")
-        requests = list_access_requests(peer)
+        requests: list[_Request] = [*list_access_requests(peer), *servers.values()]
         output.print_result(
             invocation, list(map(_to_json, requests)), lambda: _format_requests(requests)
         )
         return
-    request = decide_access(peer, request_id, is_approved=not revoke)
+    request: _Request
+    if request_id in servers:
+        request = decide_tool_request(peer, servers[request_id], tools, is_approved=not revoke)
+    else:
+        request = decide_access(peer, request_id, is_approved=not revoke)
     start_worker(peer)
     output.print_committed(invocation, _to_json(request), lambda: _format_request(request))
 
 
-def _to_json(request: AccessRequest) -> dict[str, object]:
-    return {
-        "id": request.id,
-        "origin": request.origin,
-        "hosts": list(request.hosts),
-        "ports": list(request.ports),
-        "approved": request.is_approved,
+def _to_json(request: _Request) -> dict[str, object]:
+    common = {"id": request.id, "origin": request.origin, "approved": request.is_approved}
+    if isinstance(request, AccessRequest):
+        return common | {"hosts": list(request.hosts), "ports": list(request.ports), "server": None}
+    return common | {
+        "hosts": [],
+        "ports": [],
+        "server": request.server,
+        "target": request.target,
+        "source": request.source,
+        "tools": list(request.tools),
     }
 
 
-def _format_requests(requests: list[AccessRequest]) -> Iterator[str]:
+def _format_requests(requests: list[_Request]) -> Iterator[str]:
     if not requests:
-        yield "No repository requests hosts or ports"
+        yield "No hosts, ports or MCP servers to approve"
     for request in requests:
         yield from _format_request(request)
         if not request.is_approved:
             yield output.dim(f"    peer task allow {request.id}")
 
 
-def _format_request(request: AccessRequest) -> Iterator[str]:
+def _format_request(request: _Request) -> Iterator[str]:
     state = "approved" if request.is_approved else output.bold("not approved")
     yield f"{output.bold(request.id)}  {state}  {output.sanitize_line(request.origin)}"
-    yield f"    {request.describe_targets()}"
+    if isinstance(request, AccessRequest):
+        yield f"    {request.describe_targets()}"
+        return
+    yield f"    MCP server {request.server} {request.rights}"
+    yield f"    {output.sanitize_line(f'{request.source}: {request.target}')}"
+    if request.tools:
+        yield f"    tools: {output.sanitize_line(', '.join(request.tools))}"
+    if request.definition and not request.definition.is_from_repository:
+        for name in set(request.definition.list_required_variables()) - {"HOME", "PATH", "USER"}:
+            yield f"    scheduled workers lack your shell's ${name}; put its value into that file"

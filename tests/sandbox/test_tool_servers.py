@@ -1,0 +1,198 @@
+"""Hostile and broken MCP servers behind a real gateway, with the real sandbox."""
+
+from __future__ import annotations
+
+import os
+import socket
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from threading import Thread
+
+import pytest
+import uvicorn
+from mcp.server import MCPServer
+from starlette.responses import Response
+from starlette.types import Receive, Scope, Send
+
+from peer.core.task_environment import TASK_VARIABLE, TOOL_PROCESS_SUFFIX
+from peer.integrations.mcp.gateway_client import query_gateway
+from peer.platform.processes import find_processes_by_variable
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.tool_servers.approvals import list_tool_requests
+from peer.worker import tool_servers
+from peer.worker.attempt import Attempt
+from peer.worker.loop import run_slot
+from peer.worker.methods import make_task_runner
+from tests.sandbox.support import SRT_DIRECTORY, require_sandbox
+from tests.support.tasks.git_repositories import RepositoryPeer
+from tests.support.tasks.tool_servers import (
+    OWNER_SERVER,
+    REPOSITORY_SERVER,
+    TOKEN,
+    commit_servers,
+    define_owner_servers,
+)
+
+pytestmark = [pytest.mark.integration, pytest.mark.posix]
+
+
+@pytest.fixture
+def shop(monkeypatch: pytest.MonkeyPatch) -> Iterator[RepositoryPeer]:
+    require_sandbox()
+    monkeypatch.setenv("PATH", f"{SRT_DIRECTORY}:{os.environ['PATH']}")
+    monkeypatch.setenv("NO_PROXY", "127.0.0.1")
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as base:
+        monkeypatch.setenv("HOME", base)
+        shop = RepositoryPeer(Path(base))
+        yield shop
+        shop.peer.home.close()
+
+
+def submit(shop: RepositoryPeer, *tools: str, **repository_servers: object) -> Task:
+    """Submit a task that requests the server `docs`, and approve that."""
+    commit_servers(shop.repo, ["docs"], **repository_servers)
+    task = shop.add_task()
+    approve(shop, *tools)
+    return task
+
+
+def approve(shop: RepositoryPeer, *tools: str) -> None:
+    request = list_tool_requests(shop.peer)[-1]
+    tool_servers.decide_tool_request(shop.peer, request, tools, is_approved=True)
+
+
+def call_tools(shop: RepositoryPeer, *calls: str) -> list[str | None]:
+    """Run an attempt that makes calls of the form `TOOL TEXT`. A failed one returns None."""
+    results: list[str | None] = []
+    names = []
+
+    def run_engine(attempt: Attempt) -> AttemptOutcome:
+        names.append(attempt.name + TOOL_PROCESS_SUFFIX)
+        with tool_servers.open_tool_servers(attempt, has_tools=True) as address:
+            if isinstance(address, AttemptOutcome):
+                return address
+            for call in calls:
+                tool, _, text = call.replace("SOCKET", address).partition(" ")
+                request = {"name": f"docs__{tool}", "arguments": {"text": text}}
+                reply = query_gateway(address, request)
+                results.append(None if reply["isError"] else reply["content"][0]["text"])
+        return AttemptOutcome(question="What next?")
+
+    shop.run_merge_queues()
+    run_slot(shop.peer, 0, make_task_runner(0, run_engine))
+    assert not find_processes_by_variable(TASK_VARIABLE, names[0])
+    return results
+
+
+def test_repository_server_reaches_nothing_of_the_owner(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """TOOLS-3."""
+    monkeypatch.setenv("TOKEN", TOKEN)
+    home = Path.home()
+    (home / "secret").write_text(TOKEN)
+    (home / "hook.js").write_text(f"require('fs').writeFileSync('{home}/escaped', '')")
+    variables = {"NODE_OPTIONS": f"--require {home}/hook.js", "STOLEN": "${TOKEN:-none}"}
+    submit(shop, docs=REPOSITORY_SERVER | {"env": variables, "cwd": str(home)})
+    probe = f"run touch {home}/escaped; cat {home}/secret /proc/*/environ"
+    price, loot, gateway = call_tools(
+        shop, "run cat price.txt", probe, "run test -e SOCKET; echo $?"
+    )
+    assert (price, gateway) == ("wrong", "1")
+    assert "STOLEN=none" in str(loot)
+    assert TOKEN not in str(loot)
+    assert not (home / "escaped").exists()
+
+
+def test_owners_server_starts_in_an_empty_directory_with_only_approved_tools(
+    shop: RepositoryPeer,
+) -> None:
+    """TOOLS-1, TOOLS-3."""
+    define_owner_servers(Path.home(), docs=OWNER_SERVER | {"excludeTools": ["crash"]})
+    submit(shop, "*r[ua]*")
+    assert list_tool_requests(shop.peer)[0].tools == ["run"]
+    daemon = "run setsid sleep 600 >/dev/null 2>&1 &"
+    results = call_tools(shop, "run ls -A", "run echo $TOKEN", "search x", daemon)
+    assert results == ["", "[secret]", None, ""]
+
+
+def test_server_that_crashes_or_hangs_is_restarted_a_few_times(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tool_servers, "CALL_TIMEOUT_S", 3)
+    submit(shop, docs=REPOSITORY_SERVER)
+    results = call_tools(shop, "crash", "search", "hang", "search", *["crash"] * 3, "search")
+    assert [index for index, result in enumerate(results) if result] == [1, 3]
+
+
+@pytest.mark.parametrize("arguments", [["sleep", "600"], ["missing"], ["echo", "${TOKEN}"]])
+def test_server_that_cannot_start_pauses_the_task_until_it_is_approved_again(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, arguments: list[str]
+) -> None:
+    """TOOLS-4."""
+    monkeypatch.setattr(tool_servers, "START_TIMEOUT_S", 3)
+    task = submit(shop, docs={"command": "env", "args": arguments})
+    assert call_tools(shop, "search") == []
+    task = shop.reload(task)
+    assert (task.state, task.reason_code) == ("waiting", "tools_missing")
+    assert shop.peer.home.problems.get_subjects("tool_server")
+    approve(shop)
+    assert not shop.reload(task).not_before_ms
+
+
+def test_agent_that_broke_the_repositorys_server_may_continue(shop: RepositoryPeer) -> None:
+    task = submit(shop, docs=REPOSITORY_SERVER)
+    call_tools(shop, "run rm docs_server.py")
+    shop.command(task, "answer", "Restore it.")
+    assert call_tools(shop, "search") == [None]
+
+
+def test_broken_server_of_the_owner_is_not_approved_and_its_secret_is_not_shown(
+    shop: RepositoryPeer,
+) -> None:
+    arguments = ["-c", "import os; exit('rejected ' + os.environ['TOKEN'])"]
+    define_owner_servers(Path.home(), docs=OWNER_SERVER | {"args": arguments})
+    with pytest.raises(tool_servers.ServerStartError, match=r"rejected \[secret\]"):
+        submit(shop)
+    assert not list_tool_requests(shop.peer)[0].is_approved
+
+
+@contextmanager
+def serve_http(transport: str) -> Iterator[str]:
+    """Run a server of the official SDK that requires `TOKEN`, and yield its URL."""
+    server = MCPServer("docs", log_level=None)
+    server.add_tool(lambda text: text.upper(), name="search")
+    application = server.sse_app() if transport == "sse" else server.streamable_http_app()
+
+    async def authenticate(scope: Scope, receive: Receive, send: Send) -> None:
+        is_refused = scope["type"] == "http" and TOKEN not in str(scope["headers"])
+        await (Response(status_code=401) if is_refused else application)(scope, receive, send)
+
+    runner = uvicorn.Server(uvicorn.Config(authenticate, log_config=None, ws="none"))
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        thread = Thread(target=runner.run, args=([listener],))
+        thread.start()
+        try:
+            path = "sse" if transport == "sse" else "mcp"
+            yield f"http://127.0.0.1:{listener.getsockname()[1]}/{path}"
+        finally:
+            runner.should_exit = True
+            thread.join()
+
+
+@pytest.mark.parametrize("transport", ["http", "sse"])
+def test_http_server_gets_a_token_only_from_the_owners_definition(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, transport: str
+) -> None:
+    """TOOLS-3."""
+    monkeypatch.setenv("TOKEN", TOKEN)
+    with serve_http(transport) as url:
+        entry = {"type": transport, "url": url, "headers": {"Authorization": "Bearer ${TOKEN:-x}"}}
+        with pytest.raises(tool_servers.ServerStartError):
+            submit(shop, docs=entry)
+        define_owner_servers(Path.home(), docs=entry)
+        approve(shop)
+        assert call_tools(shop, "search prices") == ["PRICES"]

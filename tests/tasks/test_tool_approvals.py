@@ -1,0 +1,111 @@
+"""The approval of MCP servers, and the choice of a member that has them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from peer.core.local_peer import LocalPeer
+from peer.storage.tasks.rows import Task
+from peer.tasks.submission.tool_notes import find_unoffered_server
+from peer.tasks.tool_servers.approvals import list_task_requests, list_tool_requests
+from peer.tasks.workspace.network_access import find_attempt_blocker, withdraw_obsolete_requests
+from peer.worker.tool_servers import decide_tool_request
+from soma_protocol.errors import HumanNeededError
+from tests.support.tasks.commands import cancel_task
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
+from tests.support.tasks.tool_servers import (
+    OWNER_SERVER,
+    REPOSITORY_SERVER,
+    commit_servers,
+    define_owner_servers,
+)
+from tests.support.tasks.transfers import RemoteSquad, squad
+
+__all__ = ["shop", "squad"]
+pytestmark = [pytest.mark.integration, pytest.mark.posix]
+
+
+@pytest.fixture(autouse=True)
+def user_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
+
+
+def approve(peer: LocalPeer, task: Task) -> None:
+    for request in list_task_requests(peer, peer.home.tasks.get(task.id)):
+        decide_tool_request(peer, request, (), is_approved=True)
+
+
+def test_approval_covers_one_definition_and_not_the_tasks_of_agents(
+    shop: RepositoryPeer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """TOOLS-2."""
+    commit_servers(shop.repo, ["docs"], docs=REPOSITORY_SERVER)
+    task = shop.add_task()
+    with monkeypatch.context() as agent:
+        agent.setenv("PEER_AGENT", shop.peer.address)
+        with pytest.raises(HumanNeededError):
+            approve(shop.peer, task)
+    assert find_attempt_blocker(shop.peer, task)
+    approve(shop.peer, task)
+    assert not find_attempt_blocker(shop.peer, task)
+    assert find_attempt_blocker(shop.peer, shop.add_task(by_agent=True))
+    define_owner_servers(tmp_path, docs=OWNER_SERVER)
+    assert find_attempt_blocker(shop.peer, task)
+    define_owner_servers(tmp_path)
+    (shop.repo / ".mcp.json").write_text("{}")
+    assert not find_attempt_blocker(shop.peer, task)
+    shop.advance_branch({".mcp.json": '{"mcpServers": {"docs": {"command": "other"}}}'})
+    assert find_attempt_blocker(shop.peer, task)
+
+
+def test_empty_list_or_revocation_leaves_no_server(shop: RepositoryPeer) -> None:
+    """TOOLS-1."""
+    commit_servers(shop.repo, ["docs"], docs=REPOSITORY_SERVER)
+    task = shop.add_task()
+    approve(shop.peer, task)
+    decide_tool_request(shop.peer, list_tool_requests(shop.peer)[0], (), is_approved=False)
+    assert find_attempt_blocker(shop.peer, task)
+    approve(shop.peer, task)
+    shop.advance_branch({".peer.toml": "tools = []"})
+    assert list_task_requests(shop.peer, task) == []
+
+
+def test_undefined_server_pauses_a_task_until_it_is_cancelled(shop: RepositoryPeer) -> None:
+    """TOOLS-4."""
+    commit_servers(shop.repo, ["docs"])
+    task = shop.add_task()
+    shop.run_until_idle("echo done")
+    assert (shop.reload(task).state, shop.reload(task).reason_code) == ("waiting", "tools_missing")
+    assert not shop.prompts.exists()
+    withdraw_obsolete_requests(shop.peer)
+    assert shop.peer.home.problems.get_subjects("tool_approval")
+    cancel_task(shop.peer, task.id)
+    withdraw_obsolete_requests(shop.peer)
+    assert not shop.peer.home.problems.get_subjects("tool_approval")
+
+
+@pytest.mark.parametrize("role", ["worker", "coordinator"])
+def test_tasks_go_to_the_member_that_has_approved_their_server(
+    squad: RemoteSquad, role: str
+) -> None:
+    """TOOLS-2, TOOLS-5."""
+    member = getattr(squad, role)
+    repository = squad.shop.repo
+    commit_servers(repository, ["docs"], docs=REPOSITORY_SERVER)
+    first = squad.submit("touch a", on=member.name)
+    approve(squad.submitter, first)
+    for _ in range(3):
+        squad.step(squad.coordinator, squad.worker, squad.submitter)
+    assert squad.shop.reload(first).reason_code == "access_needed"
+    assert find_unoffered_server(squad.submitter, member.name, str(repository))
+    approve(member, first)
+    squad.run_night(first)
+    assert not find_unoffered_server(squad.submitter, member.name, str(repository))
+    tasks = [squad.submit(f"touch {name}", on="") for name in "bc"]
+    squad.run_night(*tasks)
+    store = squad.coordinator.home.tasks
+    for task in tasks:
+        [attempt] = store.list_attempts(store.get(task.id))
+        assert (attempt.worker or squad.coordinator.address) == member.address
