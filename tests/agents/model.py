@@ -250,7 +250,8 @@ def _build_openai_events(answer: str | ToolCall, model: str) -> Iterator[Json]:
     """Yield an answer as OpenAI's server-sent events."""
     item: Json = {"type": "message", "id": _make_id("msg"), "role": "assistant"}
     if isinstance(answer, ToolCall):
-        namespace, _, name = answer.tool.rpartition("__")
+        *prefixes, name = answer.tool.split("__", 2)
+        namespace = "__".join(prefixes)
         item = {
             "type": "function_call",
             "id": _make_id("fc"),

@@ -12,7 +12,6 @@ from threading import Thread
 
 import pytest
 import uvicorn
-from mcp.server import MCPServer
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
@@ -163,6 +162,8 @@ def test_broken_server_of_the_owner_is_not_approved_and_its_secret_is_not_shown(
 @contextmanager
 def serve_http(transport: str) -> Iterator[str]:
     """Run a server of the official SDK that requires `TOKEN`, and yield its URL."""
+    from mcp.server import MCPServer
+
     server = MCPServer("docs", log_level=None)
     server.add_tool(lambda text: text.upper(), name="search")
     application = server.sse_app() if transport == "sse" else server.streamable_http_app()
