@@ -50,8 +50,10 @@ class Runs:
         restore_files(str(self.saved), str(parent), spares=str(self.spares))
 
 
-@pytest.fixture
-def runs(tmp_path: Path) -> Runs:
+@pytest.fixture(params=["packed", "cloned"])
+def runs(tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Runs:
+    if request.param == "cloned":
+        monkeypatch.setattr(private_copy, "MAX_PACKED_BYTES", 4)
     return Runs(tmp_path)
 
 
@@ -141,7 +143,9 @@ def test_hostile_content_is_saved_without_following_or_expanding_it(runs: Runs) 
     runs.save()
     runs.restore(runs.check)
     copy = runs.check / "repo"
-    assert b"secret" not in [blob.read_bytes() for blob in runs.saved.glob("*/*")]
+    assert not any(
+        b"secret" in path.read_bytes() for path in runs.saved.rglob("*") if path.is_file()
+    )
     assert not (copy / "fifo").exists()
     assert stat.S_IMODE((copy / "setuid").stat().st_mode) == 0o755
     assert (copy / "sparse").stat().st_size == 16 * CHUNK_BYTES
@@ -175,8 +179,9 @@ def test_link_in_the_checkout_is_refused_or_replaced_but_never_followed(runs: Ru
     assert os.listdir(runs.outside) == ["secret"]
 
 
-@pytest.mark.parametrize("pattern", ["*.json", "*/*"])
+@pytest.mark.parametrize("pattern", ["*.json", "pack", "blobs/*"])
 def test_truncated_store_is_refused(runs: Runs, pattern: str) -> None:
+    write(runs.setup / "repo/large", bytes(CHUNK_BYTES))
     runs.save()
     next(runs.saved.glob(pattern)).write_bytes(b"")
     with pytest.raises(CopyError):
@@ -239,6 +244,16 @@ def test_recycled_copy_keeps_intact_files_and_nothing_that_a_run_changed(
     assert describe(packages) == describe(runs.setup / "repo/deps")
     assert os.listdir(runs.check / "repo") == ["deps"]
     assert os.listdir(runs.outside) == ["secret"]
+
+
+@needs_spares
+def test_recycled_originals_get_the_new_location(runs: Runs) -> None:
+    write(runs.setup / "repo/deps/path", bytes(runs.setup))
+    save_files(str(runs.setup), ["repo"], str(runs.saved), spares=str(runs.spares))
+    recycle_copy(str(runs.setup))
+    assert not (runs.setup / "repo").exists()
+    runs.restore(runs.check)
+    assert (runs.check / "repo/deps/path").read_bytes() == bytes(runs.check)
 
 
 @needs_spares

@@ -69,9 +69,14 @@ def verify_claims(peer: LocalPeer, queue: MergeQueue, claims: Sequence[CommitCla
     """
     transfers = peer.home.transfers
     mirror = open_mirror(peer, queue)
+    # Claims usually share a channel, and verifying one adds no commit to the mirror.
+    stored = {
+        channel: commit_transfer.filter_stored_commits(mirror, transfers.list_commits(channel))
+        for channel in {claim.channel for claim in claims}
+    }
     for claim in sorted(claims, key=lambda claim: claim.role != "root"):
         channel = claim.channel
-        shared = commit_transfer.filter_stored_commits(mirror, transfers.list_commits(channel))
+        shared = stored[channel]
         if not shared or not bundles.has_history(mirror.git, shared, [claim.commit]):
             raise commit_transfer.request_commits(peer, channel)
         try:

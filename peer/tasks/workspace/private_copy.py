@@ -1,8 +1,8 @@
 """Save the files that setup has left, and give each run a private copy of them.
 
-Saved files are a manifest and one blob for each distinct content. They include no link or name that
-setup has chosen, so they can be read by path. The directories of a run are hostile: every step in
-them is relative to an open directory and follows no link.
+Saved files are a manifest, a *pack* with the content of all small files, and a blob for each larger
+one, which can be cloned. They include no link or name that setup has chosen. The directories of a
+run are hostile: every step in them is relative to an open directory and follows no link.
 
 Tools record absolute paths, as in the scripts of a virtual environment. The paths of two runs
 differ only in their *location*, `checks/SLOT` or `tasks/ID`, and all locations have the same
@@ -10,7 +10,7 @@ length. A copy can therefore overwrite the location wherever it occurs, even in 
 
 Creating and deleting files costs several times as much as reading them. A used copy is therefore
 kept as a *spare*, and the next run takes its directories. Nothing in a spare is trusted: a file
-stays only if it has the saved SHA-256 and metadata, and everything else is deleted.
+stays only if it has the saved content and metadata, and everything else is deleted.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ import os
 import re
 import stat
 import sys
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import BinaryIO, NamedTuple
 
 from peer.core.task_paths import WORKSPACE
 from peer.platform.cloning import (
-    CHUNK_BYTES,
     CREATE_FLAGS,
     clone_file,
     has_custom_attributes,
@@ -43,11 +43,13 @@ MAX_ENTRIES = 1_000_000
 MAX_DEPTH = 64  # Directories. Each needs two descriptors, and macOS allows 256 by default.
 MAX_TOTAL_BYTES = 64 << 30  # Including holes.
 MAX_MANIFEST_BYTES = 256 << 20
+MAX_PACKED_BYTES = 32 << 10  # Per file. Cloning a smaller one saves little.
 MAX_SPARES = 4  # Per repository, for checks and for agents each.
 # Only the sandbox of Linux is certain to end every process that could still write to a used copy.
 CAN_RECYCLE = sys.platform == "linux"
 
 _MANIFEST = "manifest.json"
+_PACK = "pack"
 _BLOBS = "blobs"
 # These are next to a checkout.
 _HOME = f"{WORKSPACE}.home"
@@ -79,9 +81,10 @@ class _Entry(NamedTuple):
     Attributes:
         mode: Its type and permissions.
         mtime_ns: Its modification time.
-        content: The SHA-256 of a file, or the target of a link.
+        content: The SHA-256 of a large file, or the target of a link.
         size: The length of a file in bytes.
         offsets: The positions in a file at which the location occurs.
+        position: The start of a small file in the pack.
     """
 
     mode: int
@@ -89,6 +92,7 @@ class _Entry(NamedTuple):
     content: str = ""
     size: int = 0
     offsets: Sequence[int] = ()
+    position: int = 0
 
 
 def save_files(
@@ -98,6 +102,7 @@ def save_files(
     *,
     skip: PathFilter = lambda path: False,
     is_confined: bool = True,
+    spares: str = "",
 ) -> None:
     """Save files, links and directories of a run. FIFOs, sockets and devices are left out.
 
@@ -107,19 +112,22 @@ def save_files(
         target: The directory for the saved files. The caller deletes it after a failure.
         skip: Selects relative paths to leave out, with everything below them.
         is_confined: Whether the run had a sandbox, out of which a hard link must not lead.
+        spares: As for `restore_files`. The originals are the first copy to be recycled.
 
     Raises:
         CopyError: The files exceed a limit, or cannot be read or written.
     """
     with _report_errors("save"):
         os.makedirs(os.path.join(target, _BLOBS), 0o700)
-        saver = _Saver(parent, {path.rstrip("/") for path in paths}, target, skip)
-        with _open_directory(parent) as directory:
+        with _open_directory(parent) as directory, Path(target, _PACK).open("xb") as pack:
+            saver = _Saver(parent, {path.rstrip("/") for path in paths}, target, pack, skip)
             saver.save_directory(directory, "", is_selected=False)
         if is_confined and any(saver.unseen_links.values()):
             raise CopyError("setup left a hard link to a file that it did not create")
         manifest = [saver.location, saver.immovable_paths, saver.entries]
         Path(target, _MANIFEST).write_text(json.dumps(manifest), encoding="ascii")
+        if spares and CAN_RECYCLE:
+            _join_pool(spares, parent)
 
 
 def restore_files(
@@ -150,11 +158,16 @@ def restore_files(
             raise NotRelocatableError("setup ran in a directory whose path has another length")
         if location != origin and (path := next(filter(select, immovable_paths), None)):
             raise NotRelocatableError(f"{path!a} depends on the directory in which setup ran")
-        restorer = _Restorer(saved, origin, location, may_replace)
-        for path in _add_parents(filter(select, entries)):
-            head, separator, name = path.rpartition("/")
-            restorer.children.setdefault(head + separator, {})[name] = _Entry(*entries[path])
-        with _take_spare(spares, parent) as spare, _open_directory(parent) as directory:
+        with (
+            Path(saved, _PACK).open("rb", buffering=0) as pack,
+            _take_spare(spares, parent) as spare,
+            _open_directory(parent) as directory,
+        ):
+            restorer = _Restorer(saved, pack, origin, location, may_replace)
+            selected = _add_parents(filter(select, entries))
+            for path in filter(selected.__contains__, entries):  # In the order of the pack.
+                head, separator, name = path.rpartition("/")
+                restorer.children[head + separator][name] = _Entry._make(entries[path])
             restorer.merge_directory(directory, spare, "")
 
 
@@ -192,7 +205,9 @@ class _Saver:
         unseen_links: By inode, the number of its hard links that the walk has not come across.
     """
 
-    def __init__(self, parent: str, paths: set[str], target: str, skip: PathFilter) -> None:
+    def __init__(
+        self, parent: str, paths: set[str], target: str, pack: BinaryIO, skip: PathFilter
+    ) -> None:
         self.location = _name_location(parent)
         self.entries: dict[str, _Entry] = {}
         self.immovable_paths: list[str] = []
@@ -202,7 +217,8 @@ class _Saver:
         self._visited_paths = _add_parents(paths)
         self._blobs = os.path.join(target, _BLOBS)
         self._skip = skip
-        self._digests: set[str] = set()
+        self._pack = pack
+        self._positions: dict[bytes, int] = {}  # By SHA-256.
         self._total_bytes = 0
         self._manifest_bytes = 0
 
@@ -256,9 +272,16 @@ class _Saver:
             self.unseen_links[status.st_ino] = unseen - 1
         offsets: list[int] = []
         chunks = self._find_locations(read_chunks(descriptor, status.st_size), path, offsets)
-        digest = self._store_blob(chunks, status.st_size)
         mode = stat.S_IFREG | status.st_mode & 0o777
-        return _Entry(mode, status.st_mtime_ns, digest, status.st_size, offsets)
+        if status.st_size > MAX_PACKED_BYTES:
+            digest = self._store_blob(chunks, status.st_size)
+            return _Entry(mode, status.st_mtime_ns, digest, status.st_size, offsets)
+        content = b"".join(chunks)
+        key = hashlib.sha256(content).digest()
+        if key not in self._positions:
+            self._positions[key] = self._pack.tell()
+            self._pack.write(content)
+        return _Entry(mode, status.st_mtime_ns, "", len(content), offsets, self._positions[key])
 
     def _find_locations(
         self, chunks: Iterable[bytes], path: str, offsets: list[int]
@@ -289,18 +312,15 @@ class _Saver:
 
     def _store_blob(self, chunks: Iterable[bytes], size: int) -> str:
         """Store a file's content under its SHA-256, and return that."""
-        if size <= CHUNK_BYTES:
-            content = b"".join(chunks)
-            digest = hashlib.sha256(content).hexdigest()
-            if digest not in self._digests:
-                _write_file(f"{self._blobs}/{digest}", [content])
+        temporary = os.path.join(self._blobs, "new")
+        with open(temporary, "xb+", buffering=0) as file:
+            write_chunks(file.fileno(), chunks)
+            file.seek(0)
+            digest = _hash_file(file.fileno(), size)
+        if os.path.exists(path := os.path.join(self._blobs, digest)):
+            os.unlink(temporary)
         else:
-            temporary = os.path.join(self._blobs, "new")
-            _write_file(temporary, chunks)
-            with open(temporary, "rb") as file:
-                digest = _hash_file(file.fileno(), size)
-            os.rename(temporary, os.path.join(self._blobs, digest))
-        self._digests.add(digest)
+            os.rename(temporary, path)
         return digest
 
 
@@ -311,8 +331,11 @@ class _Restorer:
         children: The entries by the prefix of their directory, and by name.
     """
 
-    def __init__(self, saved: str, origin: str, location: str, may_replace: PathFilter) -> None:
-        self.children: dict[str, dict[str, _Entry]] = {}
+    def __init__(
+        self, saved: str, pack: BinaryIO, origin: str, location: str, may_replace: PathFilter
+    ) -> None:
+        self.children = defaultdict[str, dict[str, _Entry]](dict)
+        self._pack = pack
         self._blobs = os.path.join(saved, _BLOBS)
         self._origin = origin
         self._location = location
@@ -320,7 +343,7 @@ class _Restorer:
 
     def merge_directory(self, directory: int, spare: int | None, prefix: str) -> None:
         """Add entries to a directory of the run, taking missing subdirectories from a spare."""
-        for name, entry in self.children.get(prefix, {}).items():
+        for name, entry in self.children[prefix].items():
             path = prefix + name
             mode = _read_mode(name, directory)
             has_spare = spare is not None and stat.S_ISDIR(_read_mode(name, spare))
@@ -338,73 +361,99 @@ class _Restorer:
             if has_spare:
                 with suppress(OSError):
                     os.rename(name, name, src_dir_fd=spare, dst_dir_fd=directory)
-            self._restore_entry(directory, name, path, entry, _read_mode(name, directory))
+            exists = bool(_read_mode(name, directory))
+            self._restore_entry(directory, name, prefix, entry, exists=exists)
 
     def _restore_entry(
-        self, directory: int, name: str, path: str, entry: _Entry, old_mode: int
+        self, directory: int, name: str, prefix: str, entry: _Entry, *, exists: bool
     ) -> None:
-        """Make an entry equal to the saved one. `old_mode` is 0 if it does not exist."""
-        is_kept = old_mode == entry.mode and _is_intact(name, directory, entry)
-        if old_mode and not is_kept:
+        """Make an entry equal to the saved one."""
+        if exists:
+            if self._reuse_entry(directory, name, prefix, entry):
+                return
             delete_entry(name, directory)
         if stat.S_ISREG(entry.mode):
-            if is_kept:
-                return
             self._create_file(directory, name, entry)
         elif stat.S_ISLNK(entry.mode):
             os.symlink(entry.content.replace(self._origin, self._location), name, dir_fd=directory)
+            times = (entry.mtime_ns, entry.mtime_ns)
+            os.utime(name, ns=times, dir_fd=directory, follow_symlinks=False)
         else:
-            if not is_kept:
-                os.mkdir(name, dir_fd=directory)
+            os.mkdir(name, dir_fd=directory)
             with _open_directory(name, directory) as child:
-                self._restore_directory(child, f"{path}/")
-                set_file_mode(child, stat.S_IMODE(entry.mode))
-        times = (entry.mtime_ns, entry.mtime_ns)
-        os.utime(name, ns=times, dir_fd=directory, follow_symlinks=False)
+                self._restore_directory(child, f"{prefix}{name}/", entry)
 
-    def _restore_directory(self, directory: int, prefix: str) -> None:
-        entries = self.children.get(prefix, {})
+    def _reuse_entry(self, directory: int, name: str, prefix: str, entry: _Entry) -> bool:
+        """Compare a spare's file or repair its directory, and return whether it can stay."""
+        try:
+            descriptor = os.open(name, os.O_RDONLY | SAFE_OPEN_FLAGS, dir_fd=directory)
+        except OSError:
+            return False
+        try:
+            status = os.fstat(descriptor)
+            if status.st_mode != entry.mode or has_custom_attributes(descriptor):
+                return False
+            if stat.S_ISDIR(entry.mode):
+                self._restore_directory(descriptor, f"{prefix}{name}/", entry)
+                return True
+            metadata = (status.st_nlink, status.st_size, status.st_mtime_ns)
+            if metadata != (1, entry.size, entry.mtime_ns):
+                return False
+            if entry.content:
+                is_moved = entry.offsets and self._location != self._origin
+                return not is_moved and _hash_file(descriptor, entry.size) == entry.content
+            return os.read(descriptor, entry.size) == self._read_packed(entry)
+        finally:
+            os.close(descriptor)
+
+    def _restore_directory(self, directory: int, prefix: str, entry: _Entry) -> None:
+        children = self.children[prefix]
         names = set(os.listdir(directory))
-        for name in names - entries.keys():
+        for name in names - children.keys():
             delete_entry(name, directory)
-        for name, entry in entries.items():
-            old_mode = _read_mode(name, directory) if name in names else 0
-            self._restore_entry(directory, name, prefix + name, entry, old_mode)
+        for name, child in children.items():
+            self._restore_entry(directory, name, prefix, child, exists=name in names)
+        status = os.fstat(directory)
+        if (status.st_mode, status.st_mtime_ns) != (entry.mode, entry.mtime_ns):
+            _set_metadata(directory, entry)
 
     def _create_file(self, directory: int, name: str, entry: _Entry) -> None:
-        source = os.open(f"{self._blobs}/{entry.content}", os.O_RDONLY)
+        if entry.content:
+            with open(f"{self._blobs}/{entry.content}", "rb", buffering=0) as blob:
+                _require_size(entry, os.fstat(blob.fileno()).st_size)
+                target = clone_file(blob.fileno(), name, directory)
+        else:
+            target = os.open(name, CREATE_FLAGS, 0o600, dir_fd=directory)
         try:
-            # Blobs are not flushed, so a power failure can have truncated them.
-            if os.fstat(source).st_size != entry.size:
-                raise CopyError("the saved files are damaged")
-            target = clone_file(source, name, directory)
-        finally:
-            os.close(source)
-        try:
-            for offset in entry.offsets if self._location != self._origin else ():
-                os.lseek(target, offset, os.SEEK_SET)
-                write_chunks(target, [os.fsencode(self._location)])
-            set_file_mode(target, stat.S_IMODE(entry.mode))
+            if entry.content:
+                for offset in entry.offsets:
+                    os.lseek(target, offset, os.SEEK_SET)
+                    write_chunks(target, [os.fsencode(self._location)])
+            else:
+                write_chunks(target, [self._read_packed(entry)])
+            _set_metadata(target, entry)
         finally:
             os.close(target)
 
+    def _read_packed(self, entry: _Entry) -> bytes:
+        """Return the content that a small file must have at this location."""
+        self._pack.seek(entry.position)
+        content = self._pack.read(entry.size)
+        _require_size(entry, len(content))
+        if entry.offsets:
+            return content.replace(os.fsencode(self._origin), os.fsencode(self._location))
+        return content
 
-def _is_intact(name: str, directory: int, entry: _Entry) -> bool:
-    """Return whether a spare's file equals the saved one, or its directory can be used again."""
-    if entry.offsets or stat.S_ISLNK(entry.mode):
-        return False
-    descriptor = os.open(name, os.O_RDONLY | SAFE_OPEN_FLAGS, dir_fd=directory)
-    try:
-        if has_custom_attributes(descriptor):
-            return False
-        if stat.S_ISDIR(entry.mode):
-            return True
-        status = os.fstat(descriptor)
-        if (status.st_nlink, status.st_size, status.st_mtime_ns) != (1, entry.size, entry.mtime_ns):
-            return False
-        return _hash_file(descriptor, entry.size) == entry.content
-    finally:
-        os.close(descriptor)
+
+def _require_size(entry: _Entry, size: int) -> None:
+    # Saved files are not flushed, so a power failure can have truncated them.
+    if size != entry.size:
+        raise CopyError("the saved files are damaged")
+
+
+def _set_metadata(descriptor: int, entry: _Entry) -> None:
+    set_file_mode(descriptor, stat.S_IMODE(entry.mode))
+    os.utime(descriptor, ns=(entry.mtime_ns, entry.mtime_ns))
 
 
 @contextmanager
@@ -413,9 +462,7 @@ def _take_spare(spares: str, parent: str) -> Iterator[int | None]:
     if not (spares and CAN_RECYCLE):
         yield None
         return
-    # A check never gets a directory that an agent's program has had open.
-    pool = os.path.join(spares, os.path.dirname(_name_location(parent)))
-    Path(parent, _POOL_FILE).write_bytes(os.fsencode(pool))
+    pool = _join_pool(spares, parent)
     spare = os.path.join(parent, _SPARE)
     delete_tree(spare)
     has_spare = _rename_first((path, spare) for path in _list_spare_paths(pool))
@@ -424,6 +471,14 @@ def _take_spare(spares: str, parent: str) -> Iterator[int | None]:
             yield descriptor
     finally:
         delete_tree(spare)
+
+
+def _join_pool(spares: str, parent: str) -> str:
+    """Record and return the directory that gets a run's copy when the run is over."""
+    # A check never gets a directory that an agent's program has had open.
+    pool = os.path.join(spares, os.path.dirname(_name_location(parent)))
+    Path(parent, _POOL_FILE).write_bytes(os.fsencode(pool))
+    return pool
 
 
 def _list_spare_paths(pool: str) -> list[str]:
@@ -486,11 +541,3 @@ def _hash_file(descriptor: int, size: int) -> str:
     for chunk in read_chunks(descriptor, size):
         digest.update(chunk)
     return digest.hexdigest()
-
-
-def _write_file(path: str, chunks: Iterable[bytes]) -> None:
-    descriptor = os.open(path, CREATE_FLAGS, 0o600)
-    try:
-        write_chunks(descriptor, chunks)
-    finally:
-        os.close(descriptor)
