@@ -7,7 +7,6 @@ import errno
 import os
 import sys
 from collections.abc import Iterable, Iterator
-from functools import cache
 
 from peer.platform.files import SAFE_OPEN_FLAGS
 
@@ -71,7 +70,7 @@ def has_custom_attributes(descriptor: int) -> bool:
 
 def _clone_by_name(source: int, name: str, directory: int) -> bool:
     if sys.platform == "darwin":
-        return not _load_c_library().fclonefileat(source, directory, os.fsencode(name), 0)
+        return not ctypes.CDLL(None).fclonefileat(source, directory, os.fsencode(name), 0)
     else:
         return False
 
@@ -85,8 +84,3 @@ def _clone_blocks(source: int, target: int) -> bool:
         return True
     else:
         return False
-
-
-@cache
-def _load_c_library() -> ctypes.CDLL:
-    return ctypes.CDLL(None)

@@ -20,7 +20,6 @@ import json
 import os
 import re
 import stat
-import sys
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
@@ -37,6 +36,7 @@ from peer.platform.cloning import (
 )
 from peer.platform.deletion import delete_entry, delete_tree, open_accessible_directory
 from peer.platform.files import HAS_PERMISSION_BITS, SAFE_OPEN_FLAGS, set_file_mode
+from peer.sandbox.launch import HAS_BUBBLEWRAP
 from soma_protocol.errors import SomaError
 
 MAX_ENTRIES = 1_000_000
@@ -46,7 +46,7 @@ MAX_MANIFEST_BYTES = 256 << 20
 MAX_PACKED_BYTES = 32 << 10  # Per file. Cloning a smaller one saves little.
 MAX_SPARES = 4  # Per repository, for checks and for agents each.
 # Only the sandbox of Linux is certain to end every process that could still write to a used copy.
-CAN_RECYCLE = sys.platform == "linux"
+CAN_RECYCLE = HAS_BUBBLEWRAP
 
 _MANIFEST = "manifest.json"
 _PACK = "pack"
