@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 # In order of preference for tasks. The first also gets the hook calls that no other one claims.
 PROGRAM_NAMES: tuple[str, ...] = ("claude", "codex", "gemini", "agy", "opencode")
+_SHARED_REPOSITORY_PATHS = {"rules": ("AGENTS.md",), "skills": (".agents/skills",)}
+_SHARED_PERSONAL_PATHS = {"skills": ("~/.agents/skills",)}
 
 
 def get_program(name: str) -> AgentProgram:
@@ -44,12 +46,17 @@ def format_default_engines(level: str) -> str:
     return " ".join(f"{name}:{model}" if model else name for name, model in models.items())
 
 
-def list_instruction_files() -> list[str]:
-    """Return the paths in a repository that hold instructions for any agent."""
-    return [
-        *(path for program in list_programs() for path in program.instruction_files),
-        "AGENTS.md",
-    ]
+def list_equipment_paths(kind: str, *, personal: bool = False) -> list[str]:
+    """Return the paths of all programs' "rules", "skills" and so on, in a repository or a home."""
+    paths = list[str]()
+    for program in list_programs():
+        if personal:
+            directory, _ = program.personal_directory
+            paths += [f"{directory}/{path}" for path in program.personal_paths.get(kind, ())]
+        else:
+            paths += program.repository_paths.get(kind, ())
+    shared = _SHARED_PERSONAL_PATHS if personal else _SHARED_REPOSITORY_PATHS
+    return list(dict.fromkeys([*paths, *shared.get(kind, ())]))
 
 
 def find_marked_program(environment: Mapping[str, str]) -> str:

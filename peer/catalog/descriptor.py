@@ -51,8 +51,12 @@ class AgentProgram:
     model_pattern = ""  # Matches the start of its models' names, if it serves only one vendor.
     requires_all_schema_fields = False  # Whether an answer's schema may have no optional field.
     edit_tools: Mapping[str, str] = {}  # Each tool's file argument, whose name must end in "path".
-    instruction_files: Sequence[str] = ()  # A task's prompt quotes these files of its repository.
     acp_retry_patterns: Mapping[str, str] = {}  # Capture a retried error in a "thought" or "log".
+
+    # Its "rules", "skills", "commands", "subagents" and "settings", as files or directories.
+    repository_paths: Mapping[str, Sequence[str]] = {}
+    personal_paths: Mapping[str, Sequence[str]] = {}  # Relative to `personal_directory`.
+    personal_directory = ("", "")  # With the entry of `login_path_variables` that moves it.
 
     def __init__(self, name: str) -> None:
         self.name = name

@@ -19,6 +19,7 @@ from soma_protocol.errors import UsageError
 
 SKILL_FILE = "SKILL.md"
 MAX_SKILL_BYTES = 100_000
+DIRECTORY_PLACEHOLDER = "${CLAUDE_SKILL_DIR}"
 SHARE_FILES_KEY = "peer-share-files"  # Under `metadata`.
 _MAX_FRONT_MATTER_CHARS = 16_000
 _MAX_FIELD_CHARS = {"name": 64, "description": 1024, "compatibility": 500}  # As specified.
@@ -79,6 +80,12 @@ def parse_skill(text: str, name: str) -> SkillDocument:
         shares_files=isinstance(metadata, dict) and _is_true(metadata, SHARE_FILES_KEY),
         warnings=(*warnings, *_list_departures(fields, name)),
     )
+
+
+def parse_front_matter(text: str) -> tuple[dict[str, Any], str]:
+    """Return the fields and the body of any Markdown file, or raise SkillError."""
+    front_matter, body = _split_front_matter(text)
+    return _load_fields(front_matter)[0], body
 
 
 def _split_front_matter(text: str) -> tuple[str, str]:

@@ -10,6 +10,8 @@ from soma_protocol.errors import UsageError
 TASKS_DIR = "tasks"  # In the identity's directory: one subdirectory per task.
 MIRRORS = "mirrors"  # Also in the identity's directory: bare git repositories.
 FILES = "files"  # In a task's directory: its input files.
+INPUTS = "inputs"  # In a task's directory: the copies that its agent may read.
+EQUIPMENT = "equipment"  # Among those: its rules, skills and subagents.
 RESULT_DIR = "result"  # In a task's directory: the files submitted with its result.
 OMITTED_DIR = "omitted"  # In a task's directory: uncommitted files of its deleted workspace.
 LOG = "log"  # In a task's directory: the output of its agent or command.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from textwrap import wrap
@@ -9,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from peer.core.clock import SystemClock
 from peer.core.text import format_count, format_minute, format_usd, one_line
+from peer.formatting.equipment import describe_lacks
 from peer.formatting.messages import format_quoted_text
 from peer.formatting.output import (
     ID_CHARS,
@@ -244,6 +246,17 @@ def _format_facts(task: TaskSummary) -> Iterator[str]:
     ]
     settings += [f"priority {task.priority}"] if task.priority != 2 else []
     yield f"  method     {sanitize_line(', '.join(settings))}"
+    if task.model:
+        yield f"  model      {sanitize_line(task.model)}"
+    for line in describe_lacks([task]):
+        yield from textwrap.wrap(
+            line,
+            80,
+            initial_indent="  lacks      ",
+            subsequent_indent=" " * 13,
+            break_long_words=False,
+            break_on_hyphens=False,
+        )
     yield f"  added      {format_minute(task.added_at)} UTC"
     if not task.is_own or task.submitted_by != task.submitter:
         yield f"  for        {sanitize_line(task.submitted_by)}"

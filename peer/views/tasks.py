@@ -100,7 +100,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         agent=str(ran or runs[-1].engine) if runs else None,
         engine=ran.engine if ran else None,
         model=(ran.model if ran else task.origin.model) or None,
-        lacks=tuple(map(wire.dump, task.origin.lacks)),
+        lacks=_list_lacks(task),
         lease_renewed_at=_get_last_renewal(peer, task),
         lifecycle=_get_agent_lifecycle(peer, task, runs),
         priority=task.priority,
@@ -120,6 +120,13 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         is_claimed_by_user=task.assignee == peer.address,
         is_claimable=_is_claimable(task),
     )
+
+
+def _list_lacks(task: Task) -> tuple[Row, ...]:
+    """Combine the submitter's prediction with the report of the worker, which knows the engine."""
+    reported = task.result_metadata.lacks
+    expected = [lack for lack in task.origin.lacks if reported is None or lack.kind != "engine"]
+    return tuple(map(wire.dump, dict.fromkeys([*expected, *(reported or ())])))
 
 
 def _get_visible_result(peer: LocalPeer, task: Task) -> str | None:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from uuid import UUID
 
 from peer.agents.acp.engine import AcpEngine
@@ -42,11 +43,13 @@ from peer.storage.tasks.rows import ResultMetadata, Task, TaskNote
 from peer.tasks.budgets import daily, limits
 from peer.tasks.dispatch.launcher import start_worker
 from peer.tasks.dispatch.select_engine import EngineChoice, check_login, select_engine
+from peer.tasks.equipment.selection import may_use_personal_files
 from peer.tasks.learning import feedback
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy.permissions import get_access_level
 from peer.views.task_notes import format_note, is_from_submitter
 from peer.worker.attempt import Attempt, follow_output
+from peer.worker.equipment import EquipmentError, install_equipment, list_subagents
 from peer.worker.prompt import build_opening_prompt, build_prompt, join_sections
 from peer.worker.terminal_run import PAUSED, Terminal
 from peer.worker.tool_servers import open_tool_servers
@@ -89,6 +92,7 @@ def run_agent(attempt: Attempt) -> AttemptOutcome:
         try:
             with (
                 open_tool_servers(attempt, has_tools=choice.engine.has_task_tools) as gateway,
+                install_equipment(attempt, choice),
                 attempt.open_sandbox(choice.engine.arguments) as sandbox,
                 attempt.collect_refusals(sandbox) as scan_output,
             ):
@@ -98,6 +102,8 @@ def run_agent(attempt: Attempt) -> AttemptOutcome:
                 outcome = run.run()
         except OSError as error:
             return AttemptOutcome(error=f"cannot prepare the agent's files ({error})")
+        except EquipmentError as error:
+            return AttemptOutcome(error=str(error), is_permanent=True)
         # A requeued task of this peer gets the next engine anyway; any other would be declined.
         if not run.is_engine_paused or not (attempt.task.is_replica or attempt.task.options.squad):
             return outcome
@@ -181,6 +187,9 @@ class _RunSupervisor:
         agent = f"{self._choice.name} {self._choice.model}".rstrip()
         self._attempt.write_log(f"--- {agent}")
         append_transcript(self._attempt.folder, [TranscriptEntry("session", agent)])
+        if not self._choice.model:  # Some programs never report their model.
+            with suppress(OSError, UsageError):  # The launch reports damaged settings.
+                self._record_event(EngineEvent(model=self._choice.engine.find_default_model()))
         self._transcribe_notes(new_notes)
         self._permission_answers = self._collect_permission_answers(new_notes)
         if notice := describe_api_keys(self._peer, self._choice.name, self._choice.engine):
@@ -433,6 +442,8 @@ class _RunSupervisor:
             if is_planning
             else "",
             budget_micro_usd=limits.remaining_micro_usd(peer, task),
+            subagents=list_subagents(attempt),
+            may_use_personal_files=may_use_personal_files(peer, task),
             can_ask=task.can_ask,
             permission_answers=tuple(self._permission_answers.items()),
             spent_tokens=self._tokens + sum(run.tokens for run in self._earlier_runs),

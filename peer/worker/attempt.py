@@ -15,7 +15,7 @@ from peer.core.clock import sleep_ms
 from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import mask_prefixed_secrets
 from peer.core.task_environment import AGENT_VARIABLE, ATTEMPT_LOCK, TASK_VARIABLE
-from peer.core.task_paths import FILES, LOG, get_task_dir
+from peer.core.task_paths import FILES, INPUTS, LOG, get_task_dir
 from peer.git.snapshot import Confine, run_unconfined
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import read_local_documents
@@ -28,6 +28,8 @@ from peer.storage import state_keys
 from peer.storage.paths import get_home_root, make_private_folder
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.launcher import start_requested_worker
+from peer.tasks.equipment.loader import Equipment
+from peer.tasks.equipment.selection import load_task_equipment
 from peer.tasks.lifecycle.context_files import collect_context_files
 from peer.tasks.lifecycle.leases import is_stale_coordinator
 from peer.tasks.lifecycle.methods import Skill, UnusableSkillError, find_skill
@@ -108,7 +110,12 @@ class Attempt:
     @property
     def inputs_directory(self) -> str:
         """The directory with copies of the task's inputs. It is never read back."""
-        return os.path.join(self.folder, "inputs")
+        return os.path.join(self.folder, INPUTS)
+
+    @cached_property
+    def equipment(self) -> Equipment:
+        """The rules, skills and subagents of the task's agent; fixed while it runs."""
+        return load_task_equipment(self.peer, self.task)
 
     @cached_property
     def _skill_or_error(self) -> Skill | UnusableSkillError | None:

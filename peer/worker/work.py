@@ -43,6 +43,7 @@ from peer.worker.unfinished import (
 from soma_protocol import HOUR_MS, task_records
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
+from soma_protocol.task_messages import MAX_LACKS, Lack
 from soma_protocol.tasks import PLAN
 
 MAX_REFUSALS = 3  # Per attempt. The task then fails.
@@ -241,6 +242,8 @@ def _save_work(attempt: Attempt, outcome: AttemptOutcome, *, was_refused: bool) 
     metadata = outcome.metadata
     if uses_agent(peer, task.method) and metadata.sandbox is None:
         metadata = replace(metadata, sandbox=attempt.weakest_sandbox_mode())
+    if uses_agent(peer, task.method):
+        metadata = replace(metadata, lacks=_limit_lacks(attempt.lacks))
     if task.discards_changes:
         worktree.delete_workspace(attempt.folder)
         if task.method == PLAN and not (outcome.error or outcome.question or metadata.gave_up):
@@ -272,6 +275,13 @@ def _save_work(attempt: Attempt, outcome: AttemptOutcome, *, was_refused: bool) 
             or metadata.unmarked_conflicts,
         )
     return replace(outcome, metadata=metadata)
+
+
+def _limit_lacks(lacks: list[Lack]) -> tuple[Lack, ...]:
+    unique = tuple(dict.fromkeys(lacks))
+    if len(unique) <= MAX_LACKS:
+        return unique
+    return (*unique[: MAX_LACKS - 1], Lack("limit", "further items", "see the task's log"))
 
 
 def _validate_draft(attempt: Attempt, answer: str) -> str:

@@ -56,6 +56,7 @@ class SharedOptions:
         on_submitter: Whether its submitter may be one of them.
         engine: The only engine that may run the task.
         model: The model that its engine should use.
+        skill: The repository's or the submitter's skill that the agent follows.
         level: The capability level from which a worker chooses an engine and a model.
         check: A command that must succeed on the result.
         review: Whether the submitter must accept the result.
@@ -63,7 +64,8 @@ class SharedOptions:
         files: The names of the attached input files.
         budget: The task's spending limit, in millionths of a dollar, or 0 for none.
         plan_budget: The same for all tasks of its plan together.
-        send_copies: Whether the files that `.peer.toml` copies may go to other peers.
+        send_copies: Whether the files that `.peer.toml` copies, and the submitter's personal rules,
+            skills and subagents, may go to other peers.
         private: Whether the task is kept out of the announcements in heartbeats.
     """
 
@@ -72,6 +74,7 @@ class SharedOptions:
     on_submitter: bool = False
     engine: EngineName | Unset = ""
     model: ModelName | Unset = ""
+    skill: Word | Unset = ""
     level: Level = "normal"
     check: Text = ""
     review: bool = False

@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import count
 from threading import Thread
@@ -31,6 +31,8 @@ class ModelRequest:
         tool_results: The outputs of the tool calls since those messages.
         tools: The available tools. An MCP tool is named `mcp__server__tool`.
         history: The earlier messages and tool results of the conversation.
+        model: The requested model.
+        body: The whole request as JSON.
     """
 
     system: str
@@ -38,6 +40,8 @@ class ModelRequest:
     tool_results: tuple[str, ...]
     tools: tuple[str, ...]
     history: str
+    model: str = ""
+    body: str = field(default="", repr=False)
 
 
 @dataclass(frozen=True)
@@ -134,7 +138,9 @@ class _Handler(BaseHTTPRequestHandler):
             if path.endswith("/messages")
             else (_parse_openai_request, _build_openai_events)
         )
-        answer = self.server.respond(read(body))
+        answer = self.server.respond(
+            replace(read(body), model=body.get("model", ""), body=json.dumps(body))
+        )
         if isinstance(answer, ErrorResponse):
             error = {"type": "api_error", "message": "scripted error"}
             self._send_error(answer, {"type": "error", "error": error})
@@ -155,7 +161,10 @@ class _Handler(BaseHTTPRequestHandler):
             text = f"<state_snapshot>{_make_id('summary')}</state_snapshot>" if is_summary else "{}"
             self._send(200, json.dumps(_build_google_response(text)))
             return
-        answer = self.server.respond(_parse_google_request(body))
+        model = self.path.rpartition("/")[2].partition(":")[0]
+        answer = self.server.respond(
+            replace(_parse_google_request(body), model=model, body=json.dumps(body))
+        )
         if isinstance(answer, ErrorResponse):
             error = {"code": answer.status, "message": "scripted error"}
             self._send_error(answer, {"error": error})

@@ -48,7 +48,7 @@ ALLOWED_MENTIONS = {
     "peer/git/snapshot.py": {".claude"},
     "peer/sandbox/launch.py": {"/tmp/claude", "CLAUDE_CODE_TMPDIR"},
     "peer/core/config/settings.py": {"claude-sonnet-5"},  # A model, not a program.
-    "peer/worker/prompt.py": {"${CLAUDE_SKILL_DIR}"},  # A placeholder in skills for any agent.
+    "peer/core/skill_format.py": {"${CLAUDE_SKILL_DIR}"},  # Skills for any agent use it.
 }
 NEW_PROGRAM = {
     "__init__.py": """

@@ -31,6 +31,13 @@ from tests.contract.engine_rig import (
 )
 from tests.sandbox.support import SRT_DIRECTORY, commit_all, require_sandbox
 from tests.support.polling import wait_until
+from tests.support.tasks.equipment import (
+    PERSONAL_FILES,
+    PERSONAL_MARKS,
+    REPOSITORY_MARKS,
+    create_project,
+    write_files,
+)
 from tests.support.tasks.git_repositories import run_git
 from tests.support.tasks.tool_servers import (
     OWNER_SERVER,
@@ -231,6 +238,36 @@ def test_engine_gets_a_prompt_with_a_leading_dash_and_cannot_read_the_users_file
     assert (rig.locate_workdir(task["id"]) / "tried").exists()
     assert "a private thought" not in str(model.requests)
     assert model.requests[-1].tool_results[0].count("No such file") == 2
+
+
+@for_all_engines
+def test_engine_gets_the_rules_and_skills_and_uses_the_announced_model(rig: EngineRig) -> None:
+    """EQUIP-1, EQUIP-4."""
+    shop = create_project(rig.account.base)
+    settings = {".claude/settings.json": '{"model": "claude-configured"}'}
+    write_files(Path(rig.account.env["HOME"]), PERSONAL_FILES | settings)
+
+    def script(request: ModelRequest) -> ModelResponse:
+        [skills] = re.findall(r"/\S+/equipment/skills", model.requests[0].user)
+        steps = [rig.call_shell(f"{skills}/migrate/scripts/run > made")]
+        if rig.engine != "small-command":
+            steps.append(rig.call_task_tool("read_skill", name="migrate"))
+        return (*steps, "Done.")[len(request.tool_results)]
+
+    with rig.use_model(script) as model:
+        arguments = ("--json", "--engine", rig.engine, "--repo", str(shop), "Migrate.")
+        announced = rig.account("do", *arguments).json
+        task = rig.wait_for(announced["id"])
+    first = model.requests[0]
+    assert [mark for mark in REPOSITORY_MARKS + PERSONAL_MARKS if mark not in first.user] == []
+    assert run_git(shop, "show", f"{task['commit']}:made") == "script-output"
+    assert rig.engine == "small-command" or "skill-body" in str(model.requests)
+    assert announced["lacks"] == task["lacks"]
+    is_offered_by_program = first.body.count("project-subagent") > 1
+    assert is_offered_by_program != any(lack["name"] == "subagents" for lack in task["lacks"])
+    if not rig.engine.startswith("small-"):
+        assert announced["model"] == task["model"]
+        assert first.model == task["model"].rpartition("/")[2]
 
 
 def is_running(process: psutil.Process) -> bool:

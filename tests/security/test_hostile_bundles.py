@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from peer.agents.base.transcript import read_transcript
+from peer.core import archives
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.git import bundles
 from peer.git.command import Git
@@ -357,11 +358,11 @@ def test_attachment_opens_only_for_its_author_recipient_and_name(shop: Repositor
 
 def test_archive_is_refused_if_it_unpacks_to_too_much(monkeypatch: pytest.MonkeyPatch) -> None:
     files = {".env": b"copper" * 1_000, "empty": b""}
-    data = private_attachments.pack_archive(files)
-    assert private_attachments.unpack_archive(data) == files
-    monkeypatch.setattr(private_attachments, "MAX_ARCHIVE_BYTES", 1_000)
+    data = archives.pack_archive(files)
+    assert archives.unpack_archive(data) == files
+    monkeypatch.setattr(archives, "MAX_ARCHIVE_BYTES", 1_000)
     with pytest.raises(SomaError, match="too large"):
-        private_attachments.unpack_archive(data)
+        archives.unpack_archive(data)
 
 
 @pytest.mark.integration
@@ -391,7 +392,7 @@ def test_worker_can_add_only_a_bounded_valid_transcript_of_its_own_attempt(
         "../escape/log": b"forged",
     }
     name = f"transcripts/{task.id}"
-    data = private_attachments.pack_archive(members)
+    data = archives.pack_archive(members)
     for _ in range(2):
         receive_attachments(shop.peer, task, "result", {name: data})
         unpack_received(shop.peer, task)

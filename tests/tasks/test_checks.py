@@ -10,11 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from peer.core.archives import pack_archive
 from peer.core.config.settings_editor import update_settings
 from peer.platform.processes import is_process_running
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.submission.submit import add_task
-from peer.tasks.transfer.private_attachments import MAX_PLAINTEXT_BYTES, pack_archive
+from peer.tasks.transfer.private_attachments import MAX_PLAINTEXT_BYTES
 from peer.tasks.workspace import runner
 from peer.tasks.workspace.check_slots import clean_up_checks
 from peer.tasks.workspace.copies import (

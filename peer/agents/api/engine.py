@@ -35,6 +35,10 @@ class ApiEngine(DriverEngine):
         # The tools run on this interpreter, which the sandbox must therefore be able to read.
         self.arguments: Sequence[str] = (os.path.realpath(sys.executable),)
 
+    def find_default_model(self) -> str:
+        """Return the provider's configured model."""
+        return self._provider.model
+
     def launch(self, turn: Turn) -> Launch:
         """Return the command of the agent's loop, which starts its tools in `turn.sandbox`."""
         task_folder = os.path.dirname(turn.folder)

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import os
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
-from typing import Literal, Protocol, runtime_checkable
+from typing import Literal, NamedTuple, Protocol, runtime_checkable
 
 from peer.agents.base.transcript import TranscriptEntry
 from peer.sandbox.launch import Launch
@@ -16,6 +17,21 @@ from soma_protocol.tasks import AccessLevel
 # The errors for which the engine is paused, and which do not count as a failed attempt of the task.
 # An empty string means that the engine has not classified the error.
 ErrorKind = Literal["", "usage_limit", "outage", "login"]
+
+
+class Subagent(NamedTuple):
+    """An agent to which a task's agent can delegate. It has no permissions of its own."""
+
+    name: str
+    description: str
+    prompt: str
+
+    def format_markdown(self) -> str:
+        """Return its definition as Markdown with front matter."""
+        # Some parsers end the front matter at any three hyphens.
+        fields = json.dumps({"name": self.name, "description": self.description})
+        fields = fields.replace("--", r"-\u002d")
+        return f"---\n{fields}\n---\n{self.prompt}\n"
 
 
 @record(kw_only=True)
@@ -49,6 +65,8 @@ class Turn:
         spent_micro_usd: Its reported cost so far, in millionths of a dollar.
         read_paths: The paths that the owner lets sandboxes read (the setting `work.read`).
         record_prefix: The path prefix for recording further process groups of the attempt.
+        subagents: The subagents to offer, if the engine runs any.
+        may_use_personal_files: Whether the program may load the personal rules on this machine.
     """
 
     prompt: str
@@ -75,6 +93,8 @@ class Turn:
     spent_micro_usd: int = 0
     read_paths: Sequence[str] = ()
     record_prefix: str = ""
+    subagents: Sequence[Subagent] = ()
+    may_use_personal_files: bool = False
 
     @property
     def has_shell(self) -> bool:
@@ -182,6 +202,7 @@ class Engine(ABC):
         has_task_tools: Whether its agent gets the task's MCP tools.
         arguments: The command that the user configured, if any.
         paid_keys: The API key variables that override its login.
+        unconfined_tools: A name for the program's usual tools that a confined agent must not have.
     """
 
     program: str
@@ -191,6 +212,7 @@ class Engine(ABC):
     has_task_tools = True
     arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ()
+    unconfined_tools = ""
 
     @abstractmethod
     def launch(self, turn: Turn) -> Launch:
@@ -206,6 +228,18 @@ class Engine(ABC):
         The worker adds those that the user lists in `work.secrets`.
         """
         return {}
+
+    def find_default_model(self) -> str:
+        """Return the model that the user has configured in the program, or "" if there is none.
+
+        Raises:
+            UsageError: The program's configuration cannot be read.
+        """
+        return ""
+
+    def runs_subagents(self, *, uses_owner_settings: bool) -> bool:
+        """Return whether `launch` passes on `Turn.subagents`."""
+        return False
 
     def uses_custom_endpoint(self) -> bool:
         """Return whether the program may use another provider than its own, or a gateway."""

@@ -34,7 +34,7 @@ class Program(AgentProgram):
         "~/.claude/settings.json"
     )
 
-    default_models = {"light": "haiku", "normal": "sonnet", "hard": "opus"}
+    default_models = {"light": "haiku", "hard": "opus"}
     model_pattern = r"claude|haiku|sonnet|opus|([a-z]+\.)?anthropic\."
     edit_tools = {
         "Edit": "file_path",
@@ -42,4 +42,19 @@ class Program(AgentProgram):
         "Write": "file_path",
         "NotebookEdit": "notebook_path",
     }
-    instruction_files = ("CLAUDE.md", ".claude/CLAUDE.md")
+
+    repository_paths = {
+        "rules": ("CLAUDE.md", ".claude/CLAUDE.md", "CLAUDE.local.md", ".claude/rules"),
+        "skills": (".claude/skills",),
+        "commands": (".claude/commands",),
+        "subagents": (".claude/agents",),
+        "settings": (".claude/settings.json", ".claude/settings.local.json"),
+    }
+    personal_directory = ("~/.claude", "CLAUDE_CONFIG_DIR")
+    personal_paths = {
+        "rules": ("CLAUDE.md", "rules"),
+        "skills": ("skills",),
+        "commands": ("commands",),
+        "subagents": ("agents",),
+        "settings": ("settings.json",),
+    }

@@ -31,6 +31,7 @@ from peer.agents.base.transcript import (
     format_tool_output,
     summarize_call,
 )
+from peer.agents.base.whole_agent import create_private_directory
 from peer.agents.claude.waker import locate_claude_home, read_json
 from peer.core.task_environment import TASK_VARIABLE
 from peer.core.text import one_line
@@ -66,6 +67,7 @@ _ACCOUNT_WINDOWS = ("five_hour", "seven_day")
 # This form is meant for programs, so it is no answer even without `is_error`.
 _OLD_LIMIT_RESULT = re.compile(r"Claude AI usage limit reached\|\d+")
 _MODEL_WINDOWS = ("seven_day_opus", "seven_day_sonnet")
+_MODEL_SETTINGS = ("model", "modelOverrides", "effortLevel", "alwaysThinkingEnabled")
 _READ_TOOLS = ("Read", "Glob", "Grep")
 _LOGIN_VARIABLES = (
     "ANTHROPIC_*",
@@ -150,6 +152,10 @@ class ClaudeEngine(Engine):
             settings = _restricted_settings(turn, environment)
             tool_names = dict.fromkeys(map(_tool_name, tools))
             command += ["--restricted", "--tools", ",".join(tool_names)]
+        if turn.subagents:
+            command += _define_subagents(turn, is_interactive="--print" not in options)
+            # Otherwise the agent ends its turn, and with it the run, to wait for a subagent.
+            environment["CLAUDE_CODE_DISABLE_BACKGROUND_TASKS"] = "1"
         command += ["--allowedTools", ",".join(["mcp__peer", *tools])]
         command += ["--settings", json.dumps(defaults | settings)]
         if turn.access_level != "answer":
@@ -173,7 +179,7 @@ class ClaudeEngine(Engine):
 
         Claude Code ignores those settings with `--restricted`, so they must be passed explicitly.
         """
-        configured = read_json(os.path.join(locate_claude_home(), "settings.json")).get("env")
+        configured = _read_user_settings().get("env")
         variables = dict(os.environ)
         if isinstance(configured, dict):
             variables |= {name: str(value) for name, value in configured.items()}
@@ -182,6 +188,15 @@ class ClaudeEngine(Engine):
             if variables.get(switch):
                 patterns += provider_patterns
         return select_variables(variables, patterns)
+
+    def find_default_model(self) -> str:
+        """Return the model in the user's variables or settings."""
+        configured = read_text(_read_user_settings().get("model"))
+        return self.login_environment().get("ANTHROPIC_MODEL") or configured
+
+    def runs_subagents(self, *, uses_owner_settings: bool) -> bool:
+        """Return True, because subagents have the tools and the sandbox of their session."""
+        return True
 
     def uses_custom_endpoint(self) -> bool:
         """Return whether Claude Code is configured for a non-default model provider."""
@@ -253,6 +268,30 @@ class ClaudeEngine(Engine):
         return self._classify_result(EngineEvent(error=f"{error}: {cause}" if cause else error), {})
 
 
+def _read_user_settings() -> Json:
+    return read_json(os.path.join(locate_claude_home(), "settings.json"))
+
+
+def _define_subagents(turn: Turn, *, is_interactive: bool) -> list[str]:
+    """Write a turn's subagents where the agent cannot change them, and return their options.
+
+    Every user can read a command line, and the interface takes files only in the form of a plugin.
+    """
+    directory = Path(create_private_directory(turn), "task")
+    (directory / "agents").mkdir(parents=True)
+    if is_interactive:
+        for subagent in turn.subagents:
+            path = directory / "agents" / f"{subagent.name}.md"
+            path.write_bytes(subagent.format_markdown().encode())
+        return ["--plugin-dir", str(directory)]
+    definitions = {
+        name: {"description": description, "prompt": prompt}
+        for name, description, prompt in turn.subagents
+    }
+    (directory / "agents.json").write_bytes(json.dumps(definitions).encode())
+    return ["--agents", str(directory / "agents.json")]
+
+
 def _select_restricted_tools(turn: Turn) -> list[str]:
     """Return the owner's tool rules that a restricted agent may use.
 
@@ -265,7 +304,12 @@ def _select_restricted_tools(turn: Turn) -> list[str]:
         permitted.add("Bash")
     if turn.access_level == "own":
         permitted.add("WebSearch")
-    return [*_READ_TOOLS, *(rule for rule in turn.tools if _tool_name(rule) in permitted)]
+    delegation = ["Agent"] if turn.subagents else []
+    return [
+        *_READ_TOOLS,
+        *delegation,
+        *(rule for rule in turn.tools if _tool_name(rule) in permitted),
+    ]
 
 
 def _tool_name(rule: str) -> str:
@@ -285,10 +329,14 @@ def _restricted_variables(turn: Turn) -> dict[str, str]:
 
 def _restricted_settings(turn: Turn, environment: dict[str, str]) -> Json:
     """Return the settings that replace the user's, given the environment of the process."""
-    settings: Json = {}
-    if key_helper := read_json(os.path.join(locate_claude_home(), "settings.json")).get(
-        "apiKeyHelper"
-    ):
+    configured = _read_user_settings()
+    settings: Json = {name: configured[name] for name in _MODEL_SETTINGS if name in configured}
+    if turn.subagents:
+        # An isolated subagent gets a worktree from an unconfined git, or runs in the cloud. Another
+        # model may cost more than the owner allows.
+        denied = ["Agent(isolation:*)", *([] if turn.is_trusted else ["Agent(model:*)"])]
+        settings["permissions"] = {"deny": denied}
+    if key_helper := configured.get("apiKeyHelper"):
         # The helper runs unconfined, and must not load code from the agent's directory.
         settings["apiKeyHelper"] = f"cd / && {key_helper}"
     if turn.sandbox is not None and turn.has_shell:

@@ -21,3 +21,17 @@ class Program(AgentProgram):
 
     model_pattern = "gpt-|codex|o[0-9]"
     requires_all_schema_fields = True
+
+    repository_paths = {
+        "rules": ("AGENTS.md", "AGENTS.override.md"),
+        "skills": (".codex/skills",),
+        "subagents": (".codex/agents",),
+        "settings": (".codex/config.toml", ".codex/hooks.json"),
+    }
+    personal_directory = ("~/.codex", "CODEX_HOME")
+    personal_paths = {
+        "rules": ("AGENTS.md", "AGENTS.override.md"),
+        "skills": ("skills",),
+        "subagents": ("agents",),
+        "settings": ("config.toml", "hooks.json"),
+    }

@@ -36,6 +36,7 @@ from peer.sandbox.environment import PROXY_VARIABLES, select_variables
 from peer.sandbox.launch import HAS_BUBBLEWRAP, Launch
 from peer.sandbox.policy import Sandbox
 from peer.sandbox.ports import build_listener_script
+from peer.storage.paths import make_private_folder
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
@@ -53,10 +54,10 @@ _COPIED_SETTINGS = (
     "forced_login_method",
     "analytics",
 )
-# These features act outside the sandbox.
+# These features act outside the sandbox. The input of a subagent can name any image or skill.
 _UNCONFINED_FEATURES = (
-    "view_image",
     "multi_agent",
+    "multi_agent_v2",
     "apps",
     "plugins",
     "hooks",
@@ -66,6 +67,8 @@ _UNCONFINED_FEATURES = (
     "computer_use",
     "skill_mcp_dependency_install",
 )
+PRIVATE_HOME = "codex-home"  # In the task's directory.
+_SHARED_NAMES = ("sessions", "auth.json")  # Links from there into the user's home.
 _SHELL_FEATURES = ("shell_tool", "unified_exec")
 
 
@@ -76,6 +79,7 @@ class CodexEngine(Engine):
     install_hint = "npm install -g @openai/codex"
     login_command = "codex login"
     accepts_live_input = False
+    unconfined_tools = "Codex's subagent tools"
     paid_keys: Sequence[str] = ("CODEX_API_KEY", "OPENAI_API_KEY")
     _error = ""  # The last one that Codex reported, unless it has continued since.
     _plain_line = ""  # The last line that is no event. It may explain an early exit.
@@ -91,6 +95,12 @@ class CodexEngine(Engine):
         options += ["--json", "--skip-git-repo-check"]
         if not turn.uses_owner_settings:
             options += ["--ignore-user-config", "--ignore-rules"]
+            # No option keeps Codex from loading the personal rules in its home.
+            if not turn.may_use_personal_files and any(
+                Path(locate_codex_home()).glob("AGENTS*.md")
+            ):
+                home = Path(turn.state_directory).with_name(PRIVATE_HOME)
+                environment |= prepare_private_home(home, os.path.realpath(turn.folder))
         arguments = ["resume", *options, turn.session] if turn.resumed else options
         command = [self.program, "exec", "--cd", turn.folder, *arguments, "-"]
         # npm's `codex` starts with `node`, and a version manager that provides `node` would obey
@@ -130,6 +140,8 @@ class CodexEngine(Engine):
             environment |= secrets
             for feature in (*_UNCONFINED_FEATURES, *(() if turn.has_shell else _SHELL_FEATURES)):
                 options += ["--disable", feature]
+            if turn.sandbox is None or not turn.has_shell:  # Only a working profile confines it.
+                options += ["--disable", "view_image"]
         if turn.access_level != "own":
             settings["web_search"] = "disabled"
         if turn.schema:
@@ -150,6 +162,10 @@ class CodexEngine(Engine):
                 *provider.get("env_http_headers", {}).values(),
             ]
         return select_variables(os.environ, patterns)
+
+    def find_default_model(self) -> str:
+        """Return the model in the user's configuration."""
+        return read_text(read_user_config().get("model"))
 
     def uses_custom_endpoint(self) -> bool:
         """Return whether Codex is configured for a non-default model provider."""
@@ -272,6 +288,34 @@ def _locate_package() -> str:
 def locate_codex_home() -> str:
     """Return the directory with the user's settings, login and sessions for Codex."""
     return os.environ.get("CODEX_HOME") or os.path.expanduser("~/.codex")
+
+
+def prepare_private_home(home: Path, directory: str) -> dict[str, str]:
+    """Create a home with only the user's login and sessions, and return the variables for it.
+
+    Args:
+        home: The new home.
+        directory: The working directory, which is marked as untrusted.
+
+    Raises:
+        UsageError: The login is in the keyring, where it belongs to the user's home.
+    """
+    user_home = Path(locate_codex_home())
+    store = read_user_config().get("cli_auth_credentials_store")
+    if store in ("keyring", "auto") and not (user_home / "auth.json").exists():
+        raise UsageError(
+            "a confined Codex cannot read its login from the keyring for this task; set "
+            'cli_auth_credentials_store = "file" in its config.toml and run `codex login`'
+        )
+    make_private_folder(str(home))
+    make_private_folder(str(user_home / "sessions"))
+    for name in _SHARED_NAMES:
+        (home / name).unlink(missing_ok=True)
+        (home / name).symlink_to(user_home / name)
+    config = {"projects": {directory: {"trust_level": "untrusted"}}}
+    (home / "config.toml").write_text(tomlkit.dumps(config), encoding="utf-8")
+    database_home = os.environ.get("CODEX_SQLITE_HOME") or str(user_home)
+    return {"CODEX_HOME": str(home), "CODEX_SQLITE_HOME": database_home}
 
 
 def read_user_config() -> Json:

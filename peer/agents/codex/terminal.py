@@ -14,8 +14,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-import tomlkit
-
 from peer.agents.base.engine import EngineEvent, Turn
 from peer.agents.base.event_fields import Json, read_object
 from peer.agents.base.interface import Interface, SessionFile
@@ -25,15 +23,16 @@ from peer.agents.base.transcript import (
     format_tool_output,
     summarize_call,
 )
-from peer.agents.codex.engine import CodexEngine, locate_codex_home, read_user_config
+from peer.agents.codex.engine import (
+    PRIVATE_HOME,
+    CodexEngine,
+    locate_codex_home,
+    prepare_private_home,
+)
 from peer.agents.codex.rollout import Rollout, count_tokens
 from peer.sandbox.launch import Launch
-from peer.storage.paths import make_private_folder
-from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
-_HOME = "codex-home"  # In the task's directory.
-_SHARED_NAMES = ("sessions", "auth.json")  # Links into the user's home.
 _DAY_DIRECTORIES = "sessions/*/*/*"
 
 
@@ -44,7 +43,7 @@ class CodexInterface(Interface):
     safe_dialog = "Open restricted"
 
     def __init__(self, task_folder: str) -> None:
-        self._home = Path(task_folder, _HOME)
+        self._home = Path(task_folder, PRIVATE_HOME)
         self._user_home = Path(locate_codex_home())
         self._directory = ""
         self._file: SessionFile | None = None
@@ -74,9 +73,7 @@ class CodexInterface(Interface):
             trust = f'{{{json.dumps(self._directory)}={{trust_level="untrusted"}}}}'
             options += ["-c", f"projects={trust}"]
         else:
-            self._prepare_home()
-            environment["CODEX_HOME"] = str(self._home)
-            environment.setdefault("CODEX_SQLITE_HOME", str(self._user_home))
+            environment |= prepare_private_home(self._home, self._directory)
         arguments = ["resume", *options, "--", turn.session] if turn.resumed else [*options, "--"]
         command = [engine.program, *arguments, *filter(None, [turn.prompt])]
         directory = turn.folder if turn.sandbox is None else turn.sandbox.control
@@ -85,21 +82,6 @@ class CodexInterface(Interface):
         finally:
             # The link to the sessions stays, because Codex has recorded paths that lead through it.
             (self._home / "auth.json").unlink(missing_ok=True)
-
-    def _prepare_home(self) -> None:
-        store = read_user_config().get("cli_auth_credentials_store")
-        if store in ("keyring", "auto") and not (self._user_home / "auth.json").exists():
-            raise UsageError(
-                "a confined Codex cannot read its login from the keyring in a terminal; set "
-                'cli_auth_credentials_store = "file" in its config.toml and run `codex login`'
-            )
-        make_private_folder(str(self._home))
-        make_private_folder(str(self._user_home / "sessions"))
-        for name in _SHARED_NAMES:
-            (self._home / name).unlink(missing_ok=True)
-            (self._home / name).symlink_to(self._user_home / name)
-        config = {"projects": {self._directory: {"trust_level": "untrusted"}}}
-        (self._home / "config.toml").write_text(tomlkit.dumps(config), encoding="utf-8")
 
     def read_events(self) -> Iterator[EngineEvent]:
         """Yield the new steps and token counts of the newest session in the working directory."""

@@ -21,3 +21,17 @@ class Program(AgentProgram):
     model_pattern = "gemini"
     edit_tools = {"replace": "file_path", "write_file": "file_path"}
     acp_retry_patterns = {"thought": r"(?s)^\[Retry \d+/\d+\] (.*?)(?:\. Retrying in \d+s\.{3})?\Z"}
+
+    repository_paths = {
+        "rules": ("GEMINI.md",),
+        "skills": (".gemini/skills",),
+        "subagents": (".gemini/agents",),
+        "settings": (".gemini/settings.json",),
+    }
+    personal_directory = ("~/.gemini", "GEMINI_CLI_HOME")
+    personal_paths = {
+        "rules": ("GEMINI.md",),
+        "skills": ("skills",),
+        "subagents": ("agents",),
+        "settings": ("settings.json",),
+    }

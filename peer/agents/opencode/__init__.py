@@ -32,3 +32,15 @@ class Program(AgentProgram):
         "log": r'level=ERROR .*message="stream error" .*small=false '
         r'.*?error="(?:AI_APICallError: )?(.*)"'
     }
+
+    repository_paths = {
+        "skills": (".opencode/skills",),
+        "subagents": (".opencode/agents", ".opencode/agent"),
+        "settings": ("opencode.json", "opencode.jsonc"),
+    }
+    personal_directory = ("~/.config/opencode", "XDG_CONFIG_HOME")
+    personal_paths = {
+        "rules": ("AGENTS.md",),
+        "skills": ("skills",),
+        "subagents": ("agents", "agent"),
+    }

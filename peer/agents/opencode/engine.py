@@ -78,6 +78,10 @@ class OpencodeEngine(AcpEngine):
             return login.variables | referenced
         return {}
 
+    def find_default_model(self) -> str:
+        """Return the configured or last selected model."""
+        return load_opencode_login("").model
+
     def launch_agent(self, turn: Turn) -> Launch:
         """Return the command of the ACP server."""
         # opencode retries a failed model request silently, except in this log.

@@ -105,7 +105,7 @@ from soma_protocol.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS
     "--check", default="", metavar="COMMAND", help="Command that must succeed on the result"
 )
 @click.option(
-    "--send-copies", is_flag=True, help="Send the `copy` files of .peer.toml to peers, encrypted"
+    "--send-copies", is_flag=True, help="Send `copy` files and personal rules and skills, encrypted"
 )
 @click.option("--no-sandbox", is_flag=True, help="Run this local task with all of your permissions")
 @click.option("--terminal", is_flag=True, help="Run the agent in a tmux session that you can join")

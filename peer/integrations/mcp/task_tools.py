@@ -20,7 +20,7 @@ from peer.api.peer import Peer
 from peer.autonomy.brain import may_brain_recall
 from peer.core.caller import CallingTask
 from peer.core.local_peer import LocalPeer
-from peer.core.task_paths import get_task_dir
+from peer.core.task_paths import EQUIPMENT, INPUTS, get_task_dir
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.core.validation import validate_text
 from peer.formatting.messages import format_quoted_text, format_search_hit
@@ -40,6 +40,7 @@ from peer.locator import Locator
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.private_records import RECORD_KINDS
 from peer.storage.tasks.rows import ResultMetadata, Task
+from peer.tasks.equipment.selection import load_task_equipment
 from peer.tasks.learning import feedback
 from peer.tasks.lifecycle.context_files import collect_context_files
 from peer.tasks.lifecycle.evidence import qualify_state
@@ -84,17 +85,24 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
     owner_runner.precondition = tools.check_running
     owner_runner.calling_task = _describe_calling_task(owner, tools.task)
     handlers: list[ToolHandler] = [tools.finish, tools.read_notes]
+    is_own = tools.task.method != THINK and get_access_level(owner, tools.task) == "own"
+    if is_own or os.path.isdir(_locate_skills(owner, tools.task)):
+        handlers.append(tools.read_skill)
     if tools.task.can_ask:
         handlers.append(tools.ask_submitter)
-    if tools.task.method == THINK or get_access_level(owner, tools.task) != "own":
+    if not is_own:
         return [*map(owner_runner.make_tool, handlers), owner_runner.make_tool(tools.recall)]
     recall = tools.recall if list_readers(owner, tools.task) else _OwnerRecall(tools).recall
-    handlers += [tools.add_task, tools.tell_task, recall, read_skill]
+    handlers += [tools.add_task, tools.tell_task, recall]
     sending_handlers: list[ToolHandler] = [send_message, share_insight]
     if confinement.is_trusted(owner, tools.task):
         # Only the user's own words may lead an agent to withdraw an insight (TRUST-4).
         sending_handlers = [send_message, server.share_insight, rate_insight]
     return [*map(owner_runner.make_tool, handlers + sending_handlers)]
+
+
+def _locate_skills(peer: LocalPeer, task: Task) -> str:
+    return os.path.join(get_task_dir(peer, task.id), INPUTS, EQUIPMENT, "skills")
 
 
 def _describe_calling_task(peer: LocalPeer, task: Task) -> CallingTask:
@@ -211,6 +219,27 @@ class AttemptTools:
         if not (prompt or notes or subtasks or context_files):
             yield "No notes"
 
+    def read_skill(self, peer: Peer, name: str = "") -> Iterator[str]:
+        """Show the instructions of a skill; without a name, list the available skills."""
+        local, task = peer.local, self.task
+        # The agent may have changed the copies, so they are not read.
+        bundled = load_task_equipment(local, task).skills
+        names = [key for key, skill in bundled.items() if not skill.document.is_manual]
+        if name in names:
+            yield bundled[name].format_instructions(os.path.join(_locate_skills(local, task), name))
+            return
+        problems = []
+        if get_access_level(local, task) == "own":
+            if skill := find_skill(local, name):
+                location = f"(from {skill.folder})\n" if skill.folder else ""
+                yield location + skill.format_instructions()
+                return
+            names += [skill.name for skill in list_automatic_skills(local)]
+            problems = [str(error) for _, error in list_skill_problems(local)]
+        if name:
+            raise UsageError(f"unknown skill {name[:40]!r}; choose from: {', '.join(names)}")
+        yield "\n".join([*dict.fromkeys(names), *problems]) or "No skills"
+
     def recall(self, peer: Peer, query: str) -> Iterator[str]:
         """Search this peer's knowledge; the best match comes first."""
         visible = partial(filter_visible, peer.local, list_readers(peer.local, self.task))
@@ -326,17 +355,3 @@ def share_insight(
 ) -> Iterator[str]:
     """Publish one fact you learned, for agents in this repository. `confidence` is 0 to 1."""
     return server.share_insight(peer, text, topics, confidence, squad=squad, everywhere=everywhere)
-
-
-def read_skill(peer: Peer, name: str = "") -> Iterator[str]:
-    """Show the instructions of a skill; without a name, list the available skills."""
-    skill = find_skill(peer.local, name)
-    if skill is not None:
-        location = f"(from {skill.folder})\n" if skill.folder else ""
-        yield location + skill.format_instructions()
-        return
-    names = [skill.name for skill in list_automatic_skills(peer.local)]
-    if name:
-        raise UsageError(f"unknown skill {name[:40]!r}; choose from: {', '.join(names)}")
-    problems = [str(error) for _, error in list_skill_problems(peer.local)]
-    yield "\n".join([*names, *problems]) or "No skills"

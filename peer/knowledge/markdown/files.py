@@ -17,7 +17,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import PurePath
 from typing import Protocol
 
-from peer.catalog import list_instruction_files, list_programs
+from peer.catalog import list_equipment_paths, list_programs
 from peer.platform.encoding import decode_text
 from peer.sandbox.files import open_untrusted_file
 from peer.sessions.repository import find_repository
@@ -86,7 +86,7 @@ def resolve_import_path(path: str) -> str:
     for link in filter(os.path.islink, map(str, (absolute, *PurePath(absolute).parents))):
         directory = os.path.realpath(os.path.dirname(link))
         is_alias = os.path.split(resolved) in [
-            (directory, name) for name in list_instruction_files()
+            (directory, name) for name in list_equipment_paths("rules")
         ]
         is_writable_by_agents = find_repository(directory) or any(
             memory.find_project(directory) for memory in list_memories()

@@ -24,7 +24,7 @@ from peer.storage.tasks.rows import Task
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, ShareError
 from soma_protocol.messages import Attachment, Body
-from soma_protocol.task_messages import SharedMetadata, TaskEvent
+from soma_protocol.task_messages import Lack, SharedMetadata, TaskEvent
 from soma_protocol.tasks import ReasonCode
 from soma_registry.batch import get_batching
 
@@ -94,6 +94,10 @@ def select_worker_metadata(metadata: SharedMetadata) -> SharedMetadata:
     for name in _WORKER_PATH_LISTS:
         paths = getattr(metadata, name)[:_MAX_LISTED_PATHS]
         values[name] = tuple(one_line(path, 200) for path in paths)
+    values["lacks"] = metadata.lacks and tuple(
+        Lack(lack.kind, one_line(lack.name, 120), one_line(lack.reason, 200))
+        for lack in metadata.lacks
+    )
     values["commit_message"] = limit_proposal(metadata.commit_message or "") or None
     return SharedMetadata(**values, refusals=metadata.refusals)
 

@@ -53,6 +53,7 @@ from peer.tasks.submission.checkout_warnings import (
 from peer.tasks.submission.current_repository import describe_uncommitted_files, select_repository
 from peer.tasks.submission.destination import choose_destinations, list_ready_machines
 from peer.tasks.submission.eligibility import describe_blocker, describe_reviewer_problem
+from peer.tasks.submission.equipment import EquipmentPreview
 from peer.tasks.submission.plan_file import Plan
 from peer.tasks.submission.request import SHELL_CHANNELS, Channel, NewTask
 from peer.tasks.transfer.allowances import lacks_allowance
@@ -179,11 +180,16 @@ def prepare_tasks(
         trees = "".join(snapshot.tree for snapshot in prepared.snapshots.values())
         prepared.key = _compute_plan_id(plan._replace(tasks=tasks), (key or "") + trees, parent)
     if channel != "internal":
+        preview = EquipmentPreview(
+            peer, origin, prepared.snapshots, reads_working_tree=channel in SHELL_CHANNELS
+        )
         if parent is None:  # This follows the plan's ID, which must not depend on who is online.
+            tasks.update({name: preview.resolve_skill(task) for name, task in tasks.items()})
             notes += choose_destinations(peer, tasks, origin)
             _check_local_engines(peer, prepared)
         prepared.may_warn = not (parent and (parent.origin.is_reply or list_readers(peer, parent)))
         _predict_tasks(peer, prepared, notes)
+        _predict_equipment(peer, prepared, preview)
     return prepared
 
 
@@ -332,6 +338,17 @@ def _predict_tasks(peer: LocalPeer, prepared: PreparedTasks, notes: list[str]) -
         prepared.runners[name] = runners[kind]
     if is_new:
         prepared.warnings += filter(None, notes)
+
+
+def _predict_equipment(peer: LocalPeer, prepared: PreparedTasks, preview: EquipmentPreview) -> None:
+    """Fill in the model of each new agent task, and what its agent will lack."""
+    if peer.folder is None or not prepared.may_warn or prepared.list_existing(peer):
+        return
+    for name, task in prepared.tasks.items():
+        if uses_agent(peer, task.method) and task.method != THINK:
+            runner = prepared.runners[name]
+            prepared.models[name] = preview.predict_model(task.options, runner)
+            prepared.lacks.setdefault(name, []).extend(preview.list_lacks(task, runner))
 
 
 def _predict_runner(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> str | None:

@@ -27,6 +27,7 @@ from contextlib import suppress
 from hashlib import sha256
 from typing import Literal
 
+from peer.core.archives import pack_archive, unpack_archive
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import FILES, RESULT_DIR, get_task_dir
 from peer.core.text import one_line
@@ -51,14 +52,13 @@ from peer.storage.tasks.transfers import (
     TransferError,
     name_queue_subject,
 )
+from peer.tasks.equipment.selection import pack_personal_files, store_personal_files
 from peer.tasks.lifecycle import reviews
 from peer.tasks.transfer import attempt_logs, commit_transfer
 from peer.tasks.transfer.commit_verification import import_result, verify_claims
 from peer.tasks.transfer.private_attachments import (
     decrypt_attachments,
     encrypt_attachments,
-    pack_archive,
-    unpack_archive,
 )
 from peer.tasks.workspace import copies
 from peer.tasks.workspace.repositories import open_mirror
@@ -74,6 +74,7 @@ Purpose = Literal["submission", "rebase", "assignment", "result", "replica"]
 _FILE_PREFIX = "files/{}/"
 _TRANSCRIPTS = "transcripts/{}"
 _COPIES = "copies"
+_PERSONAL = "personal"  # The submitter's personal rules, skills and subagents.
 _ATTRIBUTES = "attributes"  # The submitter's git attributes that no commit contains.
 _MAX_REASON_CHARS = 600
 _EVERY_ATTEMPT = -1  # Such a refusal holds until the next message.
@@ -112,7 +113,7 @@ def needs_packing(peer: LocalPeer, task: Task, purpose: Purpose) -> bool:
         return False
     queue = peer.home.merge_queues.find(task.code.queue)
     if purpose in ("submission", "assignment"):
-        return queue is not None or bool(task.options.files)
+        return queue is not None or bool(task.options.files) or task.options.send_copies
     return task.attempt > 0 or (queue is not None and queue.state.tip != queue.state.root)
 
 
@@ -146,6 +147,8 @@ def pack_artifacts(
             state=peer.home.merge_queues.find_submitted_state(queue.id) or queue.state
         )
     sources = _list_file_sources(peer, task, is_input=is_input)
+    if is_input and task.options.send_copies and not task.origin.review_of:
+        sources.append(_make_source(_PERSONAL, pack_personal_files(peer, task)))
     if is_input and queue is not None:
         sources += [_pack_attributes(peer, queue), *_pack_copies(peer, task, queue)]
     elif not is_input and len(sources) + (queue is not None) < limits.attachments_max:
@@ -525,6 +528,8 @@ def _unpack_files(peer: LocalPeer, task: Task, transfer: PendingTransfer) -> Non
             with open_atomic_private(path) as file:
                 file.write(decrypt_attachments(peer, transfer.sender, [attachment]))
     if is_input:
+        if archive := _read_attachment(peer, transfer, _PERSONAL):
+            store_personal_files(peer, task, archive)
         return
     with suppress(SomaError):  # A result is still good without its transcript.
         members = _read_archive(peer, transfer, _TRANSCRIPTS.format(task.id)) or {}

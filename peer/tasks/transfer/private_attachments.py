@@ -1,4 +1,4 @@
-"""Encrypt the attachments of task messages for their recipient, and pack files into archives.
+"""Encrypt the attachments of task messages for their recipient.
 
 An attachment can be decrypted only under its author's address and its own name. Encrypting it again
 for the same recipient gives the same bytes, so the shared folder stores it once.
@@ -6,9 +6,7 @@ for the same recipient gives the same bytes, so the shared folder stores it once
 
 from __future__ import annotations
 
-import json
-import zlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 
 from peer.core.decryption import load_decryption_keys
@@ -17,12 +15,10 @@ from peer.mail.attachments import AttachmentSource, store_attachments
 from peer.mail.encryption import find_encryption_key
 from soma_protocol import canonical, limits
 from soma_protocol.encryption import decrypt_file, encrypt_file
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import UsageError
 from soma_protocol.messages import Attachment
 
 MAX_PLAINTEXT_BYTES = limits.blob_bytes_max - (1 << 20)  # Encryption makes a file larger.
-MAX_ARCHIVE_BYTES = 65 << 20  # Before compression.
-_MAX_INDEX_BYTES = 1 << 20
 
 
 def encrypt_attachments(
@@ -81,35 +77,6 @@ def decrypt_attachments(peer: LocalPeer, author: str, attachments: Sequence[Atta
         )
         for attachment in attachments
     )
-
-
-def pack_archive(members: Mapping[str, bytes]) -> bytes:
-    """Return a compressed archive of files, which are given as contents by name."""
-    index = json.dumps({member: len(content) for member, content in members.items()}).encode()
-    return zlib.compress(b"".join([index, b"\n", *members.values()]))
-
-
-def unpack_archive(data: bytes) -> dict[str, bytes]:
-    """Return the files of another peer's `pack_archive`, by their untrusted names.
-
-    Raises:
-        SomaError: The archive is damaged or too large.
-    """
-    members = {}
-    try:
-        stream = zlib.decompressobj()
-        index, _, contents = stream.decompress(data, MAX_ARCHIVE_BYTES).partition(b"\n")
-        offset = 0
-        for member, size in json.loads(index[:_MAX_INDEX_BYTES]).items():
-            if size < 0:
-                raise ValueError("negative size")
-            members[member] = contents[offset : offset + size]
-            offset += size
-        if not stream.eof or offset != len(contents):
-            raise ValueError("wrong size")
-    except (AttributeError, RecursionError, TypeError, ValueError, zlib.error) as error:
-        raise SomaError("an archive that came with the task is damaged or too large") from error
-    return members
 
 
 def _build_context(author: str, recipient: str, name: str) -> bytes:

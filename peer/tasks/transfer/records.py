@@ -162,6 +162,8 @@ def _shorten_record(record: TaskRecord, detail_bytes: int) -> TaskRecord:
     if metadata.review is not None:
         comments = truncate_for_message(metadata.review.comments, detail_bytes)
         metadata = replace(metadata, review=replace(metadata.review, comments=comments))
+    if metadata.lacks:
+        metadata = replace(metadata, lacks=metadata.lacks[: max(max_paths, 1)])
     if metadata.changed is not None and len(metadata.changed) > max_paths:
         metadata = replace(metadata, changed=(*metadata.changed[:max_paths], "… and more"))
     return replace(

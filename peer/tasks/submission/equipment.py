@@ -1,0 +1,216 @@
+"""Resolve the skill that a new task names, and predict its model and what its agent will lack."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from functools import cache
+
+from peer.agents.selection.ranking import list_candidates
+from peer.catalog import list_equipment_paths
+from peer.core.caller import get_agent_name
+from peer.core.local_peer import LocalPeer
+from peer.git.command import Git, quote_path, split_paths
+from peer.git.user_repository import UserRepository
+from peer.git.working_tree import TreeSnapshot
+from peer.platform.temporary import open_temporary_directory
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
+from peer.tasks.dispatch.engine_offers import (
+    list_peer_engines,
+    list_possible_workers,
+    split_engine_option,
+)
+from peer.tasks.dispatch.select_engine import get_engine, is_engine_available, load_engines
+from peer.tasks.equipment.loader import (
+    MAX_SOURCE_BYTES,
+    Equipment,
+    find_scope,
+    load_equipment,
+    make_lack,
+)
+from peer.tasks.equipment.selection import (
+    MAX_SENT_BYTES,
+    NOT_SENT,
+    list_engine_lacks,
+    sends_personal_files,
+)
+from peer.tasks.equipment.sources import CommitSource, HomeSource
+from peer.tasks.lifecycle.methods import list_skill_sources, uses_agent
+from peer.tasks.policy.confinement import select_sandbox_mode
+from peer.tasks.submission.request import NewTask
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.records import replace
+from soma_protocol.task_messages import Lack
+from soma_protocol.tasks import AGENT, PLAN, THINK, is_method_name
+
+_KINDS = ("rules", "skills", "commands", "subagents", "settings")
+
+
+class EquipmentPreview:
+    """The equipment of the tasks of one request. Each place is read once."""
+
+    def __init__(
+        self,
+        peer: LocalPeer,
+        origin: TaskOrigin,
+        snapshots: Mapping[str, TreeSnapshot],
+        *,
+        reads_working_tree: bool,
+    ) -> None:
+        self._peer = peer
+        self._origin = replace(
+            origin, by_agent=origin.by_agent or bool(get_agent_name(peer.caller))
+        )
+        self._snapshots = snapshots
+        self._reads_working_tree = reads_working_tree
+        self._repositories: dict[tuple[str, bool], Equipment] = {}
+        self._load_personal = cache(lambda limit: load_equipment(HomeSource(os.environ), limit))
+
+    def resolve_skill(self, task: NewTask) -> NewTask:
+        """Turn a method that names a repository's or a personal skill into the option `skill`.
+
+        Such a skill travels with its task, so a worker needs only the method `agent`.
+
+        Raises:
+            UsageError: The skill exists, but the task would not get it.
+        """
+        peer, name, options = self._peer, task.method, task.options
+        if name in (AGENT, PLAN, THINK) or not uses_agent(peer, name) or not is_method_name(name):
+            return task
+        installed = [source for source in list_skill_sources(peer) if source.name == name]
+        if not all(source.is_builtin for source in installed):
+            return task
+        repository = self._load_repository(options)
+        if name not in repository.skills:
+            if installed:
+                return task
+            personal = self._load_personal(MAX_SOURCE_BYTES)
+            if name not in personal.skills:
+                for lack in (*repository.lacks, *personal.lacks):
+                    if f"/skills/{name}/" in f"{lack.name}/":
+                        raise UsageError(f"cannot use the skill {lack.name}: {lack.reason}")
+                return task
+            if not sends_personal_files(name, options, self._origin):
+                if options.squad or peer.short_name(options.on) not in ("", peer.name):
+                    return task  # The worker may have a skill of that name.
+                options = replace(options, on=peer.name)
+        return replace(task, method=AGENT, options=replace(options, skill=name))
+
+    def predict_model(self, options: TaskOptions, runner: str | None) -> str:
+        """Return a task's model, or "" if its worker or its program's default decides."""
+        peer = self._peer
+        if options.is_remote or runner is None:
+            return split_engine_option(options).model
+        if runner in peer.settings.engines:  # A plain command is never told the model.
+            return ""
+        candidates = list_candidates(peer, options, self._origin)
+        models = [model for engine, model in candidates if engine == runner] or [""]
+        model = min(models, key=lambda model: not is_engine_available(peer, runner, model))
+        with suppress(OSError, UsageError):  # The launch reports damaged settings.
+            model = model or get_engine(peer, runner).find_default_model()
+        return model
+
+    def list_lacks(self, task: NewTask, runner: str | None) -> list[Lack]:
+        """Return what a task's agent will lack, as far as this machine can know it."""
+        peer, options = self._peer, task.options
+        repository = self._load_repository(options)
+        personal = self._load_personal(MAX_SENT_BYTES if options.is_remote else MAX_SOURCE_BYTES)
+        if options.is_remote and not sends_personal_files(task.method, options, self._origin):
+            personal = Equipment(lacks=[NOT_SENT] if personal.files else [])
+        ignored = [lack for lack in personal.lacks if lack.kind in ("hooks", "plugin")]
+        lacks = [*repository.lacks, *(lack for lack in personal.lacks if lack not in ignored)]
+        if ignored and not self._uses_owner_settings(options):
+            lacks += ignored
+        if options.is_remote:
+            workers = list_possible_workers(peer, options)
+            offers = [
+                name for worker in workers for name in (list_peer_engines(peer, worker) or [])[:1]
+            ]
+            names = [split_engine_option(options).engine] if options.engine else offers
+            engines = {name: engine for name, engine in load_engines().items() if name in names}
+        else:
+            engines = {runner: get_engine(peer, runner)} if runner else {}
+        has_subagents = bool(repository.subagents or personal.subagents)
+        for name, engine in engines.items():
+            if has_subagents or engine.unconfined_tools:
+                lacks += list_engine_lacks(
+                    name,
+                    engine,
+                    has_subagents=has_subagents,
+                    uses_owner_settings=self._uses_owner_settings(options),
+                )
+        return lacks
+
+    def _uses_owner_settings(self, options: TaskOptions) -> bool:
+        if options.is_remote or self._origin.by_agent:
+            return False
+        mode = select_sandbox_mode(self._peer, options, self._origin, trusted=True)
+        return mode in ("off", "unavailable")
+
+    def _load_repository(self, options: TaskOptions) -> Equipment:
+        if not options.repo or self._peer.folder is None:
+            return Equipment()
+        key = (os.path.abspath(options.repo), options.uncommitted)
+        if key not in self._repositories:
+            self._repositories[key] = Equipment()
+            snapshot = self._snapshots.get(key[0]) if options.uncommitted else None
+            with suppress(SomaError):  # Submitting the task reports an unusable repository.
+                repository = UserRepository(key[0])
+                equipment = self._repositories[key] = _load_commit(repository, snapshot)
+                if self._reads_working_tree:
+                    equipment.lacks[:0] = _list_uncommitted(repository, equipment, options)
+        return self._repositories[key]
+
+
+def _load_commit(repository: UserRepository, snapshot: TreeSnapshot | None) -> Equipment:
+    if snapshot is None:
+        return load_equipment(CommitSource(repository.git, repository.head))
+    # A snapshot's objects must stay out of the user's repository.
+    with open_temporary_directory("peer-equipment-") as objects:
+        alternate = quote_path(os.path.join(repository.git_directory, "objects"))
+        git = Git.with_user_config(
+            repository.path,
+            GIT_OBJECT_DIRECTORY=str(objects),
+            GIT_ALTERNATE_OBJECT_DIRECTORIES=alternate,
+        )
+        git.run("unpack-objects", "-q", stdin=snapshot.pack)
+        return load_equipment(CommitSource(git, snapshot.commit))
+
+
+def _list_uncommitted(
+    repository: UserRepository, equipment: Equipment, options: TaskOptions
+) -> Iterator[Lack]:
+    """Yield the equipment in the user's working tree that the task's commit does not have."""
+    top = repository.find_working_tree()
+    if top is None:
+        return
+    locations = [path for kind in _KINDS for path in list_equipment_paths(kind)]
+    used = {file.path for file in equipment.files}
+    flags = (
+        "--porcelain",
+        "-z",
+        "--no-renames",
+        "-uall",
+        "--ignored=matching",
+        "--ignore-submodules",
+    )
+    for line in split_paths(repository.git.run("status", *flags)):
+        state, path = line[:2], line[3:].removesuffix("/")
+        is_equipment = path in used or find_scope(path, locations) is not None
+        if state != "!!":
+            if is_equipment and not options.uncommitted:
+                name = path if state in ("??", "A ") else f"changes to {path}"
+                yield make_lack("uncommitted", name, "not committed")
+            continue
+        # Other ignored files in these directories are caches and the like.
+        names = [location for location in locations if f"{location}/".startswith(f"{path}/")]
+        if is_equipment and not names:
+            names = [path if path.endswith(".md") else f"{path}/SKILL.md"]
+        for name in names:
+            if not os.path.exists(os.path.join(top, name)):
+                continue
+            if name in list_equipment_paths("settings"):
+                yield make_lack("settings", name, "tasks ignore a repository's settings")
+            else:
+                yield make_lack("uncommitted", name, "ignored by git")
