@@ -100,10 +100,9 @@ def run_agent(attempt: Attempt) -> AttemptOutcome:
                     return gateway
                 run = _RunSupervisor(attempt, choice, sandbox, scan_output, gateway)
                 outcome = run.run()
-        except OSError as error:
-            return AttemptOutcome(error=f"cannot prepare the agent's files ({error})")
-        except EquipmentError as error:
-            return AttemptOutcome(error=str(error), is_permanent=True)
+        except (OSError, EquipmentError) as error:
+            reason = f"cannot prepare the agent's files ({error})"
+            return AttemptOutcome(error=reason, is_permanent=isinstance(error, EquipmentError))
         # A requeued task of this peer gets the next engine anyway; any other would be declined.
         if not run.is_engine_paused or not (attempt.task.is_replica or attempt.task.options.squad):
             return outcome

@@ -377,7 +377,10 @@ def test_remote_codex_sees_only_its_own_images_and_none_of_the_owners_rules(
     account: AgentAccount,
 ) -> None:
     """EQUIP-3, SANDBOX-1."""
-    pixel = "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAAAAAA6fptVAAAACklEQVR4nGNgAAAAAgABSK+kcQAAAABJRU5ErkJggg=="
+    pixel = (
+        "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAAAAAA6fptV"
+        "AAAACklEQVR4nGNgAAAAAgABSK+kcQAAAABJRU5ErkJggg=="
+    )
     photo = Path(account.env["HOME"], "photo.png")
     photo.write_bytes(base64.b64decode(pixel))
     write_files(photo.parent, {".codex/AGENTS.md": SECRET, ".claude/CLAUDE.md": SECRET})

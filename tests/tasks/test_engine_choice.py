@@ -148,7 +148,7 @@ def test_peer_connected_for_a_program_prefers_it_until_the_level_is_set(core: Pe
     assert (levels["normal"], levels["hard"]) == ("codex", "claude opus")
 
     core("connect", "codex", "--remove")
-    assert core("agent", "list", "--json").json["levels"]["normal"] == "claude sonnet"
+    assert core("agent", "list", "--json").json["levels"]["normal"] == "claude"
 
 
 @pytest.mark.integration
@@ -170,7 +170,7 @@ def test_tool_add_task_accepts_only_engines_in_the_owners_lists(core: PeerCli) -
 @pytest.mark.usefixtures("programs")
 @pytest.mark.parametrize(
     ("program", "engine", "expected"),
-    [("codex", "", ["codex"]), ("gemini", "", []), ("gemini", "claude", ["claude sonnet"])],
+    [("codex", "", ["codex"]), ("gemini", "", []), ("gemini", "claude", ["claude"])],
 )
 def test_task_for_a_connected_peer_gets_no_other_program_unless_it_names_one(
     program: str, engine: str, expected: list[str]

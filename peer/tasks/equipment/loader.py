@@ -154,7 +154,7 @@ class _Loader:
                 self._add_rule(path, file, scope)
         for path, file in self._list_documents("subagents"):
             self._add_subagent(path, file)
-        folders = {}
+        folders: dict[str, BundledSkill] = {}
         for scope in scopes:
             for directory in self._list_paths("skills", scope):
                 folders |= self._add_skills(directory)
