@@ -353,6 +353,7 @@ def test_blocker_of_a_local_task_is_reported_only_if_all_its_engines_are_paused(
     core = make_team().peers["core"]
     core.settings = settings.build_settings({})
     start_cooldown(core, "claude:sonnet", "usage limit", core.clock.wall_ms() + 60_000, "")
+    start_cooldown(core, "claude:", "usage limit", core.clock.wall_ms() + 60_000, "")
     assert describe_blocker(core, "agent", TaskOptions(engine="claude", model="sonnet"))
     assert describe_blocker(core, "agent", TaskOptions(engine="claude", model="opus")) is None
     assert describe_blocker(core, "agent", TaskOptions()) is None
