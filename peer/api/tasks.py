@@ -10,6 +10,7 @@ from peer.api.runtime import RuntimeApi
 from peer.core.caller import Caller, get_agent_name, require_user
 from peer.core.clock import sleep_ms
 from soma_protocol.errors import ShareError, SomaError, TimedOutError
+from soma_protocol.records import replace
 from soma_protocol.tasks import PLAN, SETTLED_STATES
 
 if TYPE_CHECKING:
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
     from peer.tasks.policy.acceptance import Finding
     from peer.tasks.submission.plan_file import Plan
     from peer.tasks.submission.prepare import PreparedTasks
+    from peer.tasks.submission.readiness import StartStatus
     from peer.views.models import TaskSummary
 
 _POLL_INTERVAL_MS = 250
@@ -216,47 +218,62 @@ class TasksApi(RuntimeApi):
         def is_over(row: Task) -> bool:
             return _is_finished_or_blocked(row) or (row.state == "waiting" and not wait_if_deferred)
 
-        task = self._wait_until(task, seconds, is_over, "finished")
+        task = self._wait_until(task, seconds, is_over)
         self._update_user_branches([self.home.tasks.get(task.id)])
         return task
 
-    def wait_for_start(self, tasks: Sequence[TaskSummary], seconds: float) -> list[TaskSummary]:
-        """Block until the coordinators have accepted some tasks and have run their baselines.
+    def wait_for_start(
+        self,
+        ids: Sequence[str],
+        seconds: float,
+        on_progress: Callable[[StartStatus, float], object] = lambda status, elapsed_s: None,
+    ) -> StartStatus:
+        """Tick until some tasks are accepted and their baselines have passed, or they cannot start.
 
         Args:
-            tasks: The tasks to wait for.
-            seconds: The timeout for all of them together.
-
-        Returns:
-            The new states. A task whose baseline failed is in `needs_input` without a question.
-
-        Raises:
-            TimedOutError: That did not happen in time. The tasks stay submitted.
+            ids: The ids of the tasks.
+            seconds: The timeout, after which the returned status `is_pending`.
+            on_progress: Called several times a second, with the status and the elapsed seconds.
         """
-
-        def is_admitted(row: Task) -> bool:
-            if row.state != "waiting" or not row.code.needs_baseline:
-                return row.state != "submitted"
-            if row.awaiting_approval or row.is_blocked or (row.reason and row.not_before_ms):
-                return True  # The baseline cannot run until somebody acts.
-            # A dependent task's own check is tried only after its predecessors.
-            queue = self.home.merge_queues.get(row.code.queue).state
-            has_commands = queue.config.setup or queue.config.check
-            return bool(row.open_dependencies) and not (
-                has_commands and queue.baseline == "pending"
-            )
+        from peer.tasks.dispatch.launcher import start_worker
+        from peer.tasks.submission.readiness import assess_start
 
         clock = self.local.clock
-        deadline_ms = clock.monotonic_ms() + seconds * 1000
-        for task in tasks:
-            remaining_s = (deadline_ms - clock.monotonic_ms()) / 1000
-            self._wait_until(task, remaining_s, is_admitted, "been accepted and checked")
-        return [self._as_task(self.home.tasks.get(task.id)) for task in tasks]
+        started_ms = clock.monotonic_ms()
+        is_remote = any(self.home.tasks.get(id).options.is_remote for id in ids)
+        refresh_at_ms = poll_at_ms = 0
+        problem = None
+        while True:
+            elapsed_ms = clock.monotonic_ms() - started_ms
+            if elapsed_ms >= refresh_at_ms:
+                refresh_at_ms = elapsed_ms + _WORKER_CHECK_INTERVAL_MS
+                start_worker(self.local)
+                problem = self._try_tick() if is_remote else None  # This also reads heartbeats.
+            elif is_remote and elapsed_ms >= poll_at_ms:
+                poll_at_ms = elapsed_ms + _MAIL_CHECK_INTERVAL_MS
+                self.sync_tasks()
+            status = assess_start(self.local, ids)
+            if problem and (status.is_pending or status.stage == "offline"):
+                status = replace(status, detail=problem, remedy="see `peer status`")
+            # A folder that has just come online may still hold an old heartbeat.
+            is_doubtful = status.stage == "offline" and elapsed_ms < _WORKER_CHECK_INTERVAL_MS
+            if not (status.is_pending or is_doubtful) or elapsed_ms >= seconds * 1000:
+                return status
+            on_progress(status, elapsed_ms / 1000)
+            sleep_ms(_POLL_INTERVAL_MS)
+
+    def _try_tick(self) -> str | None:
+        """Complete a tick, or return the reason why that is not possible now."""
+        try:
+            self._complete_tick()
+        except SomaError as error:
+            return str(error)
+        return None
 
     def _wait_until(
-        self, task: TaskSummary, seconds: float, is_over: Callable[[Task], bool], goal: str
+        self, task: TaskSummary, seconds: float, is_over: Callable[[Task], bool]
     ) -> TaskSummary:
-        """Poll a task until `is_over` holds. `goal` completes "has not …" in the timeout error."""
+        """Poll a task until `is_over` holds."""
         from peer.tasks.dispatch.launcher import start_worker
 
         clock = self.local.clock
@@ -268,7 +285,7 @@ class TasksApi(RuntimeApi):
             if now_ms - started_ms >= seconds * 1000:
                 short_id = task.id[:8]
                 raise TimedOutError(
-                    f"task {short_id} has not {goal} yet; follow it with `peer task log --follow "
+                    f"task {short_id} has not finished yet; follow it with `peer task log --follow "
                     f"{short_id}`"
                 )
             if now_ms - worker_checked_ms >= _WORKER_CHECK_INTERVAL_MS:
@@ -554,6 +571,20 @@ class TasksApi(RuntimeApi):
         """
         data = None if baseline else {"baseline": False}
         return self._start_worker_for(self._submit_command(id, "retry", data=data))
+
+    def repair_baseline(self, id: str) -> TaskSummary:
+        """Submit a task that repairs a failing check before the waiting tasks start; return it.
+
+        Args:
+            id: The id of a task that its baseline has stopped, or a prefix of it.
+
+        Raises:
+            UsageError: The task does not wait for a check that has run and failed.
+            HumanNeededError: The caller is an agent.
+        """
+        from peer.tasks.submission.repair import submit_repair
+
+        return self._start_worker_for(submit_repair(self.local, self.home.tasks.get(id)))
 
     def accept_task(self, id: str) -> TaskSummary:
         """Accept one task's result as `accept_results` does, and return the updated task."""

@@ -11,7 +11,8 @@ from click.core import ParameterSource
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.cli.progress import Progress
-from peer.cli.submission import Waiting, confirm_and_submit, report_start
+from peer.cli.start import Waiting, report_start, require_baseline
+from peer.cli.submission import confirm_and_submit, dump_submitted_task, print_facts
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.formatting.tasks import describe_task_state, format_task_details
@@ -74,16 +75,22 @@ def run_plan(
     prepared = prepare_tasks(
         peer.local, plan, "interactive", key=key, use_current_repository=not no_repo
     )
-    tasks, is_new = confirm_and_submit(invocation, peer, prepared, waiting)
+    tasks, is_new = confirm_and_submit(invocation, peer, prepared)
     if not is_new:
         output.print_note("this plan was already submitted; to run it again, add --key NEW_NAME")
     if waiting.for_result:
         tasks = _wait_with_progress(peer, tasks, waiting.timeout_s)
-    elif waiting.for_start:
-        with report_start(peer, tasks, waiting.timeout_s) as tasks:
-            output.print_committed(invocation, {"tasks": tasks}, lambda: _format_tasks(tasks))
-        return
-    output.print_committed(invocation, {"tasks": tasks}, lambda: _format_tasks(tasks))
+        output.print_committed(invocation, {"tasks": tasks}, lambda: _format_tasks(tasks))
+        require_baseline(peer, tasks)
+    else:
+        tasks = report_start(
+            invocation,
+            peer,
+            tasks,
+            _format_tasks(tasks),
+            lambda tasks: {"tasks": [dump_submitted_task(peer, task) for task in tasks]},
+            waiting,
+        )
     has_ended = not is_new and all(task.state in FINISHED_STATES for task in tasks)
     _report_next_step(invocation, tasks, has_ended=waiting.for_result or has_ended)
 
@@ -117,9 +124,11 @@ def accept_plan(invocation: Invocation, peer: Peer, id: str) -> None:
     tasks, is_new = peer.accept_plan(id, shown_hash, output.print_note)
     if not is_new:
         output.print_note("this plan was already accepted; no task was added")
+    elif not invocation.json:
+        print_facts(peer, tasks)
     document = peer.task(id).to_json() | {"tasks": tasks}
-    output.print_committed(invocation, document, lambda: _format_tasks(tasks))
     has_ended = all(planned.state in FINISHED_STATES for planned in tasks)
+    tasks = report_start(invocation, peer, tasks, _format_tasks(tasks), lambda _: document)
     _report_next_step(invocation, tasks, has_ended=has_ended)
 
 

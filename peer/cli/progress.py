@@ -7,7 +7,7 @@ import sys
 
 import click
 
-from peer.platform.terminal import is_terminal
+from peer.platform.terminal import get_columns, is_terminal
 
 MAX_COLUMNS = 79
 
@@ -35,7 +35,7 @@ class Progress:
         if not text:
             self.clear()
         elif self.enabled:
-            text = text[:MAX_COLUMNS]
+            text = text[: min(MAX_COLUMNS, get_columns(2) - 1)]
             click.echo(f"\r{text.ljust(self._last_length)}", err=True, nl=False)
             self._last_length = len(text)
 

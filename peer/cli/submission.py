@@ -1,28 +1,29 @@
-"""Confirm and submit the task or the plan of `peer do`, and wait for its start."""
+"""Confirm and submit the task or the plan of `peer do`, and show how it will run."""
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
-from typing import NamedTuple
+from collections.abc import Sequence
 
 import click
 
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
-from peer.cli.progress import Progress
+from peer.cli.start import is_interactive
+from peer.core.text import Row
 from peer.formatting import output
-from peer.formatting.messages import format_quoted_text
-from peer.platform.terminal import is_terminal
-from peer.tasks.submission.prepare import PreparedTasks, describe_unconfirmed_start
+from peer.formatting.equipment import describe_lacks, describe_model
+from peer.formatting.terminal import wrap_line
+from peer.tasks.lifecycle.methods import uses_agent
+from peer.tasks.submission.prepare import PreparedTasks
 from peer.tick.overlap import describe_overlaps, find_overlaps_before_submission
 from peer.views.models import TaskSummary
-from soma_protocol.errors import HumanNeededError, SomaError
+from soma_protocol.errors import SomaError
+
+_LABEL_COLUMNS = 11
 
 
 def confirm_and_submit(
-    invocation: Invocation, peer: Peer, prepared: PreparedTasks, waiting: Waiting
+    invocation: Invocation, peer: Peer, prepared: PreparedTasks
 ) -> tuple[list[TaskSummary], bool]:
     """Call `Peer.submit_prepared`. At a terminal, ask first if the tasks overlap other work.
 
@@ -35,69 +36,44 @@ def confirm_and_submit(
         lines = [f"{subject} may overlap other work", *describe_overlaps(matches)]
         # The titles are untrusted, so commands in them are not completed.
         click.echo(output.sanitize_text("\n".join(lines)), err=True)
-    is_interactive = not invocation.json and is_terminal(sys.stdin) and is_terminal(sys.stderr)
-    if overlaps and is_interactive and not click.confirm("Submit anyway?", err=True):
+    if overlaps and is_interactive(invocation) and not click.confirm("Submit anyway?", err=True):
         raise SomaError(
             "nothing was submitted; see what the others are doing with `peer member list`"
         )
     tasks, is_new = peer.submit_prepared(prepared, output.print_note)
-    note = describe_unconfirmed_start([peer.home.tasks.get(task.id) for task in tasks])
-    if note and not (waiting.for_start or waiting.for_result):
-        output.print_note(note)
+    if is_new and not invocation.json:
+        print_facts(peer, tasks)
     return tasks, is_new
 
 
-class Waiting(NamedTuple):
-    """The options `--timeout`, `--wait-start` and `--wait` of `peer do`."""
-
-    timeout_s: float
-    for_start: bool
-    for_result: bool
-
-
-@contextmanager
-def report_start(
-    peer: Peer, tasks: Sequence[TaskSummary], timeout_s: float
-) -> Iterator[list[TaskSummary]]:
-    """Wait until tasks can start, yield them for printing, and then say whether they have started.
-
-    Raises:
-        HumanNeededError: A baseline failed, or a task needs an approval.
-        SomaError: A task was refused or has already failed.
-        TimedOutError: A coordinator did not answer in time.
-    """
-    coordinators = output.sanitize_line(" and ".join(sorted({task.coordinator for task in tasks})))
-    with Progress() as progress:
-        progress.update(f"waiting for {coordinators} to accept the work and run the baseline")
-        try:
-            started = peer.wait_for_start(tasks, timeout_s)
-        except KeyboardInterrupt:
-            raise KeyboardInterrupt("the work stays submitted; see `peer task list`") from None
-    yield started
-    for task in started:
-        short_id = task.id[: output.ID_CHARS]
-        require_baseline(peer, task)
-        if task.state in ("failed", "cancelled"):
-            raise SomaError(f"task {short_id} {task.state}: {task.reason or 'no reason given'}")
-        if task.awaiting_approval:
-            raise HumanNeededError(f"task {short_id} needs an approval; see `peer task list`")
-        if peer.home.tasks.get(task.id).is_blocked:
-            raise HumanNeededError(f"task {short_id} is {task.reason}")
-        if task.state == "waiting" and task.starts_at and task.reason and task.worker is None:
-            raise HumanNeededError(f"task {short_id} cannot start yet: {task.reason}")
-    output.print_note(f"{coordinators} accepted the work")
+def print_facts(peer: Peer, tasks: Sequence[TaskSummary]) -> None:
+    """Print the detected commands and the models of new tasks, and the equipment that they lack."""
+    facts = []
+    for task in tasks:
+        commands = get_commands(peer, task)
+        if commands and commands["detected"]:
+            tools = ", ".join(commands["detected"])
+            facts.append(("project", f"{tools} (detected; `peer task init` writes .peer.toml)"))
+            facts += [(name, commands[name]) for name in ("setup", "check") if commands[name]]
+    agent_tasks = [task for task in tasks if uses_agent(peer.local, task.method)]
+    facts += [("model", describe_model(task)) for task in agent_tasks]
+    facts += [("lacks", line) for line in describe_lacks(agent_tasks)]
+    columns = output.get_terminal_width(err=True)
+    for label, text in dict.fromkeys(facts):
+        rows = wrap_line(output.sanitize_line(text), columns and columns - _LABEL_COLUMNS)
+        body = f"\n{' ' * _LABEL_COLUMNS}".join(rows)
+        click.echo(output.dim(f"  {label}".ljust(_LABEL_COLUMNS)) + body, err=True)
 
 
-def require_baseline(peer: Peer, task: TaskSummary) -> None:
-    """Print the output and raise HumanNeededError if a task's baseline has failed."""
-    if task.state != "needs_input" or task.question is not None:
-        return
-    if check := peer.task(task.id).details["check"]:
-        click.echo("\n".join(format_quoted_text(check["output"])), err=True)
-    for hint in task.hints:
-        output.print_warning(hint)
-    short_id = task.id[: output.ID_CHARS]
-    raise HumanNeededError(
-        f"task {short_id} cannot start: {task.reason}; commit a fix and run `peer task rebase`, or "
-        f"start anyway with `peer task retry {short_id} --no-baseline`"
-    )
+def get_commands(peer: Peer, task: TaskSummary) -> Row | None:
+    """Return the `setup` and `check` of a task's repository, and the tools that were `detected`."""
+    queue = peer.home.merge_queues.find(peer.home.tasks.get(task.id).code.queue)
+    if queue is None:
+        return None
+    config = queue.state.config
+    return {"setup": config.setup, "check": config.check, "detected": list(config.detected)}
+
+
+def dump_submitted_task(peer: Peer, task: TaskSummary) -> Row:
+    """Return the JSON of a new task, with the `commands` of its repository."""
+    return task.to_json() | {"commands": get_commands(peer, task)}

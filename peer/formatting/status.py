@@ -86,8 +86,7 @@ def _format_facts(status: Status, max_columns: int | None, unscheduled: bool) ->
         yield " " * FACT_INDENT + _fit_line(status.last_tick_error, max_columns)
     yield from _format_schedule(status, unscheduled)
     yield f"  messages   {_format_message_counts(status)}"
-    if status.tasks:
-        yield f"  tasks      {_fit_line(_format_task_counts(status), max_columns)}"
+    yield from _format_tasks(status, max_columns)
     if status.agreed_values:
         values = ", ".join(
             f"{agreement['key']} = {agreement['value']}" for agreement in status.agreed_values
@@ -152,6 +151,13 @@ def _format_message_counts(status: Status) -> str:
         f" ({states}: `peer message outbox`)" if states else ""
     )
     return f"{unread}, {outgoing}"
+
+
+def _format_tasks(status: Status, max_columns: int | None) -> Iterator[str]:
+    if status.tasks:
+        yield f"  tasks      {_fit_line(_format_task_counts(status), max_columns)}"
+    if status.start_summary:
+        yield " " * FACT_INDENT + status.start_summary
 
 
 def _format_task_counts(status: Status) -> str:

@@ -101,3 +101,31 @@ def is_pipe_empty(descriptor: int) -> bool:
         import select
 
         return not select.select([descriptor], [], [], 0)[0]
+
+
+def is_foreground() -> bool:
+    """Return False in a shell's background job, which would be stopped if it read the terminal."""
+    if sys.platform == "win32":
+        return True
+    else:
+        try:
+            return os.tcgetpgrp(0) == os.getpgrp()
+        except OSError:  # Job control applies only to the controlling terminal.
+            return True
+
+
+def poll_enter_key() -> bool:
+    """Return whether Enter was pressed at the terminal on stdin, without blocking.
+
+    On POSIX, a line with text stays unread, because it is likely the shell's next command.
+    """
+    if sys.platform == "win32":
+        return bool(msvcrt.kbhit()) and msvcrt.getwch() == "\r"
+    else:
+        import fcntl
+        import termios
+
+        size = int.from_bytes(fcntl.ioctl(0, termios.FIONREAD, bytes(4)), sys.byteorder)
+        if size == 1:
+            os.read(0, 1)
+        return size > 0

@@ -111,7 +111,7 @@ def run_merge_queues(world: World, instance: Instance, peer: LocalPeer) -> None:
 
 def _start_step(world: World, peer: LocalPeer, task: Task) -> Verdict:
     queue = peer.home.merge_queues.get(task.code.queue)
-    if merge_state.is_baseline_due(queue):
+    if merge_state.is_baseline_due(queue, task):
         is_broken = has_defect(world.repository.get_tree(queue.state.root))
         failure = "the check failed" if is_broken else ""
         return partial(merge_state.record_baseline, peer, queue, failure, _FAILED_CHECK)

@@ -363,6 +363,8 @@ class Status(JsonModel):
         pending_votes: The number of open proposals waiting for this peer's vote.
         steward_summary: Informational lines about unconfirmed halts and escalation digests.
         tasks: The number of tasks in each state.
+        may_sleep: Whether work is pending, and all of it is confirmed to run on other machines.
+        start_summary: A sentence that explains this, or None without pending work.
         recent_tasks: The task outcomes, tokens and dollars of the last day.
         action_items: The problems, questions and requests to show to the user.
     """
@@ -406,6 +408,8 @@ class Status(JsonModel):
     steward_summary: tuple[str, ...]
     mentoring: MentoringStatus
     tasks: dict[str, int]
+    may_sleep: bool
+    start_summary: str | None
     recent_tasks: Row
     budgets: tuple[Row, ...]
     action_items: tuple[ActionItem, ...]

@@ -13,6 +13,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import format_count, one_line
 from peer.git.read_only import format_paths
 from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.baselines import list_merge_predecessors
 from peer.tasks.lifecycle.evidence import (
     Evidence,
     derive_evidence,
@@ -71,7 +72,7 @@ def find_holders(peer: LocalPeer, tasks: Sequence[Task]) -> dict[str, list[Task]
     dependencies = {}
     pending = list(visited.values())
     for task in pending:  # The list grows.
-        dependencies[task.id] = peer.home.tasks.list_dependencies(task)
+        dependencies[task.id] = list_merge_predecessors(peer, task)
         pending += [other for other in dependencies[task.id] if other.id not in visited]
         visited |= {other.id: other for other in dependencies[task.id]}
     holding_ids = {task.id for task in pending if _holds_dependants(peer, task)}

@@ -39,6 +39,7 @@ from peer.storage.paths import Identity, diagnose_unwritable_disk
 from peer.tasks.budgets.cluster import list_cluster_budgets
 from peer.tasks.dispatch.engine_offers import list_peer_engines
 from peer.tasks.dispatch.team_work import AnnouncedWork
+from peer.tasks.submission.readiness import assess_start
 from peer.views import tasks
 from peer.views.action_items import find_outage, list_action_items
 from peer.views.models import (
@@ -79,6 +80,7 @@ def build_status(peer: LocalPeer) -> Status:
     outage = next((item for item in action_items if item.kind == "outage"), None)
     outbox_counts = statistics.count_unacknowledged_messages(home.db)
     neighbours = _list_neighbour_rows(peer, outage)
+    start = assess_start(peer)
     return Status(
         peer=peer.name,
         address=peer.address,
@@ -121,6 +123,8 @@ def build_status(peer: LocalPeer) -> Status:
         steward_summary=(*_describe_unconfirmed_halts(peer), *format_digest_lines(peer)),
         mentoring=get_mentoring_status(peer),
         tasks=home.tasks.count_by_state(),
+        may_sleep=start.may_sleep,
+        start_summary=None if start.stage == "idle" else start.summary,
         recent_tasks=tasks.summarize_last_day(peer),
         budgets=tuple(budget.to_json() for budget in list_cluster_budgets(peer)),
         action_items=tuple(action_items),

@@ -20,6 +20,7 @@ from peer.governance.trusted_peers import is_hidden_from_caller
 from peer.storage import statistics
 from peer.storage.tasks.rows import LOCAL_WORKERS, UNASSIGNED, AgentRun, Task
 from peer.tasks.budgets.cluster import find_exhausted_reason
+from peer.tasks.lifecycle import baselines
 from peer.tasks.lifecycle.context_files import expand_note
 from peer.tasks.lifecycle.evidence import derive_evidence, list_changed_tests, qualify_state
 from peer.tasks.lifecycle.merge_records import is_reverted, is_stranded
@@ -191,6 +192,9 @@ def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[State, str]:
         return "waiting", task.reason
     causes = (task.reason, task.not_before_ms, task.open_dependencies, task.awaiting_approval)
     if task.state == "waiting" and not any(causes) and task.code.needs_baseline:
+        queue = peer.home.merge_queues.find(task.code.queue)
+        if queue is not None and queue.state.baseline == "repairing":
+            return "waiting", "waits for the repair of the failing check"
         return "waiting", "waits for the baseline check"
     is_open = task.state == "open" and task.assignee != peer.address
     reason = find_exhausted_reason(peer) if is_open else ""
@@ -277,6 +281,7 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
         "key": task.key,
         "attempts": _summarize_attempts(peer, task),
         "check": get_check_result(task),
+        "can_repair": baselines.can_repair(peer, task),
         "notes": [
             {
                 "at": format_timestamp(note.at),
@@ -430,10 +435,8 @@ def _list_failed_baselines(peer: LocalPeer) -> Iterator[ActionItem]:
         short_id = first.id[:8]
         subject = f"task {short_id} and {len(others)} more" if others else f"task {short_id}"
         text = f"{subject} cannot start: {one_line(first.reason, 140)}"
-        remedy = (
-            f"read the output with `peer task show {short_id}`; commit a fix and run `peer task "
-            f"rebase`, or start anyway with `peer task retry {short_id} --no-baseline`"
-        )
+        steps = baselines.describe_remedy(peer, first).splitlines()
+        remedy = "; ".join([f"read the output with `peer task show {short_id}`", *steps])
         remedy = prepend_hints(peer, first, remedy)
         yield make_action_item(peer, "failed_baseline", short_id, text, remedy, first.since_ms)
 

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from peer.api.peer import Peer
 from peer.core.text import Row, format_count
 from peer.tasks.submission.drafts import edit_draft
+from peer.tasks.submission.readiness import assess_start
 from peer.web import filters
 from peer.web.models import Form, FormResult, Page, PageRequest, require_form_text
 from peer.web.task_list import build_task_row
@@ -91,8 +92,8 @@ def accept_draft(peer: Peer, form: Form, id: str) -> FormResult:
     warnings: list[str] = []
     tasks, is_new = peer.accept_plan(id, form.get("hash", ""), warnings.append)
     message = "The plan was accepted." if is_new else "The plan had already been accepted."
-    if warnings:
-        message += f" Note: {'; '.join(warnings)}."
+    warnings.append(assess_start(peer.local, [task.id for task in tasks]).summary)
+    message += f" Note: {'; '.join(warnings)}."
     return FormResult(f"/plans/{tasks[0].plan}", message, f"peer task accept {id[:8]}")
 
 

@@ -16,6 +16,7 @@ from peer.storage.tasks.options import TaskOptions
 from peer.tasks.dispatch.assignee import holds_attempt
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.submission.prepare import PreparedTasks, prepare_tasks
+from peer.tasks.submission.readiness import assess_start
 from peer.tasks.submission.request import NewTask
 from peer.tasks.transfer.attempt_logs import read_log_tail
 from peer.tick.overlap import find_overlaps_before_submission
@@ -56,6 +57,7 @@ _ACTION_MESSAGES = {
     "stop": "The task was cancelled.",
     "retry": "The task was restarted.",
     "start": "The task will start without a working baseline.",
+    "repair": "An agent will repair the check first.",
     "accept": "The result was accepted.",
 }
 
@@ -91,6 +93,7 @@ def build_task_page(peer: Peer, request: PageRequest) -> Page:
     elif "merge" in buttons and result["needs_acceptance"]:
         buttons = ("accept", *buttons)
     plan = peer.home.tasks.list_by_plan(task.plan) if task.plan else []
+    is_under_way = task.is_own and task.state in ("waiting", "open", "running")
     values = {
         "task": task,
         "result": result,
@@ -102,6 +105,7 @@ def build_task_page(peer: Peer, request: PageRequest) -> Page:
         "transcript": review.build_transcript(task),
         "log": read_log_tail(task.details["folder"], MAX_LOG_BYTES),
         "buttons": buttons,
+        "start": assess_start(peer.local, [task.id]) if is_under_way else None,
         "is_being_merged": is_being_merged,
     }
     title = filters.format_title(task.text.strip().partition("\n")[0] or task.method)
@@ -115,6 +119,8 @@ def _list_buttons(peer: Peer, task: TaskSummary) -> tuple[str, ...]:
         phase = filters.classify_task(task)
         if phase == "needs_input" and stored.is_stopped_short:
             return ("answer", "accept", "stop")
+        if phase == "baseline" and task.details["can_repair"]:
+            return ("repair", *_BUTTONS[phase])
         return _BUTTONS.get(phase, ())
     # This machine's owner may only advise or stop the work that it runs or coordinates.
     if stored.is_finished or (stored.coordinator and not holds_attempt(peer.local, stored)):
@@ -236,8 +242,8 @@ def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
         form: The submitted fields. `text` is the answer, the note, or the reason for returning a
             result, which may also have line comments.
         id: The task's id.
-        action: "answer", "tell", "stop", "retry", "accept", "reject", or "start" for a retry
-            that skips the baseline.
+        action: "answer", "tell", "stop", "retry", "accept", "reject", "repair", or "start" for a
+            retry that skips the baseline.
     """
     if action not in _ACTION_MESSAGES:
         raise NotFoundError(
@@ -259,6 +265,9 @@ def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
             command = f"peer task cancel {id[:8]}"
         case "retry":
             task = peer.retry_task(id)
+        case "repair":
+            task = peer.repair_baseline(id)
+            command = f"peer task retry {id[:8]} --repair"
         case "start":
             task = peer.retry_task(id, baseline=False)
             command = f"peer task retry {id[:8]} --no-baseline"

@@ -32,7 +32,7 @@ from peer.storage.paths import make_private_folder
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.dispatch.launcher import list_free_merge_queues, name_merge_lock
-from peer.tasks.lifecycle import merge_state
+from peer.tasks.lifecycle import baselines, merge_state
 from peer.tasks.merging.peer_branch import update_user_branch
 from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.policy import permissions
@@ -185,7 +185,7 @@ class _Step:
         queue = self._queue
         if queue is None:
             self._check_directory()
-        elif merge_state.is_baseline_due(queue):
+        elif merge_state.is_baseline_due(queue, self.task):
             self._run_baseline(queue)
         elif self.task.state == "waiting":
             self._try_task_check(queue)
@@ -271,7 +271,7 @@ class _Step:
     def _try_task_check(self, queue: MergeQueue) -> None:
         """Let a task start unless its own check cannot even be run. It may still fail."""
         peer = self._peer
-        command = self.task.options.check
+        command = "" if queue.state.snapshot else self.task.options.check
         result = checks.CheckResult()
         if command and not any(
             other.options.check == command
@@ -289,7 +289,7 @@ class _Step:
                     f"the check failed without the ignored directory {format_paths(missing)},"
                     " which `setup` in .peer.toml must install"
                 )
-            elif result.status in checks.CANNOT_RUN_STATUSES:
+            elif result.status in baselines.CANNOT_RUN_STATUSES:
                 failure = result.describe()
         with peer.home.transaction():
             merge_state.record_task_baseline(

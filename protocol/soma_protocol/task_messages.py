@@ -98,6 +98,7 @@ class SharedOrigin:
             budget then pays for it, so a worker whose engine reports no cost must estimate it.
         no_lesson: Whether its worker must not publish a lesson, because the user marked the task or
             an ancestor as private.
+        is_repair: Whether the task repairs a check that fails on the submitter's commit.
         review_of: The task whose result this one reviews. Only a coordinator sets it.
         review_cost: The cost of the reviews under earlier coordinators, in millionths of a dollar.
     """
@@ -106,6 +107,7 @@ class SharedOrigin:
     agent: SessionName | None = None
     autonomous: bool = False
     no_lesson: bool = False
+    is_repair: bool = False
     review_of: ItemId | Unset = ""
     review_cost: Counter = 0
 

@@ -24,7 +24,7 @@ MAX_TOOL_DEFINITION_CHARS = 8_000
 SERVER_NAME_PATTERN = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,39}"
 
 Commit = Annotated[str, Matches(r"[0-9a-f]{40}|[0-9a-f]{64}", 64)]
-Baseline = Literal["pending", "passed", "failed", "skipped"]
+Baseline = Literal["pending", "passed", "failed", "skipped", "repairing", "repaired"]
 RefusalKind = Literal[
     "host", "unreachable", "program", "port", "path", "read_only", "direct", "private"
 ]
@@ -94,7 +94,8 @@ class MergeQueueState:
         root: The user's commit at which the integration branch starts.
         tip: The latest commit of the integration branch.
         revision: Raised by the coordinator with every change. A replica keeps the highest.
-        baseline: The result of setup and the repository's check on `root`.
+        baseline: The result of setup and the repository's check on `root`. After a failure, it is
+            `repairing` while only a repair may run, and `repaired` once that has landed.
         config: The `.peer.toml` of `root`.
         scope: The repository as `Insight.repository` names it, or None if it has no identifier.
         project: The name under which the cost of its tasks is reported.

@@ -72,6 +72,7 @@ ReasonCode = Literal[
     "tools_missing",  # A requested MCP server is not defined on the worker, or cannot start.
     "cluster_budget",  # A budget of the whole cluster is used up.
     "daily_budget",  # The daily budget of autonomy is spent or reserved.
+    "start_unconfirmed",  # The worker has yet to report whether it needs an approval.
     "result_sent",  # The local attempt's result or question was sent to the coordinator.
     "overlap",  # The task was cancelled because another peer does the same work.
     "stopped",  # The user cancelled it without giving a reason.

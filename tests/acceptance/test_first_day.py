@@ -176,8 +176,13 @@ def submit_night(laptop: Machine, claude: Terminal) -> None:
     laptop.user.append("project/spec.md", "Add is_hourly, and then is_daily.\n")
     laptop.user.run("git add . && git commit -qm 'Specify two functions'")
     result = laptop.prompt(claude, "run this specification tonight", "submit_plan", tasks=PLAN)
-    assert "may sleep" in result
+    assert "may sleep" not in result
     assert "squad" not in result
+    deadline = time.monotonic() + TIMEOUT_S
+    while "may sleep" not in (status := laptop.user.type("peer status")):
+        assert time.monotonic() < deadline, status
+        if "2 to merge" in status:  # The scripted agents can finish between two syncs.
+            break
 
 
 def review_night(laptop: Machine, claude: Terminal) -> None:

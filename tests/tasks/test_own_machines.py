@@ -81,7 +81,7 @@ def test_briefing_names_own_machines_but_no_guest(network: Network) -> None:
 
 def test_tasks_without_destination_run_on_own_machine_and_never_return(network: Network) -> None:
     for _ in range(4):  # More than scout has slots.
-        assert submit(network).warnings == ["coordinated by scout, so this machine may sleep"]
+        assert submit(network).warnings == []
     network.run_rounds(2)
     assert run_ready_tasks(network.peers["kay"]) == []
     assert "fix" in run_ready_tasks(network.peers["scout"])

@@ -412,4 +412,4 @@ def test_submitter_is_told_that_its_coordinator_cannot_run_the_baseline(
     [item] = list_task_items(squad.submitter)
     assert "no sandbox" in item.text
     with Peer.open(home=str(squad.shop.cli.home), name="core") as peer:
-        assert peer.wait_for_start([peer.task(task.id)], 0)[0].state == "waiting"
+        assert peer.wait_for_start([task.id], 0).stage == "blocked"

@@ -13,7 +13,8 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option
 from peer.cli.plans import print_task, reject_task_options, run_plan
 from peer.cli.progress import Progress
-from peer.cli.submission import Waiting, confirm_and_submit, report_start, require_baseline
+from peer.cli.start import DEFAULT_TIMEOUT_S, Waiting, report_start, require_baseline
+from peer.cli.submission import confirm_and_submit, dump_submitted_task
 from peer.core.validation import validate_timeout
 from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
@@ -33,7 +34,7 @@ from soma_protocol.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS
     cls=TextCommand,
     examples=[
         'peer do "audit all plans for stale version numbers"',
-        "peer do --plan plan.toml --squad dev --wait-start",
+        "peer do --plan plan.toml --squad dev",
         'peer do --wait --attach page.py "which inputs does this module reject?"',
         'peer do --wait --uncommitted --engine codex "review my change"',
         'peer do "sleep 5 seconds"',
@@ -52,12 +53,14 @@ from soma_protocol.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS
 )
 @click.option("--wait", is_flag=True, help="Wait for the result and print only that")
 @click.option(
-    "--wait-start", is_flag=True, help="Wait until the task is accepted and its baseline passes"
+    "--wait-start/--no-wait-start",
+    default=None,
+    help="Wait for acceptance and the baseline  [default: at a terminal]",
 )
 @click.option(
     "--timeout",
     type=float,
-    default=3600.0,
+    default=DEFAULT_TIMEOUT_S,
     metavar="SECONDS",
     help="Time limit for waiting  [default: 3600]",
 )
@@ -137,7 +140,7 @@ def command(
     text: str | None,
     plan_path: str | None,
     wait: bool,
-    wait_start: bool,
+    wait_start: bool | None,
     timeout: float,
     method: str,
     priority: int,
@@ -150,7 +153,8 @@ def command(
 ) -> None:
     """Run TEXT as a background task, with an agent or with a built-in method.
 
-    The command returns at once and prints the task's ID. The task survives crashes and reboots.
+    The command prints the task's ID. At a terminal, it then waits until the task is accepted and
+    setup and check pass on your commit; Enter skips that. The task survives crashes and reboots.
     `sleep 5 seconds`, `echo TEXT` and `noop` need no agent.
 
     Agents, checks and shell tasks run in a sandbox that hides your files. An agent works on a copy
@@ -195,7 +199,7 @@ def run_task(
     prepared = prepare_tasks(
         peer.local, request, "interactive", key=key, use_current_repository=not no_repo
     )
-    [task], _ = confirm_and_submit(invocation, peer, prepared, waiting)
+    [task], _ = confirm_and_submit(invocation, peer, prepared)
     assignee = prepared.runners[""]
     if waiting.for_result:
         task = _wait_with_progress(peer, task, assignee, waiting.timeout_s)
@@ -204,18 +208,22 @@ def run_task(
             print_task(invocation, peer, peer.task(task.id))
         else:
             _print_result(invocation, peer, task)
-    elif waiting.for_start:
-        with report_start(peer, [task], waiting.timeout_s) as (task,):
-            output.print_committed(invocation, task, lambda: [task.id])
-    else:
-        _print_submission(invocation, task, assignee, is_blocked=bool(prepared.blockers))
+        return
+    [task] = report_start(
+        invocation,
+        peer,
+        [task],
+        [task.id],
+        lambda tasks: dump_submitted_task(peer, tasks[0]),
+        waiting,
+    )
+    _print_next_step(invocation, task, assignee, is_blocked=bool(prepared.blockers))
 
 
-def _print_submission(
+def _print_next_step(
     invocation: Invocation, task: TaskSummary, assignee: str | None, *, is_blocked: bool
 ) -> None:
-    """Print a new task's ID and what happens next, or raise if it needs approval."""
-    output.print_committed(invocation, task, lambda: [task.id])
+    """Print the commands for following a new task, or raise if it needs approval."""
     if task.awaiting_approval and task.state == "waiting":
         raise HumanNeededError(
             "a steward has to approve this task first; `peer steward approvals` lists it"
@@ -294,7 +302,7 @@ def _print_result(invocation: Invocation, peer: Peer, task: TaskSummary) -> None
             output.print_note(output.sanitize_line(note))
     elif task.question is not None:
         click.echo("\n".join(format_quoted_text(task.question)), err=True)
-    require_baseline(peer, task)
+    require_baseline(peer, [task])
     for hint in task.hints:
         output.print_warning(hint)
     if (stored := peer.home.tasks.get(task.id)).is_stopped_short:

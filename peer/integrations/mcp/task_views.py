@@ -26,6 +26,7 @@ from peer.integrations.mcp.task_access import TaskAccess, is_woken
 from peer.storage.tasks.rows import Task
 from peer.tasks.merging.diff import TaskDiff, read_unmerged_diff
 from peer.tasks.merging.merge import select_tasks
+from peer.tasks.submission.readiness import assess_start
 from peer.tasks.transfer.attempt_logs import read_log_tail
 from peer.views.report import build_report
 from peer.views.results import list_open_results
@@ -69,6 +70,8 @@ class TaskViewer:
         yield from format_sync_warning(peer.warning)
         if is_woken(peer.local) and not id:
             yield "Only this session's tasks are shown, because your user did not start this turn."
+        elif view in ("report", "list") and (status := assess_start(peer.local)).stage != "idle":
+            yield status.summary
         yield UNTRUSTED_NOTICE
         if view == "log":
             yield from self._format_log(peer, id, start)

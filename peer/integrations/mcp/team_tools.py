@@ -33,7 +33,8 @@ from peer.tasks.policy.permissions import list_shared_squads
 from peer.tasks.submission.agent_plan import parse_agent_plan
 from peer.tasks.submission.checkout_warnings import list_config_warnings, list_missing_file_warnings
 from peer.tasks.submission.plan_file import Plan
-from peer.tasks.submission.prepare import has_unsent_messages_for, prepare_tasks
+from peer.tasks.submission.prepare import prepare_tasks
+from peer.tasks.submission.readiness import assess_start, has_unsent_messages_for
 from peer.tasks.submission.request import NewTask
 from peer.views.models import TaskSummary
 from soma_protocol.errors import HumanNeededError, UsageError
@@ -199,10 +200,10 @@ class TaskController:
             )
             return
         self._access.added_ids.update(task.id for task in tasks)
-        if any(not task.options.is_remote for task in prepared.tasks.values()):
-            notes.append("keep this machine awake: the work runs here")
-        if any(task.state == "submitted" for task in tasks):
-            notes.append("the other machine has not confirmed yet; check with read_tasks")
+        status = assess_start(local, [task.id for task in tasks])
+        notes.append(status.summary)
+        if status.is_pending or status.is_stopped:
+            notes.append("keep this machine awake until read_tasks says otherwise")
         yield "Tell your user:"
         if runners := dict.fromkeys(filter(None, prepared.runners.values())):
             yield f"- to be run by {sanitize_line(', '.join(runners))}"

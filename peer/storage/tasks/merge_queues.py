@@ -103,6 +103,14 @@ class MergeQueueStore(Store):
                     "UPDATE merge_queue SET submitted_state = ? WHERE id = ?", encoded, queue.id
                 )
 
+    def list_unsettled(self) -> list[MergeQueue]:
+        """Return the queues coordinated here whose baseline is pending or being repaired."""
+        rows = self._db.read_cached(
+            "SELECT id FROM merge_queue WHERE coordinator = ''"
+            " AND json_extract(state, '$.baseline') IN ('pending', 'repairing')"
+        )
+        return [queue for row in rows if (queue := self.find(row[0]))]
+
     def find_submitted_state(self, queue_id: str | None) -> MergeQueueState | None:
         """Return the state submitted last, or else the current one; None for an unknown queue."""
         sql = "SELECT coalesce(submitted_state, state) FROM merge_queue WHERE id = ?"

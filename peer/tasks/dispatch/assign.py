@@ -432,6 +432,9 @@ def assign_task(peer: LocalPeer, task: Task, worker: str) -> bool:
     if not store.assign(task, worker, now_ms):
         return False
     task = merge_state.fix_base(peer, store.get_by_row_id(task.row_id))
+    queue = peer.home.merge_queues.find(task.code.queue)
+    if queue and (queue.state.config.hosts or queue.state.config.ports):
+        store.update(task.row_id, reason_code="start_unconfirmed")
     if uses_agent(peer, task.method):
         portion = compute_portion(peer, task)
         reserve_portion(peer, task, worker, task.attempt, portion)

@@ -4,6 +4,8 @@ A merge queue has one *integration branch*, which starts at the user's commit (`
 `tip`. The database defines that branch: a commit has landed once `record_landing` has stored it.
 
 - Before any agent starts, the *baseline* runs the repository's commands on `root`.
+- If the check fails there, a *repair* may run. The other tasks wait until it has landed; if it ends
+  otherwise, the baseline runs again.
 - Every attempt starts at the tip, and its result waits in the state `merging`.
 - To remove a commit or to change the root, the tip is moved back and all later commits are
   *withdrawn*: their tasks land again, in their former order.
@@ -24,6 +26,7 @@ from peer.core.text import one_line
 from peer.core.untrusted import quote_untrusted
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import NO_METADATA, ResultMetadata, Task, TaskChanges
+from peer.tasks.lifecycle.baselines import find_active_repair, has_check_failed
 from peer.tasks.lifecycle.credit import credit_verified_result
 from soma_protocol import limits, tasks
 from soma_protocol.records import replace
@@ -92,14 +95,23 @@ def admit_task(peer: LocalPeer, task: Task, *, skip_baseline: bool = False) -> N
             _apply_event(peer, task, "baseline pending")
         return
     skip_baseline = skip_baseline or bool(queue.state.snapshot)
-    if queue.state.baseline == "failed" or (skip_baseline and queue.state.baseline == "pending"):
+    baseline = queue.state.baseline
+    if task.origin.is_repair and baseline == "failed" and not skip_baseline:
+        paused = filter(is_paused_by_baseline, peer.home.tasks.list_by_queue(queue.id))
+        if any(_start_repair(peer, queue, other.result_metadata.check) for other in paused):
+            return
+    is_restarted = skip_baseline or task.origin.is_repair
+    if baseline == "failed" or (is_restarted and baseline in ("pending", "repairing")):
         queue = _update_queue(peer, queue, baseline="skipped" if skip_baseline else "pending")
         _resume_paused_tasks(peer, queue)
     elif is_paused:
         _resume_task(peer, task)
     task = peer.home.tasks.get_by_row_id(task.row_id)
     has_commands = bool(task.options.check) or is_baseline_due(queue)
-    task = _update_code(peer, task, needs_baseline=has_commands and not skip_baseline)
+    # The submitter of uncommitted changes still has to learn that they have arrived.
+    is_unconfirmed = bool(queue.submitter and queue.state.snapshot)
+    needs_baseline = is_unconfirmed or (has_commands and not skip_baseline)
+    task = _update_code(peer, task, needs_baseline=needs_baseline)
     now_ms = peer.clock.wall_ms()
     if task.code.needs_baseline:
         peer.home.tasks.apply_event(task, "baseline pending", now_ms)
@@ -112,10 +124,16 @@ def is_paused_by_baseline(task: Task) -> bool:
     return task.state == "needs_input" and task.code.needs_baseline
 
 
-def is_baseline_due(queue: MergeQueue) -> bool:
-    """Return whether a repository has commands that have not passed on the user's commit."""
-    config = queue.state.config
-    return bool(config.setup or config.check) and queue.state.baseline in ("pending", "failed")
+def is_baseline_due(queue: MergeQueue, task: Task | None = None) -> bool:
+    """Return whether a queue's baseline has yet to pass before a task, or any task, continues.
+
+    Another peer's queue has a baseline even without commands, to confirm that its commits are here.
+    """
+    state = queue.state
+    if state.baseline == "repairing":
+        return not (task and task.origin.is_repair)
+    has_baseline = bool(state.config.setup or state.config.check or queue.submitter)
+    return has_baseline and state.baseline in ("pending", "failed")
 
 
 def fix_base(peer: LocalPeer, task: Task) -> Task:
@@ -197,9 +215,11 @@ def withdraw_commits(peer: LocalPeer, task: Task) -> None:
         if other.code.last_revision >= first.code.first_revision:
             withdrawn.append(other)
             first = min(first, other, key=lambda other: other.code.first_revision)
-    _update_queue(peer, queue, tip=first.code.parent)
+    queue = _update_queue(peer, queue, tip=first.code.parent)
     for other in withdrawn:
         _withdraw_task(peer, other)
+    if queue.state.baseline == "repaired" and any(other.origin.is_repair for other in withdrawn):
+        _hold_for_baseline(peer, _update_queue(peer, queue, baseline="pending"))
 
 
 def rebase_queue(peer: LocalPeer, state: MergeQueueState) -> None:
@@ -228,6 +248,10 @@ def rebase_queue(peer: LocalPeer, state: MergeQueueState) -> None:
         elif task.code.landed:
             _withdraw_task(peer, task)
     _resume_paused_tasks(peer, queue)
+    _hold_for_baseline(peer, queue)
+
+
+def _hold_for_baseline(peer: LocalPeer, queue: MergeQueue) -> None:
     if is_baseline_due(queue):
         for task in peer.home.tasks.list_by_queue(queue.id):
             if task.state in ("waiting", "open") and not task.discards_changes:
@@ -265,7 +289,7 @@ def list_ready_tasks(peer: LocalPeer) -> list[Task]:
     now_ms = peer.clock.wall_ms()
     ready = [
         task
-        for task in peer.home.tasks.list_awaiting_merge_queue()
+        for task in _list_queued_tasks(peer)
         # A delay that is longer than any that is set here means that the clock was set back.
         if not now_ms < task.not_before_ms <= now_ms + tasks.RETRY_BACKOFF_MS[-1] + RETRY_DELAY_MS
         and all(other.is_finished for other in _list_missing_predecessors(peer, task))
@@ -277,6 +301,22 @@ def list_ready_tasks(peer: LocalPeer) -> list[Task]:
         return 1 if task.state == "waiting" else 2, task.priority
 
     return sorted(ready, key=rank_task)
+
+
+def _list_queued_tasks(peer: LocalPeer) -> list[Task]:
+    """Return the tasks that need a step of their merge queue, and do not wait for a repair."""
+    store = peer.home.tasks
+    queued = store.list_awaiting_merge_queue()
+    for queue in peer.home.merge_queues.list_unsettled():
+        if queue.state.baseline == "repairing" and (repair := find_active_repair(peer, queue.id)):
+            queued = [task for task in queued if task.code.queue != queue.id or task == repair]
+        elif is_baseline_due(queue) and all(task.code.queue != queue.id for task in queued):
+            # The submitter waits for the baseline, so it must not wait for a running predecessor.
+            members = store.list_by_queue(queue.id)
+            waiting = [task for task in members if task.state == "waiting"]
+            if not any(task.awaiting_approval for task in members):
+                queued = [*queued, *[task for task in waiting if task.code.needs_baseline][:1]]
+    return queued
 
 
 def fail_without_predecessor(peer: LocalPeer, task: Task) -> bool:
@@ -294,7 +334,8 @@ def record_baseline(
 ) -> bool:
     """Record the result of the repository's setup and check on the user's commit.
 
-    After a failure, every task that was ready for the merge queue needs the user.
+    After a failure, every task that was ready for the merge queue needs the user, unless the queue
+    has a repair.
 
     Args:
         peer: The local peer.
@@ -307,13 +348,35 @@ def record_baseline(
         return False
     if (current.state.root, current.state.config) != (queue.state.root, queue.state.config):
         return False
-    current = _update_queue(peer, current, baseline="failed" if failure else "passed")
-    if not failure:
-        _resume_paused_tasks(peer, current)
+    if failure and _start_repair(peer, current, check):
         return True
-    for task in peer.home.tasks.list_awaiting_merge_queue():
-        if task.code.queue == queue.id:
+    queued = [task for task in _list_queued_tasks(peer) if task.code.queue == queue.id]
+    current = _update_queue(peer, current, baseline="failed" if failure else "passed")
+    if failure:
+        for task in queued:
             _pause_task(peer, task, f"before any task, {failure}", check)
+        return True
+    _resume_paused_tasks(peer, current)
+    for task in queued[:1]:  # The submitter learns of the queue only through a task's record.
+        peer.home.tasks.update(task.row_id, reason="")
+    repair = find_active_repair(peer, queue.id)
+    if repair is not None and repair.state == "waiting":
+        _apply_event(peer, repair, "cancelled", reason="the check passes without a repair")
+    return True
+
+
+def _start_repair(peer: LocalPeer, queue: MergeQueue, check: CheckSummary | None) -> bool:
+    """Give a failed check to a queue's repair, and return False if no repair can handle it."""
+    repair = find_active_repair(peer, queue.id)
+    if repair is None or not has_check_failed(check):
+        return False
+    _resume_paused_tasks(peer, _update_queue(peer, queue, baseline="repairing"))
+    repair = _update_code(peer, peer.home.tasks.get(repair.id), needs_baseline=False)
+    metadata = repair.result_metadata
+    if repair.state in ("waiting", "open"):
+        metadata = replace(metadata, check=check)
+    peer.home.tasks.update(repair.row_id, result_metadata=metadata)
+    peer.home.tasks.promote_due(peer.clock.wall_ms())
     return True
 
 
@@ -388,6 +451,9 @@ def record_landing(
         changes |= {"landed": (*code.landed, commit), "last_revision": revision}
         if not (code.landed and code.first_revision):
             changes |= {"first_revision": revision, "parent": queue.state.tip}
+    if queue is not None and queue.state.baseline == "repairing":
+        baseline = "passed" if commit is None else "repaired"
+        _update_queue(peer, peer.home.merge_queues.get(queue.id), baseline=baseline)
     current = _update_code(peer, current, **changes)
     is_done = _apply_event(peer, current, "done" if commit is None else "landed", **columns)
     credit_verified_result(peer, current)

@@ -31,6 +31,7 @@ from peer.git.working_tree import update_working_tree
 from peer.platform.shell import quote_argument
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.assign import sync_tasks
+from peer.tasks.lifecycle.baselines import list_merge_predecessors
 from peer.tasks.lifecycle.evidence import list_changed_tests
 from peer.tasks.lifecycle.merge_records import get_target, is_reverted, is_stranded
 from peer.tasks.merging.commit_message import (
@@ -419,7 +420,7 @@ def _list_unmerged_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
     visited = {task.id: task}
     pending = [task]
     while pending:
-        for dependency in peer.home.tasks.list_dependencies(pending.pop()):
+        for dependency in list_merge_predecessors(peer, pending.pop()):
             if dependency.id not in visited:
                 visited[dependency.id] = dependency
                 pending.append(dependency)

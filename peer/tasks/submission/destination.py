@@ -82,7 +82,7 @@ def list_ready_machines(peer: LocalPeer, task: NewTask, origin: TaskOrigin) -> l
     return [
         name
         for name in list_own_machines(peer)
-        if not (_describe_absence(peer, name) or _describe_unsuitability(peer, name, task, origin))
+        if not (describe_absence(peer, name) or describe_unsuitability(peer, name, task, origin))
     ]
 
 
@@ -111,7 +111,7 @@ def _send_group(
     """Address linked tasks to the user's machines, or else return the reason why they stay."""
     squad = find_owner_squad(peer)
     coordinator = peer.short_name(find_squad_coordinator(peer, squad))
-    has_coordinator = coordinator in machines and not _describe_absence(peer, coordinator)
+    has_coordinator = coordinator in machines and not describe_absence(peer, coordinator)
     addressed = {}
     for name, task in group.items():
         options = task.options
@@ -120,8 +120,8 @@ def _send_group(
                 return reason
             if not (ready := list_ready_machines(peer, task, origin)):
                 return "; ".join(
-                    _describe_absence(peer, other)
-                    or _describe_unsuitability(peer, other, task, origin)
+                    describe_absence(peer, other)
+                    or describe_unsuitability(peer, other, task, origin)
                     for other in machines
                 )
             # The peer of `on` coordinates its own task.
@@ -162,7 +162,7 @@ def _describe_local_option(options: TaskOptions) -> str:
     return ""
 
 
-def _describe_absence(peer: LocalPeer, name: str) -> str:
+def describe_absence(peer: LocalPeer, name: str) -> str:
     """Explain why a machine takes no tasks at all now, or return ""."""
     neighbour = peer.home.neighbours.all().get(name)
     if neighbour is None:
@@ -178,7 +178,7 @@ def _describe_absence(peer: LocalPeer, name: str) -> str:
     return f"{name} is offline" if is_old or state not in ("alive", "late") else ""
 
 
-def _describe_unsuitability(peer: LocalPeer, name: str, task: NewTask, origin: TaskOrigin) -> str:
+def describe_unsuitability(peer: LocalPeer, name: str, task: NewTask, origin: TaskOrigin) -> str:
     """Explain which engine, method or label of a task a machine lacks, or return ""."""
     capacity = get_advertised_capacity(peer.home.neighbours.all().get(name))
     options = split_engine_option(task.options)

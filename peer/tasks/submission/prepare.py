@@ -23,7 +23,6 @@ from peer.core.task_environment import is_called_by_agent
 from peer.core.validation import check_utf8
 from peer.git.user_repository import UserRepository
 from peer.git.working_tree import TreeSnapshot
-from peer.governance.home_peers import is_in_this_home
 from peer.governance.own_secrets import refuse_closed_path, refuse_own_secrets
 from peer.governance.refresh import read_local_documents
 from peer.governance.squads import (
@@ -56,7 +55,6 @@ from peer.tasks.submission.eligibility import describe_blocker, describe_reviewe
 from peer.tasks.submission.equipment import EquipmentPreview
 from peer.tasks.submission.plan_file import Plan
 from peer.tasks.submission.request import SHELL_CHANNELS, Channel, NewTask
-from peer.tasks.transfer.allowances import lacks_allowance
 from peer.tasks.workspace.uncommitted import capture_uncommitted, describe_snapshot
 from peer.terminal.tmux import require_tmux
 from soma_protocol import canonical, wire
@@ -75,6 +73,7 @@ class PreparedTasks:
         plan: The plan from which they come, if any.
         key: The idempotency key of a single task, or the ID of a plan.
         parent: The task whose agent submits them, if any.
+        coordinator: The coordinator's full address or "" for the local peer, if it is prescribed.
         may_warn: Whether there is a submitter who may be told about this machine.
         runners: By task, the local engine or the other peer that is expected to run it.
         models: By agent task, its expected model, or "" if its program or its worker decides.
@@ -90,6 +89,7 @@ class PreparedTasks:
     plan: Plan | None = None
     key: str | None = None
     parent: Task | None = None
+    coordinator: str | None = None
     may_warn: bool = False
     runners: dict[str, str | None] = field(default_factory=dict)
     models: dict[str, str] = field(default_factory=dict)
@@ -399,57 +399,16 @@ def _list_warnings(
 
 
 def describe_limits(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
-    """Name the coordinators and pending approvals of tasks, and say if this machine may sleep."""
+    """Name the approvals, reviewers and coordinators that new tasks lack."""
     remote = [
         task for task in tasks if not task.is_finished and _runs_elsewhere(peer, task.options)
     ]
-    coordinators = sorted({peer.short_name(task.coordinator) for task in remote} - {""})
     notes = list_access_warnings(peer, tasks)
-    is_reviewer = any(task.options.reviewer == peer.address for task in remote)
-    is_unfunded = any(lacks_allowance(peer, task) for task in remote)
-    if coordinators:
-        may_sleep = not is_reviewer and all(
-            task.is_finished or (task.coordinator and peer.short_name(task.options.on) != peer.name)
-            for task in tasks
-        )
-        suffix = ", so this machine may sleep" if may_sleep and not is_unfunded else ""
-        if local := [
-            name for name in coordinators if is_in_this_home(peer, peer.full_address(name))
-        ]:
-            suffix = f" on this machine, so keep it awake; next: `peer tick --as {local[0]}`"
-        if any(has_unsent_messages_for(peer, name) for name in coordinators):
-            suffix = ", but not sent yet; run `peer tick` before this machine sleeps"
-        notes.append(f"coordinated by {' and '.join(coordinators)}{suffix}")
-    if is_unfunded:
-        notes.append("keep this machine awake: the work waits for the charter's budget to recover")
-    if any(task.is_coordinated_here for task in remote):
-        notes.append("keep this machine awake: it is the coordinator, which assigns the work")
-    elif is_reviewer:
-        notes.append("keep this machine awake: it is the reviewer")
     notes += dict.fromkeys(filter(None, (describe_reviewer_problem(peer, task) for task in tasks)))
     for squad in sorted({task.options.squad for task in remote} - {""}):
         if not find_squad_coordinator(peer, squad):
-            notes.append(f"to let it sleep next time: `peer squad coordinator {squad} NAME`")
+            notes.append(f"to free this machine next time: `peer squad coordinator {squad} NAME`")
     return notes
-
-
-def describe_unconfirmed_start(tasks: Sequence[Task]) -> str:
-    """Return a warning if a repository task has not been accepted by its coordinator yet, or ""."""
-    if not any(task.state == "submitted" and task.options.repo for task in tasks):
-        return ""
-    return (
-        "not accepted by the coordinator yet; see `peer task list`, or use --wait-start next time"
-    )
-
-
-def has_unsent_messages_for(peer: LocalPeer, name: str) -> bool:
-    """Return whether a submission or another message for a peer is not in the shared folder yet."""
-    address = peer.full_address(name)
-    return bool(
-        any(recipient == address for _, recipient in peer.home.task_sync.list_unsent_submissions())
-        or peer.home.sent.list_waiting(address, 1)
-        or any(page.delivered_at is None for page in peer.home.sent.list_open_pages(address))
-    )
 
 
 def _may_run_here(peer: LocalPeer, options: TaskOptions) -> bool:

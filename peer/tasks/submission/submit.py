@@ -207,7 +207,9 @@ def _choose_coordinators(
                 placed.get(other) or _get_dependency(peer, prepared, other)
                 for other in prepared.tasks[name].after
             ]
-            placed[name] = _choose_coordinator(peer, task, after, stays_here=stays_here)
+            placed[name] = _choose_coordinator(
+                peer, task, after, "" if stays_here else prepared.coordinator
+            )
     return placed
 
 
@@ -261,8 +263,7 @@ def _choose_coordinator(
     peer: LocalPeer,
     task: _AuthorizedTask,
     predecessors: Sequence[Task | _AuthorizedTask],
-    *,
-    stays_here: bool,
+    coordinator: str | None,
 ) -> _AuthorizedTask:
     """Return a task with its coordinator. It stays here if its predecessors have another one.
 
@@ -272,8 +273,10 @@ def _choose_coordinator(
     # A steward approves a task on its submitter, so it has to stay there.
     needs_approval = task.decision.verdict == "approve"
     shares_budget = task.parent is not None and limits.passes_on_budget(peer, task.parent)
-    is_local = stays_here or needs_approval or shares_budget or task.origin.autonomous
-    coordinator = "" if is_local else select_coordinator(peer, task.options)
+    if needs_approval or shares_budget or task.origin.autonomous:
+        coordinator = ""
+    elif coordinator is None:
+        coordinator = select_coordinator(peer, task.options)
     others = [other for other in predecessors if other.coordinator != coordinator]
     if not task.options.repo:
         return task._replace(coordinator="" if others else coordinator)

@@ -28,6 +28,7 @@ from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.baselines import CANNOT_RUN_STATUSES
 from peer.tasks.policy import confinement
 from peer.tasks.workspace.check_slots import open_check_slot
 from peer.tasks.workspace.checkout import Checkout, create_checkout, locate_checkout
@@ -49,7 +50,6 @@ from soma_protocol.task_records import Refusal, RepositoryConfig
 
 HISTORY_DEPTH = 50  # Commits. As in most CI systems, a check does not get the whole history.
 MAX_REMEMBERED_PASSES = 500  # Per repository.
-CANNOT_RUN_STATUSES = (126, 127)  # A shell's: the program is not executable, or not found.
 
 
 @record

@@ -74,12 +74,12 @@ def test_repository_is_not_implied_for_agents_homes_or_other_peers(peer: PeerCli
     assert submit_and_get_repo(peer, "--on", "scout") == str(peer.base.resolve())
 
 
-def test_remote_task_in_a_repository_suggests_waiting_for_its_start(peer: PeerCli) -> None:
+def test_remote_work_is_reported_as_unconfirmed_without_a_terminal(peer: PeerCli) -> None:
     commit_file(peer.base, ".peer.toml")
     (peer.base / "plan.toml").write_text(f'on = "scout"\n{PLAN}')
-    assert "--wait-start" in peer("do", "--on", "scout", "count the files").stderr
-    assert "--wait-start" in peer("do", "--plan", "plan.toml").stderr
-    assert "--wait-start" not in peer("do", "--on", "scout", "noop").stderr
+    for arguments in (("--on", "scout", "count the files"), ("--plan", "plan.toml")):
+        document = peer("do", "--json", *arguments).json
+        assert (document["may_sleep"], document["start"]["stage"]) == (False, "accepting")
 
 
 @pytest.mark.parametrize("path", ["plan.toml", "plans/night.toml"])
@@ -97,7 +97,7 @@ def test_submission_says_whether_this_machine_has_to_stay_awake(peer: PeerCli) -
     assert "may sleep" not in peer("do", "--on", "scout", "noop").stderr, "scout shares the home"
     scout = next(Path(peer.env["PEER_HOME"], "peers").glob("scout.*"))
     moved = scout.rename(peer.base.parent / "moved")
-    assert "may sleep" in peer("do", "--on", "scout", "noop").stderr
+    assert "may sleep" not in peer("do", "--on", "scout", "noop").stderr, "it is not accepted"
     moved.rename(scout)
     halt_workers(peer)  # A halted peer sends nothing, so it must not sleep yet.
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import pty
 import select
+import signal
 import subprocess
 import time
 
@@ -71,7 +72,10 @@ def run_in_terminal(
                 break
             output += data.decode()
             if pending and pending[0][0] in output:
-                os.write(leader, pending.pop(0)[1].encode() + b"\n")
+                if (answer := pending.pop(0)[1]) == "\x03":  # It has no controlling terminal.
+                    process.send_signal(signal.SIGINT)
+                else:
+                    os.write(leader, answer.encode() + b"\n")
     finally:
         os.close(leader)
     return process.wait(10), output

@@ -15,6 +15,7 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option
 from peer.cli.plans import accept_plan, print_task
 from peer.cli.progress import Progress
+from peer.cli.start import Waiting, report_start
 from peer.cli.task_log import follow_task, get_log_path, read_last_lines
 from peer.core.text import format_count
 from peer.formatting import output
@@ -211,7 +212,14 @@ def rebase_tasks(invocation: Invocation, id: str, into: str) -> None:
     lines.append("follow them with `peer task list`" if tasks else idle)
     coordinators = [task.coordinator for task in tasks]
     document = {"coordinators": coordinators, "failures": failures}
-    output.print_committed(invocation, document, lambda: lines)
+    rebuilt = [
+        peer.task(row.id)
+        for queue in queues
+        for row in peer.home.tasks.list_by_queue(queue.id)
+        if row.state not in ("failed", "cancelled", "running") and not row.is_merged
+    ]
+    waiting = Waiting(for_start=False if failures else None)
+    report_start(invocation, peer, rebuilt, lines, lambda _: document, waiting)
     _exit_with_failures(failures)
 
 
@@ -307,7 +315,7 @@ def cancel_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) 
         _print_task_change(invocation, peer.cancel_task(id, reason), "is cancelled")
 
 
-@group.command("retry", examples=["peer task retry k3vab2c7"])
+@group.command("retry", examples=["peer task retry k3vab2c7", "peer task retry k3va --repair"])
 @id_argument
 @_plan_option
 @click.option(
@@ -319,8 +327,15 @@ def cancel_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) 
 @click.option(
     "--no-baseline", is_flag=True, help="Start although setup or check fail on your own commit"
 )
+@click.option("--repair", is_flag=True, help="First have an agent make the check pass")
 def retry_task(
-    invocation: Invocation, id: str, whole_plan: bool, budget: float | None, no_baseline: bool
+    invocation: Invocation,
+    id: str,
+    *,
+    whole_plan: bool,
+    budget: float | None,
+    no_baseline: bool,
+    repair: bool,
 ) -> None:
     """Restart a task after a failure, cancellation or red baseline.
 
@@ -330,13 +345,17 @@ def retry_task(
         raise UsageError("only the budget of a plan can be changed; add --plan or remove --budget")
     if no_baseline and whole_plan:
         raise UsageError("--no-baseline already resumes all tasks of the repository; remove --plan")
-    peer = invocation.open_peer()
+    if repair and (no_baseline or whole_plan):
+        raise UsageError("--repair resumes all tasks of the repository; remove the other options")
+    peer = _open_synced_peer(invocation) if repair else invocation.open_peer()
     if whole_plan:
-        _print_plan_change(invocation, peer.retry_plan(id, budget=budget), "is queued again")
-    else:
-        _print_task_change(
-            invocation, peer.retry_task(id, baseline=not no_baseline), "is queued again"
-        )
+        tasks = peer.retry_plan(id, budget=budget)
+        lines = [_format_change(task, f"{task.name} is queued again") for task in tasks]
+        report_start(invocation, peer, tasks, lines, lambda _: {"tasks": tasks})
+        return
+    task = peer.repair_baseline(id) if repair else peer.retry_task(id, baseline=not no_baseline)
+    line = _format_change(task, "repairs the check first" if repair else "is queued again")
+    report_start(invocation, peer, [task], [line], lambda _: task.to_json())
 
 
 @group.command("claim", examples=["peer task claim", "peer task claim k3vab2c7"])
@@ -490,14 +509,17 @@ def move_tasks(invocation: Invocation, source: str, destination: str) -> None:
     Finished work is kept, and running attempts start again. A task that was submitted with --on
     then runs on the new peer.
     """
-    tasks = invocation.open_peer().move_tasks(source, destination)
+    peer = invocation.open_peer()
+    ended_ids = {task.id for task in peer.home.tasks.list_by_state(("failed", "cancelled"))}
+    tasks = peer.move_tasks(source, destination)
     name = output.sanitize_line(destination)
     lines = [
         f"{output.bold(task.id[: output.ID_CHARS])}  "
         + (f"was sent to {name}" if task.state == "submitted" else f"moved to {name}")
         for task in tasks
     ]
-    output.print_committed(invocation, {"tasks": tasks}, lambda: lines)
+    moved = [task for task in tasks if task.id not in ended_ids]
+    report_start(invocation, peer, moved, lines, lambda _: {"tasks": tasks})
 
 
 def _print_plan_change(invocation: Invocation, tasks: list[TaskSummary], summary: str) -> None:

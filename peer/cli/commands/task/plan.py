@@ -12,7 +12,7 @@ from peer.cli.commands import do
 from peer.cli.commands.task import group
 from peer.cli.invocation import Invocation
 from peer.cli.plans import print_task
-from peer.cli.submission import Waiting
+from peer.cli.start import Waiting
 from peer.core.validation import validate_timeout
 from peer.platform.terminal import is_terminal
 from peer.storage.tasks.options import TaskOptions

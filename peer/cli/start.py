@@ -1,0 +1,209 @@
+"""Follow submitted work until it has started, and offer the remedies that need only a yes."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple, NoReturn
+
+import click
+
+from peer.api.peer import Peer
+from peer.cli.errors import print_error
+from peer.cli.invocation import Invocation
+from peer.cli.progress import Progress
+from peer.core.text import Row
+from peer.formatting import output
+from peer.formatting.messages import format_quoted_text
+from peer.platform.terminal import is_foreground, is_terminal, poll_enter_key
+from peer.tasks.lifecycle.baselines import can_repair
+from peer.tasks.submission.readiness import StartStatus, assess_start, has_passed_baseline
+from peer.tasks.workspace.network_access import decide_access, list_access_requests
+from peer.tasks.workspace.repository_data import name_repository
+from peer.views.models import TaskSummary
+from peer.views.tasks import summarize_task
+from soma_protocol.errors import HumanNeededError, SomaError, TimedOutError
+
+DEFAULT_TIMEOUT_S = 3600.0
+_OUTPUT_LINES = 15
+_LATER = "check with `peer status`"
+
+
+class Waiting(NamedTuple):
+    """The options `--timeout`, `--wait-start` (None without it or its negation) and `--wait`."""
+
+    timeout_s: float = DEFAULT_TIMEOUT_S
+    for_start: bool | None = None
+    for_result: bool = False
+
+
+def is_interactive(invocation: Invocation) -> bool:
+    """Return whether the command can ask questions at a terminal."""
+    is_attended = is_terminal(sys.stdin) and is_terminal(sys.stderr)
+    return is_attended and not invocation.json and is_foreground()
+
+
+def report_start(
+    invocation: Invocation,
+    peer: Peer,
+    tasks: Sequence[TaskSummary],
+    lines: Iterable[str],
+    build_document: Callable[[list[TaskSummary]], Row],
+    waiting: Waiting | None = None,
+) -> list[TaskSummary]:
+    """Print the result of a command that has queued tasks, and say whether they have started.
+
+    At a terminal, the default is to wait for that. Only a wait ends with an error.
+
+    Args:
+        invocation: The command's common options.
+        peer: The submitter.
+        tasks: The queued tasks.
+        lines: The text output, which precedes the wait.
+        build_document: Returns the JSON output for the tasks as they are after the wait.
+        waiting: The command's options, if it has any.
+
+    Returns:
+        The tasks after the wait.
+
+    Raises:
+        click.exceptions.Exit: The work cannot start, or the user has skipped the wait.
+        TimedOutError: The start was not confirmed in time.
+    """
+    waiting = waiting or Waiting()
+    ids = [task.id for task in tasks]
+    options = [peer.home.tasks.get(task_id).options for task_id in ids]
+    is_remote = any(option.is_remote for option in options)
+    can_ask = is_interactive(invocation) and not peer.caller.is_agent
+    waits = waiting.for_start
+    if waits is None:
+        waits = can_ask and (is_remote or any(option.repo for option in options))
+    if not invocation.json:
+        output.print_committed(invocation, None, lambda: lines)
+    status = assess_start(peer.local, ids)
+    try:
+        if waits:
+            status = _wait(peer, ids, waiting.timeout_s, can_ask=can_ask)
+    except KeyboardInterrupt:
+        status = assess_start(peer.local, ids)
+        if waiting.for_start:  # The caller takes the exit code 0 as a confirmation.
+            raise KeyboardInterrupt(f"{status.summary}; nothing is cancelled; {_LATER}") from None
+        output.print_note("stopped waiting; the work stays submitted")
+        _print_status(peer, status)
+        raise click.exceptions.Exit from None
+    if waits:
+        tasks = [summarize_task(peer.local, peer.home.tasks.get(task_id)) for task_id in ids]
+    if invocation.json:
+        document = build_document([*tasks])
+        start = {"may_sleep": status.may_sleep, "start": status}
+        output.print_committed(invocation, document | start, list)
+    if waits and status.is_pending:
+        raise TimedOutError(_describe(status), f"the work stays submitted; {_LATER}")
+    if waits and status.is_stopped:
+        if not can_ask:
+            _print_output(peer, status)
+        _exit_with_remedy(status)
+    rows = [row for row in map(peer.home.tasks.get, ids) if row.code.queue]
+    if waits and rows and all(has_passed_baseline(peer.local, row) for row in rows):
+        output.print_note("the baseline passed on your commit")
+    if waits or is_remote:
+        _print_status(peer, status)
+    return [*tasks]
+
+
+def require_baseline(peer: Peer, tasks: Sequence[TaskSummary]) -> None:
+    """End the command with the output and the remedy if a baseline of these tasks has failed."""
+    status = assess_start(peer.local, [task.id for task in tasks])
+    if status.stage == "baseline_failed":
+        _print_output(peer, status)
+        _exit_with_remedy(status)
+
+
+def _wait(peer: Peer, ids: list[str], timeout_s: float, *, can_ask: bool) -> StartStatus:
+    """Wait with a progress line, also after each remedy that the user has accepted.
+
+    Raises:
+        KeyboardInterrupt: The user pressed Ctrl-C or Enter.
+    """
+    progress = Progress()
+
+    def show_progress(status: StartStatus, elapsed_s: float) -> None:
+        minutes, seconds = divmod(int(elapsed_s), 60)
+        progress.update(f"{minutes}:{seconds:02} {_describe(status)}")
+        if can_ask and poll_enter_key():
+            raise KeyboardInterrupt
+
+    if can_ask and assess_start(peer.local, ids).is_pending:
+        output.print_note(output.dim("waiting for the work to start; press Enter to skip"))
+    while True:
+        with progress:
+            status = peer.wait_for_start(ids, timeout_s, show_progress)
+        if not (can_ask and status.is_stopped):
+            return status
+        _print_output(peer, status)
+        if repair := _offer_repair(peer, status):
+            ids = [repair.id, *ids]
+        elif not _offer_approval(peer, status):
+            return status
+
+
+def _offer_repair(peer: Peer, status: StartStatus) -> TaskSummary | None:
+    task = peer.home.tasks.get(status.task)
+    if status.stage != "baseline_failed" or not can_repair(peer.local, task):
+        return None
+    question = "The check already fails on your commit. Have an agent repair it first?"
+    if not click.confirm(question, default=True, err=True):
+        return None
+    repair = peer.repair_baseline(task.id)
+    output.print_note(f"{repair.id[: output.ID_CHARS]}  repairs the check first")
+    return repair
+
+
+def _offer_approval(peer: Peer, status: StartStatus) -> bool:
+    """Ask for the approvals that a task lacks on this machine, and return whether it got them."""
+    task = peer.home.tasks.get(status.task)
+    queue = peer.home.merge_queues.find(task.code.queue)
+    is_here = task.runs_here or (task.is_coordinated_here and task.is_blocked)
+    if queue is None or not (task.is_awaiting_access and is_here):
+        return False
+    requests = [
+        request
+        for request in list_access_requests(peer.local)
+        if request.key == name_repository(queue) and not request.is_approved
+    ]
+    for request in requests:
+        text = f"{request.origin} requests access to {request.describe_targets()}"
+        output.print_line(output.sanitize_line(text), err=True)
+        if not click.confirm("Allow this for its tasks on this machine?", err=True):
+            return False
+        decide_access(peer.local, request.id, is_approved=True)
+    return bool(requests)
+
+
+def _describe(status: StartStatus) -> str:
+    return output.sanitize_line(": ".join(filter(None, [status.summary, status.detail])))
+
+
+def _print_status(peer: Peer, status: StartStatus) -> None:
+    if status.is_pending or status.is_stopped:
+        remedy = status.remedy if status.is_pending else ""
+        output.print_note(f"{status.summary}; {remedy or _LATER}")
+        if peer.home.tasks.get(status.task).is_coordinated_here:
+            output.print_note("keep this machine awake: it coordinates the work")
+    elif status.stage != "idle":
+        output.print_note(status.summary)
+
+
+def _print_output(peer: Peer, status: StartStatus) -> None:
+    check = peer.home.tasks.get(status.task).result_metadata.check
+    if check is not None and check.status and check.output:
+        ending = "\n".join(check.output.splitlines()[-_OUTPUT_LINES:])
+        click.echo("\n".join(format_quoted_text(ending)), err=True)
+
+
+def _exit_with_remedy(status: StartStatus) -> NoReturn:
+    exit_code = (SomaError if status.stage == "failed" else HumanNeededError).exit_code
+    print_error(_describe(status), exit_code)
+    for step in status.remedy.splitlines():
+        output.print_note(f"  → {output.sanitize_line(step)}")
+    raise click.exceptions.Exit(exit_code)
