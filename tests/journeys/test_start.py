@@ -10,7 +10,7 @@ from tests.support.tasks.git_repositories import run_git
 
 pytestmark = [pytest.mark.journey, pytest.mark.posix]
 
-SUBMIT = ("do", "--on", "scout", "Copy the list.")
+SUBMIT = ("do", "--on", "scout", "--repo", ".", "Copy the list.")
 PROMISE = "may sleep"
 AGENT = """
 case "$1" in

@@ -10,7 +10,9 @@ from peer.tasks.submission.readiness import assess_start
 from peer.tasks.submission.repair import submit_repair
 from peer.views.tasks import list_task_items
 from soma_protocol.errors import UsageError
-from tests.support.tasks.git_repositories import RepositoryPeer
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
+
+__all__ = ["shop"]
 
 pytestmark = [pytest.mark.integration, pytest.mark.posix]
 
