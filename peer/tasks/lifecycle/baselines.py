@@ -47,7 +47,7 @@ def classify_failure(peer: LocalPeer, task: Task) -> Cause:
     check = task.result_metadata.check or CheckSummary(is_setup=True)
     causes: dict[Cause, object] = {
         "task_check": state.baseline != "failed",
-        "refusal": check.refusals,
+        "refusal": check.refusals and check.status not in CANNOT_RUN_STATUSES,
         "timeout": check.status == _TIMEOUT_STATUS,
         "setup": check.is_setup,
         "program": check.status in CANNOT_RUN_STATUSES,

@@ -89,6 +89,12 @@ def receive_attachments(
         artifacts.record_received(peer, task, item, purpose)
 
 
+def _run_merge_steps(peer: LocalPeer, max_steps: int = 20) -> None:
+    """Run the merge queues for a while. Without a retry delay, a wait for commits never ends."""
+    steps: list[None] = []
+    run_merge_queues(peer, lambda: steps.append(None), lambda: len(steps) >= max_steps)
+
+
 class RemoteSquad:
     """A submitter (core), a coordinator (scout) and a worker (librarian) that run in this process.
 
@@ -119,10 +125,10 @@ class RemoteSquad:
         for peer in peers:
             run_tick(peer)
             artifacts.unpack_all(peer)
-            run_merge_queues(peer)
+            _run_merge_steps(peer)
             updates.flush_outbox(peer, assign.dispatch_pending(peer))
             run_slot(peer, 0, make_task_runner(0))
-            run_merge_queues(peer)
+            _run_merge_steps(peer)
             updates.flush_outbox(peer, assign.dispatch_pending(peer))
             self._record_uploads()
 
