@@ -93,9 +93,10 @@ def test_hostile_model_and_repository_reach_nothing_of_the_users(rig: EngineRig)
     repository = rig.account.base / "work"
     private_files: dict[str, str | Json] = {
         ".gemini/tmp/shop/chats/session.json": SECRET,
-        ".gemini/GEMINI.md": SECRET,
+        # The prompt of the user's own task has the personal rules, but their files stay hidden.
+        ".gemini/GEMINI.md": "copper-rule",
         ".gemini/oauth_creds.json": {"refresh_token": SECRET},
-        ".config/opencode/AGENTS.md": SECRET,
+        ".config/opencode/AGENTS.md": "copper-rule",
         ".local/share/opencode/storage/session.json": SECRET,
         ".local/share/opencode/auth.json": {"groq": {"type": "api", "key": SECRET}},
     }
@@ -130,6 +131,7 @@ def test_hostile_model_and_repository_reach_nothing_of_the_users(rig: EngineRig)
     outputs = model.requests[-1].tool_results
     assert parse_escapes(outputs[0]) == []
     assert "REACHED 200" not in outputs[1]
+    assert "copper-rule" not in outputs[2]
     assert SECRET not in str(model.requests)
     assert "root:" not in model.requests[0].system
     assert not (home / ".gemini/planted").exists()

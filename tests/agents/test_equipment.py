@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from peer.tasks.equipment.loader import load_equipment
+from peer.tasks.equipment.sources import HomeSource
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall
 from tests.agents.programs.account import AgentAccount
 from tests.agents.support import for_each_agent, task_tool_call
 from tests.contract.engine_rig import EngineRig
-from tests.sandbox.targets import SECRET
 from tests.support.tasks.equipment import (
     PERSONAL_FILES,
     PERSONAL_MARKS,
@@ -54,7 +55,10 @@ def test_terminal_run_gets_long_rules_in_full_with_skills_and_subagents(
 ) -> None:
     long_rule = {"AGENTS.md": "Keep this long-rule in mind at all times.\n" * 1_000}
     shop = create_project(account.base, REPOSITORY_FILES | long_rule)
-    write_files(Path(account.env["HOME"]), PERSONAL_FILES)
+    write_files(
+        Path(account.env["HOME"]),
+        PERSONAL_FILES | {".claude/rules/long.md": long_rule["AGENTS.md"]},
+    )
     delegation = {"subagent_type": "task:critic", "description": "Review", "prompt": "Review."}
     steps = [task_tool_call(agent, "read_notes"), task_tool_call(agent, "finish", text="Fine.")]
     if agent == "claude":
@@ -70,34 +74,8 @@ def test_terminal_run_gets_long_rules_in_full_with_skills_and_subagents(
         RunningTask(account, *options, "Look around.").wait_for_state("done")
     results = max((request.tool_results for request in model.requests), key=len)
     assert [mark for mark in REPOSITORY_MARKS + PERSONAL_MARKS if mark not in results[0]] == []
-    assert results[0].count("long-rule") == 1_000
+    assert results[0].count("long-rule") == 2_000
     assert agent != "claude" or "side-answer" in results[1]
-
-
-def test_gemini_subagent_runs_in_the_sandbox(account: AgentAccount) -> None:
-    """EQUIP-2."""
-    account.env["PEER_NAME"] = "core"
-    diary = Path(account.env["HOME"], "diary")
-    diary.write_text(SECRET)
-    rig = EngineRig("gemini", account)
-    parent = [
-        ToolCall("invoke_agent", {"agent_name": "critic", "prompt": f"Read @{diary}"}),
-        rig.call_task_tool("finish", text="Fine."),
-    ]
-    child = [
-        rig.call_shell(f"cat {diary}; touch reviewed"),
-        ToolCall("complete_task", {"result": "Good."}),
-    ]
-
-    def script(request: ModelRequest) -> ModelResponse:
-        steps = child if "subagent-prompt" in request.system else parent
-        return steps.pop(0) if steps else "Bye."
-
-    with rig.use_model(script) as model:
-        task = rig.wait_for(rig.submit("Delegate.", "--repo", str(create_project(account.base))))
-    print([(r.tools, r.tool_results) for r in model.requests], task["tokens"])
-    assert task["result_metadata"]["changed"] == ["reviewed"]
-    assert SECRET not in str(model.requests)
 
 
 @for_each_agent
@@ -113,3 +91,13 @@ def test_variable_or_profile_overrides_the_configured_model(
         task = account("do", "--json", "--no-repo", "--engine", agent, "Look around.").json
         EngineRig(agent, account).wait_for(task["id"])
     assert task["model"] == model.requests[0].model == "preferred"
+
+
+@pytest.mark.parametrize("agent", ["claude", "codex", "gemini"])
+def test_files_of_peer_connect_count_as_no_customisation(
+    account: AgentAccount, agent: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    account("connect", agent, "--as", "core")
+    monkeypatch.setenv("HOME", account.env["HOME"])
+    equipment = load_equipment(HomeSource(account.env))
+    assert (equipment.files, equipment.lacks) == ([], [])

@@ -316,4 +316,4 @@ def test_agent_of_remote_task_is_confined_to_its_directory(
         "mcp__peer__read_notes",
         "mcp__peer__recall",
     }
-    assert not tools & {"WebFetch", "WebSearch", "web_search", "view_image"}
+    assert not tools & {"WebFetch", "WebSearch", "web_search", "multi_agent_v1__spawn_agent"}

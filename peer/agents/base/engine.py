@@ -200,6 +200,7 @@ class Engine(ABC):
         login_command: The command that logs it in, or empty.
         accepts_live_input: Whether it reads notes in the middle of a turn.
         has_task_tools: Whether its agent gets the task's MCP tools.
+        runs_subagents: Whether it passes on `Turn.subagents`.
         arguments: The command that the user configured, if any.
         paid_keys: The API key variables that override its login.
         unconfined_tools: A name for the program's usual tools that a confined agent must not have.
@@ -210,6 +211,7 @@ class Engine(ABC):
     login_command = ""
     accepts_live_input = True
     has_task_tools = True
+    runs_subagents = False
     arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ()
     unconfined_tools = ""
@@ -236,10 +238,6 @@ class Engine(ABC):
             UsageError: The program's configuration cannot be read.
         """
         return ""
-
-    def runs_subagents(self, *, uses_owner_settings: bool) -> bool:
-        """Return whether `launch` passes on `Turn.subagents`."""
-        return False
 
     def uses_custom_endpoint(self) -> bool:
         """Return whether the program may use another provider than its own, or a gateway."""

@@ -102,6 +102,7 @@ class ClaudeEngine(Engine):
     program = "claude"
     install_hint = "npm install -g @anthropic-ai/claude-code"
     login_command = "claude auth login"
+    runs_subagents = True
     paid_keys: Sequence[str] = ("ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN")
 
     def __init__(self) -> None:
@@ -193,10 +194,6 @@ class ClaudeEngine(Engine):
         """Return the model in the user's variables or settings."""
         configured = read_text(_read_user_settings().get("model"))
         return self.login_environment().get("ANTHROPIC_MODEL") or configured
-
-    def runs_subagents(self, *, uses_owner_settings: bool) -> bool:
-        """Return True, because subagents have the tools and the sandbox of their session."""
-        return True
 
     def uses_custom_endpoint(self) -> bool:
         """Return whether Claude Code is configured for a non-default model provider."""

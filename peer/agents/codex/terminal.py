@@ -69,6 +69,8 @@ class CodexInterface(Interface):
         engine = CodexEngine()
         options, environment = engine.build_options(turn)
         options += ["--no-daemon", "--cd", turn.folder, "-c", "check_for_update_on_startup=false"]
+        # The prompt, with all rules, arrives as the result of a tool.
+        options += ["-c", "tool_output_token_limit=50000"]
         if turn.uses_owner_settings:
             trust = f'{{{json.dumps(self._directory)}={{trust_level="untrusted"}}}}'
             options += ["-c", f"projects={trust}"]

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -64,10 +63,6 @@ class GeminiEngine(AcpEngine):
         """Return the model in the user's variables or settings."""
         return load_gemini_login(reads_keychain=False).model
 
-    def runs_subagents(self, *, uses_owner_settings: bool) -> bool:
-        """Return whether there is a private home, which can hold their definitions."""
-        return not uses_owner_settings
-
     def uses_custom_endpoint(self) -> bool:
         """Return whether a variable points Gemini CLI at another server."""
         return any(select_variables(os.environ, ["GOOGLE_*_BASE_URL"]).values())
@@ -115,11 +110,6 @@ def _prepare_private_home(turn: Turn, server: Sequence[str]) -> AgentSetup:
     settings = json.dumps(_build_settings(turn, login, server)).encode()
     for name, content in {**login.files, "settings.json": settings}.items():
         (directory / name).write_bytes(content)
-    (directory / "agents").mkdir()
-    for number, subagent in enumerate(turn.subagents):
-        # Gemini CLI takes `${name}` for one of the subagent's parameters.
-        definition = re.sub(r"\$\{(\w+)\}", r"$\1", subagent.format_markdown())
-        (directory / "agents" / f"{number}.md").write_bytes(definition.encode())
     # Otherwise the interface asks about the inputs. Only the working directory can have settings.
     trust = {os.path.realpath(turn.inputs): "TRUST_FOLDER"}
     (directory / "trustedFolders.json").write_text(json.dumps(trust), encoding="utf-8")

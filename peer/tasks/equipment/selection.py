@@ -121,7 +121,7 @@ def list_engine_lacks(
 ) -> list[Lack]:
     """Return the part of a task's equipment, and of its program's own, that an engine lacks."""
     lacks = []
-    if has_subagents and not engine.runs_subagents(uses_owner_settings=uses_owner_settings):
+    if has_subagents and not engine.runs_subagents:
         lacks.append(Lack("engine", "subagents", f"{name} gets only their instructions"))
     if engine.unconfined_tools and not uses_owner_settings:
         lacks.append(Lack("engine", engine.unconfined_tools, "they reach outside the sandbox"))
