@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from peer.tasks.equipment.loader import load_equipment
 from peer.tasks.equipment.sources import HomeSource
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall
