@@ -6,9 +6,11 @@ all come from it, so supporting another tool means adding a row.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from fnmatch import fnmatchcase
 
+from peer.ecosystems import build_tools, node, python
+from peer.ecosystems.project import Commands, Project
 from soma_protocol.records import record
 
 
@@ -18,6 +20,11 @@ class Ecosystem:
 
     Attributes:
         name: The name that users see.
+        language: Of the rows with the same language, only the first that applies is used.
+        markers: The files of which a project must have one.
+        plan: Returns a project's commands, or None if the row does not apply or finds no tests.
+        runners: The programs in a check that create the `outputs`.
+        outputs: Git's ignore patterns for those files, relative to a marker's directory.
         manifests: Patterns for the names of the files that declare its dependencies or settings.
         locks: The names of its lock files.
         hosts: The hosts of its public registry.
@@ -25,6 +32,11 @@ class Ecosystem:
     """
 
     name: str
+    language: str
+    markers: tuple[str, ...]
+    plan: Callable[[Project], Commands | None]
+    runners: tuple[str, ...] = ()
+    outputs: tuple[str, ...] = ()
     manifests: tuple[str, ...]
     locks: tuple[str, ...] = ()
     hosts: tuple[str, ...] = ()
@@ -43,6 +55,9 @@ def _name_caches(*names: str) -> tuple[str, ...]:
 ECOSYSTEMS = (
     Ecosystem(
         name="uv",
+        language="Python",
+        markers=("uv.lock",),
+        plan=python.plan_uv,
         manifests=("pyproject.toml", "uv.toml", ".python-version"),
         locks=("uv.lock",),
         hosts=_PYPI,
@@ -50,6 +65,9 @@ ECOSYSTEMS = (
     ),
     Ecosystem(
         name="Poetry",
+        language="Python",
+        markers=("poetry.lock",),
+        plan=python.plan_poetry,
         manifests=("pyproject.toml", "poetry.toml"),
         locks=("poetry.lock",),
         hosts=_PYPI,
@@ -57,12 +75,39 @@ ECOSYSTEMS = (
     ),
     Ecosystem(
         name="pip",
+        language="Python",
+        markers=(
+            "pyproject.toml",
+            "setup.py",
+            "setup.cfg",
+            "requirements.txt",
+            "requirements-dev.txt",
+            "requirements-test.txt",
+            "tox.ini",
+            "pytest.ini",
+            "manage.py",
+        ),
+        plan=python.plan_pip,
+        runners=("python", "pytest"),
+        outputs=(
+            "**/__pycache__/",
+            ".pytest_cache/",
+            ".hypothesis/",
+            ".coverage",
+            ".coverage.*",
+            "coverage.xml",
+            "junit.xml",
+            "htmlcov/",
+        ),
         manifests=("pyproject.toml", "setup.py", "setup.cfg", "*requirements*.txt"),
         hosts=_PYPI,
         caches=_name_caches("pip"),
     ),
     Ecosystem(
         name="pnpm",
+        language="JavaScript",
+        markers=("package.json",),
+        plan=node.plan_pnpm,
         manifests=("package.json", "pnpm-workspace.yaml", ".npmrc"),
         locks=("pnpm-lock.yaml",),
         hosts=_NPM,
@@ -70,6 +115,9 @@ ECOSYSTEMS = (
     ),
     Ecosystem(
         name="Yarn",
+        language="JavaScript",
+        markers=("package.json",),
+        plan=node.plan_yarn,
         manifests=("package.json", ".yarnrc", ".yarnrc.yml"),
         locks=("yarn.lock",),
         hosts=(*_NPM, "registry.yarnpkg.com", "repo.yarnpkg.com"),
@@ -77,6 +125,20 @@ ECOSYSTEMS = (
     ),
     Ecosystem(
         name="npm",
+        language="JavaScript",
+        markers=("package.json",),
+        plan=node.plan_npm,
+        runners=("npm", "npx", "pnpm", "yarn"),
+        outputs=(
+            "node_modules/",
+            "coverage/",
+            ".nyc_output/",
+            ".tap/",
+            ".turbo/",
+            ".eslintcache",
+            "*.tsbuildinfo",
+            "junit.xml",
+        ),
         manifests=("package.json", ".npmrc"),
         locks=("package-lock.json", "npm-shrinkwrap.json"),
         hosts=_NPM,
@@ -84,6 +146,11 @@ ECOSYSTEMS = (
     ),
     Ecosystem(
         name="Cargo",
+        language="Rust",
+        markers=("Cargo.toml",),
+        plan=build_tools.plan_cargo,
+        runners=("cargo",),
+        outputs=("target/",),
         manifests=("Cargo.toml", "rust-toolchain", "rust-toolchain.toml"),
         locks=("Cargo.lock",),
         hosts=("index.crates.io", "static.crates.io"),
@@ -91,6 +158,9 @@ ECOSYSTEMS = (
     ),
     Ecosystem(
         name="Go",
+        language="Go",
+        markers=("go.mod", "go.work"),
+        plan=build_tools.plan_go,
         manifests=("go.mod", "go.work"),
         locks=("go.sum", "go.work.sum"),
         hosts=("proxy.golang.org", "sum.golang.org"),
@@ -98,12 +168,22 @@ ECOSYSTEMS = (
     ),
     Ecosystem(
         name="Maven",
+        language="Java",
+        markers=("pom.xml",),
+        plan=build_tools.plan_maven,
+        runners=("mvn", "mvnw"),
+        outputs=("target/",),
         manifests=("pom.xml", "maven-wrapper.properties"),
         hosts=_MAVEN_CENTRAL,
         caches=(".m2/repository", ".m2/wrapper"),
     ),
     Ecosystem(
         name="Gradle",
+        language="Java",
+        markers=("build.gradle", "build.gradle.kts", "settings.gradle", "settings.gradle.kts"),
+        plan=build_tools.plan_gradle,
+        runners=("gradle", "gradlew"),
+        outputs=("build/", ".gradle/", ".kotlin/"),
         manifests=("*.gradle", "*.gradle.kts", "gradle*.properties", "*.versions.toml"),
         locks=("gradle.lockfile",),
         hosts=(
@@ -116,6 +196,11 @@ ECOSYSTEMS = (
     ),
     Ecosystem(
         name="Bundler",
+        language="Ruby",
+        markers=("Gemfile",),
+        plan=build_tools.plan_bundler,
+        runners=("bundle",),
+        outputs=("coverage/", "tmp/", ".rspec_status", "lib/**/*.so", "lib/**/*.bundle"),
         manifests=("Gemfile", "*.gemspec", ".ruby-version"),
         locks=("Gemfile.lock",),
         hosts=("rubygems.org", "index.rubygems.org"),
@@ -123,6 +208,11 @@ ECOSYSTEMS = (
     ),
     Ecosystem(
         name="CMake",
+        language="C",
+        markers=("CMakeLists.txt",),
+        plan=build_tools.plan_cmake,
+        runners=("cmake",),
+        outputs=("build/", "cmake-build/"),
         manifests=("CMakeLists.txt", "CMakePresets.json"),
     ),
 )

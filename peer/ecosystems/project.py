@@ -1,0 +1,102 @@
+"""The input and the output of detection: a project's committed files, and its commands.
+
+The files are untrusted. They are only parsed, and a malformed value counts as absent.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import tomllib
+from collections.abc import Callable, Collection
+from typing import Any
+
+from soma_protocol.records import record, replace
+
+# Tests and manifests in these directories are not the project's own.
+AUXILIARY = re.compile(
+    r"(?i)(\..*|docs?|documentation|website|examples?|samples?|demos?|bench.*|perf|performance"
+    r"|contrib|scripts?|tools|vendor|third.?party|external|deps|node_modules|venv|debian|fuzz.*)"
+)
+
+
+@record
+class Commands:
+    """The commands for one tool.
+
+    Attributes:
+        setup: The shell commands that install the dependencies, in order.
+        check: The shell commands that build the project and run its tests.
+        programs: The programs that must be installed for them.
+    """
+
+    setup: tuple[str, ...]
+    check: tuple[str, ...]
+    programs: tuple[str, ...]
+
+
+@record(kw_only=True)
+class Project:
+    """A directory of a commit.
+
+    Attributes:
+        paths: The paths of all files below it, relative to it.
+        executables: Those that are executable.
+        read: Returns a file's text, or "" if it is absent or too large.
+        search: Returns the files that have a line with a POSIX extended regular expression, among
+            those whose path matches a pattern such as `*.py`.
+        has_program: Returns whether a program is installed on this machine.
+    """
+
+    paths: Collection[str]
+    executables: Collection[str] = ()
+    read: Callable[[str], str]
+    search: Callable[[str, str], Collection[str]]
+    has_program: Callable[[str], bool]
+
+    def enter(self, directory: str) -> Project:
+        """Return the project in a subdirectory."""
+        prefix = f"{directory}/"
+
+        def select(paths: Collection[str]) -> set[str]:
+            return {path.removeprefix(prefix) for path in paths if path.startswith(prefix)}
+
+        return replace(
+            self,
+            paths=select(self.paths),
+            executables=select(self.executables),
+            read=lambda path: self.read(prefix + path),
+            search=lambda pattern, names: select(self.search(pattern, names)),
+        )
+
+    def find(self, pattern: str) -> list[str]:
+        """Return the paths that match a regular expression completely, in order."""
+        return sorted(filter(re.compile(pattern).fullmatch, self.paths))
+
+    def has(self, *names: str) -> bool:
+        """Return whether any of some files or directories exists."""
+        prefixes = tuple(f"{name}/" for name in names)
+        return any(path in names or path.startswith(prefixes) for path in self.paths)
+
+    def parse(self, path: str) -> dict[str, Any]:
+        """Return the content of a TOML or JSON file, or nothing if it is absent or invalid."""
+        text = self.read(path).removeprefix("\ufeff")
+        try:
+            return get_table(tomllib.loads(text) if path.endswith(".toml") else json.loads(text))
+        except (ValueError, RecursionError):
+            return {}
+
+
+def get_table(value: object, *keys: str) -> dict[str, Any]:
+    """Return a nested table, or an empty one if there is none."""
+    for key in keys:
+        value = value.get(key) if isinstance(value, dict) else None
+    return value if isinstance(value, dict) else {}
+
+
+def list_strings(value: object) -> list[str]:
+    """Return the strings in a list, or the lines of a string."""
+    entries = value.splitlines() if isinstance(value, str) else value
+    if not isinstance(entries, list):
+        return []
+    return [entry.strip() for entry in entries if isinstance(entry, str) and entry.strip()]
