@@ -53,7 +53,17 @@ class Tree:
 
     def search_files(self, pattern: str, *pathspecs: str) -> set[str]:
         """Return the text files with a line that matches a POSIX extended regular expression."""
-        arguments = ("-lzIE", "-e", pattern, self.name, "--", *pathspecs)
+        arguments = (
+            "-lzIE",
+            "--full-name",
+            "--no-color",
+            "--no-recurse-submodules",
+            "-e",
+            pattern,
+            self.name,
+            "--",
+            *pathspecs,
+        )
         matches = split_paths(self.git.run("grep", *arguments, max_status=1))
         return {match.partition(":")[2] for match in matches}
 

@@ -385,7 +385,10 @@ def _describe_commands(attempt: Attempt) -> Iterator[str]:
         path = os.path.join(attempt.inputs_directory, UNCOMMITTED_DIFF)
         yield _UNCOMMITTED.format(commit=queue.state.root[:12], path=path)
     if config.setup:
-        heading = "This setup command has run in your working directory:"
+        heading = (
+            "This setup command has run in your working directory. Run it again if you change"
+            " dependencies or code that it compiles:"
+        )
         yield f"{heading}\n{quote_untrusted(config.setup)}"
     if queue and (paths := list_excluded_paths(attempt.folder)):
         heading = "These paths were copied or created by setup. They stay out of your result:"

@@ -36,6 +36,7 @@ from peer.tasks.policy.acceptance import FileReason, Finding, compute_digest, en
 from peer.tasks.policy.user_review import list_shown_commits
 from peer.tasks.submission.commands import stage_command
 from peer.tasks.transfer.artifacts import unpack_received
+from peer.tasks.verification.detected_check import list_check_changing_paths
 from peer.tasks.workspace.locations import locate_repository
 from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol.errors import HumanNeededError, UsageError
@@ -234,6 +235,7 @@ class _Inspector:
         self._task = task
         self._mirror = open_mirror(peer, queue)
         self._patches: dict[Range, list[FilePatch]] = {}
+        self._is_detected = bool(queue.state.config.detected)
         self._triggers = Triggers()
         try:
             repository = locate_repository(peer, queue)
@@ -272,10 +274,12 @@ class _Inspector:
             files = self._read_patches(span)
             new_paths = [file.path for file in files if file.status in "AR"]
             colliding = list_colliding_paths(new_paths, self._triggers.add_tree(git, span[1]))
+            check_paths = list_check_changing_paths(git, *span) if self._is_detected else []
             for file in files:
                 candidates: list[FileReason | None] = [
                     self._triggers.classify(file),
                     "install" if self._triggers.changes_install_steps(git, file) else None,
+                    "configuration" if {file.path, file.old_path} & {*check_paths} else None,
                     classify_content(file),
                     "name_collision" if file.path in colliding else None,
                 ]

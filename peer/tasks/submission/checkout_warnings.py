@@ -24,6 +24,7 @@ from peer.platform.programs import find_program
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.policy.confinement import runs_unconfined
+from peer.tasks.workspace.detection import describe_missing_programs, detect_in_commit
 from peer.tasks.workspace.network_access import find_access_blocker
 from peer.tasks.workspace.repo_config import CONFIG_FILE, read_repository_config
 from soma_protocol.errors import SomaError, UsageError
@@ -307,10 +308,14 @@ def list_config_warnings(options: TaskOptions) -> list[str]:
 
 
 def list_missing_check_warnings(options: TaskOptions) -> list[str]:
-    """Warn if neither a task nor the last commit of its repository has a check."""
+    """Warn if a task has no check, or if this machine lacks a program for the detected one."""
     with suppress(SomaError):  # Submitting the task reports an unusable repository.
         git = Git.with_user_config(options.repo)
-        if not (options.check or read_repository_config(git, "HEAD").check):
+        config = read_repository_config(git, "HEAD")
+        if config.detected and not options.is_remote:
+            warning = describe_missing_programs(detect_in_commit(git, "HEAD"))
+            return [warning] if warning else []
+        if not (options.check or config.check):
             return [
                 f"without a check, a result stays unchecked and needs your acceptance; commit a "
                 f'{CONFIG_FILE} with a line such as check = "make test", or pass --check COMMAND'

@@ -28,7 +28,7 @@ nose2,pylint,pyflakes,black,compileall,py_compile}"""
 # A new file of such a name is loaded in place of the tool. An existing one is the product.
 _SHADOWS = f"/{{,src/}}{_PYTHON_TOOLS}{{.py,.pyc,/__init__.py,/__main__.py}}"
 _ROLES: tuple[tuple[Role | None, str], ...] = (
-    ("configuration", "{node_modules,.venv,__mocks__,__pycache__}{,/**} /venv/**"),
+    ("configuration", "{node_modules,.venv{,-*},__mocks__,__pycache__}{,/**} /venv/**"),
     (None, "*requirements*.{txt,in} package-lock.json {yarn,uv,poetry,Cargo}.lock go.{mod,sum}"),
     ("mixed", f"package.json composer.json pyproject.toml setup.cfg Cargo.toml {BUILD_FILES}"),
     (
@@ -44,7 +44,9 @@ _ROLES: tuple[tuple[Role | None, str], ...] = (
         {ava,nyc,c8,vite,babel,eslint,prettier,stylelint,xo}.config.* {ts,js}config{,.*}.json
         biome.json{,c} bunfig.toml .pnpmfile.cjs .cargo/config{,.toml} nextest.toml
         {,.}{clippy,rustfmt}.toml .golangci.* .rspec .rubocop*.yml phpunit.xml{,.dist}
-        phpstan*.neon{,.dist} .mvn/*.config .bazelrc
+        phpstan*.neon{,.dist} .mvn/*.config .bazelrc {mvn,gradle}w {.mvn,gradle}/wrapper/**
+        .yarn/{releases,plugins}/** {turbo,nx,lerna}.json .bundle/config CTestCustom.cmake{,.in}
+        junit-platform.properties
         """,
     ),
     (
@@ -64,7 +66,10 @@ _PROGRAM_ROLES: tuple[tuple[str, Role, str], ...] = (
     ("make gmake", "mixed", MAKEFILES),
     ("diff cmp", "test", "*.{out,ok,stdout,stderr} /cases/**"),
     ("just", "configuration", "{j,J,.j}ustfile"),
-    ("rake", "configuration", "Rakefile"),
+    ("rake", "configuration", "Rakefile *.rake"),
+    ("ctest", "mixed", "*.cmake"),
+    ("ctest", "test", "{unit,xml,self,run}test{,s}.{c,cc,cpp}"),
+    ("pnpm", "mixed", "pnpm-workspace.yaml"),
     ("task", "configuration", "Taskfile.{yml,yaml}"),
     ("grunt gulp", "configuration", "{Grunt,gulp}file.*"),
     ("ruff black prettier standard xo biome rg", "configuration", ".gitignore .ignore"),
@@ -84,6 +89,8 @@ def classify_name(
     """
     if is_new and match_path(path, _SHADOWS):
         return "configuration"
+    if is_new and "go" in programs and path.endswith("/go.mod"):
+        return "configuration"  # `go test ./...` skips a directory that has become a module.
     for names, program_role, patterns in _PROGRAM_ROLES:
         if programs.intersection(names.split()) and match_path(path, patterns):
             return program_role

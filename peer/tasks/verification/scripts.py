@@ -12,7 +12,7 @@ import posixpath
 import re
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
-from itertools import dropwhile, pairwise
+from itertools import dropwhile, islice, pairwise
 
 from peer.tasks.verification.file_names import (
     SCRIPT_SUFFIX,
@@ -42,6 +42,7 @@ _COMMAND_FILES = {
     "jest": ("jest.config.js", "jest.config.cjs", "jest.config.ts"),
 }
 _PACKAGE_MANAGERS = ("npm", "yarn", "pnpm", "bun", "run-s", "run-p", "npm-run-all")
+_ALL_WORKSPACES = frozenset(("--workspaces", "workspaces", "--recursive", "-r"))
 _TOOL_DIRECTORIES = "/{script,scripts,tools,ci,.ci,.github,hack,checks,qa}/**"
 _CHECK_NAME = re.compile(
     r"(\b|_|run|self)(tests?|checks?|verify|validate|lint|ci|qa|smoke)(\b|_)[^/]*(/__main__.py)?$"
@@ -57,7 +58,7 @@ class ScriptFinder:
     Attributes:
         roles: The role of each such file.
         programs: The programs' names.
-        installed_modules: The modules from outside the repository that `python -m` runs.
+        installed_modules: The paths, without a suffix, that would shadow a module of `python -m`.
         uncertain_scripts: The files in `roles` that may be the product instead.
     """
 
@@ -127,13 +128,15 @@ class ScriptFinder:
 
     def _scan_command(self, origin: str, words: Sequence[str], is_examined: bool) -> None:
         program, *arguments = list(dropwhile(_WRAPPER.fullmatch, words)) or [""]
-        name = posixpath.basename(program)
+        name = posixpath.basename(program).partition("@")[0]  # As in `npx pnpm@10`.
         self.programs.add(name)
         self._follow_options(origin, name, words)
         for path in self._resolve(origin, *_COMMAND_FILES.get(name, ())):
             self._add_source(path)
         if name in _PACKAGE_MANAGERS:
             self._follow_package_scripts(origin, arguments)
+        if name == "yarn" and "yarn" not in arguments and {*arguments[:1]} & {"node", *_TOOLS}:
+            self._scan_command(origin, arguments, is_examined)
         if name in _TEST_RUNNERS and not any("doctest" in word for word in words):
             for previous, argument in pairwise([program, *arguments]):
                 if "." in argument and not previous.startswith("--"):
@@ -154,7 +157,10 @@ class ScriptFinder:
             if option in ("cd", "-C", "--prefix") and len(self._directories) < _MAX_DIRECTORIES:
                 self._directories.append(value)
             elif (option, value) == ("-m", name) and not any(self._resolve(origin, value)):
-                self.installed_modules.add(value.partition(".")[0])
+                self.installed_modules.update(
+                    posixpath.normpath(posixpath.join(directory, value.partition(".")[0]))
+                    for directory in self._directories
+                )
             elif option == "include" or (
                 _FILE_OPTION.fullmatch(option) and name in (*_TOOLS, *_COMMAND_FILES)
             ):
@@ -173,7 +179,9 @@ class ScriptFinder:
 
     def _follow_package_scripts(self, origin: str, arguments: Sequence[str]) -> None:
         patterns = ["test" if word == "t" else word for word in arguments]
-        for path in self._resolve(origin, "package.json"):
+        is_recursive = not _ALL_WORKSPACES.isdisjoint(arguments)
+        manifests = ["package.json", *(["*/package.json"] if is_recursive else [])]
+        for path in islice(self._resolve(origin, *manifests), _MAX_SCRIPTS):
             with suppress(ValueError, LookupError, TypeError, AttributeError, RecursionError):
                 for name, command in json.loads(self._read_text(path) or "")["scripts"].items():
                     names = (name, re.sub("^(pre|post)", "", name))

@@ -44,7 +44,8 @@ def restore_sections(path: str, old: str, new: str) -> str:
     """
     restorers = (
         (MAKEFILES, _restore_makefile),
-        (BUILD_FILES, _restore_build_file),
+        (f"{BUILD_FILES} *.cmake", _restore_build_file),
+        ("pnpm-workspace.yaml", _restore_workspaces),
         ("*.json", _restore_json),
         ("*.toml", _restore_toml),
         ("*.cfg", _restore_ini),
@@ -79,9 +80,24 @@ def _restore_build_file(old: str, new: str) -> str:
     return new if before == after else old
 
 
+def _restore_workspaces(old: str, new: str) -> str:
+    before, after = (
+        " ".join(re.findall(r"(?ms)^packages:.*?(?=^\w|\Z)", text)) for text in (old, new)
+    )
+    return old if _drops_workspaces(before, after) else new
+
+
+def _drops_workspaces(old: object, new: object) -> bool:
+    """Return whether a list of workspaces has lost a pattern or gained an exclusion."""
+    before, after = (set(re.findall(r"[!\w.*/@-]+", str(value or ""))) for value in (old, new))
+    return bool(before - after) or any(pattern.startswith("!") for pattern in after - before)
+
+
 def _restore_json(old: str, new: str) -> str:
     before, after = json.loads(old or "{}"), json.loads(new)
     keys = [[key] for key in _JSON_KEYS.split()]
+    if _drops_workspaces(before.get("workspaces"), after.get("workspaces")):
+        keys.append(["workspaces"])
     scripts = before.get("scripts", {})
     has_wildcard = any(":*" in command for command in scripts.values())
     keys += [  # Other new scripts run only if a command names them.

@@ -2,6 +2,7 @@
 
 The file is read once, on the submitter, from the user's commit. The merge queue carries the values
 from there, so a result that edits the file changes nothing until the user has merged it.
+Unless the file sets `setup` or `check`, both are detected from the same commit.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from peer.core.config.toml_source import decode_source, find_line, parse_toml
 from peer.git.command import Git
 from peer.platform.encoding import encode_losslessly
 from peer.sandbox.ports import MIN_PORT, PROXY_PORTS
+from peer.tasks.workspace.detection import detect_in_commit
 from soma_protocol.errors import UsageError
 from soma_protocol.records import field_names, replace
 from soma_protocol.task_records import (
@@ -34,15 +36,20 @@ _HOST_NAME = re.compile(r"(\*\.)?([a-z0-9-]+\.)+[a-z][a-z0-9-]*")
 
 
 def read_repository_config(git: Git, commit: str) -> RepositoryConfig:
-    """Return the `.peer.toml` of a commit, or the defaults if it has none.
+    """Return the `.peer.toml` of a commit, with the detected commands if it sets none.
 
     Raises:
         UsageError: The file is invalid. The message has the line and the reason.
         GitError: The commit cannot be read.
     """
+    return build_repository_config(git, commit, read_config_source(git, commit))
+
+
+def read_config_source(git: Git, commit: str) -> str:
+    """Return the text of a commit's `.peer.toml`, or "" if it has none."""
     entry = git.run("ls-tree", "--full-tree", "--long", commit, "--", CONFIG_FILE).split()
     if not entry:
-        return RepositoryConfig()
+        return ""
     mode, _, blob, size = entry[:4]
     if not mode.startswith("100"):
         raise UsageError(f"{CONFIG_FILE} is a link or a directory; commit a regular file")
@@ -50,7 +57,22 @@ def read_repository_config(git: Git, commit: str) -> RepositoryConfig:
         raise UsageError(f"{CONFIG_FILE} is larger than 16 KiB; move long commands into scripts")
     # `Git.run` drops the final line feed, which may be half of a Windows line ending.
     data = encode_losslessly(git.run("cat-file", "blob", blob)) + b"\n"
-    config = _parse_config(decode_source(CONFIG_FILE, data))
+    return decode_source(CONFIG_FILE, data)
+
+
+def sets_commands(source: str) -> bool:
+    """Return whether a `.peer.toml` turns detection off by setting a command, even an empty one."""
+    return bool(parse_toml(CONFIG_FILE, source).keys() & {"setup", "check"})
+
+
+def build_repository_config(git: Git, commit: str, source: str) -> RepositoryConfig:
+    """Return the configuration that a commit has with this text as its `.peer.toml`."""
+    config = _parse_config(source)
+    if not sets_commands(source):
+        detection = detect_in_commit(git, commit)
+        config = replace(
+            config, setup=detection.setup, check=detection.check, detected=detection.tools
+        )
     return _add_tool_definitions(config, git, commit) if config.tools else config
 
 

@@ -41,6 +41,7 @@ from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.workspace.checkout import create_checkout, delete_checkout, replace_git_directory
+from peer.tasks.workspace.detection import read_workspace_rules
 from peer.tasks.workspace.in_use import register_workspace
 from peer.tasks.workspace.private_copy import recycle_copy
 from peer.tasks.workspace.repositories import find_user_repository, require_mirror
@@ -330,7 +331,7 @@ class _Workspace:
         directory = self._checkout.directory
         excluded = list_excluded_paths(self._folder)
         object_format = infer_object_format(state.base)
-        rules = mirror.read_rules()
+        rules = read_workspace_rules(mirror, state.base, self._queue.state.config.check)
         with open_staging_repository(self._folder, object_format, rules, mirror) as staging:
             snapshot = take_snapshot(
                 directory, state.commit, mirror, staging, self._confine, excluded
