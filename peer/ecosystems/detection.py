@@ -23,6 +23,7 @@ from soma_protocol.records import record
 MAX_COMMAND_CHARS = 6_000
 _MAX_SUBPROJECTS = 8
 _MAX_MODULES = 200
+_BUILT_PER_MODULE = ("JavaScript", "Java")
 # With one of these at the top, a subdirectory's tests cover only a binding or a helper.
 _OTHER_BUILD_FILES = (
     "CMakeLists.txt configure configure.ac meson.build MODULE.bazel composer.json mix.exs"
@@ -76,7 +77,10 @@ def list_output_patterns(project: Project, check: str) -> list[str]:
         manifests = [
             path for path in project.paths if posixpath.basename(path) in ecosystem.markers
         ]
-        for directory in sorted(set(map(posixpath.dirname, manifests)))[:_MAX_MODULES]:
+        directories = sorted(set(map(posixpath.dirname, manifests)))
+        if "" in directories and ecosystem.language not in _BUILT_PER_MODULE:
+            directories = [""]
+        for directory in directories[:_MAX_MODULES]:
             if not re.fullmatch(r"[\w./@ -]*", directory):
                 continue
             module = project.enter(directory) if directory else project

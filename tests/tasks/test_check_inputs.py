@@ -26,6 +26,7 @@ _FILES = {
     "tox.ini": "commands = python {toxinidir}/tools/rules.py",
     "package.json": json.dumps({"scripts": {"pretest": "sh inner.sh", "start": "sh app.sh"}}),
     "web/all.sh": "",
+    "web/package.json": json.dumps({"scripts": {"test": "sh all.sh"}}),
     "strict.ini": "",
     "app.out": "",
 }
@@ -57,6 +58,8 @@ def test_new_files_are_classified_by_name(role: str | None, paths: str) -> None:
         ("sh app.sh | diff - app.out", "app.out"),
         ("tox", "tools/rules.py"),
         ("npm test", "inner.sh"),
+        ("npx --yes pnpm@10 --recursive run test", "inner.sh web/all.sh"),
+        ("npx --yes --package=@yarnpkg/cli-dist@4 yarn test", "inner.sh"),
         ("cd web && bash -e all.sh >/dev/null 2>&1", "web/all.sh"),
         ("for f in web/*.sh; do sh $f || exit 1; done", "web/all.sh"),
         ("pytest -c strict.ini --cov app.py", "strict.ini"),
@@ -64,6 +67,32 @@ def test_new_files_are_classified_by_name(role: str | None, paths: str) -> None:
 )
 def test_scripts_are_followed_but_the_product_is_not(command: str, scripts: str) -> None:
     assert set(ScriptFinder(command, _FILES, _FILES.get).roles) == set(scripts.split())
+
+
+@pytest.mark.parametrize(
+    ("command", "path"),
+    [
+        ("./gradlew test", "gradlew"),
+        ("./mvnw -B test", ".mvn/wrapper/maven-wrapper.properties"),
+        ("go test ./...", "cart/go.mod"),
+        ("bundle exec rake test", "rakelib/all.rake"),
+        ("(cd build && ctest --no-tests=error)", "cmake/Suite.cmake"),
+    ],
+)
+def test_files_that_steer_a_build_tool_are_inputs(command: str, path: str) -> None:
+    programs = frozenset(ScriptFinder(command, _FILES, _FILES.get).programs)
+    assert classify_name(path, programs, is_new=True)
+
+
+@pytest.mark.parametrize(
+    ("path", "text"),
+    [("package.json", '{"workspaces": [%s]}\n'), ("pnpm-workspace.yaml", "packages: [%s]")],
+)
+def test_result_can_add_a_workspace_but_not_drop_one(path: str, text: str) -> None:
+    old, added = text % '"a/*"', text % '"a/*", "b"'
+    assert restore_sections(path, old, added) == added
+    assert restore_sections(path, old, text % '"b"') == old
+    assert restore_sections(path, old, text % '"a/*", "!a/b"') == old
 
 
 def test_manifests_keep_everything_but_the_settings_of_the_check() -> None:

@@ -90,7 +90,9 @@ class Initialization:
     commit_commands: tuple[str, ...]
 
 
-def initialize_repository(peer: LocalPeer, directory: str, log: Callable[[str], None]) -> Initialization:
+def initialize_repository(
+    peer: LocalPeer, directory: str, log: Callable[[str], None]
+) -> Initialization:
     """Try the configured or detected commands, and write detected ones to `.peer.toml`.
 
     Args:
@@ -131,7 +133,10 @@ def _read_source(path: Path) -> str:
 
 
 def _try_commands(
-    peer: LocalPeer, repository: UserRepository, config: RepositoryConfig, log: Callable[[str], None]
+    peer: LocalPeer,
+    repository: UserRepository,
+    config: RepositoryConfig,
+    log: Callable[[str], None],
 ) -> Trial:
     if not config.check:
         problem = "no check is set, and none was detected in your last commit"

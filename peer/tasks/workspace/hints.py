@@ -68,7 +68,11 @@ def prepend_hints(peer: LocalPeer, task: Task, remedy: str) -> str:
 
 
 def describe_refusals(
-    peer: LocalPeer, refusals: Sequence[Refusal], config: RepositoryConfig | None
+    peer: LocalPeer,
+    refusals: Sequence[Refusal],
+    config: RepositoryConfig | None,
+    *,
+    is_trial: bool = False,
 ) -> tuple[str, ...]:
     """Return one sentence for each kind of refusal and machine: the problem, then the fix.
 
@@ -76,6 +80,7 @@ def describe_refusals(
         peer: The local peer.
         refusals: The refusals, which may be another peer's claims.
         config: The repository's configuration, or None for a task without a repository.
+        is_trial: Whether `peer task init` ran the commands, so that no task waits for the fix.
     """
     groups: dict[tuple[str, str], list[Refusal]] = {}
     for refusal in refusals:
@@ -89,7 +94,7 @@ def describe_refusals(
             hints.append(_HINTS[remedy].format(machine=machine, subjects=listed))
             continue
         if config is not None and remedy in ("hosts", "ports"):
-            fix = _suggest_config_line(config, remedy, subjects)
+            fix = _suggest_config_line(config, remedy, subjects, is_trial)
         else:
             fix = f"{_suggest_setting(peer, remedy, group[0], subjects)} on {machine}"
         verb = {"ports": "blocks the local port", "work.read": "hides"}.get(remedy, "refused")
@@ -114,13 +119,17 @@ def _select_remedy(refusal: Refusal, config: RepositoryConfig | None) -> str:
     return refusal.kind
 
 
-def _suggest_config_line(config: RepositoryConfig, key: str, subjects: Sequence[str]) -> str:
+def _suggest_config_line(
+    config: RepositoryConfig, key: str, subjects: Sequence[str], is_trial: bool
+) -> str:
     entries: list[str | int]
     if key == "hosts":
         entries = [*(host for host in config.hosts if not find_host_problem(host)), *subjects]
     else:
         entries = [*config.ports, *map(int, subjects)]
     line = f"{key} = {json.dumps(list(dict.fromkeys(entries)))}"
+    if is_trial:
+        return f"to allow it, set `{line}` in {CONFIG_FILE}"
     creation = " (`peer task init` creates it)" if config.detected else ""
     return (
         f"to allow it, commit `{line}` in {CONFIG_FILE}{creation}, then run `peer task rebase` and "

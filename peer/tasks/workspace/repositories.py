@@ -25,7 +25,7 @@ from peer.tasks.workspace.repo_config import read_repository_config
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_records import MergeQueueState
+from soma_protocol.task_records import MergeQueueState, RepositoryConfig
 
 
 def prepare_submission(
@@ -35,6 +35,7 @@ def prepare_submission(
     snapshot: TreeSnapshot | None = None,
     *,
     branch: str = "",
+    config: RepositoryConfig | None = None,
 ) -> MergeQueueState:
     """Copy the user's current commit into the mirror, and return a merge queue that starts there.
 
@@ -44,6 +45,7 @@ def prepare_submission(
         coordinator: The coordinator's full address, or "" for the local peer.
         snapshot: The uncommitted changes from which a separate queue starts instead.
         branch: The branch to use instead of the one that is checked out.
+        config: The configuration to use instead of the commit's.
 
     Raises:
         UsageError: Tasks cannot run in that repository.
@@ -65,7 +67,7 @@ def prepare_submission(
         target=target,
         root=head,
         tip=head,
-        config=read_repository_config(repository.git, head),
+        config=config or read_repository_config(repository.git, head),
         scope=scope,
         project=_name_project(repository, scope),
         snapshot=snapshot_commit,

@@ -23,7 +23,9 @@ _CHANGES = {"created": "Wrote", "extended": "Added the commands to", "unchanged"
 
 
 @group.command("init", examples=["peer task init", "peer task init ~/code/shop"])
-@click.argument("directory", metavar="[DIR]", default=".", type=click.Path(exists=True, file_okay=False))
+@click.argument(
+    "directory", metavar="[DIR]", default=".", type=click.Path(exists=True, file_okay=False)
+)
 def initialize(invocation: Invocation, directory: str) -> None:
     """Try a repository's setup and check, and write .peer.toml.
 
