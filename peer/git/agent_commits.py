@@ -35,7 +35,7 @@ def read_agent_messages(
     """
     try:
         # The reflog names HEAD without starting a sandbox, and most agents never commit.
-        with open_untrusted_file(f"{directory}.git", "logs/HEAD") as file:
+        with open_untrusted_file(directory, ".git/logs/HEAD") as file:
             reflog = file.read(_MAX_READ_BYTES).decode(errors="replace")
         heads = re.findall(r"^[0-9a-f]+ ([0-9a-f]{40,64}) ", reflog, re.MULTILINE)
         if not heads or heads[-1] == base:
@@ -46,7 +46,7 @@ def read_agent_messages(
                 directory,
                 "index",
                 _MAX_READ_BYTES,
-                AGENT_OBJECTS=f"{directory}.git/objects",
+                AGENT_OBJECTS=f"{directory}/.git/objects",
                 AGENT_REVISIONS=f"{base}..{heads[-1]}",
             )
     except SomaError:

@@ -123,17 +123,18 @@ def unpack_bundle(
         raise SomaError(_INCOMPLETE)
 
 
-def check_checkout_size(git: Git, commit: str) -> None:
-    """Raise SomaError unless another peer's commit is small enough to be checked out."""
+def check_checkout_size(git: Git, commit: str) -> int:
+    """Return the bytes that another peer's commit needs on disk; raise SomaError if too many."""
     # A few small trees that name each other many times expand to millions of files.
     listing = git.run_bounded(
         "ls-tree", "-r", "-t", "-l", "--full-tree", commit, max_bytes=MAX_LISTING_BYTES
     )
-    if listing.error or _measure_checkout(listing.stdout) > MAX_TREE_BYTES:
+    if listing.error or (size := _measure_checkout(listing.stdout)) > MAX_TREE_BYTES:
         raise SomaError(
             "the received commit is too large or incomplete; the limits are about 250,000 files and"
             f" {MAX_TREE_BYTES >> 30} GiB"
         )
+    return size
 
 
 def filter_commits(git: Git, hashes: Collection[str]) -> set[str]:

@@ -18,6 +18,7 @@ import re
 import subprocess
 from collections.abc import Mapping, Sequence
 from functools import cache
+from typing import IO
 
 from peer.core.subprocesses import run_bounded
 from peer.core.text import one_line
@@ -158,6 +159,20 @@ class Git:
             GitError: The command failed.
             UsageError: Git is missing, too old or too slow, or the directory cannot be entered.
         """
+        return self._run_process(arguments, stdin, subprocess.PIPE, max_status, variables)
+
+    def run_to_file(self, file: IO[bytes], *arguments: str, stdin: str | bytes = "") -> None:
+        """Run a command like `run_binary`, and write its output, of any size, to an open file."""
+        self._run_process(arguments, stdin, file, 0, {})
+
+    def _run_process(
+        self,
+        arguments: Sequence[str],
+        stdin: str | bytes,
+        stdout: int | IO[bytes],
+        max_status: int,
+        variables: dict[str, str],
+    ) -> bytes:
         try:
             # Unlike `run_bounded`, this keeps the terminal, where signing may ask for a passphrase.
             process = subprocess.run(
@@ -165,7 +180,8 @@ class Git:
                 cwd=self._directory,
                 env=self._environment | variables,
                 input=stdin if isinstance(stdin, bytes) else encode_losslessly(stdin),
-                capture_output=True,
+                stdout=stdout,
+                stderr=subprocess.PIPE,
                 check=False,
                 timeout=COMMAND_TIMEOUT_S,
                 creationflags=NO_WINDOW,

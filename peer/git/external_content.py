@@ -9,15 +9,17 @@ the user's working tree are never used, because they may be modified or decrypte
 from __future__ import annotations
 
 import os
+import posixpath
 import re
 from collections.abc import Iterator
 from contextlib import suppress
 
 from peer.git.command import SUBMODULE_MODE, Git, GitError, split_paths
 from peer.git.read_only import REGULAR_FILE_MODES, read_filters
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 
 MAX_LFS_BYTES = 4 << 30  # The LFS files of one repository, which are copied into every checkout.
+MAX_SENT_BYTES = 500 << 20  # All submodules and LFS files together, if they go to another peer.
 
 # This is the only form that git-lfs writes, unless it has extensions that transform the content.
 _POINTER = "version https://git-lfs.github.com/spec/v1\noid sha256:{}\nsize {}\n"
@@ -56,18 +58,28 @@ class LocalContent:
     """The external content of a commit, with its location on this machine.
 
     Attributes:
-        git_directory: The repository that the content belongs to.
+        git: A runner for the repository that the content belongs to.
+        git_directory: Its git directory.
+        commit: The commit.
         lfs_files: The available LFS files, each with the path of its content.
         submodules: The available submodules, each with its own content.
         missing_lfs_files: The paths of the other LFS files.
         missing_submodules: The paths of the other submodules.
     """
 
+    git: Git
     git_directory: str
+    commit: str
     lfs_files: tuple[tuple[LfsFile, str], ...]
     submodules: tuple[tuple[TreeEntry, LocalContent], ...]
     missing_lfs_files: tuple[str, ...]
     missing_submodules: tuple[str, ...]
+
+    def walk(self, path: str = "") -> Iterator[tuple[str, LocalContent]]:
+        """Yield this content and that of all available submodules, each with its path."""
+        yield path, self
+        for entry, nested in self.submodules:
+            yield from nested.walk(posixpath.join(path, entry.path))
 
 
 def format_lfs_pointer(sha256: str, size: int) -> bytes:
@@ -109,7 +121,7 @@ def locate_content(git: Git, commit: str, working_tree: str) -> LocalContent:
     content = list_external_content(git, commit)
     git_directory = git.run("rev-parse", "--path-format=absolute", "--git-common-dir")
     lfs_files = list(_locate_lfs_files(git, git_directory, content.lfs_files))
-    names = _read_submodule_names(git, commit) if content.submodules else {}
+    names = read_submodule_names(git, commit) if content.submodules else {}
     submodules = []
     missing_submodules = []
     for entry in content.submodules:
@@ -124,12 +136,51 @@ def locate_content(git: Git, commit: str, working_tree: str) -> LocalContent:
             missing_submodules.append(entry.path)
     available = {file for file, _ in lfs_files}
     return LocalContent(
+        git,
         git_directory,
+        commit,
         tuple(lfs_files),
         tuple(submodules),
         tuple(file.entry.path for file in content.lfs_files if file not in available),
         tuple(missing_submodules),
     )
+
+
+def select_sent_content(content: LocalContent) -> LocalContent:
+    """Return the content that another peer gets. All beyond `MAX_SENT_BYTES` counts as missing."""
+    return _limit_content(content, MAX_SENT_BYTES)[0]
+
+
+def locate_lfs_object(store: str, file: LfsFile) -> str:
+    """Return the path of a file's content in an LFS store, such as `.git/lfs`."""
+    return os.path.join(store, "objects", file.sha256[:2], file.sha256[2:4], file.sha256)
+
+
+def _limit_content(content: LocalContent, free_bytes: int) -> tuple[LocalContent, int]:
+    """Return the content that fits into a size, submodules first, and the bytes that remain."""
+    submodules = []
+    missing_submodules = list(content.missing_submodules)
+    for entry, nested in content.submodules:
+        options = ("--objects", "--disk-usage", "--missing=allow-any")
+        size = int(nested.git.run("rev-list", *options, entry.hash))
+        if size > free_bytes:
+            missing_submodules.append(entry.path)
+        else:
+            limited, free_bytes = _limit_content(nested, free_bytes - size)
+            submodules.append((entry, limited))
+    count = 0
+    while count < len(content.lfs_files) and content.lfs_files[count][0].size <= free_bytes:
+        free_bytes -= content.lfs_files[count][0].size
+        count += 1
+    omitted = (file.entry.path for file, _ in content.lfs_files[count:])
+    content = replace(
+        content,
+        lfs_files=content.lfs_files[:count],
+        submodules=tuple(submodules),
+        missing_lfs_files=(*content.missing_lfs_files, *omitted),
+        missing_submodules=tuple(missing_submodules),
+    )
+    return content, free_bytes
 
 
 def _read_pointers(git: Git, commit: str, candidates: list[TreeEntry]) -> list[LfsFile]:
@@ -158,17 +209,17 @@ def _locate_lfs_files(
     """Yield the files that the LFS store has, smallest first, up to `MAX_LFS_BYTES` in all."""
     if not files:
         return
-    store = os.path.join(git_directory, git.query("config", "lfs.storage") or "lfs", "objects")
+    store = os.path.join(git_directory, git.query("config", "lfs.storage") or "lfs")
     total_bytes = 0
     for file in sorted(files, key=lambda file: file.size):
-        path = os.path.join(store, file.sha256[:2], file.sha256[2:4], file.sha256)
+        path = locate_lfs_object(store, file)
         is_available = os.path.isfile(path) and os.path.getsize(path) == file.size
         if is_available and total_bytes + file.size <= MAX_LFS_BYTES:
             total_bytes += file.size
             yield file, path
 
 
-def _read_submodule_names(git: Git, commit: str) -> dict[str, str]:
+def read_submodule_names(git: Git, commit: str) -> dict[str, str]:
     """Map the paths in `.gitmodules` to the names of their submodules, omitting unsafe names."""
     options = ("-z", "--no-includes", f"--blob={commit}:.gitmodules", "--get-regexp")
     names = {}

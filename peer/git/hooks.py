@@ -72,7 +72,8 @@ class MessageHook:
             else:
                 self._copy_file(path, checkout, name)
         if source == self._git_directory / "hooks":  # A hook may ask git for its siblings.
-            shutil.copytree(checkout / target, Path(git_directory, "hooks"), symlinks=True)
+            hooks = Path(git_directory, "hooks")
+            shutil.copytree(checkout / target, hooks, symlinks=True, dirs_exist_ok=True)
         return (checkout / target / self._directory.relative_to(source) / HOOK).as_posix(), linked
 
     @cached_property

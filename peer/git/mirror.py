@@ -25,7 +25,7 @@ from peer.core import lock
 from peer.core.task_paths import MIRRORS
 from peer.git.command import Git, GitError, split_paths
 from peer.git.rules import GitRules, install_rules
-from peer.git.user_repository import UserRepository
+from peer.git.user_repository import UserRepository, is_partial_clone
 from peer.platform.deletion import delete_tree
 from peer.platform.encoding import encode_losslessly
 from peer.storage.paths import make_private_folder, write_private
@@ -114,9 +114,9 @@ class TaskMirror:
         """Copy a commit of the user's repository, with as much history as is available there."""
         git = Git.with_user_config(self.path, GIT_DIR=self.path)
         with self._lock():
-            if repository.is_partial():
+            if is_partial_clone(repository.git):
                 options = ["--depth=1"]
-            elif self._read_shallow_commits() and not repository.is_shallow():
+            elif read_shallow_commits(self.path) and not repository.is_shallow():
                 options = ["--unshallow"]
             else:
                 options = ["--update-shallow"]
@@ -130,7 +130,7 @@ class TaskMirror:
     def has_full_history(self, commit: str) -> bool:
         """Return whether all ancestors of a commit are present."""
         roots = self.git.run("rev-list", "--max-parents=0", commit).split()
-        return self._read_shallow_commits().isdisjoint(roots)
+        return read_shallow_commits(self.path).isdisjoint(roots)
 
     def list_changed_files(self, old_commit: str, new_commit: str) -> list[str]:
         """Return the paths that differ between two commits."""
@@ -154,13 +154,6 @@ class TaskMirror:
                 for name in glob.glob(pattern, root_dir=self.path, recursive=True):
                     os.unlink(os.path.join(self.path, name))
             yield
-
-    def _read_shallow_commits(self) -> set[str]:
-        try:
-            with open(os.path.join(self.path, "shallow"), encoding="ascii") as file:
-                return set(file.read().split())
-        except FileNotFoundError:
-            return set()
 
 
 @record
@@ -200,6 +193,15 @@ def borrow_objects(object_directory: str, mirror: TaskMirror) -> None:
     os.makedirs(os.path.join(object_directory, "info"), exist_ok=True)
     with open(os.path.join(object_directory, "info", "alternates"), "wb") as file:
         file.write(encode_losslessly(mirror.objects) + b"\n")
+
+
+def read_shallow_commits(git_directory: str) -> set[str]:
+    """Return the commits whose parents a shallow repository lacks."""
+    try:
+        with open(os.path.join(git_directory, "shallow"), encoding="ascii") as file:
+            return set(file.read().split())
+    except FileNotFoundError:
+        return set()
 
 
 def list_mirrors(peer_folder: str) -> list[TaskMirror]:

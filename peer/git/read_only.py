@@ -106,7 +106,8 @@ def check_read_only_paths(
     if filtered:
         raise ChangeRefusedError(
             "files with a git filter (such as git-crypt or LFS) are read-only in tasks; undo the"
-            f" changes to {format_paths(filtered)}"
+            f" changes to {format_paths(filtered)} (`git checkout --ignore-skip-worktree-bits HEAD"
+            " PATH` restores a file)"
         )
     if any(path.lower().endswith(_ATTRIBUTES_FILE) for path in paths):
         _check_filters_unchanged(staging, parent, tree)

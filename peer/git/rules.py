@@ -7,6 +7,7 @@ as the user's own git. Only data is copied, never a setting that names a program
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
 
 from peer.git.command import Git
 from peer.platform.encoding import decode_losslessly, encode_losslessly
@@ -51,10 +52,10 @@ def read_rules(git: Git, git_directory: str, working_tree: str) -> GitRules:
     )
 
 
-def install_rules(rules: GitRules, git_directory: str) -> None:
+def install_rules(rules: GitRules, git_directory: str, *, seen_as: str = "") -> None:
     """Make a new git directory ignore and convert the same files as the user's own git.
 
-    No agent or check may have used the directory yet.
+    No agent or check may have used the directory yet. Its settings name it as `seen_as`, if given.
     """
     info = os.path.join(git_directory, "info")
     os.makedirs(info, exist_ok=True)
@@ -67,10 +68,14 @@ def install_rules(rules: GitRules, git_directory: str) -> None:
         with open(os.path.join(info, name), "wb") as file:
             file.write(encode_losslessly(text))
     settings = {
-        "core.attributesFile": os.path.join(info, "global-attributes"),
-        "core.excludesFile": os.path.join(info, "exclude"),
-        **dict(rules.settings),
+        "core.attributesFile": f"{seen_as or git_directory}/info/global-attributes",
+        "core.excludesFile": f"{seen_as or git_directory}/info/exclude",
     }
+    append_settings(settings | dict(rules.settings), git_directory)
+
+
+def append_settings(settings: Mapping[str, str], git_directory: str) -> None:
+    """Add settings to a git directory that no agent or check has used yet."""
     # One `git config` per setting would add a dozen processes to every task.
     with open(os.path.join(git_directory, "config"), "ab") as file:
         file.writelines(
@@ -79,10 +84,15 @@ def install_rules(rules: GitRules, git_directory: str) -> None:
 
 
 def _format_setting(name: str, value: str) -> str:
-    """Return a setting named `SECTION.KEY` in the syntax of git's configuration files."""
-    section, _, key = name.partition(".")
-    escaped = value.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
-    return f'[{section}]\n\t{key} = "{escaped}"\n'
+    """Return a setting in the syntax of git's configuration files."""
+    prefix, _, key = name.rpartition(".")
+    section, _, subsection = prefix.partition(".")
+    header = f"{section} {_quote(subsection)}" if subsection else section
+    return f"[{header}]\n\t{key} = {_quote(value)}\n"
+
+
+def _quote(text: str) -> str:
+    return '"' + text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n") + '"'
 
 
 def _read_global_file(git: Git, setting: str, default_name: str, working_tree: str) -> str:

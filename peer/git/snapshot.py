@@ -5,7 +5,7 @@ process uses the peer's git directory and index, never the agent's. For a snapsh
 to a scratch directory, which is deleted unread: the new objects come back as a pack on standard
 output and are checked like those of another peer.
 
-Submodules and Git LFS files may have been filled in, by `peer.tasks.workspace.checkout` or by a
+Submodules and Git LFS files may have been filled in, by `peer.git.clone.restore` or by a
 setup command. They are compared with the hashes in the parent commit, so the snapshot needs only
 the mirror. Each submodule that is checked out takes one more confined process, which reads the
 submodule's objects but not its configuration or index. No object of a submodule becomes part of the
@@ -340,8 +340,7 @@ def open_reader(
     delete_tree(scratch)
     try:
         borrow_objects(os.path.join(scratch, "objects"), mirror)
-        # `git submodule update` stores the objects of a submodule in the clone's git directory.
-        readable = [directory, f"{directory}.git", staging.path, mirror.objects, find_git()]
+        readable = [directory, staging.path, mirror.objects, find_git()]
         yield ConfinedReader(staging, scratch, confine(readable, [scratch]))
     finally:
         delete_tree(scratch)

@@ -18,6 +18,7 @@ from peer.git.mirror import StagingRepository, TaskMirror
 from peer.git.read_only import ChangeRefusedError
 from peer.git.snapshot import Confine, open_reader
 from peer.platform.deletion import is_real_directory
+from peer.platform.encoding import decode_losslessly
 from peer.platform.shell import join_posix
 
 MAX_DIFF_BYTES = 64 << 20  # For all places together.
@@ -51,9 +52,14 @@ list_loose_refs() {
     elif [ -f "$file" ]; then printf '%s %s\n' "$(cat "$file")" "${file#"$store"/}"; fi
   done
 }
+# The user may have thousands of tags, and none of them is the agent's work.
+omit_user_refs() {
+  awk 'BEGIN { while ((getline ref <(ENVIRON["SNAPSHOT_SCRATCH"] "/refs")) > 0) known[ref] }
+    !($0 in known)'
+}
 list_refs() {
   list_loose_refs "$store/refs/$1"
-  read_file "$store/packed-refs" | while read -r hash ref; do
+  read_file "$store/packed-refs" | ${2:-cat} | while read -r hash ref; do
     case $ref in "refs/$1"/*) [ -f "$store/$ref" ] || printf '%s %s\n' "$hash" "$ref" ;; esac
   done
 }
@@ -81,7 +87,7 @@ report_files() (
   report "$1" "$commit" "$tree"
 )
 report_store() {
-  { list_refs heads; list_refs tags; } | while read -r hash ref; do
+  { list_refs heads omit_user_refs; list_refs tags omit_user_refs; } | while read -r hash ref; do
     case $ref in refs/tags/*) kind=tag ;; *) kind=branch ;; esac
     [ "$hash" != "$head" ] && commit=$(resolve "$hash") || continue
     report "$kind ${ref#refs/*/}$1" "$commit" "$commit"
@@ -114,6 +120,7 @@ known=$head
 report_store ""
 find "$PWD" ${STRAY_HOME:+"$STRAY_HOME"} -maxdepth 5 -type d -name .git -prune 2>/dev/null |
   while IFS= read -r store; do
+    [ "$store" != "$PWD/.git" ] || continue
     # A repository without the base is another project, such as a dependency.
     GIT_OBJECT_DIRECTORY=$store/objects git cat-file -e "$STRAY_BASE" 2>/dev/null || continue
     printf '%s\n' "$store/objects" >>"$alternates"
@@ -132,6 +139,8 @@ def find_stray_work(
     staging: StagingRepository,
     confine: Confine,
     excluded_paths: Sequence[str],
+    *,
+    user_refs: bytes,
 ) -> list[str]:
     """Return the untrusted names of the places with changes that a snapshot lacks.
 
@@ -144,6 +153,7 @@ def find_stray_work(
         staging: A repository with the user's rules for line endings and ignored files.
         confine: Provides the sandbox for the search.
         excluded_paths: The paths that never become part of a result.
+        user_refs: The lines of `packed-refs` with which the checkout was created.
 
     Raises:
         SomaError: The sandbox did not start.
@@ -156,6 +166,7 @@ def find_stray_work(
     with open_reader(directory, mirror, staging, confine_with_home) as reader:
         exclusions = [f":(top,literal,exclude){path}" for path in excluded_paths]
         reader.write_text("exclusions", join_posix(exclusions))
+        reader.write_text("refs", decode_losslessly(user_refs))
         try:
             output = reader.run(
                 _SCRIPT,
@@ -164,7 +175,7 @@ def find_stray_work(
                 MAX_DIFF_BYTES,
                 STRAY_BASE=mirror.git.resolve_commit(f"{result}^"),
                 STRAY_RESULT=result,
-                STRAY_GIT_DIRECTORY=f"{directory}.git".replace(os.sep, "/"),
+                STRAY_GIT_DIRECTORY=f"{directory}/.git".replace(os.sep, "/"),
                 STRAY_HOME=home,
             )
         except ChangeRefusedError:

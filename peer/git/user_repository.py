@@ -206,13 +206,6 @@ class UserRepository:
         """Return whether this is a shallow git clone, which lacks older commits."""
         return self.git.run("rev-parse", "--is-shallow-repository") == "true"
 
-    def is_partial(self) -> bool:
-        """Return whether this is a partial clone, which lacks the files of older commits."""
-        if not any(map(self.git.may_have_setting, (".partialclone", ".promisor"))):
-            return False
-        pattern = r"^(extensions\.partialclone|remote\..*\.promisor)$"
-        return bool(self.git.query("config", "--get-regexp", pattern))
-
     def require_not_checked_out(self, branch: str) -> None:
         """Raise SomaError if a branch is checked out in any worktree."""
         if worktree := self.find_checkout(branch):
@@ -266,6 +259,14 @@ class UserRepository:
             raise UsageError(
                 f"cannot create {branch} in {self.path} ({error}); try --branch NAME"
             ) from error
+
+
+def is_partial_clone(git: Git) -> bool:
+    """Return whether a repository may lack the files of older commits."""
+    if not any(map(git.may_have_setting, (".partialclone", ".promisor"))):
+        return False
+    pattern = r"^(extensions\.partialclone|remote\..*\.promisor)$"
+    return bool(git.query("config", "--get-regexp", pattern))
 
 
 def read_status(git: Git, *pathspecs: str) -> dict[str, str]:

@@ -5,8 +5,10 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
+import shutil
 import sys
 from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, suppress
 
 from peer.platform.files import SAFE_OPEN_FLAGS
 
@@ -37,6 +39,19 @@ def clone_file(source: int, name: str, directory: int) -> int:
         os.close(target)
         raise
     return target
+
+
+def copy_file(source: str, target: str) -> None:
+    """Create or replace a file with a copy of a trusted, writable one, on any system."""
+    if os.name != "posix":
+        shutil.copyfile(source, target)
+        return
+    with open(source, "rb") as file, ExitStack() as stack:
+        directory = os.open(os.path.dirname(target), os.O_RDONLY)
+        stack.callback(os.close, directory)
+        with suppress(FileNotFoundError):
+            os.unlink(target)
+        os.close(clone_file(file.fileno(), os.path.basename(target), directory))
 
 
 def read_chunks(descriptor: int, max_bytes: int) -> Iterator[bytes]:

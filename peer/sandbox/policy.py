@@ -126,7 +126,7 @@ def open_sandbox(
         peer: The local peer, whose settings can add readable paths, hosts and variables.
         name: A short label for its temporary directory.
         directory: The working directory.
-        git_directory: The git directory that belongs to `directory`, if it is a private clone.
+        git_directory: The git directory of `directory`, if it lies outside that directory.
         inputs: Read-only paths of this task. Unlike other paths, they may be in the peer's home.
         programs: Absolute paths of programs and scripts that may lie outside the toolchains.
         additions: The directories, hosts and ports of the task's repository.

@@ -91,6 +91,7 @@ def run_agent(attempt: Attempt) -> AttemptOutcome:
             )
         try:
             with (
+                attempt.place_git_directory(choice.engine),
                 open_tool_servers(attempt, has_tools=choice.engine.has_task_tools) as gateway,
                 install_equipment(attempt, choice),
                 attempt.open_sandbox(choice.engine.arguments) as sandbox,

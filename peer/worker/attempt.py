@@ -9,6 +9,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
 
+from peer.agents.base.engine import Engine
 from peer.core import lock
 from peer.core.caller import PROGRAM_VARIABLE
 from peer.core.clock import sleep_ms
@@ -37,6 +38,7 @@ from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy import confinement, permissions
 from peer.tasks.transfer.result_files import locate_working_directory
 from peer.tasks.workspace import setup
+from peer.tasks.workspace.checkout import detach_git_directory
 from peer.tasks.workspace.checks import prepare_additions
 from peer.tasks.workspace.runner import (
     AccessNeededError,
@@ -82,6 +84,7 @@ class Attempt:
         self, peer: LocalPeer, task: Task, lock_fd: int | None, log: Callable[[str], None]
     ) -> None:
         self.peer = peer
+        self._detached_git_directory: str | None = None
         self.task = task
         self.lock_fd = lock_fd
         self.lacks: list[Lack] = []
@@ -315,23 +318,36 @@ class Attempt:
             yield None
             return
         additions = NO_ADDITIONS
-        git_directory = None
         if self.task.options.repo:
             workspace = setup.locate_workspace(self.folder)
-            git_directory = workspace.git_directory
             queue = self.peer.home.merge_queues.get(self.task.code.queue)
             additions = prepare_additions(self.peer, queue, workspace)
         with open_sandbox(
             self.peer,
             self.task.id[:8],
             self.workdir,
-            git_directory=git_directory,
+            git_directory=self._detached_git_directory,
             inputs=[self.inputs_directory],
             programs=[word for word in command[:2] if os.path.isabs(word) and os.path.isfile(word)],
             additions=additions,
         ) as sandbox:
             record_directory(self.peer, self.task.id, os.path.dirname(sandbox.control))
             yield sandbox
+
+    @contextmanager
+    def place_git_directory(self, engine: Engine) -> Iterator[None]:
+        """Keep the git directory where an engine needs it. No sandbox may be running yet."""
+        is_protected = self.sandbox_mode == "on" and engine.protects_git_directory
+        # An agent without a shell must not configure programs with its file tools either.
+        if not (self.task.options.repo and (is_protected or self.sandbox_mode == "no-shell")):
+            yield
+            return
+        with detach_git_directory(setup.locate_workspace(self.folder)) as git_directory:
+            self._detached_git_directory = git_directory
+            try:
+                yield
+            finally:
+                self._detached_git_directory = None
 
     @contextmanager
     def collect_refusals(self, sandbox: Sandbox | None) -> Iterator[Callable[[str], None]]:

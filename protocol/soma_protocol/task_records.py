@@ -101,6 +101,8 @@ class MergeQueueState:
         project: The name under which the cost of its tasks is reported.
         snapshot: The first `root`, if the queue belongs to one submission of uncommitted changes.
             Each `root` is then a child of the user's commit, and `config` is that of its parent.
+        clone: A commit that holds the tags, base branches, submodules and Git LFS content of the
+            user's commit, or None if checkouts get none.
     """
 
     id: ItemId
@@ -114,6 +116,12 @@ class MergeQueueState:
     scope: Line | None = None
     project: Line | None = None
     snapshot: Commit | None = None
+    clone: Commit | None = None
+
+    @property
+    def submitted_commits(self) -> tuple[str, ...]:
+        """The commits that come from the submitter: `root`, and `clone` if there is one."""
+        return (self.root, self.clone) if self.clone else (self.root,)
 
     @property
     def initial_baseline(self) -> Baseline:

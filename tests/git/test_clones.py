@@ -48,11 +48,10 @@ def test_tasks_git_clone_has_only_its_history_and_no_link_to_other_repositories(
     (mirror,) = shop.list_mirrors()
     for number in range(2):
         directory = run_script(shop, task, "true")
-        git_directory = Path(f"{directory}.git")
+        git_directory = directory / ".git"
         assert run_git(directory, "rev-parse", "--absolute-git-dir") == str(git_directory)
-        assert run_git(directory, "for-each-ref", "--format=%(objectname)") == (
-            run_git(shop.repo, "rev-parse", "main")
-        )
+        commits = run_git(directory, "for-each-ref", "--format=%(objectname)").split()
+        assert set(commits) == {run_git(shop.repo, "rev-parse", "main")}
         assert run_git(directory, "status", "--porcelain") == ""
         assert b"private plan" not in read_objects(directory)
         assert b"other task" not in read_objects(directory)
@@ -161,9 +160,7 @@ def test_symlinks_are_committed_as_links_and_never_followed(
     result = run_attempt(shop, task, f"{script}; ln -s {outside}/key key")
     assert result.changed_files == ("docs", "docs/key", "key", "price.txt")
     run_script(shop, task, "test ! -L .git; test ! -L ../repo.git")
-    run_attempt(
-        shop, task, f"ln -s {outside} x.log; cd ..; rm -r repo.git; ln -s {outside} repo.git"
-    )
+    run_attempt(shop, task, f"ln -s {outside} x.log; rm -rf .git; ln -s {outside} .git")
     shop.advance_branch({"more": "1", "x.log/planted": "1"})
     run_script(shop, task, f"test -e more; cd ..; rm -rf repo; ln -s {outside} repo")
     with pytest.raises(ChangeRefusedError):

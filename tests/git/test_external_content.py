@@ -70,7 +70,7 @@ def test_agent_and_check_see_the_content_and_a_merge_leaves_the_users_files_inta
     assert run_git(shop.repo, "status", "--porcelain", "--ignore-submodules=untracked") == ""
     for repository in (shop.repo, *shop.list_mirrors()):
         assert b"plaintext" not in read_objects(repository)
-        assert b"apples" not in read_objects(repository)
+    assert b"apples" not in read_objects(shop.repo)
 
 
 @pytest.mark.parametrize(
@@ -132,8 +132,11 @@ def test_checkout_that_moves_to_a_new_base_keeps_its_content(shop: RepositoryPee
 def test_content_that_the_checkout_fetches_itself_is_unchanged_and_read_only(
     shop: RepositoryPeer, tmp_path: Path
 ) -> None:
-    """REPO-1, REPO-3: as on another peer, only the mirror is available."""
+    """REPO-1, REPO-3: the user has fetched none of it."""
     add_external_content(shop.repo)
+    for name in ("lfs", "modules"):
+        shutil.rmtree(shop.repo / ".git" / name)
+    shutil.rmtree(shop.repo / "vendor/library")
     task = shop.add_task()
     shop.repo.rename(tmp_path / "elsewhere")
     is_missing = 'grep -q sha256 prices.csv; test -z "$(ls -A vendor/library)"'

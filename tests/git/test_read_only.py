@@ -98,7 +98,7 @@ def test_agent_is_told_which_file_made_its_commit_be_refused_and_can_retry(
         "mkdir -p a/b; echo plaintext > a/b/new.secret",
         f"rm .gitattributes; {_ADD_SECRET}",
         "mkdir a; echo '* -filter' > a/.gitattributes; echo plaintext > a/new.secret",
-        f"echo '* -filter' > ../repo.git/info/attributes; {_ADD_SECRET}",
+        f"echo '* -filter' > .git/info/attributes; {_ADD_SECRET}",
         "echo '*.bin filter=lfs' >> .gitattributes; echo plaintext > new.bin",
         "rm .gitattributes",
     ],

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.tasks.submission.checkout_warnings import list_checkout_warnings
+from peer.tasks.submission.checkout_warnings import list_checkout_warnings, list_local_only_paths
 from peer.tasks.submission.commands import submit_command
 from tests.support.tasks.external_content import add_external_content, needs_lfs
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
@@ -65,14 +65,17 @@ def test_nested_repository_is_named_until_it_becomes_a_submodule(repository: Pat
 
 @needs_lfs
 def test_submodules_and_lfs_files_are_named_only_where_their_content_is_missing(
-    repository: Path,
+    repository: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """REPO-6."""
     add_external_content(repository)
     assert _list_warnings(repository) == []
-    submodules, lfs_files = _list_warnings(repository, is_remote=True)
-    assert "vendor/library" in submodules
-    assert "prices.csv" in lfs_files
+    assert _list_warnings(repository, is_remote=True) == []
+    assert list_local_only_paths(str(repository), send_copies=False) == []
+    monkeypatch.setattr("peer.git.external_content.MAX_SENT_BYTES", len("apples,12\n"))
+    [unsent] = _list_warnings(repository, is_remote=True)
+    assert "vendor/library" in unsent
+    assert list_local_only_paths(str(repository), send_copies=False) == ["vendor/library"]
 
     run_git(repository / "vendor/library", "submodule", "deinit", "-f", "inner")
     assert _list_warnings(repository) == []  # Git keeps the commits.

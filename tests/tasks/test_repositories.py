@@ -353,8 +353,9 @@ def test_programs_configured_in_a_repository_never_run(
     # The first attempt is refused for its nested repository, and the second one removes that.
     shop.run_worker(
         f"if test -e inner; then rm -rf inner; else cp -a {inner} inner; touch inner/a.txt; fi"
-        f"; cp -a {inner}/.git/config {inner}/.git/hooks ../repo.git"
-        f"; echo true > test.sh; echo 'gitdir: {inner}/.git' > .git; echo ok"
+        f"; cp -a {inner}/.git/config {inner}/.git/hooks .git"
+        f"; echo true > test.sh; test -e inner ||"
+        f" {{ rm -rf .git; echo 'gitdir: {inner}/.git' > .git; }}; echo ok"
     )
     assert (shop.reload(task).state, len(shop.list_prompts())) == ("done", 2)
     subprocess.run(["git", "clone", "-q", shop.repo, tmp_path / "clone"], check=True)

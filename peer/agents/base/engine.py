@@ -201,6 +201,7 @@ class Engine(ABC):
         accepts_live_input: Whether it reads notes in the middle of a turn.
         has_task_tools: Whether its agent gets the task's MCP tools.
         runs_subagents: Whether it passes on `Turn.subagents`.
+        protects_git_directory: Whether its own sandbox keeps commands from writing in `.git`.
         arguments: The command that the user configured, if any.
         paid_keys: The API key variables that override its login.
         unconfined_tools: A name for the program's usual tools that a confined agent must not have.
@@ -212,6 +213,7 @@ class Engine(ABC):
     accepts_live_input = True
     has_task_tools = True
     runs_subagents = False
+    protects_git_directory = False
     arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ()
     unconfined_tools = ""

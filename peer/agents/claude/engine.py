@@ -100,6 +100,7 @@ class ClaudeEngine(Engine):
     """The `Engine` that runs Claude Code with streaming JSON input and output."""
 
     program = "claude"
+    protects_git_directory = True
     install_hint = "npm install -g @anthropic-ai/claude-code"
     login_command = "claude auth login"
     runs_subagents = True

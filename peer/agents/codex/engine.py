@@ -76,6 +76,7 @@ class CodexEngine(Engine):
     """The `Engine` that runs `codex exec`, one process per turn."""
 
     program = "codex"
+    protects_git_directory = True
     install_hint = "npm install -g @openai/codex"
     login_command = "codex login"
     accepts_live_input = False

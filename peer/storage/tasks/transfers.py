@@ -150,21 +150,25 @@ class TransferStore(Store):
         self._db.write("DELETE FROM transfer_pending WHERE row_id = ?", transfer.row_id)
         return not self._db.read_one("SELECT 1 FROM transfer_pending WHERE item = ?", transfer.item)
 
-    def flag_commits(self, channel: Channel, commits: Iterable[str], flag: CommitFlag) -> None:
+    def flag_commits(
+        self, channel: Channel, commits: Iterable[str], flag: CommitFlag | None
+    ) -> None:
         """Record that commits were exchanged with a peer.
 
         Args:
             channel: The peer and the repository.
             commits: The hashes.
             flag: `sent` by the local peer, `confirmed` to be at the other peer, or `verified` as a
-                change that the local peer may merge.
+                change that the local peer may merge. None sets no flag.
         """
         sql = "SELECT coalesce(max(last_use), 0) + 1 FROM transfer_commit WHERE channel = ?"
         used = self._db.read(sql, channel.key)[0][0]
+        column = flag or "sent"
         self._db.write_many(
-            f"INSERT INTO transfer_commit (channel, hash, {flag}, last_use) VALUES (?, ?, 1, ?)"
-            f" ON CONFLICT DO UPDATE SET {flag} = 1, last_use = excluded.last_use",
-            [(channel.key, commit, used) for commit in commits],
+            f"INSERT INTO transfer_commit (channel, hash, {column}, last_use) VALUES (?, ?, ?, ?)"
+            f" ON CONFLICT DO UPDATE SET {column} = max({column}, excluded.{column}),"
+            " last_use = excluded.last_use",
+            [(channel.key, commit, flag is not None, used) for commit in commits],
         )
         self._db.write(
             "DELETE FROM transfer_commit WHERE channel = ?1 AND hash IN (SELECT hash FROM"

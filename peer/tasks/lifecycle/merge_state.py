@@ -229,7 +229,7 @@ def rebase_queue(peer: LocalPeer, state: MergeQueueState) -> None:
     """
     queue = peer.home.merge_queues.get(state.id)
     members = peer.home.tasks.list_by_queue(queue.id)
-    is_same_root = (state.root, state.config) == (queue.state.root, queue.state.config)
+    is_same_root = _has_same_start(state, queue.state)
     if is_same_root and not any(map(is_left_behind, members)):
         is_idle = all(task.is_finished and not has_unmerged_commits(task) for task in members)
         if not is_idle or queue.state.tip == state.root:
@@ -240,6 +240,7 @@ def rebase_queue(peer: LocalPeer, state: MergeQueueState) -> None:
         root=state.root,
         tip=state.root,
         config=state.config,
+        clone=state.clone,
         baseline=queue.state.initial_baseline,
     )
     for task in members:
@@ -346,7 +347,7 @@ def record_baseline(
     current = peer.home.merge_queues.find(queue.id)
     if current is None or current.coordinator or not is_baseline_due(current):
         return False
-    if (current.state.root, current.state.config) != (queue.state.root, queue.state.config):
+    if not _has_same_start(current.state, queue.state):
         return False
     if failure and _start_repair(peer, current, check):
         return True
@@ -613,10 +614,13 @@ def _reload_unchanged(peer: LocalPeer, queue: MergeQueue | None, task: Task) -> 
         return None
     if queue is not None:
         state = peer.home.merge_queues.get(queue.id).state
-        expected = queue.state
-        if (state.root, state.tip, state.config) != (expected.root, expected.tip, expected.config):
+        if state.tip != queue.state.tip or not _has_same_start(state, queue.state):
             return None
     return current
+
+
+def _has_same_start(first: MergeQueueState, second: MergeQueueState) -> bool:
+    return (first.root, first.clone, first.config) == (second.root, second.clone, second.config)
 
 
 def _identify_step(task: Task) -> Sequence[object]:

@@ -84,12 +84,14 @@ def run_message_hook(
             return list(texts)
         log(f"running the {HOOK} hook of {branch.name}")
         config = read_repository_config(branch.repository.git, branch.head)
-        queue = branch.queue._replace(state=replace(branch.queue.state, config=config))
+        queue = branch.queue._replace(
+            state=replace(branch.queue.state, config=config, clone=branch.clone)
+        )
         slot = checks.open_runner(peer, None, tasks, config, lambda line: None, lambda: False)
         with slot as (runner, directory):
             checks.require_access(runner, queue)
             checkout = locate_checkout(os.path.realpath(directory), "work")
-            _check_out_base(peer, branch, checkout)
+            _check_out_base(peer, queue, branch, checkout)
             install_copies(load_copies(peer, queue, *tasks), checkout.directory)
             for index, text in enumerate(texts):
                 _locate_message(checkout, index).write_bytes(f"{text}\n".encode())
@@ -101,12 +103,12 @@ def run_message_hook(
         raise HookBlockedError(str(error)) from error
 
 
-def _check_out_base(peer: LocalPeer, branch: UserBranch, checkout: Checkout) -> None:
+def _check_out_base(
+    peer: LocalPeer, queue: MergeQueue, branch: UserBranch, checkout: Checkout
+) -> None:
     """Create a checkout of the branch's head, with its name and the user's identity."""
     repository = branch.repository
-    git = create_checkout(
-        peer, branch.queue, branch.mirror, branch.head, checkout, depth=checks.HISTORY_DEPTH
-    )
+    git = create_checkout(peer, queue, branch.mirror, branch.head, checkout)
     if branch.name != "HEAD":  # Some hooks take a ticket's number from the name.
         git.run("branch", "-M", "--", branch.name)
     listing = repository.open_as_user().query("config", "-z", "--get-regexp", _COPIED_SETTINGS)
@@ -140,7 +142,6 @@ def _run_hook(
     end = runner.run_steps(
         steps,
         checkout.directory,
-        git_directory=checkout.git_directory,
         inputs=inputs,
         additions=checks.prepare_additions(runner.peer, queue, checkout),
     )
@@ -166,5 +167,5 @@ def _locate_message(checkout: Checkout, index: int) -> Path:
 
 
 def _read_message(checkout: Checkout, index: int) -> str:
-    with open_untrusted_file(checkout.git_directory, _locate_message(checkout, index).name) as file:
+    with open_untrusted_file(checkout.directory, str(_locate_message(checkout, index))) as file:
         return file.read(MAX_MESSAGE_BYTES + 1).decode(errors="replace")

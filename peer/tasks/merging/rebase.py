@@ -91,13 +91,14 @@ def rebase_queues(
 def _rebase_on_branch(peer: LocalPeer, branch: UserBranch, tasks: Sequence[Task]) -> list[Task]:
     """Send a branch's commit to a queue's coordinator; return the task with the command, if any."""
     queue = branch.queue
-    if branch.head == queue.state.root and not any(map(is_left_behind, tasks)):
+    is_current = branch.head == queue.state.root and branch.clone == queue.state.clone
+    if is_current and not any(map(is_left_behind, tasks)):
         # The cause of a failed baseline may have been outside the repository.
         paused = [task for task in tasks if is_paused_by_baseline(task)]
         return [submit_command(peer, task, "retry") for task in paused[:1]]
     state = prepare_submission(peer, branch.repository.path, queue.coordinator, branch=branch.name)
     branch.copy_head_to_mirror()
-    branch.mirror.keep_commits(queue.id, state.root)
+    branch.mirror.keep_commits(queue.id, *state.submitted_commits)
     state = replace(
         state, id=queue.id, repository=queue.state.repository, target=queue.state.target
     )
@@ -114,5 +115,5 @@ def _capture_again(peer: LocalPeer, queue: MergeQueue, log: Log) -> MergeQueueSt
     for line in describe_snapshot(snapshot, peer.short_name(queue.coordinator or peer.address)):
         log(line)
     state = prepare_submission(peer, path, queue.coordinator, snapshot)
-    mirror.keep_commits(queue.id, state.root)
+    mirror.keep_commits(queue.id, *state.submitted_commits)
     return replace(state, id=queue.id, target=queue.state.target, snapshot=queue.state.snapshot)

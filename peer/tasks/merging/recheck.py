@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from peer.core.local_peer import LocalPeer
+from peer.git.clone.manifest import load_manifest
 from peer.storage.tasks.rows import Task
 from peer.tasks.merging.errors import MergeBlockedError, MergeError
 from peer.tasks.merging.local_evidence import revise_evidence
@@ -20,6 +21,7 @@ from peer.tasks.workspace.checks import CheckResult, run_checks
 from peer.tasks.workspace.hints import describe_refusals
 from peer.tasks.workspace.repo_config import read_repository_config
 from peer.tasks.workspace.runner import CheckBlockedError
+from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 from soma_protocol.task_records import RepositoryConfig
 
@@ -124,7 +126,9 @@ def _check_results(
     """
     git = branch.mirror.git
     config = read_repository_config(branch.repository.git, branch.head)
-    queue = branch.queue._replace(state=replace(branch.queue.state, config=config))
+    queue = branch.queue._replace(
+        state=replace(branch.queue.state, config=config, clone=branch.clone)
+    )
     included = list({step.task.id: step.task for step in commits}.values())
     passes = _collect_passes(peer, branch, config, checked)
     coordinators = set[str | None]()
@@ -179,10 +183,20 @@ def _collect_passes(
         # A replica has the user's latest commands, which its coordinator may not have run.
         source = git.resolve_commit(f"{state.root}^") if state.snapshot else state.root
         former = read_repository_config(git, source) if task.is_replica else state.config
-        if (former.setup, former.check) == (config.setup, config.check):
+        has_same_commands = (former.setup, former.check) == (config.setup, config.check)
+        if has_same_commands and _has_same_clone(branch, state.clone):
             tree = git.resolve_tree(commit)
             passes[tree, ""] = passes[tree, task.options.check] = task.coordinator
     return passes
+
+
+def _has_same_clone(branch: UserBranch, clone: str | None) -> bool:
+    """Return whether a queue's checks saw the tags and the content that a branch has now."""
+    current = load_manifest(branch.mirror, branch.clone)
+    try:
+        return load_manifest(branch.mirror, clone).fingerprint == current.fingerprint
+    except SomaError:  # The mirror was lost.
+        return False
 
 
 def _build_check_error(
@@ -190,7 +204,7 @@ def _build_check_error(
 ) -> MergeError:
     step = "setup" if result.is_setup else "check"
     state = branch.queue.state
-    is_behind = branch.head != state.root
+    is_behind = branch.head != state.root or not _has_same_clone(branch, state.clone)
     if state.snapshot:
         is_behind = bool(branch.mirror.list_changed_files(state.root, branch.base))
     target = "your working tree" if branch.is_uncommitted else branch.name

@@ -300,5 +300,7 @@ def _describe_head(peer: LocalPeer, queue: MergeQueue, tasks: Sequence[Task]) ->
     config = queue.state.config
     with suppress(UsageError):  # The next submission reports a mistake in `.peer.toml`.
         config = read_repository_config(branch.repository.git, branch.head)
+    with suppress(UsageError):  # It also reports damaged content.
+        submitted = replace(submitted, clone=branch.clone)
     head = branch.head
     return replace(submitted, root=head, tip=head, revision=0, baseline="pending", config=config)

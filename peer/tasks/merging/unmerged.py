@@ -36,7 +36,7 @@ from peer.tasks.merging.errors import QueueFailure, StrandedError, collect_failu
 from peer.tasks.merging.history import compare_tasks
 from peer.tasks.transfer.artifacts import unpack_queue, unpack_received
 from peer.tasks.workspace.locations import belongs_to, find_current_worktree, locate_repository
-from peer.tasks.workspace.repositories import open_mirror
+from peer.tasks.workspace.repositories import open_mirror, store_clone
 from soma_protocol.errors import SomaError, UsageError
 
 Log = Callable[[str], None]
@@ -186,6 +186,12 @@ class UserBranch:
         snapshot = snapshot_working_tree(self.repository, "Uncommitted changes")
         snapshot.store(self.mirror)
         return snapshot.commit
+
+    @cached_property
+    def clone(self) -> str:
+        """The current tags, submodules and LFS content of `head`, as a queue's `clone`."""
+        self.copy_head_to_mirror()
+        return store_clone(self._peer, self.queue, self.repository, self.head, self.name)
 
     def has_lost_snapshot(self) -> bool:
         """Return whether the changes on which the tasks build were stashed or discarded."""

@@ -193,6 +193,9 @@ def _store_queue(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
     elif state.revision >= known.state.revision or task.revision < 0:
         if task.is_own:  # Only the user's own commit says which commands run here.
             state = replace(state, config=known.state.config)
+            submitted = peer.home.merge_queues.find_submitted_state(state.id) or known.state
+            if state.clone != submitted.clone:  # It could name the content of another branch.
+                state = replace(state, clone=known.state.clone)
         peer.home.merge_queues.put(known._replace(state=state))
 
 

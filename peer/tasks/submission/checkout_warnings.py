@@ -8,6 +8,7 @@ The submitter is also told which parts of `.peer.toml` will not take effect, or 
 from __future__ import annotations
 
 import os
+import posixpath
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -16,7 +17,13 @@ from pathlib import Path
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_count
 from peer.git.command import Git, GitError, join_paths, split_paths
-from peer.git.external_content import MAX_LFS_BYTES, list_external_content, locate_content
+from peer.git.external_content import (
+    MAX_LFS_BYTES,
+    MAX_SENT_BYTES,
+    LocalContent,
+    locate_content,
+    select_sent_content,
+)
 from peer.git.read_only import format_paths
 from peer.git.user_repository import read_status
 from peer.platform.encoding import decode_losslessly
@@ -42,13 +49,9 @@ _MISSING_LFS_FILES = (
     f" content (`git lfs pull` fetches it) or they exceed {MAX_LFS_BYTES >> 30} GiB in all"
 )
 _EDITED_SUBMODULES = "the task does not see your uncommitted changes in these submodules"
-_REMOTE_SUBMODULES = (
-    "other peers do not receive submodules, so these are empty unless `setup` in .peer.toml fetches"
-    " them"
-)
-_REMOTE_LFS_FILES = (
-    "other peers do not receive Git LFS content, so these files are only pointers unless `setup` in"
-    " .peer.toml fetches them"
+_UNSENT_CONTENT = (
+    f"other peers receive at most {MAX_SENT_BYTES >> 20} MiB of submodules and Git LFS files, so"
+    " they lack these unless `setup` in .peer.toml fetches them"
 )
 _NESTED_REPOSITORIES = "nested repositories are missing from the task's checkout"
 _UNCOMMITTED_ATTRIBUTES = (
@@ -68,9 +71,7 @@ _EDITABLE_INSTALL = (
 # A problem does not arise if the repository's setup contains this command.
 _FETCH_COMMANDS = {
     _MISSING_SUBMODULES: "submodule update",
-    _REMOTE_SUBMODULES: "submodule update",
     _MISSING_LFS_FILES: "lfs pull",
-    _REMOTE_LFS_FILES: "lfs pull",
 }
 _DEPENDENCY_DIRECTORY = re.compile(
     r"(?:.*?/)??(?:node_modules|\.?venv|vendor|bower_components|Pods|__pypackages__)(?=/|$)"
@@ -91,7 +92,7 @@ def list_checkout_warnings(repository: str, check: str, *, is_remote: bool) -> l
     Args:
         repository: A directory in the user's repository.
         check: The task's own check command, or an empty string.
-        is_remote: Whether the task is for another peer, which receives only the commits.
+        is_remote: Whether the task is for another peer.
 
     Returns:
         Lines that are safe to print. There are none if the directory is not in a working tree.
@@ -101,10 +102,10 @@ def list_checkout_warnings(repository: str, check: str, *, is_remote: bool) -> l
         git = Git.with_user_config(top)
         commit = git.run("rev-parse", "--verify", "HEAD")
         config = read_repository_config(git, commit)
+        content = locate_content(git, commit, top)
+        problems = _find_local_gaps(content, top)
         if is_remote:
-            problems = _find_remote_gaps(git, commit)
-        else:
-            problems = _find_local_gaps(git, commit, top)
+            problems += _find_remote_gaps(content)
         problems += [(_NESTED_REPOSITORIES, path) for path in _list_nested(git)]
         problems += _find_filtered_files(git)
         commands = f"{config.check}\n{check}".strip()
@@ -138,15 +139,13 @@ def list_local_only_paths(repository: str, *, send_copies: bool) -> list[str]:
         git = Git.with_user_config(top)
         commit = git.run("rev-parse", "--verify", "HEAD")
         config = read_repository_config(git, commit)
-        gaps = _find_remote_gaps(git, commit)
+        gaps = _find_remote_gaps(locate_content(git, commit, top))
     except SomaError:
         return []  # Submitting the task reports an unusable repository.
     copies = () if send_copies else config.copy
-    return [
-        path
-        for problem, path in gaps
-        if problem not in _FETCH_COMMANDS or _FETCH_COMMANDS[problem] not in config.setup
-    ] + [path for path in copies if os.path.lexists(os.path.join(top, path))]
+    return [path for _, path in gaps] + [
+        path for path in copies if os.path.lexists(os.path.join(top, path))
+    ]
 
 
 def list_missing_dependencies(repository: str, check: str, config: RepositoryConfig) -> list[str]:
@@ -181,35 +180,41 @@ def list_missing_dependencies(repository: str, check: str, config: RepositoryCon
     return [directory for directory in dict.fromkeys(directories) if f"{directory}/" in text]
 
 
-def _find_local_gaps(git: Git, commit: str, top: str) -> list[_Problem]:
-    """Return the content of submodules and LFS files that a checkout on this machine will lack."""
-    problems: list[_Problem] = []
-    pending = [("", locate_content(git, commit, top))]
-    for prefix, content in pending:
-        problems += [(_MISSING_SUBMODULES, prefix + path) for path in content.missing_submodules]
-        problems += [(_MISSING_LFS_FILES, prefix + path) for path in content.missing_lfs_files]
-        for entry, nested in content.submodules:
-            path = prefix + entry.path
-            pending.append((f"{path}/", nested))
-            directory = os.path.join(top, path)
-            if os.path.exists(os.path.join(directory, ".git")):
-                submodule = Git.with_user_config(directory)
-                filtered = _find_filtered_files(submodule)
-                problems += [(problem, f"{path}/{name}") for problem, name in filtered]
-                # Git cannot compare a filtered file without running its filter.
-                if read_status(submodule, ":(attr:!filter)"):
-                    problems.append((_EDITED_SUBMODULES, path))
+def _find_local_gaps(content: LocalContent, top: str) -> list[_Problem]:
+    """Return the content of submodules and LFS files that every checkout will lack."""
+    problems = _list_missing_content(content)
+    for path, _ in content.walk():
+        directory = os.path.join(top, path)
+        if path and os.path.exists(os.path.join(directory, ".git")):
+            submodule = Git.with_user_config(directory)
+            filtered = _find_filtered_files(submodule)
+            problems += [(problem, f"{path}/{name}") for problem, name in filtered]
+            # Git cannot compare a filtered file without running its filter.
+            if read_status(submodule, ":(attr:!filter)"):
+                problems.append((_EDITED_SUBMODULES, path))
     return problems
 
 
-def _find_remote_gaps(git: Git, commit: str) -> list[_Problem]:
-    """Return the content and the filter rules that do not travel with a commit."""
-    content = list_external_content(git, commit)
-    attribute_files = read_status(git, ":(glob,attr:!filter)**/.gitattributes")
+def _find_remote_gaps(content: LocalContent) -> list[_Problem]:
+    """Return the content and the filter rules that this machine has, but does not send."""
+    unsent = set(_list_missing_content(select_sent_content(content)))
+    unsent.difference_update(_list_missing_content(content))
+    attribute_files = read_status(content.git, ":(glob,attr:!filter)**/.gitattributes")
     return [
-        *((_REMOTE_SUBMODULES, entry.path) for entry in content.submodules),
-        *((_REMOTE_LFS_FILES, file.entry.path) for file in content.lfs_files),
+        *((_UNSENT_CONTENT, path) for _, path in sorted(unsent)),
         *((_UNCOMMITTED_ATTRIBUTES, path) for path in attribute_files),
+    ]
+
+
+def _list_missing_content(content: LocalContent) -> list[_Problem]:
+    return [
+        (problem, posixpath.join(prefix, path))
+        for prefix, nested in content.walk()
+        for problem, paths in (
+            (_MISSING_SUBMODULES, nested.missing_submodules),
+            (_MISSING_LFS_FILES, nested.missing_lfs_files),
+        )
+        for path in paths
     ]
 
 

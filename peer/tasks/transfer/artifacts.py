@@ -13,6 +13,7 @@ Each message carries all that its recipient needs, so only the latest one about 
     result       worker to coordinator      saved work, result files, the attempt's transcript
     replica      coordinator to submitter   tip, the task's commits, result files, transcripts
 
+The first three also carry the queue's `clone`, with the tags, submodules and LFS content.
 `commit_transfer` leaves out the history that the recipient has. `commit_verification` decides which
 commits to accept. `private_attachments` encrypts every attachment for its recipient.
 """
@@ -165,7 +166,8 @@ def pack_artifacts(
     with commit_transfer.lock_transfers(peer):
         if purpose == "replica":  # The submitter must learn the state even if commits are lost.
             commits = commit_transfer.filter_stored_commits(mirror, {*commits, queue.state.tip})
-        parts = commit_transfer.pack_commits(peer, mirror, channel, commits, max_parts)
+        clone = queue.state.clone if is_input else None
+        parts = commit_transfer.pack_commits(peer, mirror, channel, commits, max_parts, clone)
     return (*attachments, *parts)
 
 
@@ -184,7 +186,9 @@ def pack_rebase(peer: LocalPeer, task: Task, state: MergeQueueState) -> tuple[At
     max_parts = limits.attachments_max - len(attachments)
     with commit_transfer.lock_transfers(peer):
         mirror = open_mirror(peer, queue)
-        parts = commit_transfer.pack_commits(peer, mirror, channel, [state.root], max_parts)
+        parts = commit_transfer.pack_commits(
+            peer, mirror, channel, [state.root], max_parts, state.clone
+        )
     return (*attachments, *parts)
 
 
@@ -333,7 +337,7 @@ def _record_claims(peer: LocalPeer, subject: str, commits: _Commits, channel: Ch
 def _list_queue_commits(queue: MergeQueue) -> _Commits:
     """Return the commits of a merge queue that come from another peer."""
     if not queue.coordinator:
-        return [(queue.state.root, "root")] if queue.submitter else []
+        return [(commit, "root") for commit in queue.state.submitted_commits if queue.submitter]
     return [] if queue.submitter else [(queue.state.root, "root"), (queue.state.tip, "base")]
 
 
@@ -358,6 +362,8 @@ def unpack_received(peer: LocalPeer, task: Task) -> Task:
             claims = transfers.list_claims(task.id)
         purpose: Purpose = "assignment" if task.is_foreign else "replica"
         commits = _list_task_commits(task, purpose) if task.is_replica else []
+        if task.is_replica and task.is_foreign and queue.state.clone:
+            commits.append((queue.state.clone, "root"))
         try:
             _verify_commits(peer, queue, task.id, claims, commits)
         except SomaError as error:

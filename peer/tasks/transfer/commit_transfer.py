@@ -101,7 +101,12 @@ def filter_stored_commits(mirror: TaskMirror, commits: Collection[str]) -> set[s
 
 
 def pack_commits(
-    peer: LocalPeer, mirror: TaskMirror, channel: Channel, commits: Collection[str], max_parts: int
+    peer: LocalPeer,
+    mirror: TaskMirror,
+    channel: Channel,
+    commits: Collection[str],
+    max_parts: int,
+    clone: str | None = None,
 ) -> list[Attachment]:
     """Store the bundles that another peer needs to have some commits.
 
@@ -111,6 +116,8 @@ def pack_commits(
         channel: The recipient and the repository.
         commits: The commits to deliver.
         max_parts: The number of attachments for which the message has room.
+        clone: A queue's `clone` to deliver too. It does not count as `sent`, so that the recipient
+            cannot return it as the start of a branch.
 
     Raises:
         UsageError: The commits do not fit into a message, or their history is incomplete.
@@ -119,6 +126,9 @@ def pack_commits(
     with peer.home.transaction():
         unconfirmed = _confirm_bundles(peer, channel)
         transfers.flag_commits(channel, commits, "sent")
+        if clone:
+            transfers.flag_commits(channel, [clone], None)
+            commits = {*commits, clone}
     known = transfers.list_commits(channel, "confirmed")
     parts: list[Attachment] = []
     for sent in unconfirmed:

@@ -2,8 +2,8 @@
 
 Every run gets a fresh checkout, so no file that an agent or an earlier run left behind can affect
 it. The order is: copy the ignored files, run setup, run the repository's check, run the task's own.
-A failed run is repeated once. Passes and failures are remembered for their tree, commands and
-copied files, and a check that has done both is flaky.
+A failed run is repeated once. Passes and failures are remembered for their tree, tags, commands
+and copied files, and a check that has done both is flaky.
 
 The commands come from the submitter's commit, but they run code that an agent wrote. They are
 therefore confined as strictly as the least trusted task whose code they may run (`confinement`).
@@ -35,7 +35,7 @@ from peer.tasks.workspace.checkout import Checkout, create_checkout, locate_chec
 from peer.tasks.workspace.copies import CopiedFile, install_copies, load_copies
 from peer.tasks.workspace.network_access import find_access_blocker, get_approved_access
 from peer.tasks.workspace.package_cache import PackageCache, prepare_home
-from peer.tasks.workspace.repositories import open_mirror, require_mirror
+from peer.tasks.workspace.repositories import load_clone, open_mirror, require_mirror
 from peer.tasks.workspace.repository_data import PASSES, locate_repository_data
 from peer.tasks.workspace.runner import (
     TIMEOUT_STATUS,
@@ -48,7 +48,6 @@ from soma_protocol.errors import HomeError, UsageError
 from soma_protocol.records import record, replace
 from soma_protocol.task_records import Refusal, RepositoryConfig
 
-HISTORY_DEPTH = 50  # Commits. As in most CI systems, a check does not get the whole history.
 MAX_REMEMBERED_PASSES = 500  # Per repository.
 
 
@@ -292,7 +291,7 @@ def _run_in_checkout(
     """Run setup, the repository's check and the task's check; each may be empty."""
     peer = runner.peer
     checkout = locate_checkout(parent, "work")
-    create_checkout(peer, queue, open_mirror(peer, queue), commit, checkout, depth=HISTORY_DEPTH)
+    create_checkout(peer, queue, open_mirror(peer, queue), commit, checkout)
     try:
         install_copies(copies, checkout.directory)
     except UsageError as error:
@@ -315,7 +314,6 @@ def _run_in_checkout(
         end = runner.run_steps(
             steps,
             checkout.directory,
-            git_directory=checkout.git_directory,
             inputs=inputs,
             additions=additions,
         )
@@ -337,7 +335,14 @@ def _locate_pass(
     """Return the file whose existence records that a tree has passed with these inputs."""
     hashes = [(copy.name, hashlib.sha256(copy.content).hexdigest()) for copy in copies]
     config = queue.state.config
-    inputs = (tree, config.setup, config.check, task_check, hashes)
+    inputs = (
+        tree,
+        config.setup,
+        config.check,
+        task_check,
+        hashes,
+        load_clone(peer, queue).fingerprint,
+    )
     name = hashlib.sha256(ascii(inputs).encode()).hexdigest()
     return Path(locate_repository_data(peer, queue, PASSES), name)
 

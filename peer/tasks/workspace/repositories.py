@@ -10,6 +10,8 @@ import hashlib
 import os
 
 from peer.core.local_peer import LocalPeer
+from peer.git.clone.capture import capture_clone
+from peer.git.clone.manifest import CloneManifest, load_manifest, store_manifest
 from peer.git.command import infer_object_format
 from peer.git.mirror import TaskMirror
 from peer.git.rules import read_rules
@@ -23,7 +25,7 @@ from peer.tasks.workspace.copies import list_copied_files
 from peer.tasks.workspace.locations import belongs_to, locate_repository, record_location
 from peer.tasks.workspace.repo_config import read_repository_config
 from soma_protocol import canonical
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_records import MergeQueueState, RepositoryConfig
 
@@ -73,18 +75,75 @@ def prepare_submission(
         snapshot=snapshot_commit,
     )
     list_copied_files(path, state.config)  # Report a mistake in `copy` before any task waits.
-    mirror = open_mirror(peer, MergeQueue("", coordinator, path, state))
+    queue = MergeQueue("", coordinator, path, state)
+    mirror = open_mirror(peer, queue)
     _fill_mirror(mirror, repository, state)
     if coordinator and not mirror.has_full_history(state.root):
         raise UsageError(
             f"{path} is a shallow or partial clone, and other peers need its whole history; run"
             " `git fetch --unshallow` there, or use a full clone"
         )
+    state = replace(state, clone=store_clone(peer, queue, repository, head, target))
     if snapshot is None:
         return state
     snapshot.store(mirror)
     mirror.keep_commits(state.id, snapshot.commit)
     return replace(state, root=snapshot.commit, tip=snapshot.commit)
+
+
+def store_clone(
+    peer: LocalPeer, queue: MergeQueue, repository: UserRepository, commit: str, branch: str
+) -> str:
+    """Copy the tags, submodules and LFS content of a user's commit; return the value for `clone`.
+
+    Args:
+        peer: The local peer, which is the submitter.
+        queue: The merge queue that will use them. Its mirror has the commit.
+        repository: The user's repository.
+        commit: The user's commit. It must never be one that another peer has chosen.
+        branch: The name of its branch, or `HEAD`.
+    """
+    mirror = open_mirror(peer, queue)
+    queues = peer.home.merge_queues
+    own = queues.find_submitted_state(queue.id)
+    states = [own] if own else [other.state for other in queues.list_all() if not other.submitter]
+    known = next(
+        (state.clone for state in states if state.repository == queue.state.repository), None
+    )
+    try:
+        previous = load_manifest(mirror, known)
+    except SomaError:  # The mirror was lost.
+        previous = CloneManifest()
+    is_remote = bool(queue.coordinator)
+    manifest = capture_clone(mirror, repository, commit, branch, previous, is_remote=is_remote)
+    clone = known if known and manifest == previous else store_manifest(mirror, manifest)
+    mirror.keep_commits(queue.id, clone)
+    return clone
+
+
+def load_clone(peer: LocalPeer, queue: MergeQueue) -> CloneManifest:
+    """Return the tags, base branches, submodules and LFS content that a queue's checkouts get.
+
+    Raises:
+        SomaError: They are invalid, or are gone and cannot be copied from the user's repository.
+    """
+    if queue.state.clone is None:
+        return CloneManifest()
+    mirror = require_mirror(peer, queue)
+    try:
+        return load_manifest(mirror, queue.state.clone)
+    except SomaError:
+        if not queue.path or queue.state.snapshot:
+            raise
+    return load_manifest(mirror, _store_clone_again(peer, queue))
+
+
+def _store_clone_again(peer: LocalPeer, queue: MergeQueue) -> str:
+    """Replace the `clone` of a lost mirror. It has the same hash unless the user's has changed."""
+    state = peer.home.merge_queues.find_submitted_state(queue.id) or queue.state
+    repository = locate_repository(peer, queue)
+    open_mirror(peer, queue).fetch_from_user(repository, state.root)
+    return store_clone(peer, queue, repository, state.root, state.target)
 
 
 def _assign_repository_id(peer: LocalPeer, repository: UserRepository) -> str:
@@ -118,6 +177,7 @@ def require_mirror(peer: LocalPeer, queue: MergeQueue) -> TaskMirror:
         if not queue.path or queue.state.snapshot:
             raise UsageError(f"{peer.name} no longer has the task's commits; submit it again")
         _fill_mirror(mirror, locate_repository(peer, queue), queue.state)
+        _store_clone_again(peer, queue)
     return mirror
 
 

@@ -184,7 +184,6 @@ class CommandRunner:
         steps: Sequence[Step],
         directory: str,
         *,
-        git_directory: str | None = None,
         inputs: Sequence[str] = (),
         additions: SandboxAdditions = NO_ADDITIONS,
     ) -> StepResult:
@@ -193,7 +192,6 @@ class CommandRunner:
         Args:
             steps: The steps, in order.
             directory: The working directory.
-            git_directory: Its git directory, if it is a checkout.
             inputs: Further paths that the sandbox can read.
             additions: The sandbox's HOME, hosts and ports.
 
@@ -220,7 +218,6 @@ class CommandRunner:
                         self.peer,
                         hashlib.sha256(os.fsencode(directory)).hexdigest()[:8],
                         directory,
-                        git_directory=git_directory,
                         inputs=inputs,
                         additions=additions,
                     )

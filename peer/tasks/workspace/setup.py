@@ -106,7 +106,6 @@ def run_setup(runner: CommandRunner, queue: MergeQueue, task: Task) -> CheckResu
     end = runner.run_steps(
         [Step(command, before, after)],
         workspace.directory,
-        git_directory=workspace.git_directory,
         inputs=inputs,
         additions=replace(prepare_additions(peer, queue, workspace), writable=(listings,)),
     )

@@ -26,6 +26,7 @@ from typing import Any
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import OMITTED_DIR, get_task_dir
 from peer.git.agent_commits import read_agent_messages
+from peer.git.clone.manifest import format_refs
 from peer.git.command import infer_object_format
 from peer.git.external_content import list_external_content
 from peer.git.merge_trees import MergeResult, list_leftover_markers
@@ -35,16 +36,20 @@ from peer.git.saved_work import merge_saved_work
 from peer.git.snapshot import Confine, move_working_directory, take_snapshot
 from peer.git.stray_work import find_stray_work
 from peer.platform.deletion import delete_tree, is_real_directory, make_accessible
-from peer.platform.encoding import encode_losslessly
 from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.methods import uses_agent
-from peer.tasks.workspace.checkout import create_checkout, delete_checkout, replace_git_directory
+from peer.tasks.workspace.checkout import (
+    attach_git_directory,
+    create_checkout,
+    delete_checkout,
+    replace_git_directory,
+)
 from peer.tasks.workspace.detection import read_workspace_rules
 from peer.tasks.workspace.in_use import register_workspace
 from peer.tasks.workspace.private_copy import recycle_copy
-from peer.tasks.workspace.repositories import find_user_repository, require_mirror
+from peer.tasks.workspace.repositories import find_user_repository, load_clone, require_mirror
 from peer.tasks.workspace.setup import (
     has_saved_changes,
     list_excluded_paths,
@@ -70,6 +75,8 @@ class WorkspaceState:
         source: The task's saved or last landed commit when the checkout was prepared, or "". While
             that stays the same, no other attempt has superseded the work that was done here.
         base: The commit that is checked out.
+        clone: The queue's `clone` when the git directory was created.
+        content: The `content_fingerprint` of the submodules and LFS files that were filled in.
         commit: A child of `base` with the files as they were last prepared or saved, or "".
         has_directory: Whether the working directory is complete.
         has_unsaved_work: Whether an agent may have changed files since `commit`.
@@ -87,6 +94,8 @@ class WorkspaceState:
     mirror: str
     source: str = ""
     base: str = ""
+    clone: str | None = None
+    content: str = ""
     commit: str = ""
     has_directory: bool = False
     has_unsaved_work: bool = False
@@ -224,6 +233,7 @@ class _Workspace:
         self._folder = get_task_dir(peer, task.id)
         self._checkout = locate_workspace(self._folder)
         make_private_folder(self._folder)
+        attach_git_directory(self._checkout)
         state = load_state(self._folder)
         is_usable = state is not None and state.mirror == self._mirror.name
         self.state = state if state and is_usable else WorkspaceState(mirror=self._mirror.name)
@@ -255,7 +265,14 @@ class _Workspace:
         else:
             self._create_checkout(commit)
         unmarked = self._record_conflicts(result)
-        self._update(source=source, base=self._base, commit=commit, has_directory=True)
+        self._update(
+            source=source,
+            base=self._base,
+            commit=commit,
+            has_directory=True,
+            clone=self._queue.state.clone,
+            content=load_clone(self._peer, self._queue).content_fingerprint,
+        )
         return PreparedWorkspace(
             directory,
             has_moved=previous.base not in ("", self._base),
@@ -352,8 +369,10 @@ class _Workspace:
             messages = read_agent_messages(directory, state.base, mirror, staging, self._confine)
             places = []
             if uses_agent(self._peer, self._task.method) and not self._task.discards_changes:
+                queue = self._queue._replace(state=replace(self._queue.state, clone=state.clone))
+                refs = format_refs(mirror, load_clone(self._peer, queue).top)
                 places = find_stray_work(
-                    directory, commit, mirror, staging, self._confine, excluded
+                    directory, commit, mirror, staging, self._confine, excluded, user_refs=refs
                 )
         has_changed = commit != state.commit and not is_by_setup
         self._update(
@@ -383,8 +402,10 @@ class _Workspace:
         if not trees:
             return False
         has_same_files = len(set(trees.split())) == 1
-        if has_same_files and state.base == self._base:
+        if has_same_files and (state.base, state.clone) == (self._base, self._queue.state.clone):
             return True
+        if state.content != load_clone(self._peer, self._queue).content_fingerprint:
+            return False
         content = list_external_content(mirror.git, commit)
         if content != list_external_content(mirror.git, state.commit):
             return False  # Submodules and LFS files can be expanded only in a new checkout.
@@ -400,22 +421,14 @@ class _Workspace:
                     )
                 except SomaError:
                     return False
-        lfs_paths = [file.entry.path for file in content.lfs_files]
-        replace_git_directory(self._peer, mirror, self._base, self._checkout, lfs_paths)
+        replace_git_directory(self._peer, self._queue, mirror, self._base, self._checkout)
         return True
 
     def _repair_checkout(self) -> None:
-        """Restore the paths that a sandbox mounts, and delete the locks of a killed git."""
+        """Restore a git directory that is gone, and delete the locks of a killed git."""
         checkout = self._checkout
         if not is_real_directory(checkout.git_directory):
-            delete_tree(checkout.git_directory)
-            os.mkdir(checkout.git_directory)
+            replace_git_directory(self._peer, self._queue, self._mirror, self.state.base, checkout)
         make_accessible(checkout.git_directory)
         for name in ("index.lock", "HEAD.lock"):
             delete_tree(os.path.join(checkout.git_directory, name))
-        replacement = f"{checkout.directory}.gitfile"
-        with open(replacement, "wb") as file:
-            file.write(encode_losslessly(f"gitdir: {checkout.git_directory}\n"))
-        git_file = os.path.join(checkout.directory, ".git")
-        delete_tree(git_file)
-        os.rename(replacement, git_file)

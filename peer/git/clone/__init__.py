@@ -1,0 +1,1 @@
+"""Capture what the user's clone has beyond a commit, and reproduce it in checkouts."""
