@@ -176,7 +176,7 @@ agents: model  ## Test with real agent programs and A2A clients (needs npm, tmux
 	  exit 1; }; done
 	npm install --silent --no-audit --no-fund --prefix build/agents \
 	  @anthropic-ai/claude-code@latest @openai/codex@latest @google/gemini-cli@latest \
-	  opencode-ai@latest @modelcontextprotocol/server-everything@latest $(SRT)
+	  opencode-ai@latest $(SRT)
 	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m tests.agents
 	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m benchmarks wakeup
 	$(INSTALL) --upgrade --target build/a2a a2a-sdk
