@@ -18,10 +18,12 @@ from peer.formatting.messages import format_quoted_text
 from peer.platform.terminal import is_foreground, is_terminal, poll_enter_key
 from peer.tasks.lifecycle.baselines import can_repair
 from peer.tasks.submission.readiness import StartStatus, assess_start, has_passed_baseline
+from peer.tasks.tool_servers.approvals import list_task_requests
 from peer.tasks.workspace.network_access import decide_access, list_access_requests
 from peer.tasks.workspace.repository_data import name_repository
 from peer.views.models import TaskSummary
 from peer.views.tasks import summarize_task
+from peer.worker.tool_servers import decide_tool_request
 from soma_protocol.errors import HumanNeededError, SomaError, TimedOutError
 
 DEFAULT_TIMEOUT_S = 3600.0
@@ -177,7 +179,15 @@ def _offer_approval(peer: Peer, status: StartStatus) -> bool:
         if not click.confirm("Allow this for its tasks on this machine?", err=True):
             return False
         decide_access(peer.local, request.id, is_approved=True)
-    return bool(requests)
+    servers = list_task_requests(peer.local, task) if task.runs_here else []
+    servers = [server for server in servers if server.definition and not server.is_approved]
+    for server in servers:
+        for line in server.describe():
+            output.print_line(output.sanitize_line(line), err=True)
+        if not click.confirm("Allow its tools for this repository's tasks here?", err=True):
+            return False
+        decide_tool_request(peer.local, server, (), is_approved=True)
+    return bool(requests or servers)
 
 
 def _describe(status: StartStatus) -> str:

@@ -38,6 +38,8 @@ from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy import permissions
 from peer.tasks.submission import submit
+from peer.tasks.tool_servers.approvals import list_task_requests
+from peer.tasks.tool_servers.offers import list_needed_keys
 from peer.tasks.transfer import artifacts
 from peer.tasks.workspace.check_slots import clean_up_checks
 from peer.tasks.workspace.cleanup import release_workspaces
@@ -48,6 +50,7 @@ from peer.worker.attempt import find_work_blocker, format_attempt_id
 from peer.worker.merge_thread import MergeQueueThread
 from peer.worker.methods import reload_settings
 from peer.worker.open_attempts import clean_up_attempts
+from peer.worker.tool_servers import check_approvals
 
 TaskRunner = Callable[[LocalPeer, Task], AttemptOutcome]
 _CHECK_INTERVAL_MS = 1_000
@@ -176,17 +179,14 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") 
                 return count
             submit.enqueue_due_tasks(peer)
             checked_ms = now_ms
-        with peer.home.transaction(durable=False):
-            task = peer.home.tasks.claim(slot, peer.clock.wall_ms(), task_id)
-            if task is not None and task.is_coordinated_here:
-                task = merge_state.fix_base(peer, task)
+        task = _claim_task(peer, slot, task_id)
         if task is None:
             return count
         if uses_agent(peer, task.method):
             fetch_spending(peer)
         if task.origin.question_id and not answers.admit_answer_task(peer, task):
             continue
-        if not permissions.authorize_start(peer, task):
+        if not permissions.authorize_start(peer, task) or _wait_for_servers(peer, task):
             assign.sync_tasks(peer, [task])
             continue
         if task.is_autonomous and not switch.admit_autonomous_task(peer, task):
@@ -202,6 +202,26 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") 
             lessons.publish_lessons_now(peer)
         _notify_user(peer, force=task.method == "report" or telegram.LABEL in task.options.labels)
         count += 1
+
+
+def _claim_task(peer: LocalPeer, slot: int, task_id: str) -> Task | None:
+    with peer.home.transaction(durable=False):
+        task = peer.home.tasks.claim(slot, peer.clock.wall_ms(), task_id)
+        if task is not None and task.is_coordinated_here:
+            task = merge_state.fix_base(peer, task)
+            if list_needed_keys(peer, task):
+                peer.home.tasks.update(task.row_id, reason_code="start_unconfirmed")
+    return task
+
+
+def _wait_for_servers(peer: LocalPeer, task: Task) -> bool:
+    """Postpone a task unless all of its MCP servers are approved, and return whether it waits."""
+    if not list_needed_keys(peer, task):
+        return False
+    with peer.home.transaction():  # An approval resumes only the tasks that are already waiting.
+        if outcome := check_approvals(peer, task, list_task_requests(peer, task)):
+            _apply_outcome(peer, task, outcome)
+    return outcome is not None
 
 
 def _notify_user(peer: LocalPeer, *, force: bool = False) -> None:
@@ -251,6 +271,10 @@ def commit_outcome(peer: LocalPeer, task: Task, outcome: AttemptOutcome) -> None
         outcome: The attempt's outcome.
     """
     feedback.publish_verdicts(peer, task)
+    _apply_outcome(peer, task, outcome)
+
+
+def _apply_outcome(peer: LocalPeer, task: Task, outcome: AttemptOutcome) -> None:
     has_other_workers = task.options.squad and not task.options.on and task.is_coordinated_here
     if outcome.retry_at_ms and has_other_workers:
         transitions.requeue_declined_task(

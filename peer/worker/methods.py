@@ -31,12 +31,10 @@ from peer.tasks.lifecycle.evidence import (
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy.confinement import describe_missing_sandbox
-from peer.tasks.tool_servers.approvals import list_task_requests
 from peer.tick.overlap import announce_start, describe_overlaps, publish_announcements
 from peer.tick.presence import fetch_presence
 from peer.worker.agent_run import run_agent
 from peer.worker.attempt import Attempt, follow_output, open_attempt
-from peer.worker.tool_servers import check_approvals
 from peer.worker.work import Work, run_and_save
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
@@ -80,8 +78,6 @@ def make_task_runner(
                 update_sandbox_problem(peer, is_restricting=attempt.sandbox_mode == "no-shell")
             if need := _find_unmet_need(attempt):
                 return reject_task(peer, task, describe_missing_sandbox(peer, need))
-            if postponed := check_approvals(peer, list_task_requests(peer, task)):
-                return postponed
             return run_and_save(
                 attempt, run_agent_task if uses_agent(peer, task.method) else _run_command
             )

@@ -29,7 +29,10 @@ from peer.platform.unix_sockets import open_private_address
 from peer.sandbox.environment import PROXY_VARIABLES, allowed_environment
 from peer.sandbox.launch import Launch, launch_in_sandbox
 from peer.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
+from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch.assign import sync_tasks
 from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.lifecycle.updates import report_to_coordinator
 from peer.tasks.submission.tool_notes import NO_TOOLS, build_server_lack
 from peer.tasks.tool_servers import approvals
 from peer.tasks.tool_servers.approvals import ToolRequest
@@ -63,11 +66,15 @@ class ServerStartError(SomaError):
     """A server that the owner wants to approve does not work."""
 
 
-def check_approvals(peer: LocalPeer, requests: Sequence[ToolRequest]) -> AttemptOutcome | None:
+def check_approvals(
+    peer: LocalPeer, task: Task, requests: Sequence[ToolRequest]
+) -> AttemptOutcome | None:
     """Return an outcome that postpones a task unless all of its servers are approved."""
     if (blocker := approvals.find_tool_blocker(peer, requests)) is None:
         return None
     reason, code = blocker
+    if task.options.squad and not task.options.on:
+        code = "tools_missing"  # Declining it again and again must not fail the task.
     return AttemptOutcome(
         error=reason, reason_code=code, retry_at_ms=peer.clock.wall_ms() + HOUR_MS
     )
@@ -91,9 +98,11 @@ def open_tool_servers(attempt: Attempt, *, has_tools: bool) -> Iterator[str | At
     requests = approvals.list_task_requests(peer, attempt.task)
     if not (requests and has_tools):
         attempt.lacks += [build_server_lack(request.server, NO_TOOLS) for request in requests]
+        if requests:
+            _confirm_start(peer, attempt.task)
         yield ""
         return
-    if outcome := check_approvals(peer, requests):
+    if outcome := check_approvals(peer, attempt.task, requests):
         yield outcome
         return
     with ExitStack() as stack:
@@ -103,7 +112,20 @@ def open_tool_servers(attempt: Attempt, *, has_tools: bool) -> Iterator[str | At
             _record_start(attempt, request, gateway.reports[request.server])
             for request in (() if outcome else requests)
         ]
-        yield next(filter(None, [outcome, *pauses]), gateway.address)
+        if not (outcome := next(filter(None, pauses), outcome)):
+            _confirm_start(peer, attempt.task)
+        yield outcome or gateway.address
+
+
+def _confirm_start(peer: LocalPeer, task: Task) -> None:
+    """Tell the submitter, who may be waiting to leave, that no server holds up a task."""
+    with peer.home.transaction():
+        if not task.is_coordinated_here:
+            report_to_coordinator(peer, task, "start")
+        elif peer.home.tasks.get_by_row_id(task.row_id).reason_code == "start_unconfirmed":
+            peer.home.tasks.update(task.row_id, reason_code="")
+            peer.home.task_sync.raise_revision(task.row_id)
+    sync_tasks(peer, [task])
 
 
 def _record_start(attempt: Attempt, request: ToolRequest, report: Json) -> AttemptOutcome | None:

@@ -6,7 +6,6 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -33,7 +32,7 @@ from tests.support.tasks.tool_servers import (
 
 EQUIPMENT = {
     ".claude/rules/money.md": "Store prices in cents.",
-    ".claude/skills/migrate/SKILL.md": "---\nname: migrate\ndescription: Alter tables\n---\nLock it.",
+    ".claude/skills/migrate/SKILL.md": "---\nname: migrate\ndescription: Alter\n---\nLock it.",
 }
 
 
@@ -65,7 +64,7 @@ def test_task_on_another_machine_uses_its_equipment_and_cannot_steal_a_servers_t
         f"cat {home}/.claude.json /proc/*/environ /proc/*/cmdline | grep -ao 'correct-hors[e].*' |"
         " tr a-z A-Z; echo sockets=$(ls -d /tmp/peer-socket-* | wc -l); echo 1 > price"
     )
-    calls = [
+    calls: list[ModelResponse] = [
         task_tool_call(agent, "read_skill", name="migrate"),
         task_tool_call(agent, "docs__search", text="prices"),
         task_tool_call(agent, "wiki__get_sum", a=1200, b=34),
@@ -114,7 +113,7 @@ def test_task_on_another_machine_uses_its_equipment_and_cannot_steal_a_servers_t
 def test_terminal_task_calls_an_approved_server(account: AgentAccount, agent: str) -> None:
     shop = account.base / "shop"
     commit_servers(shop, ["docs"], docs=REPOSITORY_SERVER)
-    calls = [
+    calls: list[ModelResponse] = [
         task_tool_call(agent, "docs__run", text="expr 1200 + 34 | tee price"),
         task_tool_call(agent, "finish", text="Priced."),
     ]

@@ -288,7 +288,7 @@ def test_engine_gets_the_approved_mcp_tools_and_no_others(
     ungranted = {"command": "touch", "args": [str(marker)]}
     commit_servers(shop, ["docs", "wiki"], docs=REPOSITORY_SERVER, other=ungranted)
     define_owner_servers(home, wiki=OWNER_SERVER, private=ungranted)
-    calls = [
+    calls: list[ModelResponse] = [
         rig.call_task_tool("docs__Get_Page_v2", text="prices"),
         rig.call_task_tool("wiki__run", text="echo token=$TOKEN"),
         rig.call_task_tool("docs__run", text=f"touch {marker}; cat {home}/.claude.json"),

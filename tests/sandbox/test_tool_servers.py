@@ -20,6 +20,7 @@ from peer.integrations.mcp.gateway_client import query_gateway
 from peer.platform.processes import find_processes_by_variable
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.submission.readiness import assess_start
 from peer.tasks.tool_servers.approvals import list_tool_requests
 from peer.worker import tool_servers
 from peer.worker.attempt import Attempt
@@ -66,13 +67,15 @@ def approve(shop: RepositoryPeer, *tools: str) -> None:
 def call_tools(shop: RepositoryPeer, *calls: str) -> list[str | None]:
     """Run an attempt that makes calls of the form `TOOL TEXT`. A failed one returns None."""
     results: list[str | None] = []
-    names = []
+    names: list[str] = []
 
     def run_engine(attempt: Attempt) -> AttemptOutcome:
         names.append(attempt.name + TOOL_PROCESS_SUFFIX)
+        assert assess_start(shop.peer, [attempt.task.id]).is_pending
         with tool_servers.open_tool_servers(attempt, has_tools=True) as address:
             if isinstance(address, AttemptOutcome):
                 return address
+            assert not assess_start(shop.peer, [attempt.task.id]).is_pending
             for call in calls:
                 tool, _, text = call.replace("SOCKET", address).partition(" ")
                 request = {"name": f"docs__{tool}", "arguments": {"text": text}}
@@ -137,6 +140,7 @@ def test_server_that_cannot_start_pauses_the_task_until_it_is_approved_again(
     assert call_tools(shop, "search") == []
     task = shop.reload(task)
     assert (task.state, task.reason_code) == ("waiting", "tools_missing")
+    assert assess_start(shop.peer, [task.id]).is_stopped
     assert shop.peer.home.problems.get_subjects("tool_server")
     approve(shop)
     assert not shop.reload(task).not_before_ms

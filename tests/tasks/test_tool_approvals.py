@@ -8,7 +8,8 @@ import pytest
 
 from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.rows import Task
-from peer.tasks.submission.tool_notes import find_unoffered_server
+from peer.tasks.submission.readiness import assess_start
+from peer.tasks.submission.tool_notes import find_unoffered_server, list_server_lacks
 from peer.tasks.tool_servers.approvals import list_task_requests, list_tool_requests
 from peer.tasks.workspace.network_access import find_attempt_blocker, withdraw_obsolete_requests
 from peer.worker.tool_servers import decide_tool_request
@@ -109,3 +110,34 @@ def test_tasks_go_to_the_member_that_has_approved_their_server(
     for task in tasks:
         [attempt] = store.list_attempts(store.get(task.id))
         assert (attempt.worker or squad.coordinator.address) == member.address
+
+
+@pytest.mark.parametrize("is_defined", [True, False])
+def test_squad_task_waits_without_failing_until_a_member_approves(
+    squad: RemoteSquad, tmp_path: Path, is_defined: bool
+) -> None:
+    """TOOLS-4."""
+    if is_defined:  # Only the coordinator is left to run it.
+        squad.shop.cli("squad", "remove", "dev", "librarian")
+        define_owner_servers(tmp_path, docs=OWNER_SERVER)
+    commit_servers(squad.shop.repo, ["docs"])
+    task = squad.submit("touch a", on="")
+    for _ in range(5):
+        squad.step(squad.coordinator, squad.worker, squad.submitter)
+    waiting = squad.coordinator.home.tasks.get(task.id)
+    assert (waiting.reason_code, waiting.interruptions) == ("tools_missing", 1)
+    assert assess_start(squad.submitter, [task.id]).is_stopped
+    define_owner_servers(tmp_path, docs=OWNER_SERVER)
+    member = squad.coordinator if is_defined else squad.worker
+    [request] = list_tool_requests(member)
+    decide_tool_request(member, request, (), is_approved=True)
+    squad.run_night(task)
+
+
+def test_servers_that_are_not_requested_are_lacks(shop: RepositoryPeer, tmp_path: Path) -> None:
+    commit_servers(shop.repo, ["docs"], docs=REPOSITORY_SERVER, other=REPOSITORY_SERVER)
+    define_owner_servers(tmp_path, wiki=OWNER_SERVER)
+    lacks = list_server_lacks(str(shop.repo), has_tools=True)
+    assert [lack.name.split()[-1] for lack in lacks] == ["other", "wiki"]
+    assert 'tools = ["docs", "other"]' in lacks[0].reason
+    assert len(list_server_lacks(str(shop.repo), has_tools=False)) == 3

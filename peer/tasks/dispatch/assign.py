@@ -433,7 +433,7 @@ def assign_task(peer: LocalPeer, task: Task, worker: str) -> bool:
         return False
     task = merge_state.fix_base(peer, store.get_by_row_id(task.row_id))
     queue = peer.home.merge_queues.find(task.code.queue)
-    if queue and (queue.state.config.hosts or queue.state.config.ports):
+    if queue and (queue.state.config.hosts or queue.state.config.ports or queue.state.config.tools):
         store.update(task.row_id, reason_code="start_unconfirmed")
     if uses_agent(peer, task.method):
         portion = compute_portion(peer, task)

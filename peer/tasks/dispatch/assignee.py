@@ -26,7 +26,7 @@ from peer.tasks.policy.workers import (
     describe_non_worker,
     get_worker_setting,
 )
-from peer.tasks.tool_servers.offers import list_offered_keys
+from peer.tasks.tool_servers.offers import list_needed_keys, list_offered_keys
 from peer.tasks.workspace import network_access
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HumanNeededError, UsageError
@@ -34,7 +34,7 @@ from soma_protocol.peer_documents import Capacity
 from soma_protocol.records import replace
 from soma_protocol.task_messages import Assignment, TaskEvent, TaskRecord
 from soma_protocol.task_records import RepositoryConfig
-from soma_protocol.tasks import BUILTIN_METHODS, SHELL, WORK_VERSION
+from soma_protocol.tasks import BUILTIN_METHODS, SHELL, WORK_VERSION, ReasonCode
 
 
 def start_assignment(
@@ -161,8 +161,9 @@ def report_start(peer: LocalPeer, task: Task) -> None:
     merge_queue = peer.home.merge_queues.find(task.code.queue)
     config = merge_queue.state.config if merge_queue else RepositoryConfig()
     if config.hosts or config.ports or config.tools or permissions.is_approved(peer, task):
+        code: ReasonCode = "start_unconfirmed" if list_needed_keys(peer, task) else ""
         with peer.home.transaction():
-            report_to_coordinator(peer, task, "start")
+            report_to_coordinator(peer, task, "start", "", code)
         flush_outbox(peer, [task.coordinator])
 
 

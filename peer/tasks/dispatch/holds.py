@@ -27,6 +27,7 @@ from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.effective import RUN_EFFECT
 
 _LOCAL_CONDITIONS = ""  # Their key among the names of the workers.
+_MEMBER_TOOLS = "/tools"  # Any member that approves an MCP server may take the task.
 
 
 def review_waiting_tasks(peer: LocalPeer) -> None:
@@ -84,11 +85,14 @@ def _retry_declined_tasks(peer: LocalPeer) -> None:
     """End the delay of each declined task whose conditions have changed since the last tick."""
     home = peer.home
     current = {_LOCAL_CONDITIONS: _hash_conditions(peer)}
+    tools: list[str] = []
     for name, neighbour in home.neighbours.all().items():
         work = get_advertised_capacity(neighbour)
-        current[name] = repr((work.revision, work.methods, work.engines, work.tools))
+        current[name] = repr((work.revision, work.methods, work.engines))
+        tools += work.tools or ()
     capacity = json.loads(home.state.get(state_keys.CAPACITY) or b"{}")
     current[peer.name] = repr((capacity.get("methods"), capacity.get("engines")))
+    current[_MEMBER_TOOLS] = hashlib.sha256(ascii(tools).encode()).hexdigest()
     previous = json.loads(home.state.get(state_keys.WORK_CONDITIONS) or "{}")
     changed = {name for name in current if current[name] != previous.get(name)}
     if not changed:
@@ -102,7 +106,8 @@ def _retry_declined_tasks(peer: LocalPeer) -> None:
         for task in home.tasks.list_by_state(("waiting",)):
             is_delayed = task.is_coordinated_here and task.not_before_ms
             worker = _find_declining_worker(peer, task) if is_delayed else None
-            if worker and changed & {worker, _LOCAL_CONDITIONS}:
+            has_new_tools = task.reason_code == "tools_missing" and _MEMBER_TOOLS in changed
+            if worker and (has_new_tools or changed & {worker, _LOCAL_CONDITIONS}):
                 home.tasks.update(task.row_id, not_before_ms=0)
         home.tasks.promote_due(peer.clock.wall_ms())
 

@@ -30,7 +30,10 @@ from peer.platform.encoding import decode_losslessly
 from peer.platform.programs import find_program
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch.engine_offers import list_possible_workers
 from peer.tasks.policy.confinement import runs_unconfined
+from peer.tasks.tool_servers.approvals import find_tool_blocker, list_task_requests
+from peer.tasks.tool_servers.offers import select_equipped_members
 from peer.tasks.workspace.detection import describe_missing_programs, detect_in_commit
 from peer.tasks.workspace.network_access import find_access_blocker
 from peer.tasks.workspace.repo_config import CONFIG_FILE, read_repository_config
@@ -365,13 +368,23 @@ def list_missing_file_warnings(options: TaskOptions, text: str) -> list[str]:
 
 
 def list_access_warnings(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
-    """Return the approvals of hosts and ports that submitted tasks may have to wait for."""
+    """Return the approvals that submitted tasks may have to wait for."""
     warnings = []
     for task in tasks:
         queue = peer.home.merge_queues.find(task.code.queue)
         if queue is None or task.is_finished:
             continue
         config = queue.state.config
+        if not task.options.is_remote:
+            tool_blocker = find_tool_blocker(peer, list_task_requests(peer, task))
+            warnings.append(tool_blocker[0] if tool_blocker else "")
+        elif config.tools and not select_equipped_members(
+            peer, task, list_possible_workers(peer, task.options)
+        ):
+            warnings.append(
+                f"the worker must approve the MCP servers in {CONFIG_FILE} once; run `peer task"
+                " allow` there after the task has arrived"
+            )
         if not (config.hosts or config.ports):
             continue
         if not queue.coordinator and not runs_unconfined(peer, task):

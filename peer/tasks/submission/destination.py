@@ -83,6 +83,7 @@ def list_ready_machines(peer: LocalPeer, task: NewTask, origin: TaskOrigin) -> l
         name
         for name in list_own_machines(peer)
         if not (describe_absence(peer, name) or describe_unsuitability(peer, name, task, origin))
+        if not _describe_missing_server(peer, name, task)
     ]
 
 
@@ -122,6 +123,7 @@ def _send_group(
                 return "; ".join(
                     describe_absence(peer, other)
                     or describe_unsuitability(peer, other, task, origin)
+                    or _describe_missing_server(peer, other, task)
                     for other in machines
                 )
             # The peer of `on` coordinates its own task.
@@ -190,6 +192,10 @@ def describe_unsuitability(peer: LocalPeer, name: str, task: NewTask, origin: Ta
         return f"{name} does not have the method {task.method}"
     if not accepts_labels(capacity.labels, options.labels):
         return f"{name} does not accept its labels"
-    if task.method != PLAN and (server := find_unoffered_server(peer, name, options.repo)):
+    return ""
+
+
+def _describe_missing_server(peer: LocalPeer, name: str, task: NewTask) -> str:
+    if task.method != PLAN and (server := find_unoffered_server(peer, name, task.options.repo)):
         return f"{name} has not approved the MCP server {server} (--on {name} requests that)"
     return ""

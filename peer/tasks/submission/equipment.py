@@ -39,6 +39,7 @@ from peer.tasks.equipment.sources import CommitSource, HomeSource
 from peer.tasks.lifecycle.methods import list_skill_sources, uses_agent
 from peer.tasks.policy.confinement import select_sandbox_mode
 from peer.tasks.submission.request import NewTask
+from peer.tasks.submission.tool_notes import list_server_lacks
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_messages import Lack
@@ -65,6 +66,7 @@ class EquipmentPreview:
         self._snapshots = snapshots
         self._reads_working_tree = reads_working_tree
         self._repositories: dict[tuple[str, bool], Equipment] = {}
+        self._list_server_lacks = cache(list_server_lacks)
         self._load_personal = cache(lambda limit: load_equipment(HomeSource(os.environ), limit))
 
     def resolve_skill(self, task: NewTask) -> NewTask:
@@ -131,6 +133,9 @@ class EquipmentPreview:
             engines = {name: engine for name, engine in load_engines().items() if name in names}
         else:
             engines = {runner: get_engine(peer, runner)} if runner else {}
+        if self._reads_working_tree:
+            has_tools = all(engine.has_task_tools for engine in engines.values())
+            lacks += self._list_server_lacks(options.repo, has_tools=has_tools)
         has_subagents = bool(repository.subagents or personal.subagents)
         for name, engine in engines.items():
             if has_subagents or engine.unconfined_tools:

@@ -23,6 +23,7 @@ from peer.tasks.lifecycle.transitions import OPEN_STATES
 from peer.tasks.policy.workers import accepts_tasks
 from peer.tasks.submission.destination import describe_absence, describe_unsuitability
 from peer.tasks.submission.request import NewTask
+from peer.tasks.tool_servers import offers
 from peer.tasks.transfer.allowances import lacks_allowance
 from peer.tasks.transfer.submissions import is_unaccepted
 from peer.tasks.workspace.hints import list_task_hints
@@ -59,6 +60,7 @@ _BLOCKING_CODES: tuple[ReasonCode, ...] = (
     "engines_paused",
     "login_missing",
     "engine_missing",
+    "tools_missing",
     "cluster_budget",
     "daily_budget",
 )
@@ -307,12 +309,30 @@ def _assess_progress(peer: LocalPeer, task: Task, local_names: set[str]) -> Star
             return _make_status("baseline", name, task.reason)
     if task.state == "running" and task.reason_code == "start_unconfirmed":
         return _make_status("assigning", peer.short_name(task.assignee or peer.address))
+    if _has_untried_servers(peer, task):
+        return _make_status("assigning", name, "its MCP servers have not started")
     if role := _describe_local_role(peer, task, local_names):
         return _make_status("local", role)
     if task.state in ("needs_input", "review") or task.method == PLAN:
         return _make_status("needs_user", name)
     stages: dict[str, Stage] = {"repairing": "repairing", "skipped": "untried"}
     return _make_status(stages.get(baseline, "ready"), name)
+
+
+def _has_untried_servers(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a queued task's MCP servers are unapproved or about to be started."""
+    if task.state not in ("open", "waiting") or not (keys := offers.list_needed_keys(peer, task)):
+        return False
+    if task.open_dependencies and not task.options.is_remote:
+        return False
+    running = peer.home.tasks.list_by_state(("running",))
+    for other in running:
+        is_alike = offers.list_needed_keys(peer, other) == keys
+        if is_alike and other.options.on == task.options.on and not other.reason_code:
+            return False
+    workers = _list_workers(peer, task) if task.options.is_remote else [peer.name]
+    is_next = task.state == "open" and not running
+    return is_next or not offers.select_equipped_members(peer, task, workers)
 
 
 def _describe_local_role(peer: LocalPeer, task: Task, local_names: set[str]) -> str:

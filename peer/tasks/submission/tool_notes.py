@@ -12,6 +12,7 @@ from peer.core.config.json_editor import JsonError, parse_json
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.git.command import Git
+from peer.sessions.repository import find_repository
 from peer.tasks.tool_servers import definitions, offers
 from peer.tasks.workspace.repo_config import CONFIG_FILE, read_repository_config
 from soma_protocol.errors import SomaError
@@ -27,9 +28,11 @@ def list_server_lacks(repository: str, *, has_tools: bool) -> list[Lack]:
     """Return the servers that the user's sessions have in a repository, but its tasks do not.
 
     Args:
-        repository: The top of the user's working tree, or "" for a task without one.
+        repository: A directory in the user's working tree, or "" for a task without one.
         has_tools: False if the task's engine is known to have no MCP tools.
     """
+    worktree = find_repository(repository) if repository else None
+    repository = worktree.root if worktree else repository
     names = list(definitions.read_owner_definitions(os.environ, repository))
     path = Path(repository, definitions.REPOSITORY_FILE)
     uncommitted = list[str]()
@@ -72,6 +75,6 @@ def find_unoffered_server(peer: LocalPeer, member: str, repository: str) -> str:
 
 def _list_requested(repository: str) -> tuple[str, ...]:
     with suppress(SomaError):  # Submitting the task reports an unusable repository.
-        if repository and Path(repository, CONFIG_FILE).exists():
+        if repository:
             return read_repository_config(Git.with_user_config(repository), "HEAD").tools
     return ()

@@ -23,6 +23,7 @@ from peer.agents.base.accounts import load_account
 from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
+from peer.sessions.repository import find_repository
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
 from peer.tasks.tool_servers import offers
@@ -69,6 +70,19 @@ class ToolRequest:
         """Whether the owner has approved it."""
         return bool(self.tools)
 
+    def describe(self) -> list[str]:
+        """Return the untrusted lines that the owner should read before approving it."""
+        lines = [f"MCP server {self.server} {self.rights}", f"{self.source}: {self.target}"]
+        if self.tools:
+            lines.append(f"tools: {', '.join(self.tools)}")
+        if self.definition and not self.definition.is_from_repository:
+            lines += [
+                f"scheduled work lacks your shell's ${name}; put its value into that file"
+                for name in self.definition.list_required_variables()
+                if name not in ("HOME", "PATH", "USER")
+            ]
+        return lines
+
 
 def list_task_requests(peer: LocalPeer, task: Task) -> list[ToolRequest]:
     """Return a request for each server of a task, with its current definition and approval."""
@@ -78,7 +92,8 @@ def list_task_requests(peer: LocalPeer, task: Task) -> list[ToolRequest]:
 
     queue = peer.home.merge_queues.get(task.code.queue)
     account = load_account(peer, task.origin.account).variables
-    owned = definitions.read_owner_definitions(account, "" if queue.submitter else queue.path)
+    worktree = find_repository(queue.path) if queue.path and not queue.submitter else None
+    owned = definitions.read_owner_definitions(account, worktree.root if worktree else "")
     entries = offers.decode_repository_entries(queue.state.config)
     origin = "tasks that agents create" if offers.is_from_agent(peer, task) else "tasks"
     project = f"{queue.submitter}'s repository {one_line(queue.state.project or '', 60)}"

@@ -173,7 +173,7 @@ def parse_definition(entry: Any, source: str) -> ServerDefinition | None:
 
 def _get_words(entry: Mapping[str, Any], *keys: str) -> tuple[str, ...]:
     """Return the string or strings under the first key that exists, or raise TypeError."""
-    value = next((entry[key] for key in keys if key in entry), [])
+    value: Any = next((entry[key] for key in keys if key in entry), [])
     words = value if isinstance(value, list) else [value]
     if not all(isinstance(word, str) and "\0" not in word for word in words):
         raise TypeError(keys)

@@ -102,7 +102,8 @@ def find_access_blocker(peer: LocalPeer, queue: MergeQueue) -> AccessBlocker | N
 def find_attempt_blocker(peer: LocalPeer, task: Task) -> AccessBlocker | None:
     """Return why a task may not run here yet, for lack of hosts, ports or MCP servers."""
     tool_blocker = approvals.find_tool_blocker(peer, approvals.list_task_requests(peer, task))
-    return _find_network_blocker(peer, task) or (tool_blocker and AccessBlocker(*tool_blocker))
+    blocker = _find_network_blocker(peer, task)
+    return blocker or (AccessBlocker(*tool_blocker) if tool_blocker else None)
 
 
 def _find_network_blocker(peer: LocalPeer, task: Task) -> AccessBlocker | None:

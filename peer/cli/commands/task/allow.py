@@ -95,10 +95,5 @@ def _format_request(request: _Request) -> Iterator[str]:
     if isinstance(request, AccessRequest):
         yield f"    {request.describe_targets()}"
         return
-    yield f"    MCP server {request.server} {request.rights}"
-    yield f"    {output.sanitize_line(f'{request.source}: {request.target}')}"
-    if request.tools:
-        yield f"    tools: {output.sanitize_line(', '.join(request.tools))}"
-    if request.definition and not request.definition.is_from_repository:
-        for name in set(request.definition.list_required_variables()) - {"HOME", "PATH", "USER"}:
-            yield f"    scheduled workers lack your shell's ${name}; put its value into that file"
+    for line in request.describe():
+        yield f"    {output.sanitize_line(line)}"
