@@ -21,6 +21,7 @@ from peer.git.snapshot import PLACEHOLDERS
 from peer.platform.deletion import delete_tree, is_real_directory, make_accessible
 from peer.platform.encoding import encode_losslessly
 from peer.storage.tasks.merge_queues import MergeQueue
+from peer.tasks.workspace.detection import read_workspace_rules
 from peer.tasks.workspace.repositories import load_clone
 from soma_protocol.records import record, replace
 
@@ -78,7 +79,7 @@ def create_checkout(
         SomaError: Git failed.
     """
     delete_checkout(checkout)
-    builder = _open_builder(peer, queue, mirror)
+    builder = _open_builder(peer, queue, mirror, commit)
     git = builder.create_repository(checkout.directory, commit)
     builder.write_files(git, checkout.directory, commit)
     return git
@@ -90,7 +91,7 @@ def replace_git_directory(
     """Give a used checkout a new git directory at a commit, without touching its files."""
     empty = Checkout(f"{checkout.directory}.empty")
     delete_tree(empty.directory)
-    git = _open_builder(peer, queue, mirror).create_repository(empty.directory, commit)
+    git = _open_builder(peer, queue, mirror, commit).create_repository(empty.directory, commit)
     git.run("read-tree", "HEAD")
     hide_lfs_files(git, list_external_content(git, commit).lfs_files)
     if is_real_directory(checkout.git_directory):
@@ -157,8 +158,10 @@ def delete_checkout(checkout: Checkout) -> None:
     delete_tree(checkout.setup_directory)
 
 
-def _open_builder(peer: LocalPeer, queue: MergeQueue, mirror: TaskMirror) -> CloneBuilder:
-    rules = mirror.read_rules()
+def _open_builder(
+    peer: LocalPeer, queue: MergeQueue, mirror: TaskMirror, commit: str
+) -> CloneBuilder:
+    rules = read_workspace_rules(mirror, commit, queue.state.config.check)
     placeholders = "".join(f"/{name}\n" for name in PLACEHOLDERS)
     identity = (("user.name", peer.address), ("user.email", peer.address))
     rules = replace(
