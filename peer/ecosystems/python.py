@@ -166,7 +166,7 @@ def _provide_tool(project: Project, name: str) -> tuple[list[str], str, tuple[st
     """Return the commands that install a tool if it is missing, its path, and their programs."""
     if project.has_program(name):
         return [], name, (name,)
-    path = f".venv-{name}"
+    path = f".{name}-venv"  # Poetry takes any path that starts with `.venv` for the project's own.
     setup, programs = _create_environment(project, path)
     return [*setup, _format_install([name], path)], f"{path}/{_name_scripts()}/{name}", programs
 

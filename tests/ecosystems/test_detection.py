@@ -153,6 +153,7 @@ def test_project_without_usable_tests_gets_no_commands(files: Files) -> None:
     ("files", "missing", "part"),
     [
         (PYTHON | {"uv.lock": ""}, "uv", "pip install uv"),
+        (PYTHON | {"poetry.lock": ""}, "poetry", "venv .poetry-venv"),
         (PYTHON, "python3-venv", "uv venv"),
         (PYTHON, "python3-venv uv virtualenv", "--without-pip"),
         (build_package() | {"pnpm-lock.yaml": "lockfileVersion: '6.0'"}, "pnpm", "pnpm@8 install"),

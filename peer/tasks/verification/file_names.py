@@ -28,7 +28,7 @@ nose2,pylint,pyflakes,black,compileall,py_compile}"""
 # A new file of such a name is loaded in place of the tool. An existing one is the product.
 _SHADOWS = f"/{{,src/}}{_PYTHON_TOOLS}{{.py,.pyc,/__init__.py,/__main__.py}}"
 _ROLES: tuple[tuple[Role | None, str], ...] = (
-    ("configuration", "{node_modules,.venv{,-*},__mocks__,__pycache__}{,/**} /venv/**"),
+    ("configuration", "{node_modules,.{,*-}venv,__mocks__,__pycache__}{,/**} /venv/**"),
     (None, "*requirements*.{txt,in} package-lock.json {yarn,uv,poetry,Cargo}.lock go.{mod,sum}"),
     ("mixed", f"package.json composer.json pyproject.toml setup.cfg Cargo.toml {BUILD_FILES}"),
     (
