@@ -141,6 +141,7 @@ def _list_workspaces(project: Project) -> list[str]:
     patterns += re.findall(
         r"""[-\[,] *["']?([!\w.*][\w.*/@-]*)""", project.read("pnpm-workspace.yaml")
     )
+    del patterns[_MAX_WORKSPACES:]
 
     def matches(directory: str, pattern: str) -> bool:
         pattern = posixpath.normpath(pattern)
@@ -174,9 +175,9 @@ class _Package:
         return f"{self._manager} {'' if script == 'test' else 'run '}{script}"
 
     def plan_build(self) -> list[str]:
-        """Return the command that builds missing entry points, unless another script does so."""
+        """Return the command that builds the tested code, unless another script does so."""
         name = next((name for name in ("build", "compile") if name in self.scripts), "")
-        if not name or not list_build_outputs(self._project):
+        if not name or not (list_build_outputs(self._project) or self._tests_committed_build()):
             return []
         steps = {*self._expand(self.scripts[name])}
         is_built = steps <= {*self._expand("npm run pretest && npm run test")}
@@ -202,6 +203,11 @@ class _Package:
         if runs_hooks and len(before + after) < len(hooks):
             return [*before, f"npm run {name} --ignore-scripts", *after]
         return [self.format_call(name)]
+
+    def _tests_committed_build(self) -> bool:
+        project = self._project
+        has_both = project.has("src") and project.has("dist")
+        return has_both and bool(project.search(r"\./dist[/'\"]", "*test*"))
 
     def _format_step(self, step: str) -> str:
         """Return a command that runs a part of a script, or "" if it may need the whole script."""

@@ -19,6 +19,7 @@ from peer.ecosystems.project import AUXILIARY, Commands, Project, get_table, lis
 from peer.platform.shell import join_posix, quote_posix
 
 VENV_MODULE = "python3-venv"  # Debian ships this part of Python separately.
+_MAX_LINE_CHARS = 1_000  # The INI parser's time is quadratic in the length of a line.
 _TEST_NAME = re.compile(r"(unit[-_]?|py)?test(s|ing)?")
 _DEVELOPMENT_NAME = re.compile(r"dev(el|elop|elopment)?")
 _TEST_FILE = r"(.*/)?(test[^/]*|[^/]*_tests?)\.py"
@@ -199,7 +200,7 @@ def _pin_version(project: Project) -> str:
 def _read_section(project: Project, path: str, section: str) -> dict[str, Any]:
     parser = configparser.RawConfigParser(strict=False, inline_comment_prefixes=["#"])
     with suppress(configparser.Error, KeyError, AttributeError):
-        parser.read_string(project.read(path))
+        parser.read_file(line[:_MAX_LINE_CHARS] for line in project.read(path).splitlines())
         return dict(parser[section])
     return {}
 

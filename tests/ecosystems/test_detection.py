@@ -87,6 +87,10 @@ def test_python_setup_installs_the_test_dependencies(files: Files, part: str) ->
         (build_package("xo && jest") | {"package-lock.json": ""}, "npm test"),
         (build_package("xo && cd a && jest"), "npm test"),
         (build_package("jest --watchAll"), "npx --no -- jest"),
+        (
+            build_package(build="tsc") | {"src/a": "", "dist/a": "", "test.js": "import './dist'"},
+            "npm run build && npm test",
+        ),
         (build_package("vitest"), "export CI=true && npm test"),
         (build_package(fields={"main": "dist/a.js"}, build="tsc"), "npm run build && npm test"),
         (build_package(fields={"packageManager": "pnpm@9.1.0"}) | {"yarn.lock": ""}, "pnpm test"),
