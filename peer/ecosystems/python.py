@@ -76,7 +76,10 @@ def plan_poetry(project: Project) -> Commands | None:
     if not (runner := _choose_runner(project)):
         return None
     groups = get_table(project.parse("pyproject.toml"), "tool", "poetry", "group")
-    options = ["--no-interaction", *(f"--with={name}" for name in _select(groups))]
+    options = ["--no-interaction"]
+    default = [name for name in groups if not get_table(groups, name).get("optional")]
+    if optional := [name for name in _select(groups) if name not in default]:
+        options.append(f"--only={','.join(['main', *default, *optional])}")
     options += [f"--extras={name}" for name in _select(_list_extras(project))]
     setup, poetry, programs = _provide_tool(project, "poetry")
     # Without a sandbox, Poetry would install into the environment that the user has activated.

@@ -266,6 +266,7 @@ ALLOWED_GLOBAL_STATE = {
     "peer/knowledge/questions/history.py": {"_analyze_question", "_find_objects"},
     "peer/storage/database.py": {"_extract_tables", "_get_empty_template"},
     "peer/storage/tasks/rows.py": {"_decode_column"},
+    "peer/tasks/workspace/detection.py": {"_detections"},  # By tree and installed programs.
     "peer/storage/tokenizer.py": {"_compute_stems"},
     "peer/core/git_remote/mirror.py": {"open_mirror"},
     "peer/git/command.py": {"_read_version"},

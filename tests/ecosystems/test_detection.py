@@ -63,6 +63,10 @@ def move(directory: str, files: Files) -> Files:
         ({"PKG-INFO": "Version: 1.2", "setup.py": "setuptools_scm"}, "PRETEND_VERSION=1.2 "),
         (GROUPS | {"uv.lock": ""}, "uv sync --frozen --group=test"),
         ({"poetry.lock": ""}, "poetry install"),
+        (
+            {"poetry.lock": "", "pyproject.toml": "tool.poetry.group.test.optional = true"},
+            "main,test",
+        ),
     ],
 )
 def test_python_setup_installs_the_test_dependencies(files: Files, part: str) -> None:
