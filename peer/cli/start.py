@@ -16,6 +16,7 @@ from peer.core.text import Row
 from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
 from peer.platform.terminal import is_foreground, is_terminal, poll_enter_key
+from peer.tasks.dispatch.launcher import start_worker
 from peer.tasks.lifecycle.baselines import can_repair
 from peer.tasks.submission.readiness import StartStatus, assess_start, has_passed_baseline
 from peer.tasks.tool_servers.approvals import list_task_requests
@@ -187,6 +188,7 @@ def _offer_approval(peer: Peer, status: StartStatus) -> bool:
         if not click.confirm("Allow its tools for this repository's tasks here?", err=True):
             return False
         decide_tool_request(peer.local, server, (), is_approved=True)
+    start_worker(peer.local)
     return bool(requests or servers)
 
 

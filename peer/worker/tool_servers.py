@@ -50,6 +50,7 @@ START_TIMEOUT_S = 180  # The command may first download the server, as `npx` doe
 CALL_TIMEOUT_S = 120
 _RETRY_MS = 15 * 60_000
 _MAX_ERROR_CHARS = 300
+_MAX_REASON_CHARS = 100
 # The owner's programs find their settings, keychain and package indexes through these.
 _OWNER_VARIABLES = (
     "XDG_*",
@@ -148,17 +149,21 @@ def _record_start(attempt: Attempt, request: ToolRequest, report: Json) -> Attem
             attempt.lacks.append(build_server_lack(request.server, "it no longer starts"))
             return None
     now_ms = peer.clock.wall_ms()
-    retry = f"`peer task allow {request.id}`"
+    repair = "repair it"
+    if request.definition.is_from_repository:
+        repair = "commit a fix and run `peer task rebase`"
+    remedy = f"{repair}; `peer task allow {request.id}` retries it now"
     with peer.home.transaction():
-        remedy = f"repair it ({request.source} defines it), then run {retry}"
         peer.home.problems.open_or_update(
             "tool_server", "critical", f"{failure}: {error}", remedy, now_ms, request.key
         )
     is_private = task.options.is_remote or task.is_foreign or task.is_replica
     if is_private and not request.definition.is_sandboxed:
         error = "`peer status` there shows why"
+    if len(error) > _MAX_REASON_CHARS:  # The remedy must fit, and a cause comes last.
+        error = f"…{error[-_MAX_REASON_CHARS:]}"
     return AttemptOutcome(
-        error=f"{failure} on {peer.name} ({one_line(error, 150)}); repair it, then run {retry}",
+        error=f"{failure} on {peer.name} ({error}); {remedy}",
         reason_code="tools_missing",
         retry_at_ms=now_ms + _RETRY_MS,
     )

@@ -144,6 +144,7 @@ def test_server_that_cannot_start_pauses_the_task_until_it_is_approved_again(
     assert shop.peer.home.problems.get_subjects("tool_server")
     approve(shop)
     assert not shop.reload(task).not_before_ms
+    assert assess_start(shop.peer, [task.id]).is_pending
 
 
 def test_agent_that_broke_the_repositorys_server_may_continue(shop: RepositoryPeer) -> None:

@@ -331,7 +331,8 @@ def _has_untried_servers(peer: LocalPeer, task: Task) -> bool:
         if is_alike and other.options.on == task.options.on and not other.reason_code:
             return False
     workers = _list_workers(peer, task) if task.options.is_remote else [peer.name]
-    is_next = task.state == "open" and not running
+    is_delayed = task.state == "waiting" and (task.open_dependencies or task.not_before_ms)
+    is_next = not (is_delayed or running)
     return is_next or not offers.select_equipped_members(peer, task, workers)
 
 
