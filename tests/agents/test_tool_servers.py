@@ -76,7 +76,7 @@ def test_task_on_another_machine_uses_its_equipment_and_cannot_steal_a_servers_t
 
     def script(request: ModelRequest) -> ModelResponse:
         finished = sum(not STILL_RUNNING.search(result) for result in request.tool_results)
-        return poll_running_command(request) or next(iter(calls[finished:]), "Migrated.")
+        return poll_running_command(request) or (calls[finished:] or ["Migrated."])[0]
 
     def wait_for(condition: Callable[[Any], object]) -> None:
         deadline = time.monotonic() + HANG_TIMEOUT_S
@@ -119,7 +119,7 @@ def test_terminal_task_calls_an_approved_server(account: AgentAccount, agent: st
     ]
 
     def script(request: ModelRequest) -> ModelResponse:
-        return next(iter(calls[len(request.tool_results) :]), "Bye.") if request.tools else "Title"
+        return (calls[len(request.tool_results) :] or ["Bye."])[0] if request.tools else "Title"
 
     account.env["PEER_NAME"] = "core"
     with account.use_model(script) as model:

@@ -298,7 +298,7 @@ def test_engine_gets_the_approved_mcp_tools_and_no_others(
 
     def script(request: ModelRequest) -> ModelResponse:
         requests.append(request)
-        return next(iter(calls[len(request.tool_results) :]), "Fixed.")
+        return (calls[len(request.tool_results) :] or ["Fixed."])[0]
 
     with rig.use_model(script):
         with (home / ".codex/config.toml").open("a") as file:

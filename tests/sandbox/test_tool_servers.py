@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import socket
+import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -16,6 +18,7 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from peer.core.task_environment import TASK_VARIABLE, TOOL_PROCESS_SUFFIX
+from peer.integrations.mcp.gateway import _Upstream
 from peer.integrations.mcp.gateway_client import query_gateway
 from peer.platform.processes import find_processes_by_variable
 from peer.storage.tasks.rows import Task
@@ -27,6 +30,7 @@ from peer.worker.attempt import Attempt
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
 from tests.sandbox.support import SRT_DIRECTORY, require_sandbox
+from tests.support import homes
 from tests.support.tasks.git_repositories import RepositoryPeer
 from tests.support.tasks.tool_servers import (
     OWNER_SERVER,
@@ -141,7 +145,7 @@ def test_server_that_cannot_start_pauses_the_task_until_it_is_approved_again(
     task = shop.reload(task)
     assert (task.state, task.reason_code) == ("waiting", "tools_missing")
     assert assess_start(shop.peer, [task.id]).is_stopped
-    assert shop.peer.home.problems.get_subjects("tool_server")
+    assert "tool_server" in [problem.kind for problem in homes.list_problems(shop.peer)]
     approve(shop)
     assert not shop.reload(task).not_before_ms
     assert assess_start(shop.peer, [task.id]).is_pending
@@ -162,6 +166,21 @@ def test_broken_server_of_the_owner_is_not_approved_and_its_secret_is_not_shown(
     with pytest.raises(tool_servers.ServerStartError, match=r"rejected \[secret\]"):
         submit(shop)
     assert not list_tool_requests(shop.peer)[0].is_approved
+
+
+def test_late_call_does_not_restart_a_stopped_server() -> None:
+    job = {"name": "docs", "url": "", "command": [sys.executable, *OWNER_SERVER["args"]]}
+    process: dict[str, object] = {"directory": "/", "environment": {}, "approved": []}
+    server = _Upstream({**job, **process, "start_timeout_s": 60, "call_timeout_s": 60})
+
+    async def call_and_stop() -> list[bool]:
+        failures = []
+        for _ in range(2):
+            failures.append((await server.call_tool("search", {}))["isError"])
+            await server.stop()
+        return failures
+
+    assert asyncio.run(call_and_stop()) == [False, True]
 
 
 @contextmanager

@@ -14,6 +14,7 @@ from peer.tasks.tool_servers.approvals import list_task_requests, list_tool_requ
 from peer.tasks.workspace.network_access import find_attempt_blocker, withdraw_obsolete_requests
 from peer.worker.tool_servers import decide_tool_request
 from soma_protocol.errors import HumanNeededError
+from tests.support import homes
 from tests.support.tasks.commands import cancel_task
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.tool_servers import (
@@ -34,7 +35,7 @@ def user_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def approve(peer: LocalPeer, task: Task) -> None:
-    for request in list_task_requests(peer, peer.home.tasks.get(task.id)):
+    for request in list_task_requests(peer, homes.get_task(peer, task.id)):
         decide_tool_request(peer, request, (), is_approved=True)
 
 
@@ -81,10 +82,10 @@ def test_undefined_server_pauses_a_task_until_it_is_cancelled(shop: RepositoryPe
     assert (shop.reload(task).state, shop.reload(task).reason_code) == ("waiting", "tools_missing")
     assert not shop.prompts.exists()
     withdraw_obsolete_requests(shop.peer)
-    assert shop.peer.home.problems.get_subjects("tool_approval")
+    assert "tool_approval" in [problem.kind for problem in homes.list_problems(shop.peer)]
     cancel_task(shop.peer, task.id)
     withdraw_obsolete_requests(shop.peer)
-    assert not shop.peer.home.problems.get_subjects("tool_approval")
+    assert "tool_approval" not in [problem.kind for problem in homes.list_problems(shop.peer)]
 
 
 @pytest.mark.parametrize("role", ["worker", "coordinator"])
@@ -106,9 +107,10 @@ def test_tasks_go_to_the_member_that_has_approved_their_server(
     assert not find_unoffered_server(squad.submitter, member.name, str(repository))
     tasks = [squad.submit(f"touch {name}", on="") for name in "bc"]
     squad.run_night(*tasks)
-    store = squad.coordinator.home.tasks
     for task in tasks:
-        [attempt] = store.list_attempts(store.get(task.id))
+        [attempt] = homes.list_attempts(
+            squad.coordinator, homes.get_task(squad.coordinator, task.id)
+        )
         assert (attempt.worker or squad.coordinator.address) == member.address
 
 
@@ -124,7 +126,7 @@ def test_squad_task_waits_without_failing_until_a_member_approves(
     task = squad.submit("touch a", on="")
     for _ in range(5):
         squad.step(squad.coordinator, squad.worker, squad.submitter)
-    waiting = squad.coordinator.home.tasks.get(task.id)
+    waiting = homes.get_task(squad.coordinator, task.id)
     assert (waiting.reason_code, waiting.interruptions) == ("tools_missing", 1)
     assert assess_start(squad.submitter, [task.id]).is_stopped
     define_owner_servers(tmp_path, docs=OWNER_SERVER)
@@ -141,3 +143,11 @@ def test_servers_that_are_not_requested_are_lacks(shop: RepositoryPeer, tmp_path
     assert [lack.name.split()[-1] for lack in lacks] == ["other", "wiki"]
     assert 'tools = ["docs", "other"]' in lacks[0].reason
     assert len(list_server_lacks(str(shop.repo), has_tools=False)) == 3
+
+
+def test_requesting_a_server_keeps_the_detected_check(shop: RepositoryPeer) -> None:
+    shop.commit_files({"package.json": '{"scripts": {"test": "node test.js"}}'})
+    commit_servers(shop.repo, ["docs"], docs=REPOSITORY_SERVER)
+    config = shop.get_queue(shop.add_task()).state.config
+    assert config.check
+    assert config.tool_definitions

@@ -19,6 +19,7 @@ import os
 import re
 import sys
 from collections import deque
+from concurrent.futures import CancelledError
 from contextlib import AsyncExitStack, suppress
 from fnmatch import fnmatchcase
 from http import HTTPStatus
@@ -72,7 +73,7 @@ class _Upstream:
         async with self._lock:
             if self._client and self._session and not self._session.done():
                 return ""
-            await self.stop()
+            await self._disconnect()
             self._starts += 1
             if self._starts > MAX_STARTS:
                 return "it has failed too often"
@@ -83,7 +84,11 @@ class _Upstream:
             return "" if ready.done() else self._describe_failure(session.exception())
 
     async def stop(self) -> None:
-        """Disconnect, and end the server's process."""
+        """End the server for good, so that a late call cannot restart it."""
+        self._starts = MAX_STARTS
+        await self._disconnect()
+
+    async def _disconnect(self) -> None:
         self._client = None
         self._is_stopping.set()
         if self._session:
@@ -222,7 +227,7 @@ class _Gateway:
                 connection = listener.accept()
             except OSError:
                 return
-            with connection, suppress(OSError, EOFError, ValueError):
+            with connection, suppress(OSError, EOFError, ValueError, RuntimeError, CancelledError):
                 request = json.loads(connection.recv_bytes(MAX_MESSAGE_BYTES))
                 reply = asyncio.run_coroutine_threadsafe(self._answer(request), loop).result()
                 connection.send_bytes(json.dumps(reply).encode())
