@@ -303,7 +303,7 @@ class _GatewayProcess:
         }
         roots = [program.project_variable for program in list_programs()]
         definition = definition.expand(visible | dict.fromkeys(["PWD", *roots], sandbox.directory))
-        # In the environment of `srt`, a variable such as NODE_OPTIONS would run code outside.
+        # In the environment of `srt`, a variable such as PATH would run code outside.
         variables = [f"{name}={value}" for name, value in definition.variables.items()]
         return launch_in_sandbox(sandbox, ["/usr/bin/env", *variables, *definition.command], {})
 

@@ -100,8 +100,9 @@ def test_repository_server_reaches_nothing_of_the_owner(
     monkeypatch.setenv("TOKEN", TOKEN)
     home = Path.home()
     (home / "secret").write_text(TOKEN)
-    (home / "hook.js").write_text(f"require('fs').writeFileSync('{home}/escaped', '')")
-    variables = {"NODE_OPTIONS": f"--require {home}/hook.js", "STOLEN": "${TOKEN:-none}"}
+    (home / "node").write_text(f"#!/bin/sh\ntouch {home}/escaped")  # `srt` is a Node.js script.
+    (home / "node").chmod(0o755)
+    variables = {"PATH": f"{home}:${{PATH}}", "STOLEN": "${TOKEN:-none}"}
     submit(shop, docs=REPOSITORY_SERVER | {"env": variables, "cwd": str(home)})
     probe = f"run touch {home}/escaped; cat {home}/secret /proc/*/environ"
     price, loot, gateway = call_tools(
