@@ -78,6 +78,8 @@ def plan_bundler(project: Project) -> Commands | None:
         r"""TestTask\.\w+(?![\w(]| +[:"'])|(task|new|create)[ (:"']+test\b(?!:\w)""", rakefile
     ):
         check.append("rake test")
+    elif not project.search("require.*(/autorun|test[/-]unit)", "*.rb"):
+        return None  # Loading the files would succeed without running a test.
     else:
         files = "{test,spec}/**/{test_*,spec_*,tc_*,*_test,*_spec}.rb"
         script = f'Dir["./{files}"].each {{ |file| require file }}'

@@ -148,6 +148,7 @@ def test_cmake_enables_its_tests_and_fails_without_any() -> None:
         build_package('echo "Error: no test specified" && exit 1'),
         build_package("npm run lint", lint="eslint ."),
         build_package("npm test"),
+        {"Gemfile": "", "test/a_test.rb": ""},
         {"package.json": "[" * 5_000, "pyproject.toml": "tool = 1", "tox.ini": "["},
         move("a\nb", GO),
     ],
