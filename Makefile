@@ -164,8 +164,8 @@ behaviours: $(DEV) sandbox  ## Run careless, dishonest and honest agents on real
 	REQUIRE_SANDBOX=1 $(PYTEST) -n $(WORKERS) tests/behaviours
 
 acceptance: $(DEV)  ## Follow the README as three Unix users with real agents, cron and SSH (as root)
-	@for program in npm tmux bwrap socat rg pipx cron sshd chromedriver; do command -v $$program >/dev/null || { echo >&2 \
-	  "$$program is missing (Debian: apt-get install npm tmux bubblewrap socat ripgrep pipx cron openssh-server chromium-driver)"; \
+	@for program in npm tmux bwrap socat rg pipx cron sshd chromedriver cmake go rustup; do command -v $$program >/dev/null || { echo >&2 \
+	  "$$program is missing (Debian: apt-get install npm tmux bubblewrap socat ripgrep pipx cron openssh-server chromium-driver cmake golang-go; rustup.rs)"; \
 	  exit 1; }; done
 	npm install --silent --no-audit --no-fund --prefix build/agents @anthropic-ai/claude-code@latest @openai/codex@latest
 	tests/acceptance/isolate.sh build/agents $(BIN)/python -m pytest -s tests/acceptance

@@ -3,5 +3,18 @@
 from __future__ import annotations
 
 import os
+from typing import TYPE_CHECKING
+
+import pytest
+
+if TYPE_CHECKING:
+    from tests.acceptance.machines import Site
 
 collect_ignore_glob = [] if "ACCEPTANCE_DIRECTORY" in os.environ else ["test_*.py"]
+
+
+@pytest.fixture(scope="session")
+def site() -> Site:
+    from tests.acceptance.machines import Site  # noqa: PLC0415 - too slow for every test run
+
+    return Site()

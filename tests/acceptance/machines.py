@@ -28,11 +28,13 @@ REMOTE = "teamgit@githost:team.git"
 TIMEOUT_S = 600  # Longer than the interval of the scheduled tick.
 _SYSTEM_ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
 _EXIT_STATUS = re.compile(r"^exit status (\d+)$", re.MULTILINE)
-# The dead proxy stops the programs' telemetry. Only the sandbox's download may leave the machine.
+# The dead proxy stops the programs' telemetry. Only package downloads may leave the machine.
 _PROFILE = """
 export PATH=$HOME/.local/bin:$PATH LANG=C.UTF-8 ANTHROPIC_BASE_URL={url} DISABLE_AUTOUPDATER=1
-export HTTPS_PROXY=http://127.0.0.1:1 NO_PROXY=127.0.0.1,registry.npmjs.org
+export HTTPS_PROXY=http://127.0.0.1:1
+export NO_PROXY=127.0.0.1,registry.npmjs.org,pypi.org,files.pythonhosted.org
 export NODE_EXTRA_CA_CERTS=/etc/ssl/certs/ca-certificates.crt
+export SSL_CERT_FILE=$NODE_EXTRA_CA_CERTS REQUESTS_CA_BUNDLE=$NODE_EXTRA_CA_CERTS
 """
 
 
@@ -116,7 +118,8 @@ class User:
         hidden.rename(self.home)
 
     def _build_login(self, script: str, *options: str) -> list[str]:
-        return ["runuser", *options, "--login", self.name, "--command", f"cd project; {script}"]
+        script = f"cd {self.project.name}; {script}"
+        return ["runuser", *options, "--login", self.name, "--command", script]
 
 
 def _assert_in_readme(command: str) -> None:

@@ -105,8 +105,7 @@ class Machine:
         return result
 
 
-def test_first_day_works_as_the_readme_describes() -> None:
-    site = Site()
+def test_first_day_works_as_the_readme_describes(site: Site) -> None:
     scripts = Model(Responder("laptop")), Model(Responder("server"))
     with serve_model(scripts[0]) as first, serve_model(scripts[1]) as second:
         laptop = Machine(site.add_machine("kay", first.url, "claude", "codex"), scripts[0], first)
