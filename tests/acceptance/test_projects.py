@@ -48,6 +48,7 @@ class Project:
     wrong: str
     correct: str
     fix: str = ""
+    refused_host: str = ""
 
 
 _TABLES = tomllib.loads(Path(__file__).with_name("projects.toml").read_text(encoding="utf-8"))
@@ -94,10 +95,18 @@ def import_project(user: User, name: str) -> None:
 
 
 def test_at_least_ten_projects_need_no_configuration() -> None:
-    assert sum(not project.fix for project in PROJECTS.values()) >= 10
+    assert sum(not (project.fix or project.refused_host) for project in PROJECTS.values()) >= 10
 
 
-@pytest.mark.parametrize("name", PROJECTS)
+@pytest.mark.parametrize("name", [name for name in PROJECTS if PROJECTS[name].refused_host])
+def test_a_refusal_prints_the_line_that_allows_the_host(user: User, name: str) -> None:
+    import_project(user, name)
+    output = user.run(f"! peer do --wait 'Simplify an expression in {name}.' 2>&1")
+    line = re.findall(r"hosts = \[.*?\]", output, re.DOTALL)[0]
+    assert PROJECTS[name].refused_host in tomllib.loads(line)["hosts"]
+
+
+@pytest.mark.parametrize("name", [name for name in PROJECTS if not PROJECTS[name].refused_host])
 def test_a_checked_change_is_merged(user: User, name: str) -> None:
     project = PROJECTS[name]
     import_project(user, name)
