@@ -90,7 +90,8 @@ def import_project(user: User, name: str) -> None:
     (user.home / "source.tar").write_bytes(archive)
     user.run(f"mkdir ~/{name} && tar xf ~/source.tar -C ~/{name} --strip-components 1")
     user.project = user.home / name
-    user.run("git init -q -b main && git add . && git commit -qm 'Import the release'")
+    # Projects such as tinyxml2 track files that their own .gitignore matches.
+    user.run("git init -q -b main && git add --force . && git commit -qm 'Import the release'")
     user.run(f"git tag v{project.version}")
 
 
