@@ -78,6 +78,8 @@ def test_terminal_run_gets_long_rules_in_full_with_skills_and_subagents(
     assert [mark for mark in REPOSITORY_MARKS + PERSONAL_MARKS if mark not in results[0]] == []
     assert results[0].count("long-rule") == 2_000
     assert agent != "claude" or "side-answer" in results[1]
+    # The definition in the working directory, which could have hooks, is not loaded.
+    assert not any("- critic:" in request.body for request in model.requests)
 
 
 @for_each_agent

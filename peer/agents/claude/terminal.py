@@ -33,7 +33,6 @@ _VARIABLES = {
     "CLAUDE_CODE_DISABLE_FEEDBACK_SURVEY": "1",
     "CLAUDE_CODE_ENABLE_PROMPT_SUGGESTION": "false",
     "DISABLE_AUTOUPDATER": "1",
-    "MAX_MCP_OUTPUT_TOKENS": "100000",  # The prompt, with all rules, is the result of a tool.
 }
 
 

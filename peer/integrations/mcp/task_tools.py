@@ -66,6 +66,7 @@ if TYPE_CHECKING:
 
 INSTRUCTIONS = f"Tools for your current task. Submit its result with `finish`. {UNTRUSTED_NOTICE}"
 MAX_RESULT_CHARS = 4_000
+_MAX_INSTRUCTION_CHARS = 300_000
 MAX_HITS = 20
 
 
@@ -84,6 +85,14 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
     owner = owner_runner.get_peer().local
     owner_runner.precondition = tools.check_running
     owner_runner.calling_task = _describe_calling_task(owner, tools.task)
+
+    def make_tool(handler: ToolHandler) -> Tool:
+        tool = owner_runner.make_tool(handler)
+        if tool.name in ("read_notes", "read_skill"):
+            # Claude Code would replace a long prompt or skill with its first lines.
+            tool.meta = {"anthropic/maxResultSizeChars": _MAX_INSTRUCTION_CHARS}
+        return tool
+
     handlers: list[ToolHandler] = [tools.finish, tools.read_notes]
     is_own = tools.task.method != THINK and get_access_level(owner, tools.task) == "own"
     if is_own or os.path.isdir(_locate_skills(owner, tools.task)):
@@ -91,14 +100,14 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
     if tools.task.can_ask:
         handlers.append(tools.ask_submitter)
     if not is_own:
-        return [*map(owner_runner.make_tool, handlers), owner_runner.make_tool(tools.recall)]
+        return [*map(make_tool, handlers), owner_runner.make_tool(tools.recall)]
     recall = tools.recall if list_readers(owner, tools.task) else _OwnerRecall(tools).recall
     handlers += [tools.add_task, tools.tell_task, recall]
     sending_handlers: list[ToolHandler] = [send_message, share_insight]
     if confinement.is_trusted(owner, tools.task):
         # Only the user's own words may lead an agent to withdraw an insight (TRUST-4).
         sending_handlers = [send_message, server.share_insight, rate_insight]
-    return [*map(owner_runner.make_tool, handlers + sending_handlers)]
+    return [*map(make_tool, handlers + sending_handlers)]
 
 
 def _locate_skills(peer: LocalPeer, task: Task) -> str:
