@@ -67,6 +67,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
     has_start_time = task.state == "scheduled" or (is_waiting and task.not_before_ms)
     state, reason = get_displayed_state(peer, task)
     ran = _find_last_engine(runs)
+    answers = (command.text for command in task.pending_commands if command.action == "answer")
     return models.TaskSummary(
         id=task.id,
         text=task.text,
@@ -95,9 +96,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         reverted=is_reverted(peer, task),
         stranded=is_stranded(peer, task),
         pending_action=task.pending_action,
-        pending_answer=next(
-            (command.text for command in task.pending_commands if command.action == "answer"), None
-        ),
+        pending_answer=next(answers, None),
         agent=str(ran or runs[-1].engine) if runs else None,
         engine=ran.engine if ran else None,
         model=(ran.model if ran else task.origin.model) or None,
