@@ -21,7 +21,13 @@ from typing import Any, NoReturn
 from weakref import WeakKeyDictionary
 
 from peer.platform.locks import is_locked, try_lock
-from peer.platform.processes import describe_process, is_process_running, list_open_files, list_pids
+from peer.platform.processes import (
+    describe_process,
+    is_process_running,
+    list_children,
+    list_open_files,
+    list_pids,
+)
 from peer.platform.shell import CMD_OPTIONS
 
 CAN_LEAVE_PROCESS_TREE = sys.platform != "win32"
@@ -181,6 +187,13 @@ def get_process_group(pid: int) -> int | None:
         with suppress(OSError):
             return os.getpgid(pid)
     return None
+
+
+def add_related_processes(pids: Collection[int]) -> set[int]:
+    """Return processes together with their children and the other members of their groups."""
+    groups = set(map(get_process_group, pids)) - {None}
+    members = {pid for pid in list_pids() if get_process_group(pid) in groups}
+    return members.union(pids, list_children(members))
 
 
 def find_recorded_groups(record_prefix: str, known_pids: Collection[int] = ()) -> list[int]:

@@ -39,7 +39,7 @@ from peer.tasks.policy import confinement, permissions
 from peer.tasks.transfer.result_files import locate_working_directory
 from peer.tasks.workspace import setup
 from peer.tasks.workspace.checkout import detach_git_directory
-from peer.tasks.workspace.checks import prepare_additions
+from peer.tasks.workspace.home import prepare_additions
 from peer.tasks.workspace.runner import (
     AccessNeededError,
     CheckBlockedError,
@@ -48,6 +48,7 @@ from peer.tasks.workspace.runner import (
     build_unconfined_environment,
     start_process,
 )
+from peer.tasks.workspace.worktree import load_state
 from peer.worker.open_attempts import record_attempt, record_directory
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
@@ -226,7 +227,12 @@ class Attempt:
             should_stop=should_stop,
         )
         try:
-            result = setup.run_setup(runner, queue, self.task)
+            state = load_state(self.folder)
+            assert state is not None
+            with self.confine_snapshot() as confine:
+                result = setup.run_setup(
+                    runner, queue, self.task, state.base, state.commit, confine
+                )
         except CheckStoppedError:
             return interruption
         except CheckBlockedError as error:

@@ -40,12 +40,12 @@ def project(account: PeerCli, monkeypatch: pytest.MonkeyPatch) -> Iterator[Check
 def test_result_uses_the_package_cache_but_cannot_change_it(project: CheckedRepository) -> None:
     """SETUP-8."""
     cache = Path(project.peer.folder or "", "repositories")
-    (project.path / "install.sh").write_text("mkdir ~/.cache && echo genuine >~/.cache/package")
-    project.submit(setup="sh install.sh", check="cat ~/.cache/package")
-    assert project.check().output == "genuine"
-    poison = (
-        f"for file in ~/.cache/package $(find {cache} -name package); do echo evil >$file; done"
+    (project.path / "install.sh").write_text(
+        "mkdir -p ~/.cache/pip && echo genuine >~/.cache/pip/a"
     )
+    project.submit(setup="sh install.sh", check="cat ~/.cache/pip/a")
+    assert project.check().output == "genuine"
+    poison = f"for file in ~/.cache/pip/a $(find {cache} -type f); do echo evil >$file; done"
     assert project.check(project.add_result({"install.sh": f"{poison}; true"})).output == "evil"
     result = project.check(project.add_result({"install.sh": "true"}))
     assert (result.status, result.output, result.sandbox) == (0, "genuine", "on")

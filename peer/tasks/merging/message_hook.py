@@ -12,6 +12,7 @@ from pathlib import Path
 
 from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import mask_secrets
+from peer.core.task_paths import WORKSPACE
 from peer.git.command import split_paths
 from peer.git.hooks import HOOK, MessageHook
 from peer.git.message_text import MAX_MESSAGE_BYTES
@@ -24,14 +25,15 @@ from peer.tasks.merging.unmerged import UserBranch
 from peer.tasks.workspace import checks
 from peer.tasks.workspace.checkout import Checkout, create_checkout, locate_checkout
 from peer.tasks.workspace.copies import install_copies, load_copies
-from peer.tasks.workspace.package_cache import PackageCache
+from peer.tasks.workspace.environments.prepare import Reuse, SetupTarget, run_in_environment
 from peer.tasks.workspace.repo_config import read_repository_config
-from peer.tasks.workspace.runner import TIMEOUT_STATUS, CheckBlockedError, CommandRunner, Step
+from peer.tasks.workspace.runner import TIMEOUT_STATUS, CheckBlockedError, Step, StepResult
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
 _MESSAGE_FILE = "COMMIT_EDITMSG"
 _COPIED_SETTINGS = r"^(gerrit\..*|core\.commentchar)$"
+_ATTEMPTS: tuple[Reuse, ...] = ("restore", "fresh")
 _FAILURES = {
     TIMEOUT_STATUS: "it timed out",
     126: "a program that it needs cannot be started",
@@ -79,8 +81,7 @@ def run_message_hook(
         HookBlockedError: The hook cannot run.
     """
     try:
-        hook = MessageHook(branch.repository, branch.head)
-        if not hook.exists():
+        if not MessageHook(branch.repository, branch.head).exists():
             return list(texts)
         log(f"running the {HOOK} hook of {branch.name}")
         config = read_repository_config(branch.repository.git, branch.head)
@@ -90,12 +91,21 @@ def run_message_hook(
         slot = checks.open_runner(peer, None, tasks, config, lambda line: None, lambda: False)
         with slot as (runner, directory):
             checks.require_access(runner, queue)
-            checkout = locate_checkout(os.path.realpath(directory), "work")
-            _check_out_base(peer, queue, branch, checkout)
-            install_copies(load_copies(peer, queue, *tasks), checkout.directory)
-            for index, text in enumerate(texts):
-                _locate_message(checkout, index).write_bytes(f"{text}\n".encode())
-            _run_hook(runner, queue, hook, checkout, tasks)
+            checkout = locate_checkout(os.path.realpath(directory), WORKSPACE)
+
+            def create() -> tuple[str, list[str]]:
+                return _check_out_base(peer, queue, branch, checkout, texts)
+
+            copies = load_copies(peer, queue, *tasks)
+            target = SetupTarget(queue, checkout, branch.head, copies, create)
+            for reuse in _ATTEMPTS:
+                path, readable = create()
+                install_copies(copies, checkout.directory)
+                steps = _build_steps(branch, checkout, path, len(texts))
+                end, environment = run_in_environment(runner, target, steps, reuse, readable)
+                if not environment or end.status in (0, TIMEOUT_STATUS):
+                    break
+            _require_success(end, tasks)
             return [_read_message(checkout, index) for index in range(len(texts))]
     except HookBlockedError:
         raise
@@ -104,47 +114,39 @@ def run_message_hook(
 
 
 def _check_out_base(
-    peer: LocalPeer, queue: MergeQueue, branch: UserBranch, checkout: Checkout
-) -> None:
-    """Create a checkout of the branch's head, with its name and the user's identity."""
-    repository = branch.repository
+    peer: LocalPeer, queue: MergeQueue, branch: UserBranch, checkout: Checkout, texts: Sequence[str]
+) -> tuple[str, list[str]]:
+    """Check out the branch with the messages, and return the result of `MessageHook.install`."""
     git = create_checkout(peer, queue, branch.mirror, branch.head, checkout)
     if branch.name != "HEAD":  # Some hooks take a ticket's number from the name.
         git.run("branch", "-M", "--", branch.name)
+    for index, text in enumerate(texts):
+        _locate_message(checkout, index).write_bytes(f"{text}\n".encode())
+    hook = MessageHook(branch.repository, branch.head)
+    return hook.install(checkout.directory, checkout.git_directory)
+
+
+def _build_steps(branch: UserBranch, checkout: Checkout, hook_path: str, count: int) -> list[Step]:
+    """Return the step that runs the hook, with the user's identity, for each message."""
+    repository = branch.repository
     listing = repository.open_as_user().query("config", "-z", "--get-regexp", _COPIED_SETTINGS)
     settings = dict(entry.partition("\n")[::2] for entry in split_paths(listing))
     settings["user.name"], settings["user.email"] = repository.read_identity()
     settings["author.name"], settings["author.email"] = repository.read_identity("AUTHOR")
-    for name, value in settings.items():
-        git.run("config", "--", name, value)
-
-
-def _run_hook(
-    runner: CommandRunner,
-    queue: MergeQueue,
-    hook: MessageHook,
-    checkout: Checkout,
-    tasks: Sequence[Task],
-) -> None:
-    """Run setup, and then the hook on each task's message file; raise if any of them fails."""
-    path, inputs = hook.install(checkout.directory, checkout.git_directory)
-    setup = Step(queue.state.config.setup or ":")
-    if runner.sandbox_mode == "on":
-        cache = PackageCache(runner.peer, queue)
-        inputs.append(cache.directory)
-        setup = replace(setup, before=cache.build_restore_script())
-    steps = [setup]
+    # These follow setup, because a restored environment can replace git's configuration.
+    commands = [["git", "config", "--", name, value] for name, value in settings.items()]
     current = Path(checkout.git_directory, _MESSAGE_FILE).as_posix()  # Some hooks assume the name.
-    for index in range(len(tasks)):
+    steps = []
+    for index in range(count):
         stored = _locate_message(checkout, index).as_posix()
-        commands = (["mv", stored, current], [path, current], ["mv", current, stored])
-        steps.append(Step(" && ".join(map(join_posix, commands)), before="export GIT_EDITOR=:"))
-    end = runner.run_steps(
-        steps,
-        checkout.directory,
-        inputs=inputs,
-        additions=checks.prepare_additions(runner.peer, queue, checkout),
-    )
+        commands += (["mv", stored, current], [hook_path, current], ["mv", current, stored])
+        steps.append(Step(" && ".join(["export GIT_EDITOR=:", *map(join_posix, commands)])))
+        commands = []
+    return steps
+
+
+def _require_success(end: StepResult, tasks: Sequence[Task]) -> None:
+    """Raise if setup has failed, or the hook on the message of one of the tasks."""
     if not end.status:
         return
     output = mask_secrets(end.output)

@@ -1,9 +1,9 @@
 """Run a repository's setup and checks on a commit.
 
 Every run gets a fresh checkout, so no file that an agent or an earlier run left behind can affect
-it. The order is: copy the ignored files, run setup, run the repository's check, run the task's own.
-A failed run is repeated once. Passes and failures are remembered for their tree, tags, commands
-and copied files, and a check that has done both is flaky.
+it. The order is: copy the ignored files, restore the environment or run setup, run the repository's
+check, run the task's own. A failed run is repeated with a fresh setup. Passes and failures are
+remembered for their tree, tags, commands and copied files, and a check that has done both is flaky.
 
 The commands come from the submitter's commit, but they run code that an agent wrote. They are
 therefore confined as strictly as the least trusted task whose code they may run (`confinement`).
@@ -15,15 +15,14 @@ import hashlib
 import os
 import shutil
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
 from peer.core.local_peer import LocalPeer
-from peer.core.task_paths import FILES, get_task_dir
+from peer.core.task_paths import FILES, WORKSPACE, get_task_dir
 from peer.core.text import one_line
 from peer.platform.deletion import delete_tree
-from peer.sandbox.policy import SandboxAdditions
 from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
@@ -31,10 +30,11 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.baselines import CANNOT_RUN_STATUSES
 from peer.tasks.policy import confinement
 from peer.tasks.workspace.check_slots import open_check_slot
-from peer.tasks.workspace.checkout import Checkout, create_checkout, locate_checkout
+from peer.tasks.workspace.checkout import create_checkout, locate_checkout
 from peer.tasks.workspace.copies import CopiedFile, install_copies, load_copies
-from peer.tasks.workspace.network_access import find_access_blocker, get_approved_access
-from peer.tasks.workspace.package_cache import PackageCache, prepare_home
+from peer.tasks.workspace.environments.prepare import Reuse, SetupTarget, run_in_environment
+from peer.tasks.workspace.environments.store import discard_environment
+from peer.tasks.workspace.network_access import find_access_blocker
 from peer.tasks.workspace.repositories import load_clone, open_mirror, require_mirror
 from peer.tasks.workspace.repository_data import PASSES, locate_repository_data
 from peer.tasks.workspace.runner import (
@@ -64,6 +64,7 @@ class CheckResult:
         is_task_check: Whether it is the task's own check.
         is_flaky: Whether a check has failed on the same files before this pass.
         refusals: The resources that a failed run could not use; `hints` explains them.
+        environment: The directory of the saved environment that a failed run reused, or "".
     """
 
     status: int = 0
@@ -74,6 +75,7 @@ class CheckResult:
     is_task_check: bool = False
     is_flaky: bool = False
     refusals: tuple[Refusal, ...] = ()
+    environment: str = ""
 
     @property
     def has_failed_check(self) -> bool:
@@ -136,18 +138,18 @@ def run_checks(
         commands = (config.setup, "", task_check)
     tasks = [*_list_contributing_tasks(peer, queue, task), *included]
 
-    def run_once() -> CheckResult:
+    def run_once(reuse: Reuse = "share") -> CheckResult:
         with open_runner(peer, task, tasks, config, log, should_stop) as (runner, directory):
             require_access(runner, queue)
-            outcome = _run_in_checkout(runner, directory, queue, commit, commands, copies)
-        if outcome.has_failed_check and not is_baseline:
+            outcome = _run_in_checkout(runner, directory, queue, commit, commands, copies, reuse)
+        if outcome.has_failed_check and not (is_baseline or outcome.environment):
             _store_result(failures[outcome.is_task_check], CheckResult())
         return outcome
 
     result = run_once()
     # A task's own check usually fails before the task is done.
     if not (is_baseline and result.is_task_check):
-        result = _repeat_failure(result, run_once, log)
+        result = _repeat_with_fresh_setup(result, run_once, log)
     if result.status == 0:
         is_flaky = not is_baseline and (result.is_flaky or any(map(Path.exists, failures)))
         result = replace(result, is_flaky=is_flaky)
@@ -196,36 +198,12 @@ def run_directory_check(
     return _repeat_failure(run_once(), run_once, log)
 
 
-def fill_package_cache(runner: CommandRunner, queue: MergeQueue, task: Task) -> None:
-    """Run setup on the submitter's commit, only to save the packages that it downloads.
-
-    A worker needs this once per commit of the submitter's, unless it has run the baseline.
-
-    Raises:
-        CheckStoppedError: The runner was stopped.
-        OSError: The checkout or a process cannot be created.
-        SomaError: Git failed.
-    """
-    commands = (queue.state.config.setup, "", "")
-    copies = load_copies(runner.peer, queue, task)
-    with open_check_slot(runner.peer, task) as slot:
-        runner = replace(runner, name=slot.name)
-        _run_in_checkout(runner, slot.directory, queue, queue.state.root, commands, copies)
-
-
 def require_access(runner: CommandRunner, queue: MergeQueue) -> None:
     """Raise CheckBlockedError if a sandbox would lack the hosts or ports that a queue requests."""
     if runner.sandbox_mode == "on" and (blocker := find_access_blocker(runner.peer, queue)):
         if blocker.reason_code == "access_needed":
             raise AccessNeededError(blocker.reason)
         raise CheckBlockedError(blocker.reason)
-
-
-def prepare_additions(peer: LocalPeer, queue: MergeQueue, checkout: Checkout) -> SandboxAdditions:
-    """Create a checkout's HOME, and return it with the hosts and ports that are approved."""
-    prepare_home(checkout.home)
-    hosts, ports = get_approved_access(peer, queue)
-    return SandboxAdditions(home=checkout.home, hosts=tuple(hosts), ports=tuple(ports))
 
 
 def _repeat_failure(
@@ -237,6 +215,22 @@ def _repeat_failure(
     log(f"--- {result.describe()}; repeating it once")
     repeat = run_again()
     return replace(repeat, is_flaky=not (repeat.status or result.is_setup))
+
+
+def _repeat_with_fresh_setup(
+    result: CheckResult, run: Callable[[Reuse], CheckResult], log: Callable[[str], None]
+) -> CheckResult:
+    """Repeat a failure, and discard the reused environment if that may have caused it."""
+    repeat = _repeat_failure(result, partial(run, "fresh"), log)
+    if not result.environment or (repeat.status and result.status != TIMEOUT_STATUS):
+        return repeat
+    if repeat.is_flaky:
+        log("--- passed after a fresh setup; testing whether the reused environment is at fault")
+        if run("restore").status == 0 and os.path.isdir(result.environment):
+            return repeat  # The same files have both failed and passed in one environment.
+    log("--- discarding the reused environment")
+    discard_environment(result.environment)
+    return replace(repeat, is_flaky=False)
 
 
 def _list_contributing_tasks(peer: LocalPeer, queue: MergeQueue, task: Task | None) -> list[Task]:
@@ -287,40 +281,25 @@ def _run_in_checkout(
     commit: str,
     commands: tuple[str, str, str],
     copies: Sequence[CopiedFile],
+    reuse: Reuse,
 ) -> CheckResult:
     """Run setup, the repository's check and the task's check; each may be empty."""
     peer = runner.peer
-    checkout = locate_checkout(parent, "work")
-    create_checkout(peer, queue, open_mirror(peer, queue), commit, checkout)
+    checkout = locate_checkout(parent, WORKSPACE)
+    create = partial(create_checkout, peer, queue, open_mirror(peer, queue), commit, checkout)
+    create()
     try:
         install_copies(copies, checkout.directory)
     except UsageError as error:
         return CheckResult(1, str(error), "copy", True, runner.sandbox_mode)
-    positions = [position for position, command in enumerate(commands) if command]
-    steps = [Step(commands[position]) for position in positions]
-    additions = prepare_additions(peer, queue, checkout)
-    inputs = []
-    with ExitStack() as stack:
-        # Unconfined commands have the user's own HOME and caches.
-        if runner.sandbox_mode == "on" and commands[0]:
-            cache = PackageCache(peer, queue)
-            inputs.append(cache.directory)
-            steps[0] = replace(steps[0], before=cache.build_restore_script())
-            if commit == queue.state.root and not (queue.state.snapshot or cache.is_current()):
-                staging = os.path.join(parent, "packages")
-                save_script = stack.enter_context(cache.save_generation(staging))
-                steps[0] = replace(steps[0], after=save_script)
-                additions = replace(additions, writable=(staging,))
-        end = runner.run_steps(
-            steps,
-            checkout.directory,
-            inputs=inputs,
-            additions=additions,
-        )
+    positions = [0, *(position for position in (1, 2) if commands[position])]
+    steps = [Step(commands[position]) for position in positions[1:]]
+    target = SetupTarget(queue, checkout, commit, copies, create)
+    end, environment = run_in_environment(runner, target, steps, reuse)
     result = _build_result(
         commands, positions[end.index], end.status, end.output, runner.sandbox_mode
     )
-    return replace(result, refusals=end.refusals)
+    return replace(result, refusals=end.refusals, environment=environment if end.status else "")
 
 
 def _build_result(

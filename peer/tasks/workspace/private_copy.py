@@ -176,6 +176,12 @@ def is_recyclable(parent: str) -> bool:
     return os.path.exists(os.path.join(parent, _POOL_FILE))
 
 
+def list_saved_digests(saved: str) -> set[str]:
+    """Return the SHA-256 of each file that `save_files` has put into a directory."""
+    entries = json.loads(Path(saved, _MANIFEST).read_bytes())[2]
+    return {_Entry(*fields).content for fields in entries.values()}
+
+
 def recycle_copy(parent: str) -> None:
     """Move a run's checkout and HOME away as a spare, if they hold a private copy.
 

@@ -1,6 +1,6 @@
 """Locate and expire the data that setup and checks keep for each repository.
 
-That data is the package cache, the record of passed checks and the copied files from another peer.
+That data is the environments, the record of passed checks and the copied files from another peer.
 A coordinator can claim any submitter and repository, so its own address is part of the key.
 """
 
@@ -16,7 +16,8 @@ from peer.platform.deletion import delete_tree
 from peer.storage.tasks.merge_queues import MergeQueue
 from soma_protocol import DAY_MS
 
-PACKAGES = "packages"
+ENVIRONMENTS = "environments"
+SECRET_ENVIRONMENTS = "environments-with-copies"  # Setup may have stored their content.
 PASSES = "passes"
 COPIES = "copies"
 SPARES = "spares"
@@ -31,7 +32,7 @@ def name_repository(queue: MergeQueue) -> str:
 
 
 def locate_repository_data(peer: LocalPeer, queue: MergeQueue, kind: str) -> str:
-    """Return the directory for `PACKAGES`, `PASSES` or `COPIES`, which may not exist yet."""
+    """Return the directory for a kind of data, such as `PASSES`, which may not exist yet."""
     assert peer.folder is not None
     return os.path.join(peer.folder, _REPOSITORIES_DIR, name_repository(queue), kind)
 
@@ -59,6 +60,7 @@ def prune_repository_data(peer: LocalPeer) -> None:
         directory = os.path.join(parent, name)
         with suppress(OSError):  # The next call tries again.
             delete_tree(os.path.join(directory, COPIES))
+            delete_tree(os.path.join(directory, SECRET_ENVIRONMENTS))
             changed_s = max((entry.stat().st_mtime for entry in os.scandir(directory)), default=0)
             if peer.clock.wall_ms() - 1000 * changed_s > KEEP_UNUSED_MS:
                 delete_tree(directory)

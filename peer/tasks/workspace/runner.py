@@ -56,17 +56,15 @@ class AccessNeededError(CheckBlockedError):
 
 @record
 class Step:
-    """A shell command of the user's, with this program's own statements around it.
+    """A shell command in a sequence.
 
     Attributes:
-        command: The command. It runs in a new shell, in the working directory.
-        before: Statements that run first.
-        after: Statements that run afterwards, with the command's exit status in `$status`.
+        command: The command, or "" only to pause. It runs in a new shell, in the working directory.
+        on_start: Called with the sandbox's TMPDIR, or "", while the command waits to start.
     """
 
     command: str
-    before: str = ""
-    after: str = ""
+    on_start: Callable[[str], None] | None = None
 
 
 @record
@@ -223,7 +221,7 @@ class CommandRunner:
                     )
                 )
             finder = RefusalFinder(self.peer, sandbox, is_trusted=self.is_trusted)
-            result = _follow_steps(self, steps, start, finder)
+            result = _follow_steps(self, steps, start, finder, sandbox.scratch if sandbox else "")
         if result.index < 0:
             raise OSError(f"the command did not start: {one_line(result.output, 200)}")
         return result
@@ -234,6 +232,7 @@ def _follow_steps(
     steps: Sequence[Step],
     start: Callable[[Sequence[str]], TaskProcess],
     finder: RefusalFinder,
+    scratch: str,
 ) -> StepResult:
     timeout_minutes = runner.timeout_minutes
     marker = f"peer-step-{runner.peer.entropy.random_bytes(8).hex()}"
@@ -244,7 +243,7 @@ def _follow_steps(
     has_timed_out = False
     process = start(build_shell_command("".join(_build_script(step, marker) for step in steps)))
     try:
-        process.write("", last=True)
+        process.write("", last=not any(step.on_start for step in steps))
         for line in process.read_lines(_POLL_INTERVAL_S):
             if line is not None:
                 # The previous step's output may not end with a line break.
@@ -255,8 +254,10 @@ def _follow_steps(
                     finder.add_output(text)
                 if has_marker and index + 1 < len(steps):
                     index += 1
-                    last_lines.clear()
-                    runner.log(f"--- {steps[index].command}")
+                    deadline_ms += _start_step(runner, process, steps[index:], scratch)
+                    if steps[index].command:
+                        last_lines.clear()
+                        runner.log(f"--- {steps[index].command}")
             now_ms = runner.peer.clock.monotonic_ms()
             if now_ms - checked_ms >= _STOP_CHECK_INTERVAL_MS:
                 checked_ms = now_ms
@@ -265,6 +266,7 @@ def _follow_steps(
             if has_timed_out := now_ms > deadline_ms:
                 break
     finally:
+        process.write("", last=True)
         status = process.stop()
     if has_timed_out:
         status = TIMEOUT_STATUS
@@ -276,11 +278,19 @@ def _follow_steps(
     return StepResult(index, status, "\n".join(last_lines)[-MAX_OUTPUT_CHARS:], refusals)
 
 
+def _start_step(
+    runner: CommandRunner, process: TaskProcess, remaining: Sequence[Step], scratch: str
+) -> int:
+    """End the pause before the first remaining step, if it has one; return its length in ms."""
+    paused_ms = runner.peer.clock.monotonic_ms()
+    if on_start := remaining[0].on_start:
+        on_start(scratch)
+        process.write("\n", last=not any(step.on_start for step in remaining[1:]))
+    return runner.peer.clock.monotonic_ms() - paused_ms
+
+
 def _build_script(step: Step, marker: str) -> str:
     # In a script of several lines, a failure must not be hidden by the success of the last line.
     command = f"set -e\n{step.command}" if "\n" in step.command.strip() else step.command
-    return (
-        f"echo {marker}\n{step.before}\n"
-        f"{join_posix(['sh', '-c', command])}\n"
-        f'status=$?\n{step.after}\n[ "$status" = 0 ] || exit "$status"\n'
-    )
+    pause = "read -r reply || exit\n" if step.on_start else ""
+    return f"echo {marker}\n{pause}{join_posix(['sh', '-c', command or ':'])} </dev/null || exit\n"

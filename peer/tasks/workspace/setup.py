@@ -9,48 +9,38 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import WORKSPACE, get_task_dir
 from peer.git.command import Git, infer_object_format, join_paths, split_paths
+from peer.git.mirror import open_staging_repository
 from peer.git.read_only import ChangeRefusedError, format_paths, list_changes
-from peer.platform.deletion import delete_tree, make_accessible
+from peer.git.snapshot import Confine
+from peer.platform.deletion import delete_tree
 from peer.platform.encoding import decode_losslessly, encode_losslessly
-from peer.platform.shell import quote_posix
-from peer.sandbox.files import open_untrusted_file
 from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
-from peer.tasks.workspace.checkout import Checkout, locate_checkout
+from peer.tasks.workspace.checkout import Checkout, create_checkout, locate_checkout
 from peer.tasks.workspace.checks import (
     CheckResult,
-    fill_package_cache,
-    prepare_additions,
     require_access,
 )
-from peer.tasks.workspace.copies import install_copies, load_copies
-from peer.tasks.workspace.package_cache import PackageCache
+from peer.tasks.workspace.copies import CopiedFile, install_copies, load_copies
+from peer.tasks.workspace.environments.prepare import Reuse, SetupTarget, run_in_environment
 from peer.tasks.workspace.repositories import open_mirror
-from peer.tasks.workspace.runner import CommandRunner, Step
+from peer.tasks.workspace.runner import CommandRunner
 from soma_protocol.errors import UsageError
-from soma_protocol.records import replace
 
 _MAX_LISTING_BYTES = 256 << 20
-# These are in a checkout's setup directory. The sandbox can write only the listings.
-_LISTINGS = "listings"
+# These are in a checkout's setup directory.
+_LISTING = "listing"
 _EXCLUDED = "excluded"
 _MODIFIED = "modified"
 _COPIED_HASHES = "copied-hashes"
-# An interrupted setup leaves its first listings behind, so that its files still count as new.
-_LISTING_SCRIPT = """[ -f {prefix}-files ] || {{
-  git -c core.fsmonitor=false ls-files -z --modified >{prefix}-modified &&
-  git -c core.fsmonitor=false ls-files -z --cached --others --exclude-standard >{prefix}.tmp &&
-  mv {prefix}.tmp {prefix}-files
-}}
-"""
 
 
 def locate_workspace(task_folder: str) -> Checkout:
@@ -58,13 +48,18 @@ def locate_workspace(task_folder: str) -> Checkout:
     return locate_checkout(task_folder, WORKSPACE)
 
 
-def run_setup(runner: CommandRunner, queue: MergeQueue, task: Task) -> CheckResult:
-    """Copy the ignored files into a task's workspace, and run the repository's setup there.
+def run_setup(
+    runner: CommandRunner, queue: MergeQueue, task: Task, base: str, commit: str, confine: Confine
+) -> CheckResult:
+    """Copy the ignored files into a task's workspace, and give it the repository's environment.
 
     Args:
         runner: The runner of the task's attempt.
         queue: The task's merge queue, which has the commands.
         task: The task, whose workspace exists.
+        base: The workspace's HEAD.
+        commit: The commit whose files it has.
+        confine: Provides the sandbox for the process that lists those files.
 
     Raises:
         CheckBlockedError: This machine's owner must provide a sandbox or approve access first.
@@ -76,40 +71,31 @@ def run_setup(runner: CommandRunner, queue: MergeQueue, task: Task) -> CheckResu
     command = queue.state.config.setup
     workspace = locate_workspace(get_task_dir(peer, task.id))
     require_access(runner, queue)
-    if copies := load_copies(peer, queue, task):
-        _add_entries(workspace, _EXCLUDED, [copy.name for copy in copies])
-        hashes = [_hash_blob(copy.content, queue.state.root) for copy in copies if copy.content]
-        _add_entries(workspace, _COPIED_HASHES, hashes)
-        install_copies(copies, workspace.directory)
+    reuse: Reuse = "resume" if os.path.isdir(workspace.setup_directory) else "share"
+    copies = load_copies(peer, queue, task)
+    _record_copies(workspace, copies, commit)
+    install_copies(copies, workspace.directory)
     if not command:
         return CheckResult()
     runner.require_shell("setup")
-    listings = os.path.join(workspace.setup_directory, _LISTINGS)
-    make_private_folder(listings)
-    listings = os.path.realpath(listings)
-    make_accessible(listings)
-    delete_tree(os.path.join(listings, "after-files"))
-    before, after = (
-        _LISTING_SCRIPT.format(prefix=quote_posix(os.path.join(listings, name)))
-        for name in ("before", "after")
-    )
-    inputs = []
-    if runner.sandbox_mode == "on" and not os.path.lexists(workspace.home):
-        cache = PackageCache(peer, queue)
-        # Uncommitted changes must not affect the packages of the repository's other tasks.
-        needs_packages = not (queue.state.snapshot or cache.is_current())
-        if needs_packages and open_mirror(peer, queue).git.resolve_commit(queue.state.root):
-            runner.log("--- filling the package cache")
-            fill_package_cache(runner, queue, task)
-        inputs.append(cache.directory)
-        before = cache.build_restore_script() + before
-    end = runner.run_steps(
-        [Step(command, before, after)],
-        workspace.directory,
-        inputs=inputs,
-        additions=replace(prepare_additions(peer, queue, workspace), writable=(listings,)),
-    )
-    _record_changes(runner, workspace, listings)
+    mirror = open_mirror(peer, queue)
+    folder = get_task_dir(peer, task.id)
+    rules = mirror.read_rules()
+    with open_staging_repository(folder, infer_object_format(commit), rules, mirror) as staging:
+        staging.git.run("read-tree", commit)
+        prefix = confine([workspace.directory, staging.path, mirror.objects], [])
+        # An interrupted setup leaves its first listing behind, so that its files count as new.
+        before = _read_entries(workspace, _LISTING) or _list_files(staging.git, workspace, prefix)
+        _add_entries(workspace, _LISTING, before)
+
+        def recreate() -> None:
+            create_checkout(peer, queue, mirror, commit, workspace).run("reset", "--quiet", base)
+            _record_copies(workspace, copies, commit)
+            _add_entries(workspace, _LISTING, before)
+
+        target = SetupTarget(queue, workspace, commit, copies, recreate)
+        end, _ = run_in_environment(runner, target, [], reuse)
+        _record_changes(runner, workspace, before, _list_files(staging.git, workspace, prefix))
     return CheckResult(
         end.status, end.output, command, True, runner.sandbox_mode, refusals=end.refusals
     )
@@ -165,27 +151,39 @@ def _hash_blob(content: bytes, commit: str) -> str:
     return hashlib.new(infer_object_format(commit), blob).hexdigest()
 
 
-def _record_changes(runner: CommandRunner, workspace: Checkout, listings: str) -> None:
-    try:
-        files_before, files_after, modified_before, modified_after = (
-            _read_listing(listings, name)
-            for name in ("before-files", "after-files", "before-modified", "after-modified")
-        )
-    except UsageError:
-        runner.log("--- git could not list the files that setup created")
-    else:
-        if created := _collapse_new_paths(files_before, files_after):
-            _add_entries(workspace, _EXCLUDED, created)
-            runner.log(f"--- created by setup and not ignored by git: {format_paths(created)}")
-        if modified := sorted(modified_after - modified_before):
-            _add_entries(workspace, _MODIFIED, modified)
-            runner.log(f"--- tracked files that setup has changed: {format_paths(modified)}")
-    delete_tree(listings)
+def _record_copies(workspace: Checkout, copies: Sequence[CopiedFile], commit: str) -> None:
+    """Record the copied files. The setup directory then marks the workspace as used."""
+    make_private_folder(workspace.setup_directory)
+    if copies:
+        _add_entries(workspace, _EXCLUDED, [copy.name for copy in copies])
+        hashes = [_hash_blob(copy.content, commit) for copy in copies if copy.content]
+        _add_entries(workspace, _COPIED_HASHES, hashes)
 
 
-def _read_listing(directory: str, name: str) -> set[str]:
-    with open_untrusted_file(directory, name) as file:
-        return set(split_paths(decode_losslessly(file.read(_MAX_LISTING_BYTES))))
+def _list_files(git: Git, workspace: Checkout, prefix: Sequence[str]) -> list[str]:
+    """Return the files that git would commit, each after a tag and a space. `C` means changed."""
+    place = ("-C", workspace.directory, "--work-tree=.")
+    kinds = ("--cached", "--modified", "--others", "--exclude-standard")
+    listing = git.run_bounded(
+        *place, "ls-files", "-zt", *kinds, max_bytes=_MAX_LISTING_BYTES, prefix=prefix
+    )
+    if listing.error:
+        raise UsageError(f"git cannot list its files ({listing.error}); correct the setup command")
+    return split_paths(decode_losslessly(listing.stdout))
+
+
+def _record_changes(
+    runner: CommandRunner, workspace: Checkout, before: Sequence[str], after: Sequence[str]
+) -> None:
+    changes = set(after).difference(before)
+    untracked = {entry[2:] for entry in changes if entry[0] == "?"}
+    if created := _collapse_new_paths({entry[2:] for entry in before}, untracked):
+        _add_entries(workspace, _EXCLUDED, created)
+        runner.log(f"--- created by setup and not ignored by git: {format_paths(created)}")
+    if modified := sorted(entry[2:] for entry in changes if entry[0] == "C"):
+        _add_entries(workspace, _MODIFIED, modified)
+        runner.log(f"--- tracked files that setup has changed: {format_paths(modified)}")
+    delete_tree(os.path.join(workspace.setup_directory, _LISTING))
 
 
 def _collapse_new_paths(before: set[str], after: set[str]) -> list[str]:

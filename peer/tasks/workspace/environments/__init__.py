@@ -1,0 +1,1 @@
+"""Environments: the files that setup leaves, saved once and copied into later checkouts."""
