@@ -297,6 +297,7 @@ class ActionItem(JsonModel):
         sender: The peer that it comes from, which may be the local one.
         id: The id of the message behind it, if any.
         report_count: The number of times that the sender has escalated it.
+        tasks: For the kind `unaccepted`, the ids of its tasks.
     """
 
     kind: ActionKind
@@ -308,6 +309,7 @@ class ActionItem(JsonModel):
     sender: str
     id: str | None = None
     report_count: int = 1
+    tasks: tuple[str, ...] = ()
 
     @property
     def needs_user(self) -> bool:

@@ -21,6 +21,9 @@ from peer.core.text import (
     one_line,
 )
 from peer.git.read_only import format_paths
+from peer.governance.authorization import get_authorization
+from peer.governance.home_peers import find_home_peers, open_home_peer
+from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.cluster import ClusterBudget, list_cluster_budgets
 from peer.tasks.lifecycle.evidence import (
     derive_evidence,
@@ -100,7 +103,8 @@ class WorkReport(JsonModel):
         yield from (self._format_summary(), *map(_describe_budget, self.budgets))
         urgent = [item for item in self.action_items if item.needs_user]
         title = summarize_action_items(self.action_items)
-        yield from _make_item_section(title, urgent, "! ").format_lines(*_INDENTS)
+        unlisted = [item for item in urgent if not self._is_listed_below(item)]
+        yield from _make_item_section(title, unlisted, "! ").format_lines(*_INDENTS)
 
         for section in self._list_task_sections():
             yield ""
@@ -128,7 +132,16 @@ class WorkReport(JsonModel):
         elif tasks := self.done or self.open:
             latest = tasks[-1]
             yield ""
-            yield f"Task details: `peer task show {latest['id'][:8]}`"
+            option = "" if latest["peer"] == self.peer else f" --as {latest['peer']}"
+            yield f"Task details: `peer task show {latest['id'][:8]}{option}`"
+
+    def _is_listed_below(self, item: ActionItem) -> bool:
+        """Return whether the sections of results have the tasks of an action item."""
+        return item.kind == "unaccepted" and set(item.tasks) <= self._list_shown_result_ids()
+
+    def _list_shown_result_ids(self) -> set[str]:
+        unchanged = [task for task in self.done if task["evidence"] == "no_change"]
+        return {task["id"] for task in (*self.not_ready, *unchanged[-MAX_SECTION_ENTRIES:])}
 
     def _list_task_sections(self) -> Iterator[Section]:
         unaccepted = [task for task in self.not_ready if task["needs_acceptance"]]
@@ -176,6 +189,8 @@ class WorkReport(JsonModel):
                 labels.append(task["state"])
             if task["evidence"]:
                 labels.append(describe_evidence(task["evidence"]))
+            if any(task["id"] in item.tasks for item in self.action_items):
+                labels.append(f"needs `peer task accept {task['id'][:8]}`")
             labels += [name for name in ("reverted", "stranded") if task.get(name)]
             if task["pending_action"] not in (None, "merged"):
                 labels.append(f'"{task["pending_action"]}" is not confirmed')
@@ -277,11 +292,27 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
     unmerged = [*_list_unmerged_rows(peer, with_changes)]  # The action items use its findings.
     action_items = list_action_items(peer)
     tasks = [*_list_task_rows(peer, since_ms)]
+    tokens, micro_usd = peer.home.tasks.sum_usage(since_ms)
+    for other in _open_other_peers(peer):
+        for task in {
+            *other.home.tasks.list_recent(since_ms),
+            *other.home.tasks.list_by_state(("failed", "cancelled")),
+        }:
+            if _is_only_listed_there(peer, task):
+                runs = [
+                    run for run in other.home.tasks.list_runs(task) if run.started_at >= since_ms
+                ]
+                tokens += sum(run.tokens for run in runs)
+                micro_usd += sum(run.micro_usd for run in runs)
+        tasks += [
+            row
+            for row in _list_task_rows(other, since_ms)
+            if _is_only_listed_there(peer, other.home.tasks.get(row["id"]))
+        ]
 
     # Sort before formatting, which drops the milliseconds.
     tasks.sort(key=lambda row: row["since"])
     tasks = [row | {"since": format_timestamp(row["since"])} for row in tasks]
-    tokens, micro_usd = peer.home.tasks.sum_usage(since_ms)
     return WorkReport(
         peer=peer.name,
         since=format_timestamp(since_ms),
@@ -296,6 +327,20 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
         cost=micro_usd / 1_000_000,
         budgets=tuple(budget.to_json() for budget in list_cluster_budgets(peer)),
     )
+
+
+def _open_other_peers(peer: LocalPeer) -> Iterator[LocalPeer]:
+    """Yield the other peers in a steward's home. An agent may read only its own peer's tasks."""
+    if get_authorization(peer).is_mailbox and not peer.caller.is_agent:
+        for name in sorted(find_home_peers(peer.home)):
+            with open_home_peer(peer, peer.full_address(name)) as other:
+                if other is not None:
+                    yield other
+
+
+def _is_only_listed_there(peer: LocalPeer, task: Task) -> bool:
+    """Return whether another peer in this home has submitted a task that is unknown to this one."""
+    return task.is_own and not peer.home.tasks.exists(task.id)
 
 
 def _describe_budget(budget: Row) -> str:

@@ -27,6 +27,7 @@ from peer.tasks.policy.acceptance import has_unaccepted_evidence, list_unaccepte
 from peer.views.models import ActionItem, make_action_item
 from peer.views.questions import is_awaiting_user
 from soma_protocol.messages import Severity
+from soma_protocol.records import replace
 
 _MAX_NAMED_TASKS = 3
 
@@ -162,4 +163,5 @@ def _make_item(
         ids = ", ".join(task.id[:8] for task in tasks[:_MAX_NAMED_TASKS])
         text = f"{len(tasks)} tasks: {cause} ({ids}{', …' * (len(tasks) > _MAX_NAMED_TASKS)})"
     subject = "" if others else short_id
-    return make_action_item(peer, "unaccepted", subject, text, remedy, first.since_ms, severity)
+    item = make_action_item(peer, "unaccepted", subject, text, remedy, first.since_ms, severity)
+    return replace(item, tasks=tuple(task.id for task in tasks))

@@ -170,3 +170,9 @@ def test_report_names_removed_tests_but_not_added_ones(
     shop.run_until_idle(f"{script}; echo ok")
     [row] = build_report(shop.peer, 24).ready
     assert (row["evidence"], row["changed_tests"]) == ("checked", changed_tests)
+
+
+@pytest.mark.parametrize("evidence", get_args(Evidence))
+def test_report_lists_a_result_once(core: LocalPeer, evidence: Evidence) -> None:
+    task = add_result(core, evidence)
+    assert sum(task.text in line for line in build_report(core, 24).lines()) == 1
