@@ -215,7 +215,9 @@ class Team:
 
     def wait_for_workers(self) -> None:
         """Wait until the background processes of these homes have run out of work."""
-        psutil.wait_procs(self._list_workers(), _TIMEOUT_S)
+        deadline = time.monotonic() + _TIMEOUT_S
+        while self._list_workers() and time.monotonic() < deadline:
+            time.sleep(_POLL_INTERVAL_S)
 
     def _list_workers(self) -> list[psutil.Process]:
         homes = {str(self.repository.parent / name / "home") for name in (*WORKERS, "laptop")}

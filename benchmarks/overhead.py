@@ -90,11 +90,14 @@ def measure_scenario(scenario: Scenario) -> None:
             team.call(name, "config", "set", "work.read", str(wheels))
         sizes_mb: list[float] = []
         peer_s = _measure_cpu(lambda: sizes_mb.extend(_run_peers(team, scenario)))
+        merge_s = _measure_cpu(partial(team.call, "laptop", "task", "merge"))
+        peer_s += merge_s
         if len({night.run_git(path, "rev-parse", "HEAD:") for path in (plain, repository)}) > 1:
             raise RuntimeError("the merged files differ from those of the script")
     home_mb, *task_sizes_mb = sizes_mb
     print(f"\n{TASKS} tasks, {scenario}\n")
     print(f"  CPU time: script {script_s:.1f} s, peer {peer_s:.1f} s, {peer_s / script_s:.2f} ×")
+    print(f"  of that, the merge with the laptop's own setup and check: {merge_s:.1f} s")
     print(f"  the server's home before the merge: {home_mb:.0f} MB\n")
     if scenario == Scenario(chained=scenario.chained):
         ratio = peer_s / script_s
@@ -164,7 +167,7 @@ def _run_script(repository: Path) -> None:
 
 
 def _run_peers(team: night.Team, scenario: Scenario) -> list[float]:
-    """Run and merge the tasks; return the MB of the server's home and of each task before that."""
+    """Run the tasks, and return the MB of the server's home and of each task's directory."""
     plan = team.repository.parent / "plan.toml"
     lines = ['squad = "dev"']
     for number in range(TASKS):
@@ -178,7 +181,6 @@ def _run_peers(team: night.Team, scenario: Scenario) -> list[float]:
         night.run_plan(team, plan, TASKS)
         team.wait_for_workers()
         sizes_mb = [_count_megabytes(path) for path in (home, *home.glob("peers/*/tasks/*"))]
-        team.call("laptop", "task", "merge")
     finally:
         night.stop_processes([daemon])
         team.stop_workers()

@@ -104,11 +104,11 @@ def open_accessible_directory(name: str, parent: int | None) -> int:
 def _unlink_files(directory: int) -> list[str]:
     """Unlink everything but the subdirectories, and return their names."""
     subdirectories = []
-    for name in os.listdir(directory):
-        if stat.S_ISDIR(os.stat(name, dir_fd=directory, follow_symlinks=False).st_mode):
-            subdirectories.append(name)
+    for entry in list(os.scandir(directory)):
+        if entry.is_dir(follow_symlinks=False):
+            subdirectories.append(entry.name)
         else:
-            os.unlink(name, dir_fd=directory)
+            os.unlink(entry.name, dir_fd=directory)
     return subdirectories
 
 

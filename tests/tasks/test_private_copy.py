@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import shutil
 import stat
@@ -130,6 +131,11 @@ def test_cached_editable_wheel_of_uv_is_moved_unchanged(runs: Runs) -> None:
     runs.save()
     runs.restore(runs.agent)
     assert (runs.agent / name).read_bytes() == wheel.read_bytes()
+
+
+def test_digests_cover_files_of_every_size(runs: Runs) -> None:
+    runs.save()
+    assert hashlib.sha256(b"honest").hexdigest() in private_copy.list_saved_digests(str(runs.saved))
 
 
 def test_hostile_content_is_saved_without_following_or_expanding_it(runs: Runs) -> None:

@@ -134,7 +134,12 @@ def _is_worker_needed(peer: LocalPeer) -> bool:
         return True
     # The agent of a dead worker may still run, even if its task has been stopped since. The
     # workspace of a finished task takes too long to delete in a tick.
-    finished_ids = [task.id for task in list_tasks_with_workspace(peer) if task.is_finished]
+    finished_ids = [
+        task.id
+        for task in list_tasks_with_workspace(peer)
+        if task.is_finished
+        and not lock.is_held(peer.folder, name_merge_lock(task.code.queue or task.id))
+    ]
     for task_id in (*list_open_attempts(peer), *finished_ids):
         if not lock.is_held(get_task_dir(peer, task_id), ATTEMPT_LOCK):
             return True

@@ -81,10 +81,10 @@ class _Entry(NamedTuple):
     Attributes:
         mode: Its type and permissions.
         mtime_ns: Its modification time.
-        content: The SHA-256 of a large file, or the target of a link.
+        content: The SHA-256 of a file, or the target of a link.
         size: The length of a file in bytes.
         offsets: The positions in a file at which the location occurs.
-        position: The start of a small file in the pack.
+        position: The start of a small file in the pack, or None.
     """
 
     mode: int
@@ -92,7 +92,7 @@ class _Entry(NamedTuple):
     content: str = ""
     size: int = 0
     offsets: Sequence[int] = ()
-    position: int = 0
+    position: int | None = None
 
 
 def save_files(
@@ -224,7 +224,7 @@ class _Saver:
         self._blobs = os.path.join(target, _BLOBS)
         self._skip = skip
         self._pack = pack
-        self._positions: dict[bytes, int] = {}  # By SHA-256.
+        self._positions: dict[str, int] = {}  # By SHA-256.
         self._total_bytes = 0
         self._manifest_bytes = 0
 
@@ -283,11 +283,11 @@ class _Saver:
             digest = self._store_blob(chunks, status.st_size)
             return _Entry(mode, status.st_mtime_ns, digest, status.st_size, offsets)
         content = b"".join(chunks)
-        key = hashlib.sha256(content).digest()
+        key = hashlib.sha256(content).hexdigest()
         if key not in self._positions:
             self._positions[key] = self._pack.tell()
             self._pack.write(content)
-        return _Entry(mode, status.st_mtime_ns, "", len(content), offsets, self._positions[key])
+        return _Entry(mode, status.st_mtime_ns, key, len(content), offsets, self._positions[key])
 
     def _find_locations(
         self, chunks: Iterable[bytes], path: str, offsets: list[int]
@@ -405,7 +405,7 @@ class _Restorer:
             metadata = (status.st_nlink, status.st_size, status.st_mtime_ns)
             if metadata != (1, entry.size, entry.mtime_ns):
                 return False
-            if entry.content:
+            if entry.position is None:
                 is_moved = entry.offsets and self._location != self._origin
                 return not is_moved and _hash_file(descriptor, entry.size) == entry.content
             return os.read(descriptor, entry.size) == self._read_packed(entry)
@@ -424,14 +424,14 @@ class _Restorer:
             _set_metadata(directory, entry)
 
     def _create_file(self, directory: int, name: str, entry: _Entry) -> None:
-        if entry.content:
+        if entry.position is None:
             with open(f"{self._blobs}/{entry.content}", "rb", buffering=0) as blob:
                 _require_size(entry, os.fstat(blob.fileno()).st_size)
                 target = clone_file(blob.fileno(), name, directory)
         else:
             target = os.open(name, CREATE_FLAGS, 0o600, dir_fd=directory)
         try:
-            if entry.content:
+            if entry.position is None:
                 for offset in entry.offsets:
                     os.lseek(target, offset, os.SEEK_SET)
                     write_chunks(target, [os.fsencode(self._location)])
@@ -443,7 +443,7 @@ class _Restorer:
 
     def _read_packed(self, entry: _Entry) -> bytes:
         """Return the content that a small file must have at this location."""
-        self._pack.seek(entry.position)
+        self._pack.seek(entry.position or 0)
         content = self._pack.read(entry.size)
         _require_size(entry, len(content))
         if entry.offsets:
