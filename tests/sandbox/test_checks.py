@@ -21,6 +21,7 @@ from tests.sandbox.support import Json, has_ended, join_squad, user_home
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.tasks.checks import CheckedRepository, query_port, serve_tcp, write_config
+from tests.support.tasks.external_content import READ_ALL_CONTENT, add_external_content, needs_lfs
 from tests.support.tasks.git_repositories import run_git
 
 pytestmark = pytest.mark.integration
@@ -185,3 +186,30 @@ def test_waiting_for_a_task_ends_with_the_command_that_approves_it(account: Peer
     errors = account("do", *arguments, code=6).stderr
     [request] = account("task", "allow", "--json").json
     assert f"peer task allow {request['id']}" in errors
+
+
+@needs_lfs
+def test_git_tools_write_the_git_directory_and_need_no_origin(project: CheckedRepository) -> None:
+    """REPO-9."""
+    write_config(project.path)
+    add_external_content(project.path)
+    setup = """
+        git submodule update --init --recursive
+        git reset --hard
+        grep apples prices.csv
+        git lfs install
+        git lfs pull
+        git submodule foreach git lfs pull
+        git config tool.installed true
+    """
+    check = f"""
+        test -x .git/hooks/pre-push
+        git config tool.installed
+        echo right >price.txt
+        git stash
+        test -z "$(git status --porcelain)"
+        git stash pop
+        {READ_ALL_CONTENT}
+    """
+    project.submit(setup=setup, check=check)
+    assert project.check().status == 0, project.log
