@@ -17,9 +17,7 @@ import hashlib
 import json
 import re
 from collections.abc import Iterator, Mapping
-from functools import lru_cache
 from itertools import groupby
-from pathlib import Path
 from typing import Any, NamedTuple
 
 from peer.git.command import Git
@@ -112,7 +110,7 @@ def load_manifest(mirror: TaskMirror, commit: str | None) -> CloneManifest:
     """
     if commit is None:
         return CloneManifest()
-    return _read_manifest(mirror.path, commit, Path(mirror.path, "HEAD").stat().st_mtime_ns)
+    return parse_manifest(_read_list(mirror.git, f"{commit}:{_FILE_NAME}"))
 
 
 def parse_manifest(data: bytes) -> CloneManifest:
@@ -135,12 +133,6 @@ def format_refs(mirror: TaskMirror, repository: RepositoryManifest) -> bytes:
         is_valid = re.compile(f"{HASH_PATTERN} refs/tags{REF_PATTERN}".encode()).fullmatch
         lines += filter(is_valid, _read_list(mirror.git, repository.tags).split(b"\n"))
     return b"".join(line + b"\n" for line in lines)
-
-
-@lru_cache(8)
-def _read_manifest(path: str, commit: str, created_ns: int) -> CloneManifest:
-    """Read a manifest. The time tells the cache that a lost mirror was created again."""
-    return parse_manifest(_read_list(Git.isolated(path, GIT_DIR=path), f"{commit}:{_FILE_NAME}"))
 
 
 def _read_list(git: Git, name: str) -> bytes:

@@ -53,8 +53,8 @@ _MISSING_LFS_FILES = (
 )
 _EDITED_SUBMODULES = "the task does not see your uncommitted changes in these submodules"
 _UNSENT_CONTENT = (
-    f"these submodules and Git LFS files are beyond the {MAX_SENT_BYTES >> 20} MiB that can safely be"
-    " sent, so a task on another peer may lack them or fail to start"
+    f"these submodules and Git LFS files are beyond the {MAX_SENT_BYTES >> 20} MiB that can"
+    " safely be sent, so a task on another peer may lack them or fail to start"
 )
 _NESTED_REPOSITORIES = "nested repositories are missing from the task's checkout"
 _UNCOMMITTED_ATTRIBUTES = (
