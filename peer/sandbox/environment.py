@@ -19,7 +19,7 @@ CERTIFICATE_VARIABLES = (
     "CARGO_HTTP_CAINFO",
 )
 # Each of these names the installation directory of a toolchain.
-TOOLCHAIN_VARIABLES = ("PYENV_ROOT", "NVM_DIR", "RUSTUP_HOME", "GOROOT", "JAVA_HOME")
+TOOLCHAIN_VARIABLES = ("PYENV_ROOT", "NVM_DIR", "RUSTUP_HOME", "GOROOT", "JAVA_HOME", "ASDF_DIR")
 # A sandbox replaces these with the address of its own proxy, which forwards to the user's proxy.
 PROXY_VARIABLES = (
     "HTTP_PROXY",

@@ -12,11 +12,12 @@ import json
 import os
 import re
 import tomllib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from urllib.parse import urlsplit
 
 from peer.core.local_peer import LocalPeer
+from peer.sandbox.paths import read_text
 from peer.storage import state_keys
 
 _INDEX_VARIABLES = (
@@ -46,6 +47,8 @@ _OPTION_VARIABLES = (
     "UV_NO_INDEX",
     "NPM_CONFIG_CAFILE",
     "GONOSUMDB",
+    "GOPRIVATE",
+    "GONOPROXY",
 )
 _PIP_OPTIONS = {
     "index-url": "PIP_INDEX_URL",
@@ -67,10 +70,14 @@ _NPM_OPTIONS = {"registry": "NPM_CONFIG_REGISTRY", "cafile": "NPM_CONFIG_CAFILE"
 _URL = re.compile(r"https?://[^\s,|]+")
 _LOCATION = re.compile(rf"{_URL.pattern}|(?<![^\s,|=])(?:file://)?/[^\s,|]+")
 _NPM_OPTION = re.compile(r"^\s*(registry|cafile)\s*=\s*(\S+)", re.MULTILINE)
+_YARN_REGISTRY = re.compile(r"""^npmRegistryServer: *["']?([^\s"']+)""", re.MULTILINE)
+_MACOS_SETTINGS = "Library/Application Support"
 _HOST_NAME = re.compile(r"([a-z0-9-]+\.)+[a-z][a-z0-9-]*")
 
 
-def configured_indexes(environment: Mapping[str, str]) -> dict[str, str]:
+def configured_indexes(
+    environment: Mapping[str, str], local_hosts: Sequence[str]
+) -> dict[str, str]:
     """Return the user's own package indexes as environment variables.
 
     Servers on this machine, and those named by an IP address, are left out: allowing them would
@@ -78,6 +85,7 @@ def configured_indexes(environment: Mapping[str, str]) -> dict[str, str]:
 
     Args:
         environment: The worker's environment. Its variables take precedence over the files.
+        local_hosts: As for `select_location`.
 
     Returns:
         Variable names and their values. URLs have no user names, passwords or queries.
@@ -87,12 +95,13 @@ def configured_indexes(environment: Mapping[str, str]) -> dict[str, str]:
     values = _read_pip_options(user_home, config_home, environment)
     values |= _read_uv_options(config_home, environment)
     values |= _read_npm_options(user_home, environment)
-    return _select_public_values(values | dict(environment))
+    values |= _read_yarn_options(user_home) | _read_go_options(user_home, config_home)
+    return _select_public_values(values | dict(environment), local_hosts)
 
 
 def record_index_variables(peer: LocalPeer) -> None:
     """Remember the index variables of the user's shell, which a scheduled worker does not have."""
-    encoded = json.dumps(_select_public_values(os.environ), sort_keys=True)
+    encoded = json.dumps(_select_public_values(os.environ, None), sort_keys=True)
     if (peer.home.state.get(state_keys.PACKAGE_INDEXES) or "{}") != encoded:
         with peer.home.transaction(durable=False):
             peer.home.state.put(state_keys.PACKAGE_INDEXES, encoded)
@@ -103,42 +112,61 @@ def load_index_variables(peer: LocalPeer) -> dict[str, str]:
     return dict(json.loads(peer.home.state.get(state_keys.PACKAGE_INDEXES) or "{}"))
 
 
-def index_paths(indexes: Mapping[str, str]) -> list[str]:
-    """Return the local directories and certificates in the result of `configured_indexes`."""
-    locations = [location for value in indexes.values() for location in _LOCATION.findall(value)]
+def index_paths(values: Iterable[str]) -> list[str]:
+    """Return the local directories and certificates in the values of index settings."""
+    locations = [location for value in values for location in _LOCATION.findall(value)]
     paths = [location.removeprefix("file://") for location in locations]
     return [path for path in paths if os.path.isabs(path) and os.path.exists(path)]
 
 
-def _select_public_values(values: Mapping[str, str]) -> dict[str, str]:
+def index_hosts(values: Iterable[str]) -> list[str]:
+    """Return the names of remote hosts in the values of index settings."""
+    hosts = [urlsplit(url).hostname or "" for value in values for url in _URL.findall(value)]
+    return list(filter(_is_remote, hosts))
+
+
+def select_location(location: str, local_hosts: Sequence[str] | None) -> str:
+    """Return an index's path, or its URL without credentials, or "" if a sandbox cannot use it.
+
+    Args:
+        location: The configured value.
+        local_hosts: The addresses and local servers that the owner allows, as `HOST` or
+            `HOST:PORT`, or None to keep all of them.
+    """
+    if not _LOCATION.fullmatch(location):
+        return ""
+    if not _URL.match(location):
+        return location
+    try:
+        parts = urlsplit(location)
+    except ValueError:
+        return ""
+    host = parts.hostname or ""
+    address = parts.netloc.rpartition("@")[2]
+    if local_hosts is None or _is_remote(host) or host in local_hosts or address in local_hosts:
+        return f"{parts.scheme}://{address}{parts.path}"
+    return ""
+
+
+def _is_remote(host: str) -> bool:
+    return bool(_HOST_NAME.fullmatch(host)) and not host.endswith(".localhost")
+
+
+def _select_public_values(
+    values: Mapping[str, str], local_hosts: Sequence[str] | None
+) -> dict[str, str]:
     selected = {name: values[name] for name in _OPTION_VARIABLES if values.get(name)}
+    if values.get("GOSUMDB") == "off":
+        selected["GOSUMDB"] = "off"
     for name in _INDEX_VARIABLES:
         locations = [
-            _remote_url(location) if _URL.match(location) else location
+            select_location(location, local_hosts)
             for location in _LOCATION.findall(values.get(name, ""))
         ]
         if any(locations):
             separator = "," if name in _COMMA_SEPARATED else " "
             selected[name] = separator.join(filter(None, locations))
     return selected
-
-
-def index_hosts(indexes: Mapping[str, str]) -> list[str]:
-    """Return the host names in the result of `configured_indexes`."""
-    urls = [url for value in indexes.values() for url in _URL.findall(value)]
-    return [urlsplit(url).hostname or "" for url in urls]
-
-
-def _remote_url(url: str) -> str | None:
-    """Return a URL without its credentials, or None if it does not name a remote host."""
-    try:
-        parts = urlsplit(url)
-    except ValueError:
-        return None
-    host = parts.hostname or ""
-    if not _HOST_NAME.fullmatch(host) or host.endswith(".localhost"):
-        return None
-    return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path}"
 
 
 def _read_pip_options(
@@ -148,6 +176,7 @@ def _read_pip_options(
         "/etc/pip.conf",
         os.path.join(user_home, ".pip", "pip.conf"),
         os.path.join(config_home, "pip", "pip.conf"),
+        os.path.join(user_home, _MACOS_SETTINGS, "pip", "pip.conf"),
         environment.get("PIP_CONFIG_FILE", ""),
     ]
     parser = configparser.RawConfigParser()
@@ -167,7 +196,7 @@ def _read_uv_options(config_home: str, environment: Mapping[str, str]) -> dict[s
     for path in ("/etc/uv/uv.toml", user_path):
         # uv itself reports a file with invalid syntax or types.
         with suppress(tomllib.TOMLDecodeError, AttributeError, KeyError, TypeError):
-            settings = tomllib.loads(_read_text(path))
+            settings = tomllib.loads(read_text(path))
             for option, variable in _UV_OPTIONS.items():
                 if value := settings.get(option):
                     words = value if isinstance(value, list) else [value]
@@ -182,13 +211,17 @@ def _read_uv_options(config_home: str, environment: Mapping[str, str]) -> dict[s
 
 def _read_npm_options(user_home: str, environment: Mapping[str, str]) -> dict[str, str]:
     path = environment.get("NPM_CONFIG_USERCONFIG") or os.path.join(user_home, ".npmrc")
-    options = _NPM_OPTION.findall(_read_text(path))
+    options = _NPM_OPTION.findall(read_text(path))
     return {_NPM_OPTIONS[option]: value.strip("\"'") for option, value in options}
 
 
-def _read_text(path: str) -> str:
-    """Return the text of a file, or "" if it cannot be read or its path is relative."""
-    if os.path.isabs(path):
-        with suppress(OSError), open(path, encoding="utf-8", errors="replace") as file:
-            return file.read()
-    return ""
+def _read_go_options(user_home: str, config_home: str) -> dict[str, str]:
+    """Return the settings that `go env -w` has stored."""
+    directories = (config_home, os.path.join(user_home, _MACOS_SETTINGS))
+    text = "\n".join(read_text(os.path.join(path, "go", "env")) for path in directories)
+    return dict(re.findall(r"^(GO\w+)=(\S+)", text, re.MULTILINE))
+
+
+def _read_yarn_options(user_home: str) -> dict[str, str]:
+    match = _YARN_REGISTRY.search(read_text(os.path.join(user_home, ".yarnrc.yml")))
+    return {"YARN_NPM_REGISTRY_SERVER": match[1]} if match else {}

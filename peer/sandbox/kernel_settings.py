@@ -31,11 +31,12 @@ exec {bubblewrap} "$@"
 """
 
 
-def protect_kernel_settings(directory: str) -> dict[str, str]:
+def protect_kernel_settings(directory: str, search_path: str) -> dict[str, str]:
     """Install the wrapper if this user needs it, and return the variables that select it.
 
     Args:
         directory: A directory to create for the wrapper, which no sandbox can write.
+        search_path: The PATH to extend.
 
     Raises:
         OSError: The wrapper cannot be written.
@@ -48,4 +49,4 @@ def protect_kernel_settings(directory: str) -> dict[str, str]:
     script = _WRAPPER.format(mount=join_posix(READ_ONLY_MOUNT), bubblewrap=quote_posix(bubblewrap))
     wrapper.write_bytes(os.fsencode(script))
     wrapper.chmod(0o700)
-    return {"PATH": os.pathsep.join([directory, *os.get_exec_path()])}
+    return {"PATH": os.pathsep.join([directory, search_path])}

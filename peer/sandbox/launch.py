@@ -18,8 +18,8 @@ from peer.platform.programs import find_program, require_program
 from peer.platform.shell import join_posix, quote_posix
 from peer.sandbox.environment import PROXY_VARIABLES
 from peer.sandbox.kernel_settings import READ_ONLY_MOUNT
-from peer.sandbox.policy import Sandbox
-from peer.sandbox.ports import LOOPBACK_HOSTS, build_listener_script
+from peer.sandbox.policy import Sandbox, list_direct_hosts
+from peer.sandbox.ports import build_listener_script
 from peer.sandbox.proxy_log import UNSET_RECORDER, install_recorder
 from peer.sandbox.toolchains import program_paths, system_directories
 from peer.storage.paths import get_default_home
@@ -164,14 +164,13 @@ def export_statements(sandbox: Sandbox) -> str:
         for name, value in sandbox.environment.items()
         if name not in PROXY_VARIABLES and name.isidentifier()
     }
-    # Loopback addresses lead to the sandbox itself, unless the owner has allowed the host's.
-    proxied_hosts = {host.rpartition(":")[0].strip("[]") for host in sandbox.hosts}
-    proxied_hosts.update(sandbox.hosts)
-    direct_hosts = ",".join(host for host in LOOPBACK_HOSTS if host not in proxied_hosts)
+    direct_hosts = ",".join(list_direct_hosts(sandbox.hosts))
     variables |= {"NO_PROXY": direct_hosts, "no_proxy": direct_hosts}
     exports = [f"export {name}={quote_posix(value)}\n" for name, value in variables.items()]
     wait = _WAIT_FOR_PROXY if HAS_BUBBLEWRAP else ""
-    return "".join(exports) + wait + build_listener_script(sandbox.control, sandbox.ports)
+    return "".join(
+        [*exports, wait, build_listener_script(sandbox.control, sandbox.ports), sandbox.startup]
+    )
 
 
 def launch_from_trusted_directory(launch: Launch, trusted_directory: str) -> Launch:
@@ -221,6 +220,7 @@ def offline_prefix(sandbox: Sandbox, readable: Sequence[str], writable: Sequence
         writable=(*writable, sandbox.scratch),
         hosts=(),
         ports=(),
+        startup="",
     )
     launch = launch_in_sandbox(narrowed, [], {})
     variables = [f"{name}={value}" for name, value in srt_variables(sandbox).items()]

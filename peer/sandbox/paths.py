@@ -1,9 +1,13 @@
-"""Compare absolute paths by their spelling, without touching the file system."""
+"""Compare paths by their spelling, and read the user's own settings files."""
 
 from __future__ import annotations
 
+import glob
 import os
 from collections.abc import Iterable
+from contextlib import suppress
+
+_MAX_SETTINGS_BYTES = 256 * 1024
 
 
 def has_prefix(path: str, directories: Iterable[str]) -> bool:
@@ -20,3 +24,19 @@ def find_innermost(path: str, directories: Iterable[str]) -> str | None:
         and (path == directory or path.startswith(os.path.join(directory, "")))
     ]
     return max(matches, key=len, default=None)
+
+
+def read_text(path: str, max_bytes: int = _MAX_SETTINGS_BYTES) -> str:
+    """Return the start of a file of the user's, or "" if it is unreadable or its path relative."""
+    if os.path.isabs(path) and os.path.isfile(path):
+        with suppress(OSError), open(path, "rb") as file:
+            return file.read(max_bytes).decode(errors="replace").replace("\0", "")
+    return ""
+
+
+def match_paths(directory: str, *patterns: str) -> list[str]:
+    """Return the paths that match any of the patterns below an absolute directory."""
+    if not os.path.isabs(directory):
+        return []
+    root = glob.escape(directory)
+    return [path for pattern in patterns for path in sorted(glob.glob(os.path.join(root, pattern)))]

@@ -30,10 +30,13 @@ from peer.platform.temporary import open_temporary_directory
 from peer.sandbox import indexes, toolchains
 from peer.sandbox.account_paths import list_account_paths
 from peer.sandbox.credentials import CREDENTIAL_PATHS, SYSTEM_SECRETS
+from peer.sandbox.editable import is_source_path, redirect_variables, resolve_clone
 from peer.sandbox.environment import allowed_environment
 from peer.sandbox.kernel_settings import protect_kernel_settings
+from peer.sandbox.mirrors import Mirrors
 from peer.sandbox.paths import find_innermost, has_prefix
 from peer.sandbox.ports import CAN_FORWARD_PORTS, LOOPBACK_HOSTS, MIN_PORT, PROXY_PORTS, relay_port
+from peer.sandbox.startup import build_startup_script
 from peer.storage.paths import (
     SANDBOX_FOLDER_PREFIX,
     get_default_home,
@@ -73,6 +76,7 @@ class Sandbox:
         hosts: The host names that can be reached. `*.example.org` matches subdomains.
         ports: The TCP ports of this machine that can be reached.
         environment: The environment variables of commands in the sandbox.
+        startup: Shell statements to run in the sandbox once `environment` is set.
         forward_port: Relays one more port until the run ends. It must then be added to `ports`.
     """
 
@@ -86,6 +90,7 @@ class Sandbox:
     hosts: tuple[str, ...]
     ports: tuple[int, ...] = ()
     environment: Mapping[str, str]
+    startup: str = ""
     forward_port: Callable[[int], None] | None = None
 
 
@@ -98,12 +103,14 @@ class SandboxAdditions:
         writable: Further existing directories that can be written.
         hosts: Further hosts that the owner has approved.
         ports: The TCP ports of this machine that the owner has approved.
+        clone: The user's own clone of the repository on this machine, or "".
     """
 
     home: str = ""
     writable: tuple[str, ...] = ()
     hosts: tuple[str, ...] = ()
     ports: tuple[int, ...] = ()
+    clone: str = ""
 
 
 NO_ADDITIONS = SandboxAdditions()
@@ -135,14 +142,20 @@ def open_sandbox(
         OSError: The temporary directories cannot be created.
     """
     work = peer.settings.work
-    package_indexes = indexes.configured_indexes(indexes.load_index_variables(peer) | os.environ)
-    hosts = [*REGISTRY_HOSTS, *indexes.index_hosts(package_indexes)]
-    environment = package_indexes | allowed_environment(os.environ, work.env.split())
-    if rustup_home := toolchains.find_rustup_home(environment):
-        environment["RUSTUP_HOME"] = rustup_home
-    readable, hidden = _select_readable_paths(
-        peer, environment, programs, indexes.index_paths(package_indexes)
+    hosts = [*work.hosts.split(), *additions.hosts]
+    local_hosts = hosts + [f"{host}:{port}" for host in LOOPBACK_HOSTS for port in additions.ports]
+    environment = indexes.configured_indexes(
+        indexes.load_index_variables(peer) | os.environ, local_hosts
     )
+    mirrors = Mirrors(os.environ, local_hosts)
+    locations = [*environment.values(), *mirrors.locations]
+    hosts = [*REGISTRY_HOSTS, *indexes.index_hosts(locations), *hosts]
+    tools = toolchains.find_toolchains(os.environ)
+    environment |= {**allowed_environment(os.environ, work.env.split()), **tools.variables}
+    clone = resolve_clone(additions.clone)
+    derived = [path for path in tools.paths if not is_source_path(path, clone)]
+    derived += [path for program in programs for path in toolchains.program_paths(program)]
+    readable, hidden = _select_readable_paths(peer, derived + indexes.index_paths(locations))
     inputs = [os.path.realpath(path) for path in inputs if os.path.exists(path)]
     directory = _resolve_parent(directory)
     git_directories = [_resolve_parent(git_directory)] if git_directory else []
@@ -158,7 +171,7 @@ def open_sandbox(
         control = os.path.join(temporary, "s")
         os.mkdir(scratch)
         os.mkdir(control)
-        environment |= protect_kernel_settings(os.path.join(temporary, "b"))
+        environment |= protect_kernel_settings(os.path.join(temporary, "b"), environment["PATH"])
         forward_port = cache(lambda port: relays.enter_context(relay_port(control, port)))
         for port in additions.ports:
             forward_port(port)
@@ -173,33 +186,45 @@ def open_sandbox(
             write_protected=(*git_files, *inputs),
             readable=(*readable, *inputs, control),
             hidden=tuple(hidden),
-            hosts=tuple(dict.fromkeys([*hosts, *work.hosts.split(), *additions.hosts])),
+            hosts=tuple(dict.fromkeys(hosts)),
             ports=additions.ports,
             # Agent programs inherit these outside the sandbox, with only HOME and TMPDIR replaced.
             # No other variable may therefore name a directory that the sandbox can write.
             environment=environment | {"HOME": home, "TMPDIR": scratch},
+            startup=build_startup_script(
+                redirect_variables(environment, clone, directory),
+                tools.files,
+                [*tools.linked_paths, *_list_configured_paths(peer)],
+                mirrors,
+                list_direct_hosts(hosts),
+            ),
             forward_port=forward_port,
         )
 
 
+def list_direct_hosts(hosts: Sequence[str]) -> list[str]:
+    """Return the loopback names that lead to the sandbox itself, given its allowed hosts."""
+    proxied_hosts = {*hosts, *(host.rpartition(":")[0].strip("[]") for host in hosts)}
+    return [host for host in LOOPBACK_HOSTS if host not in proxied_hosts]
+
+
+def _list_configured_paths(peer: LocalPeer) -> list[str]:
+    paths = map(os.path.expanduser, split_command(peer.settings.work.read))
+    return list(filter(os.path.exists, paths))
+
+
 def _select_readable_paths(
-    peer: LocalPeer,
-    environment: Mapping[str, str],
-    programs: Sequence[str],
-    index_paths: Sequence[str],
+    peer: LocalPeer, tool_paths: Sequence[str]
 ) -> tuple[list[str], list[str]]:
     """Return the readable paths, and the private paths inside them that must be hidden again."""
     peer_paths = _peer_paths(peer)
     credential_paths = _credential_paths(peer)
     user_home = os.path.realpath(os.path.expanduser("~"))
     system = toolchains.system_directories()
-    configured = [os.path.expanduser(path) for path in split_command(peer.settings.work.read)]
-    configured = [
-        path for path in configured if os.path.exists(path) and not _is_below(path, peer_paths)
-    ]
+    configured = [path for path in _list_configured_paths(peer) if not _is_below(path, peer_paths)]
     derived = [
         path
-        for path in [*toolchains.toolchain_paths(environment, programs), *index_paths]
+        for path in tool_paths
         if not _is_below(path, [*peer_paths, *credential_paths])
         and not has_prefix(user_home, [os.path.realpath(path)])
     ]

@@ -53,6 +53,7 @@ _GENERAL_NAMES = frozenset(
         ASDF_DIR ASDF_DATA_DIR ASDF_CONFIG_FILE MISE_DATA_DIR MISE_CONFIG_DIR MISE_ENV
         FNM_DIR NODENV_ROOT NODENV_VERSION NVM_BIN PNPM_HOME VOLTA_HOME BUN_INSTALL
         PYENV_VERSION RBENV_ROOT RBENV_VERSION RUSTUP_TOOLCHAIN CARGO_HOME GOPATH SDKMAN_DIR
+        GEM_HOME GEM_PATH PYTHONUSERBASE UV_PYTHON_INSTALL_DIR
         """.split(),  # noqa: SIM905 - a literal would take one line for each name
     )
 )
@@ -126,6 +127,11 @@ def record_user_environment(peer: LocalPeer) -> None:
     names = [*general, *account.variables, *account.secrets]
     current = [_hash_value(name, os.environ[name]) for name in sorted(names)]
     seen = [*(value for value in previous.seen if value not in current), *current]
+    if "PATH" in general:  # fnm gives each shell a link that disappears when the user logs out.
+        general["PATH"] = os.pathsep.join(
+            os.path.realpath(entry) if "fnm_multishells" in entry else entry
+            for entry in general["PATH"].split(os.pathsep)
+        )
     record = _Record(
         general, _encode_account(account), tuple(seen[-_MAX_SEEN_VALUES:]), _is_at_terminal()
     )

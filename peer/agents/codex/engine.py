@@ -250,7 +250,7 @@ def _profile_settings(turn: Turn, sandbox: Sandbox) -> Json:
     }
     variables[TASK_VARIABLE] = turn.server_environment[TASK_VARIABLE]
     overrides = {"HOME": sandbox.environment["HOME"], "TMPDIR": sandbox.scratch}
-    overrides |= _install_port_script(sandbox)
+    overrides |= _install_startup_script(sandbox)
     return {
         "default_permissions": "peer",
         "permissions.peer.filesystem": filesystem,
@@ -271,12 +271,12 @@ def _profile_settings(turn: Turn, sandbox: Sandbox) -> Json:
     }
 
 
-def _install_port_script(sandbox: Sandbox) -> dict[str, str]:
-    """Return the variables that make bash and zsh open the approved ports before each command."""
-    if not sandbox.ports:
-        return {}
+def _install_startup_script(sandbox: Sandbox) -> dict[str, str]:
+    """Return the variables that make bash and zsh prepare the sandbox before each command."""
     script = Path(sandbox.control, ".zshenv")
-    script.write_bytes(os.fsencode(build_listener_script(sandbox.control, sandbox.ports)))
+    statements = build_listener_script(sandbox.control, sandbox.ports) + sandbox.startup
+    # A nested shell must keep the variables that the command has changed.
+    script.write_bytes(os.fsencode(f"unset BASH_ENV ZDOTDIR\n{statements}"))
     return {"BASH_ENV": str(script), "ZDOTDIR": sandbox.control}
 
 

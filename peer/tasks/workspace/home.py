@@ -38,4 +38,6 @@ def prepare_additions(peer: LocalPeer, queue: MergeQueue, checkout: Checkout) ->
     """Create a checkout's HOME, and return it with the hosts and ports that are approved."""
     prepare_home(checkout.home)
     hosts, ports = get_approved_access(peer, queue)
-    return SandboxAdditions(home=checkout.home, hosts=tuple(hosts), ports=tuple(ports))
+    return SandboxAdditions(
+        home=checkout.home, hosts=tuple(hosts), ports=tuple(ports), clone=queue.path
+    )

@@ -21,6 +21,7 @@ from peer.platform.programs import (
     restrict_search_path,
 )
 from peer.platform.shell import build_shell_command, find_posix_shell, join_posix, split_command
+from peer.sandbox.editable import redirect_variables
 from peer.sandbox.environment import allowed_environment
 from peer.sandbox.launch import Launch, launch_in_sandbox
 from peer.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxAdditions, SandboxMode, open_sandbox
@@ -206,6 +207,7 @@ class CommandRunner:
                 launch = launch_in_sandbox(sandbox, command, {})
             else:
                 environment = build_unconfined_environment(self.peer, is_trusted=self.is_trusted)
+                environment |= redirect_variables(environment, additions.clone, directory)
                 launch = Launch(command, directory, environment)
             return start_process(self.peer, launch, self.name, self.lock_fd)
 
