@@ -1,0 +1,129 @@
+"""Programs that are installed in the user's home run in the sandbox, and expose nothing else."""
+
+from __future__ import annotations
+
+import os
+import sys
+import venv
+from pathlib import Path
+
+import pytest
+
+from tests.support.tasks.checks import CheckedRepository
+
+pytestmark = pytest.mark.integration
+
+_SITE = f"lib/python{sys.version_info.major}.{sys.version_info.minor}/site-packages"
+_PRINT_LIBRARY = '#!/bin/sh\ncat "$(dirname "$(readlink -f "$0")")/../lib/name"\n'
+
+
+def write_files(directory: Path, files: dict[str, str]) -> None:
+    """Create files and scripts, and a link for each text that starts with an arrow."""
+    for name, text in files.items():
+        path = directory / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        if text.startswith("-> "):
+            path.symlink_to(text.removeprefix("-> "))
+        else:
+            path.write_text(text)
+            path.chmod(0o755 if text.startswith("#!") else 0o644)
+
+
+def test_installed_programs_run_while_logins_and_projects_stay_hidden(
+    project: CheckedRepository, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SANDBOX-11."""
+    home = project.path.parent
+    isolated = ".local/share/pipx/venvs/tool"
+    venv.create(home / isolated, symlinks=True)
+    installed = {
+        f"{isolated}/{_SITE}/tool.py": "print('isolated')",
+        ".local/bin/isolated": f"#!{home / isolated}/bin/python\nimport tool",
+        f".local/{_SITE}/tool.py": "print('user-site')",
+        ".local/bin/user-site": f"#!{os.path.realpath(sys.executable)}\nimport tool",
+        "apps/tool-1/bin/tool": _PRINT_LIBRARY,
+        "apps/tool-1/lib/name": "linked\n",
+        "apps/current": "-> tool-1",
+        ".local/bin/linked": "-> ../../apps/current/bin/tool",
+        ".tool/bin/tool": _PRINT_LIBRARY,
+        ".tool/lib/name": "wrapped\n",
+        ".local/bin/wrapped": '#!/bin/sh\nexec "$HOME/.tool/bin/tool"',
+        ".manager/shims/shimmed": f"#!/bin/sh\ncat {home}/.manager/versions/1/name",
+        ".manager/versions/1/name": "shimmed\n",
+        ".sdk/1/bin/selected": _PRINT_LIBRARY,
+        ".sdk/1/lib/name": "selected\n",
+        ".sdk/current": "-> 1",
+        "other/bin/script": "#!/bin/sh\necho script",
+        ".local/bin/script": "-> ../../other/bin/script",
+    }
+    private = (
+        ".local/share/app/login",
+        ".tool/login",
+        ".manager/login",
+        "apps/tool-1/conf/settings.xml",
+        "other/.git/config",
+        "other/lib/source",
+        "listed/.git/config",
+        "listed/.env",
+    )
+    write_files(home, installed | dict.fromkeys((*private, "listed/bin/file"), "exposed\n"))
+    for directory in (".manager/shims", ".sdk/current/bin", "listed/bin"):
+        monkeypatch.setenv("PATH", str(home / directory), prepend=os.pathsep)
+    programs = ["isolated", "user-site", "linked", "wrapped", "shimmed", "selected", "script"]
+    search = f"cd {home} && ! grep -s exposed {' '.join(private)}"
+    project.submit(check="; ".join([*programs, search]))
+    assert project.check().output.splitlines() == programs
+
+
+@pytest.mark.parametrize("sandbox", ["", "off"])
+def test_check_runs_the_result_despite_an_editable_install_of_the_clone(
+    project: CheckedRepository, monkeypatch: pytest.MonkeyPatch, sandbox: str
+) -> None:
+    """SANDBOX-12."""
+    clone = project.path
+    monkeypatch.setenv("PEER_WORK_SANDBOX", sandbox)
+    venv.create(clone / ".venv", symlinks=True)
+    sources = {
+        "src/listed.py": "print('clone')",
+        "lib/mapped/__init__.py": "print('clone')",
+        "bin/script": "#!/bin/sh\necho clone",
+    }
+    installed = {
+        ".gitignore": ".venv\n",
+        f".venv/{_SITE}/shop.pth": f"{clone}/src\n",
+        f".venv/{_SITE}/__editable___shop_finder.py": f"M = {{'mapped': '{clone}/lib/mapped'}}",
+    }
+    write_files(clone, sources | installed)
+    monkeypatch.setenv("PATH", f"{clone}/.venv/bin:{clone}/bin", prepend=os.pathsep)
+    project.submit(check="python -c 'import listed, mapped' && script")
+    changes = {name: text.replace("clone", "result") for name, text in sources.items()}
+    result = project.check(project.add_result(changes))
+    assert (result.output.splitlines(), result.sandbox) == (["result"] * 3, sandbox or "on")
+
+
+def test_package_managers_get_the_proxy_and_mirrors_but_no_credentials(
+    project: CheckedRepository, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SANDBOX-11."""
+    for name in ("CARGO_HOME", "GOPROXY", "YARN_NPM_REGISTRY_SERVER"):
+        monkeypatch.delenv(name, raising=False)
+    login = "https://user:exposed@"
+    settings = {
+        ".cargo/config.toml": 'registry.token = "exposed"\nsource.crates-io.replace-with = "m"\n'
+        f'source.m.registry = "sparse+{login}cargo.example.org/"',
+        ".m2/settings.xml": "<settings><servers>exposed</servers><mirrors><mirror><mirrorOf>*"
+        f"</mirrorOf><url>{login}maven.example.org</url></mirror></mirrors></settings>",
+        ".bundle/config": f'BUNDLE_MIRROR__ALL: "{login}gems.example.org"\nBUNDLE_HOST: exposed',
+        ".yarnrc.yml": f"npmRegistryServer: {login}yarn.example.org\nnpmAuthToken: exposed",
+        ".config/go/env": f"GOPROXY={login}go.example.org,http://127.0.0.1/exposed",
+    }
+    write_files(project.path.parent, settings)
+    project.submit(
+        check=f"cd; cat {' '.join(settings)} 2>&-; echo $GOPROXY $YARN_NPM_REGISTRY_SERVER; "
+        'test "$YARN_HTTPS_PROXY" = "$HTTPS_PROXY" && grep -q "<port>3128" .m2/settings.xml'
+    )
+    result = project.check()
+    assert result.status == 0
+    assert "exposed" not in result.output
+    for name in ("cargo", "maven", "gems", "yarn", "go"):
+        assert f"https://{name}.example.org" in result.output
