@@ -36,7 +36,7 @@ from peer.sandbox.kernel_settings import protect_kernel_settings
 from peer.sandbox.mirrors import Mirrors
 from peer.sandbox.paths import find_innermost, has_prefix
 from peer.sandbox.ports import CAN_FORWARD_PORTS, LOOPBACK_HOSTS, MIN_PORT, PROXY_PORTS, relay_port
-from peer.sandbox.startup import build_startup_script
+from peer.sandbox.startup import build_link_script, build_startup_script
 from peer.storage.paths import (
     SANDBOX_FOLDER_PREFIX,
     get_default_home,
@@ -191,7 +191,8 @@ def open_sandbox(
             # Agent programs inherit these outside the sandbox, with only HOME and TMPDIR replaced.
             # No other variable may therefore name a directory that the sandbox can write.
             environment=environment | {"HOME": home, "TMPDIR": scratch},
-            startup=build_startup_script(
+            startup=build_link_script(readable)
+            + build_startup_script(
                 redirect_variables(environment, clone, directory),
                 tools.files,
                 [*tools.linked_paths, *_list_configured_paths(peer)],

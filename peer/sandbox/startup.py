@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import posixpath
 from collections.abc import Iterator, Mapping, Sequence
+from pathlib import PurePath
 
 from peer.ecosystems.table import CACHE_DIRECTORIES
 from peer.platform.shell import join_posix, quote_posix
@@ -97,12 +98,28 @@ def build_startup_script(
     return "\n".join(statements)
 
 
+def build_link_script(readable: Sequence[str]) -> str:
+    """Return statements that restore the hidden links on the way to readable paths.
+
+    Version managers select a version with a link such as `current`. On Linux, srt mounts only the
+    resolved paths, in an otherwise empty directory of the sandbox's own.
+    """
+    parents = {str(parent) for path in readable for parent in PurePath(path).parents}
+    return "".join(
+        f"{_build_link(os.path.realpath(path), path)} 2>/dev/null || :\n"
+        for path in sorted(filter(os.path.islink, parents))
+    )
+
+
+def _build_link(target: str, path: str) -> str:
+    link, parent = quote_posix(path), quote_posix(posixpath.dirname(path))
+    return f"[ -e {link} ] || {{ mkdir -p {parent} && ln -s {quote_posix(target)} {link}; }}"
+
+
 def _link_into_home(paths: Sequence[str]) -> Iterator[str]:
     home = os.path.join(os.path.expanduser("~"), "")
     for path in sorted(set(map(os.path.normpath, paths))):
         name = path.removeprefix(home)
         # A link leads to a read-only directory, which cannot serve as a cache.
         if name != path and not any(has_prefix(cache, [name]) for cache in CACHE_DIRECTORIES):
-            link = quote_posix(f"./{name}")
-            parent = quote_posix(posixpath.dirname(f"./{name}"))
-            yield f"[ -e {link} ] || {{ mkdir -p {parent} && ln -s {quote_posix(path)} {link}; }}"
+            yield _build_link(path, f"./{name}")

@@ -12,8 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.sandbox.support import SRT_DIRECTORY, require_sandbox, stop_workers
+from tests.sandbox.support import SRT_DIRECTORY, require_sandbox, stop_workers, user_home
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.tasks.checks import CheckedRepository
 
 
 @pytest.fixture
@@ -44,3 +45,14 @@ def account(unconfined: PeerCli) -> PeerCli:
     require_sandbox()
     unconfined.env["PATH"] = f"{SRT_DIRECTORY}:{unconfined.env['PATH']}"
     return unconfined
+
+
+@pytest.fixture
+def project(account: PeerCli, monkeypatch: pytest.MonkeyPatch) -> Iterator[CheckedRepository]:
+    for name in ("HOME", "PATH", "PEER_WORK_SANDBOX"):
+        monkeypatch.setenv(name, account.env[name])
+    for name in [name for name in os.environ if name.startswith(("PIP_", "UV_", "XDG_"))]:
+        monkeypatch.delenv(name)
+    repository = CheckedRepository(account, user_home(account) / "my shop")
+    yield repository
+    repository.peer.home.close()

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -25,17 +23,6 @@ from tests.support.tasks.external_content import READ_ALL_CONTENT, add_external_
 from tests.support.tasks.git_repositories import run_git
 
 pytestmark = pytest.mark.integration
-
-
-@pytest.fixture
-def project(account: PeerCli, monkeypatch: pytest.MonkeyPatch) -> Iterator[CheckedRepository]:
-    for name in ("HOME", "PATH", "PEER_WORK_SANDBOX"):
-        monkeypatch.setenv(name, account.env[name])
-    for name in [name for name in os.environ if name.startswith(("PIP_", "UV_", "XDG_"))]:
-        monkeypatch.delenv(name)
-    repository = CheckedRepository(account, user_home(account) / "my shop")
-    yield repository
-    repository.peer.home.close()
 
 
 def test_result_uses_the_package_cache_but_cannot_change_it(project: CheckedRepository) -> None:

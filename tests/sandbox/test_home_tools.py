@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.core.config.settings import build_settings
 from tests.support.tasks.checks import CheckedRepository
 
 pytestmark = pytest.mark.integration
@@ -53,8 +54,8 @@ def test_installed_programs_run_while_logins_and_projects_stay_hidden(
         ".sdk/1/bin/selected": _PRINT_LIBRARY,
         ".sdk/1/lib/name": "selected\n",
         ".sdk/current": "-> 1",
-        "other/bin/script": "#!/bin/sh\necho script",
-        ".local/bin/script": "-> ../../other/bin/script",
+        "other/bin/own-script": "#!/bin/sh\necho own-script",
+        ".local/bin/own-script": "-> ../../other/bin/own-script",
     }
     private = (
         ".local/share/app/login",
@@ -69,7 +70,7 @@ def test_installed_programs_run_while_logins_and_projects_stay_hidden(
     write_files(home, installed | dict.fromkeys((*private, "listed/bin/file"), "exposed\n"))
     for directory in (".manager/shims", ".sdk/current/bin", "listed/bin"):
         monkeypatch.setenv("PATH", str(home / directory), prepend=os.pathsep)
-    programs = ["isolated", "user-site", "linked", "wrapped", "shimmed", "selected", "script"]
+    programs = ["isolated", "user-site", "linked", "wrapped", "shimmed", "selected", "own-script"]
     search = f"cd {home} && ! grep -s exposed {' '.join(private)}"
     project.submit(check="; ".join([*programs, search]))
     assert project.check().output.splitlines() == programs
@@ -81,12 +82,12 @@ def test_check_runs_the_result_despite_an_editable_install_of_the_clone(
 ) -> None:
     """SANDBOX-12."""
     clone = project.path
-    monkeypatch.setenv("PEER_WORK_SANDBOX", sandbox)
+    project.peer.settings = build_settings({"work.sandbox": sandbox} if sandbox else {})
     venv.create(clone / ".venv", symlinks=True)
     sources = {
         "src/listed.py": "print('clone')",
         "lib/mapped/__init__.py": "print('clone')",
-        "bin/script": "#!/bin/sh\necho clone",
+        "bin/own-script": "#!/bin/sh\necho clone",
     }
     installed = {
         ".gitignore": ".venv\n",
@@ -95,7 +96,7 @@ def test_check_runs_the_result_despite_an_editable_install_of_the_clone(
     }
     write_files(clone, sources | installed)
     monkeypatch.setenv("PATH", f"{clone}/.venv/bin:{clone}/bin", prepend=os.pathsep)
-    project.submit(check="python -c 'import listed, mapped' && script")
+    project.submit(check="python -c 'import listed, mapped' && own-script")
     changes = {name: text.replace("clone", "result") for name, text in sources.items()}
     result = project.check(project.add_result(changes))
     assert (result.output.splitlines(), result.sandbox) == (["result"] * 3, sandbox or "on")
