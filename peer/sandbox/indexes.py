@@ -76,7 +76,7 @@ _HOST_NAME = re.compile(r"([a-z0-9-]+\.)+[a-z][a-z0-9-]*")
 
 
 def configured_indexes(
-    environment: Mapping[str, str], local_hosts: Sequence[str]
+    environment: Mapping[str, str], local_hosts: Sequence[str] | None = None
 ) -> dict[str, str]:
     """Return the user's own package indexes as environment variables.
 

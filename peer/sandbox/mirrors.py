@@ -34,7 +34,9 @@ class Mirrors:
         maven: The `mirror` elements for Maven's settings.
     """
 
-    def __init__(self, environment: Mapping[str, str], local_hosts: Sequence[str]) -> None:
+    def __init__(
+        self, environment: Mapping[str, str], local_hosts: Sequence[str] | None = None
+    ) -> None:
         self._local_hosts = local_hosts
         self.locations: list[str] = []
         home = environment.get("HOME", "")
