@@ -14,10 +14,9 @@ from peer.cli.invocation import Invocation
 from peer.cli.progress import Progress
 from peer.core.text import Row
 from peer.formatting import output
-from peer.formatting.messages import format_quoted_text
 from peer.platform.terminal import is_foreground, is_terminal, poll_enter_key
 from peer.tasks.dispatch.launcher import start_worker
-from peer.tasks.lifecycle.baselines import can_repair
+from peer.tasks.lifecycle.baselines import MISSING_FILE_HINT, can_repair
 from peer.tasks.submission.readiness import StartStatus, assess_start, has_passed_baseline
 from peer.tasks.tool_servers.approvals import list_task_requests
 from peer.tasks.workspace.network_access import decide_access, list_access_requests
@@ -154,6 +153,7 @@ def _offer_repair(peer: Peer, status: StartStatus) -> TaskSummary | None:
     task = peer.home.tasks.get(status.task)
     if status.stage != "baseline_failed" or not can_repair(peer.local, task):
         return None
+    output.print_note(MISSING_FILE_HINT)
     question = "The check already fails on your commit. Have an agent repair it first?"
     if not click.confirm(question, default=True, err=True):
         return None
@@ -209,8 +209,8 @@ def _print_status(peer: Peer, status: StartStatus) -> None:
 def _print_output(peer: Peer, status: StartStatus) -> None:
     check = peer.home.tasks.get(status.task).result_metadata.check
     if check is not None and check.status and check.output:
-        ending = "\n".join(check.output.splitlines()[-_OUTPUT_LINES:])
-        click.echo("\n".join(format_quoted_text(ending)), err=True)
+        for line in check.output.splitlines()[-_OUTPUT_LINES:]:
+            click.echo(output.MARGIN + output.sanitize_text(line), err=True)
 
 
 def _exit_with_remedy(status: StartStatus) -> NoReturn:

@@ -23,6 +23,7 @@ _WRONG_RUNNER = re.compile(
     r"|No module named '?pytest|Failed to spawn|command not found|Don't know how to build task",
     re.IGNORECASE,
 )
+MISSING_FILE_HINT = "if it needs an uncommitted file, commit that or use `copy` in .peer.toml"
 _REBASE = "run `peer task rebase`"
 _REMEDIES: dict[Cause, str] = {
     "tests": "have an agent repair it first with `peer task retry {id} --repair`, or commit a fix "
@@ -68,6 +69,8 @@ def describe_remedy(peer: LocalPeer, task: Task) -> str:
     cause = classify_failure(peer, task)
     machine = peer.short_name(task.coordinator or peer.address)
     steps = [_REMEDIES[cause].format(id=short_id, machine=machine)]
+    if cause in ("tests", "setup", "program"):
+        steps.append(MISSING_FILE_HINT)
     if cause == "refusal" and has_check_failed(task.result_metadata.check):
         steps.append(f"if the tests fail for another reason: `peer task retry {short_id} --repair`")
     if cause != "task_check" and peer.home.merge_queues.get(task.code.queue).state.config.detected:
