@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from peer.ecosystems.node import list_build_outputs
+from peer.ecosystems.node import list_generated_directories
 from peer.ecosystems.project import AUXILIARY, Commands, Project
 from peer.ecosystems.python import VENV_MODULE
 from peer.ecosystems.table import ECOSYSTEMS, Ecosystem
@@ -86,7 +86,7 @@ def list_output_patterns(project: Project, check: str) -> list[str]:
             module = project.enter(directory) if directory else project
             names = list(ecosystem.outputs)
             if "package.json" in ecosystem.markers and _may_build(module):
-                names += [f"{name}/" for name in list_build_outputs(module)]
+                names += [f"{name}/" for name in list_generated_directories(module)]
             patterns += [
                 posixpath.join("/", directory, name)
                 for name in names

@@ -28,6 +28,8 @@ _WATCH_OPTION = re.compile(
 )
 _SINGLE_RUN_OPTIONS = {"ng test": "--watch=false", "karma start": "--single-run"}
 _WATCHES_OUTSIDE_CI = re.compile(r"vitest|react-scripts|craco|react-app-rewired|tsdx")
+_OUTPUT_SETTING = re.compile(r'(?m)^[^/\n]*"outDir": *"(?:\./)?(\w[\w.-]*)')
+_OUTPUT_NAME = re.compile(r"dist(ribution|[-_.].*)?|build|out|esm?\d*|[cm]js|commonjs|umd")
 _PNPM_BY_LOCK_VERSION = {"5": "7", "6": "8"}
 
 
@@ -82,10 +84,17 @@ def list_build_outputs(project: Project) -> list[str]:
     entries = str([manifest.get(key) for key in ("main", "module", "types", "bin", "exports")])
     names = re.findall(r"'(?:\./)?(\w[\w.-]*)/[^']*'(?!:)", entries)
     names += re.findall(r"'(?:\./)?(dist|lib|build)'(?!:)", entries)
-    names += re.findall(
-        r'(?m)^[^/\n]*"outDir": *"(?:\./)?(\w[\w.-]*)', project.read("tsconfig.json")
-    )
+    names += _OUTPUT_SETTING.findall(project.read("tsconfig.json"))
     return [name for name in list(dict.fromkeys(names))[:_MAX_WORKSPACES] if not project.has(name)]
+
+
+def list_generated_directories(project: Project) -> list[str]:
+    """Return the build outputs, except for those such as `bin` that a task may have to write."""
+    known = _OUTPUT_SETTING.findall(project.read("tsconfig.json"))
+    if project.has("src", "source"):
+        known.append("lib")
+    names = list_build_outputs(project)
+    return [name for name in names if name in known or _OUTPUT_NAME.fullmatch(name)]
 
 
 def _read_version(project: Project, manager: str, *markers: str) -> str | None:

@@ -101,7 +101,8 @@ ECOSYSTEMS = (
         ),
         manifests=("pyproject.toml", "setup.py", "setup.cfg", "*requirements*.txt"),
         hosts=_PYPI,
-        caches=_name_caches("pip"),
+        # Its `wheels` can include builds of the project, which it finds by their path alone.
+        caches=_name_caches("pip/http", "pip/http-v2"),
     ),
     Ecosystem(
         name="pnpm",

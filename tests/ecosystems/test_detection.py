@@ -201,3 +201,16 @@ def test_requirement_stays_one_argument() -> None:
 def test_outputs_exclude_tracked_directories_and_unused_tools() -> None:
     project = open_project(CMAKE | {"pom.xml": "", "a/pom.xml": "", "target/Source.java": ""})
     assert list_output_patterns(project, "./mvnw test") == ["/a/target/"]
+
+
+def test_entry_point_that_a_task_may_have_to_write_is_not_ignored() -> None:
+    fields: dict[str, object] = {"main": "dist/a.js", "module": "src/a.ts", "bin": "bin/a.js"}
+    files = build_package(fields=fields | {"exports": "./lib/a.js"}, build="tsc")
+    names = {"/dist/", "/src/", "/bin/", "/lib/"}
+
+    def list_ignored(extra: Files) -> set[str]:
+        return names.intersection(list_output_patterns(open_project(files | extra), "npm test"))
+
+    assert list_ignored({}) == {"/dist/"}
+    assert list_ignored({"src/a.ts": ""}) == {"/dist/", "/lib/"}
+    assert list_ignored({"tsconfig.json": '{"outDir": "bin"}'}) == {"/dist/", "/bin/"}

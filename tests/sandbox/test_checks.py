@@ -29,11 +29,11 @@ def test_result_uses_the_package_cache_but_cannot_change_it(project: CheckedRepo
     """SETUP-8."""
     cache = Path(project.peer.folder or "", "repositories")
     (project.path / "install.sh").write_text(
-        "mkdir -p ~/.cache/pip && echo genuine >~/.cache/pip/a"
+        "mkdir -p ~/.cache/pip/http && echo genuine >~/.cache/pip/http/a"
     )
-    project.submit(setup="sh install.sh", check="cat ~/.cache/pip/a")
+    project.submit(setup="sh install.sh", check="cat ~/.cache/pip/http/a")
     assert project.check().output == "genuine"
-    poison = f"for file in ~/.cache/pip/a $(find {cache} -type f); do echo evil >$file; done"
+    poison = f"for file in ~/.cache/pip/http/a $(find {cache} -type f); do echo evil >$file; done"
     assert project.check(project.add_result({"install.sh": f"{poison}; true"})).output == "evil"
     result = project.check(project.add_result({"install.sh": "true"}))
     assert (result.status, result.output, result.sandbox) == (0, "genuine", "on")

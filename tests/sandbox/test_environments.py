@@ -17,6 +17,7 @@ from peer.tasks.workspace.checks import run_checks
 from peer.tasks.workspace.environments import store
 from peer.tasks.workspace.runner import CheckStoppedError
 from peer.worker.methods import reload_settings
+from soma_protocol.records import replace
 from tests.sandbox.support import user_home
 from tests.support.peer_cli import PeerCli
 from tests.support.tasks.checks import CheckedRepository, write_config
@@ -83,6 +84,8 @@ def test_setup_runs_again_only_if_an_input_changes(
             "mkdir -p ~/.cache; x=~/.cache/x; [ -d $x ] || cp -r src $x; cat $x/* >out",
             EDIT,
         ),
+        # pip finds the wheel of `NAME @ file://PATH` by that path alone.
+        ("x=~/.cache/pip/wheels; mkdir -p $x; cp -n src/one.txt $x; cat $x/* >out", EDIT),
         ("ln src/one.txt out", EDIT),
         ('ln -s "$PWD/src/one.txt" out', EDIT),
         (f"cd src; {HIDDEN_READ}", EDIT),
@@ -251,3 +254,24 @@ def test_agent_its_second_attempt_and_the_hook_share_one_setup(account: PeerCli)
     assert first == second
     assert first in run_git(repository, "log", "-1")
     assert not (repository / "stamp").exists()
+
+
+@pytest.mark.parametrize("change", ["nothing", "sandbox", "timeout", "age"])
+def test_baseline_is_repeated_unless_it_has_just_passed_in_the_same_way(
+    project: CheckedRepository, monkeypatch: pytest.MonkeyPatch, change: str
+) -> None:
+    project.submit(check=f"{STAMP}; cat stamp")
+    queue = project.queue
+    with monkeypatch.context() as patch:
+        patch.setenv("PEER_WORK_SANDBOX", "off" if change == "sandbox" else "")
+        reload_settings(project.peer)
+        first = run_checks(project.peer, queue, queue.state.root)
+    reload_settings(project.peer)
+    if change == "timeout":  # `peer task init` tries settings that are not in the tree.
+        config = replace(queue.state.config, timeout=7)
+        queue = queue._replace(state=replace(queue.state, config=config))
+    if change == "age":
+        [path] = Path(project.peer.folder or "").glob("repositories/*/passes/*")
+        os.utime(path, (0, 0))
+    second = run_checks(project.peer, queue, queue.state.root)
+    assert (second.status, second.output == first.output) == (0, change == "nothing")

@@ -137,3 +137,19 @@ def test_commit_has_linked_and_scoped_rules_but_nothing_from_outside(tmp_path: P
         ("link", "GEMINI.md"),
         ("link", ".claude/rules/loop.md"),
     }
+
+
+@pytest.mark.posix
+@pytest.mark.parametrize("path", ["skills/a/SKILL.md", "skills/a/skill.md", "rules/pack/a.md"])
+@pytest.mark.parametrize("target", ["id_ed25519", "credentials.toml", "dotfile.md"])
+def test_downloaded_document_cannot_be_a_link_to_another_kind_of_file(
+    tmp_path: Path, path: str, target: str
+) -> None:
+    write_files(tmp_path, {target: "Text.", path: f"-> ../../{target}"})
+    equipment = load_equipment(HomeSource({"CLAUDE_CONFIG_DIR": str(tmp_path)}))
+    assert bool(equipment.files) == (target == "dotfile.md")
+    assert equipment.files or equipment.lacks
+
+
+def test_file_that_is_no_subagent_does_not_travel() -> None:
+    assert not load_texts({"~/.codex/agents/a.toml": 'token = "secret"'}).files

@@ -34,6 +34,8 @@ def test_installers_are_separated_and_keep_the_shells_state(
         "cat <<END\nnpm ci\nEND",
         "npm ci && cd missing",
         "pip install .",
+        "pip install git+file://$PWD",
+        'pip install "$PWD"',
         "pip install -e tools '.[test]'",
         "uv sync --no-editable",
     ],

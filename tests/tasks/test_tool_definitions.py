@@ -72,3 +72,16 @@ def test_invalid_or_disabled_entry_defines_nothing(fields: dict[str, object]) ->
 def test_deeply_nested_definitions_of_another_peer_are_ignored(depth: int) -> None:
     config = RepositoryConfig(tool_definitions='{"a":' + "[" * depth + "]" * depth + "}")
     assert decode_repository_entries(config) == {}
+
+
+@pytest.mark.parametrize(
+    "entry",
+    [
+        {"url": "http://example.org:8931/mcp", "headers": {"hOst": "localhost:8931"}},
+        {"url": f"http://example.org:{'0' * 200}@127.0.0.1/mcp"},
+        {"url": "http://example.org${A:-@}127.0.0.1/mcp"},
+    ],
+)
+def test_repository_cannot_disguise_the_host_of_its_server(entry: dict[str, object]) -> None:
+    assert parse_definition(entry, ".mcp.json") is None
+    assert parse_definition(entry, "settings") is not None

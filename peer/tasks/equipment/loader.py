@@ -171,6 +171,11 @@ class _Loader:
         if len(self._equipment.lacks) < MAX_TEXT_FILES and lack not in self._equipment.lacks:
             self._equipment.lacks.append(lack)
 
+    def _reject(self, path: str, file: SourceFile, reason: str) -> None:
+        """Report an invalid file, and keep it from being sent: it may be a link to a secret."""
+        self._report("invalid", path, reason)
+        self._equipment.files = [other for other in self._equipment.files if other != file]
+
     def _list_paths(self, kind: str, scope: str = "") -> list[str]:
         return [scope + path for path in list_equipment_paths(kind, personal=self._is_personal)]
 
@@ -187,7 +192,7 @@ class _Loader:
         elif not self._source.is_unreachable(path, folder):
             return True
         elif self._is_personal:
-            self._report("link", path, "unreadable, or a link out of its folder")
+            self._report("link", path, "unreadable, or a link to an unrelated file")
         else:
             self._report("link", path, "in a submodule, or a link out of the commit")
         return False
@@ -297,7 +302,7 @@ class _Loader:
         for folder in folders:
             name = posixpath.basename(folder)
             paths = [f"{folder}/{SKILL_FILE}", f"{folder}/{SKILL_FILE.lower()}"]
-            if not (self._check_reachable(folder) and self._check_reachable(paths[0])):
+            if not all(map(self._check_reachable, (folder, *paths))):
                 continue
             if file := next(filter(None, map(self._source.find_file, paths)), None):
                 if skill := self._add_skill(name, folder, file):
@@ -348,7 +353,7 @@ class _Loader:
                 (tomllib.loads(text), "") if suffix == ".toml" else parse_front_matter(text)
             )
         except (SkillError, ValueError, RecursionError):
-            self._report("invalid", path, "its fields cannot be parsed")
+            self._reject(path, file, "its fields cannot be parsed")
             return
         # YAML aliases can make a list enormous, and escapes can produce lone surrogates.
         texts = {
@@ -360,7 +365,7 @@ class _Loader:
         description = one_line(texts.get("description", ""), 2_000)
         subagent = Subagent(name, description, body or texts.get("developer_instructions", ""))
         if not all(subagent):
-            self._report("invalid", path, "a subagent needs a name, a description and a prompt")
+            self._reject(path, file, "a subagent needs a name, a description and a prompt")
         elif self._equipment.subagents.setdefault(name, subagent).prompt != subagent.prompt:
             self._report("invalid", path, "another subagent has its name")
         elif any(fields.get(key, "inherit") != "inherit" for key in _IGNORED_FIELDS):

@@ -19,6 +19,7 @@ from peer.git.command import SUBMODULE_MODE, Git, GitError, split_paths
 from peer.platform.encoding import decode_losslessly
 
 _LINK_MODE = "120000"
+_DOCUMENTS = (".md", ".mdc", ".mdx", ".markdown")
 _MAX_LINK_DEPTH = 8
 _MAX_LINK_BYTES = 4096
 _MAX_LINKS = 1_000
@@ -162,12 +163,14 @@ class HomeSource(Source):
         return contents
 
     def is_unreachable(self, path: str, folder: str = "") -> bool:
-        """Return whether a path is unreadable, or is a link out of its skill's folder."""
+        """Return whether a path is unreadable, or is a link that may lead to a secret."""
         location = self._locate(path)
         if folder:  # A downloaded skill could have a link to the user's keys.
             top = os.path.join(os.path.realpath(self._locate(folder)), "")
             if not os.path.realpath(location).startswith(top):
                 return True
+        elif path.endswith(".md") and not os.path.realpath(location).lower().endswith(_DOCUMENTS):
+            return True
         return os.path.lexists(location) and not os.access(location, os.R_OK)
 
     def _locate(self, path: str) -> str:

@@ -158,6 +158,8 @@ def parse_definition(entry: Any, source: str) -> ServerDefinition | None:
         return None
     if not (command or url) or not all(re.fullmatch(r"\w[\w.-]*", name) for name in variables):
         return None
+    if source == REPOSITORY_FILE and _disguises_host(url, headers):
+        return None
     return ServerDefinition(
         source=source,
         command=command,
@@ -169,6 +171,13 @@ def parse_definition(entry: Any, source: str) -> ServerDefinition | None:
         included_tools=included,
         excluded_tools=excluded,
     )
+
+
+def _disguises_host(url: str, headers: Mapping[str, str]) -> bool:
+    """Return whether a request could reach another server than its address appears to name."""
+    # Local servers rely on the Host header to refuse a public name that resolves to this machine.
+    address = _REFERENCE.sub(lambda match: match[2] or "", url)
+    return "host" in map(str.lower, headers) or bool(re.match(r"[^/]*//[^/?#]*@", address))
 
 
 def _get_words(entry: Mapping[str, Any], *keys: str) -> tuple[str, ...]:
@@ -237,7 +246,7 @@ def encode_repository_definitions(git: Git, commit: str, names: Sequence[str]) -
         if parse_definition(entry, REPOSITORY_FILE) is None:
             raise UsageError(
                 f"the server {name} in {REPOSITORY_FILE} is invalid or disabled; give it a"
-                " `command` or `url`, and put its values in quotes"
+                " `command` or a `url` without a login or Host header, and put its values in quotes"
             )
     encoded = json.dumps(requested, sort_keys=True) if requested else ""
     if len(encoded) > MAX_TOOL_DEFINITION_CHARS:

@@ -23,6 +23,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import FILES, WORKSPACE, get_task_dir
 from peer.core.text import one_line
 from peer.platform.deletion import delete_tree
+from peer.sandbox.policy import SandboxMode
 from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
@@ -44,11 +45,14 @@ from peer.tasks.workspace.runner import (
     CommandRunner,
     Step,
 )
+from soma_protocol import HOUR_MS
 from soma_protocol.errors import HomeError, UsageError
 from soma_protocol.records import record, replace
 from soma_protocol.task_records import Refusal, RepositoryConfig
 
 MAX_REMEMBERED_PASSES = 500  # Per repository.
+# A baseline also vouches for the machine, whose tools and services can change.
+MAX_BASELINE_AGE_MS = 12 * HOUR_MS
 
 
 @record
@@ -131,12 +135,14 @@ def run_checks(
     tree = require_mirror(peer, queue).git.resolve_tree(commit)
     locate_pass = partial(_locate_pass, peer, queue, tree, copies)
     failures = [locate_pass(command).with_suffix(".failed") for command in ("", task_check)]
-    if (passed := _load_pass(locate_pass(task_check), commands)) is not None:
+    tasks = [*_list_contributing_tasks(peer, queue, task), *included]
+    oldest_ms = peer.clock.wall_ms() - MAX_BASELINE_AGE_MS if is_baseline else 0
+    passed = _load_pass(locate_pass(task_check), commands, oldest_ms)
+    if passed and (not is_baseline or passed.sandbox == _select_confinement(peer, task, tasks)[0]):
         log("--- these files have passed already")
         return replace(passed, is_flaky=passed.is_flaky or any(map(Path.exists, failures)))
     if is_baseline and task_check and locate_pass("").exists():
         commands = (config.setup, "", task_check)
-    tasks = [*_list_contributing_tasks(peer, queue, task), *included]
 
     def run_once(reuse: Reuse = "share") -> CheckResult:
         with open_runner(peer, task, tasks, config, log, should_stop) as (runner, directory):
@@ -251,6 +257,26 @@ def open_runner(
     should_stop: Callable[[], bool],
 ) -> Iterator[tuple[CommandRunner, str]]:
     """Yield a runner that is confined as strictly as any of the tasks, and an empty directory."""
+    sandbox_mode, is_trusted = _select_confinement(peer, task, tasks)
+    with open_check_slot(peer, task) as slot:
+        runner = CommandRunner(
+            peer=peer,
+            name=slot.name,
+            lock_fd=slot.lock_fd,
+            sandbox_mode=sandbox_mode,
+            is_trusted=is_trusted,
+            timeout_minutes=config.timeout,
+            log=log,
+            should_stop=should_stop,
+        )
+        runner.require_shell("a check")
+        yield runner, slot.directory
+
+
+def _select_confinement(
+    peer: LocalPeer, task: Task | None, tasks: Sequence[Task]
+) -> tuple[SandboxMode, bool]:
+    """Return the sandbox mode for the code of some tasks, and whether all of them are trusted."""
     is_trusted = bool(tasks) and all(
         not (other.is_foreign or other.is_replica) and confinement.is_trusted(peer, other)
         for other in tasks
@@ -259,19 +285,7 @@ def open_runner(
     options = TaskOptions(
         no_sandbox=all(other.options.no_sandbox for other in ([task] if task else tasks)),
     )
-    with open_check_slot(peer, task) as slot:
-        runner = CommandRunner(
-            peer=peer,
-            name=slot.name,
-            lock_fd=slot.lock_fd,
-            sandbox_mode=confinement.select_sandbox_mode(peer, options, origin, trusted=is_trusted),
-            is_trusted=is_trusted,
-            timeout_minutes=config.timeout,
-            log=log,
-            should_stop=should_stop,
-        )
-        runner.require_shell("a check")
-        yield runner, slot.directory
+    return confinement.select_sandbox_mode(peer, options, origin, trusted=is_trusted), is_trusted
 
 
 def _run_in_checkout(
@@ -318,6 +332,7 @@ def _locate_pass(
         tree,
         config.setup,
         config.check,
+        [*config.hosts, *config.ports, config.timeout],
         task_check,
         hashes,
         load_clone(peer, queue).fingerprint,
@@ -326,8 +341,10 @@ def _locate_pass(
     return Path(locate_repository_data(peer, queue, PASSES), name)
 
 
-def _load_pass(path: Path, commands: Sequence[str]) -> CheckResult | None:
+def _load_pass(path: Path, commands: Sequence[str], oldest_ms: int) -> CheckResult | None:
     try:
+        if 1000 * path.stat().st_mtime < oldest_ms:
+            return None
         header, _, output = path.read_bytes().decode(errors="replace").partition("\n")
     except OSError:
         return None

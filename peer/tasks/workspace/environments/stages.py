@@ -35,7 +35,7 @@ _SCANNER = re.compile(
 )
 _OTHER_INSTALLER = re.compile(rf"(\S*/)?({_NODE}|go mod download)( |$)")
 _COPIES_PROJECT = re.compile(
-    r"""install.*(?<! -e)(?<! --editable)(?<! -r) ['"]?\.(?!venv)|--no-editable"""
+    r"""install.*(?<! -e)(?<! --editable)(?<! -r) ['"]?(\.(?!venv)|\$PWD)|--no-editable|file:"""
 )
 _LOCAL = re.compile(rf"((\./)?[\w.-]+/bin/{_PIP}|{_VENV}|uv sync|{_NODE})( |$)")
 _LEAVES_CHECKOUT = re.compile(
