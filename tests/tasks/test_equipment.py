@@ -153,3 +153,14 @@ def test_downloaded_document_cannot_be_a_link_to_another_kind_of_file(
 
 def test_file_that_is_no_subagent_does_not_travel() -> None:
     assert not load_texts({"~/.codex/agents/a.toml": 'token = "secret"'}).files
+
+
+@pytest.mark.posix
+def test_personal_rule_cannot_import_credentials(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
+    write_files(tmp_path, {".claude/CLAUDE.md": "Never read @~/.ssh/key", ".ssh/key": "secret"})
+    equipment = load_equipment(HomeSource({}))
+    assert [file.path for file in equipment.files] == [RULES]
+    assert list_lacks(equipment) == {("import", "~/.ssh/key")}

@@ -174,7 +174,8 @@ class _Loader:
     def _reject(self, path: str, file: SourceFile, reason: str) -> None:
         """Report an invalid file, and keep it from being sent: it may be a link to a secret."""
         self._report("invalid", path, reason)
-        self._equipment.files = [other for other in self._equipment.files if other != file]
+        if path.endswith(".toml"):  # A rule may import a Markdown file.
+            self._equipment.files = [other for other in self._equipment.files if other != file]
 
     def _list_paths(self, kind: str, scope: str = "") -> list[str]:
         return [scope + path for path in list_equipment_paths(kind, personal=self._is_personal)]

@@ -17,6 +17,8 @@ from typing import NamedTuple
 from peer.catalog import list_programs
 from peer.git.command import SUBMODULE_MODE, Git, GitError, split_paths
 from peer.platform.encoding import decode_losslessly
+from peer.sandbox.credentials import CREDENTIAL_PATHS
+from peer.sandbox.paths import has_prefix
 
 _LINK_MODE = "120000"
 _DOCUMENTS = (".md", ".mdc", ".mdx", ".markdown")
@@ -134,6 +136,9 @@ class HomeSource(Source):
 
     def __init__(self, environment: Mapping[str, str]) -> None:
         self._locations = {}
+        self._credentials = [
+            os.path.realpath(os.path.expanduser(f"~/{name}")) for name in CREDENTIAL_PATHS
+        ]
         for program in list_programs():
             directory, variable = program.personal_directory
             if value := environment.get(variable):
@@ -147,9 +152,11 @@ class HomeSource(Source):
         return []
 
     def find_file(self, path: str) -> SourceFile | None:
-        """Return a file under the given path."""
+        """Return a file under the given path, unless it is known to hold credentials."""
         with suppress(OSError, ValueError):
             status = os.stat(self._locate(path))
+            if has_prefix(os.path.realpath(self._locate(path)), self._credentials):
+                return None
             if stat.S_ISREG(status.st_mode) and os.access(self._locate(path), os.R_OK):
                 return SourceFile(path, status.st_size, bool(status.st_mode & stat.S_IXUSR))
         return None
