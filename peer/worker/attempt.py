@@ -358,7 +358,7 @@ class Attempt:
     @contextmanager
     def collect_refusals(self, sandbox: Sandbox | None) -> Iterator[Callable[[str], None]]:
         """Yield a function that takes the output of commands, and extend `refusals` afterwards."""
-        finder = RefusalFinder(self.peer, sandbox, is_trusted=self.is_trusted)
+        finder = RefusalFinder(self.peer, sandbox, may_probe=self.is_trusted)
         yield finder.add_output
         self.refusals += finder.list_refusals()
 

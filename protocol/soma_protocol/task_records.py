@@ -40,13 +40,13 @@ class Refusal:
             `private` path that should stay hidden.
         subject: Its name, number or absolute path.
         machine: The peer that ran the command.
-        setting: The hosts or paths that this peer allows already; absent if they are too many.
+        is_guess: Whether that peer did not look whether the path or port exists.
     """
 
     kind: RefusalKind
     subject: Annotated[str, Matches(REFUSAL_SUBJECT, 200)]
     machine: AddressText
-    setting: Line | None = None
+    is_guess: bool = False
 
 
 Refusals = Annotated[tuple[Refusal, ...], AtMost(MAX_REFUSALS)]

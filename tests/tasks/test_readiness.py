@@ -17,6 +17,7 @@ from peer.tasks.submission.repair import submit_repair
 from peer.tasks.submission.request import NewTask
 from peer.tasks.submission.submit import add_task, submit_tasks
 from peer.tasks.workspace.repositories import name_queue
+from soma_protocol.records import replace
 from soma_protocol.task_messages import CheckSummary
 from soma_protocol.task_records import MergeQueueState, Refusal, RepositoryConfig
 from tests.support import homes
@@ -134,6 +135,14 @@ def test_repair_is_suggested_only_for_failed_tests(
     run_baseline(network, check)
     assert classify_failure(core, homes.get_task(core, task.id)) == cause
     assert ("--repair" in assess_start(core).remedy.splitlines()[0]) == (cause == "tests")
+
+
+def test_guessed_refusal_does_not_displace_the_repair(network: Network) -> None:
+    core = network.peers["core"]
+    task = submit(network, check="pytest")
+    guess = replace(REFUSAL, kind="port", subject="5432", is_guess=True)
+    run_baseline(network, replace(FAILED, refusals=(guess,)))
+    assert classify_failure(core, homes.get_task(core, task.id)) == "tests"
 
 
 @pytest.mark.parametrize("options", [{"squad": "dev"}, {"on": "scout", "reviewer": "core"}])

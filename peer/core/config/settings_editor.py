@@ -14,6 +14,7 @@ from peer.core.config import settings
 from peer.core.config.settings import SettingValue
 from peer.core.config.settings_file import read_settings_text
 from peer.core.lock import wait_for_lock
+from peer.platform.shell import split_command
 from peer.storage.paths import write_private
 from soma_protocol.errors import UsageError
 
@@ -27,6 +28,24 @@ def save_setting(folder: str, name: str, value: SettingValue) -> str:
         value: The new value.
     """
     return update_settings(folder, {name: value})
+
+
+def extend_setting(folder: str, name: str, entries: str) -> str:
+    """Add entries to the sandbox's hosts or paths in `settings.toml`, and return the file's path.
+
+    Raises:
+        UsageError: The setting is another one, or the entries are invalid.
+    """
+    if name not in ("work.hosts", "work.read"):
+        raise UsageError("--add works only for work.hosts and work.read; give the whole value")
+    path = os.path.join(folder, settings.SETTINGS_FILE)
+    current = str(settings.parse_settings_text(path, read_settings_text(path)).get(name, ""))
+    try:
+        if {*split_command(entries)} <= {*split_command(current)}:
+            return path
+    except ValueError as error:
+        raise UsageError(f"{name} would have an open quote; close it") from error
+    return save_setting(folder, name, settings.parse_setting(name, f"{current} {entries}".strip()))
 
 
 def unset_setting(folder: str, name: str) -> str:

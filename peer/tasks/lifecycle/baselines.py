@@ -46,9 +46,10 @@ def classify_failure(peer: LocalPeer, task: Task) -> Cause:
     """Return the cause of the failed baseline that has paused a task."""
     state = peer.home.merge_queues.get(task.code.queue).state
     check = task.result_metadata.check or CheckSummary(is_setup=True)
+    is_refused = not all(refusal.is_guess for refusal in check.refusals)
     causes: dict[Cause, object] = {
         "task_check": state.baseline != "failed",
-        "refusal": check.refusals and check.status not in CANNOT_RUN_STATUSES,
+        "refusal": is_refused and check.status not in CANNOT_RUN_STATUSES,
         "timeout": check.status == _TIMEOUT_STATUS,
         "setup": check.is_setup,
         "program": check.status in CANNOT_RUN_STATUSES,

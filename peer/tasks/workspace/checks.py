@@ -265,6 +265,7 @@ def open_runner(
             lock_fd=slot.lock_fd,
             sandbox_mode=sandbox_mode,
             is_trusted=is_trusted,
+            is_for_user=task is None and not tasks,
             timeout_minutes=config.timeout,
             log=log,
             should_stop=should_stop,

@@ -13,7 +13,7 @@ import re
 from collections.abc import Sequence
 
 from peer.core.local_peer import LocalPeer
-from peer.platform.shell import quote_posix
+from peer.platform.shell import quote_argument
 from peer.sandbox.credentials import may_hold_credentials
 from peer.sandbox.paths import has_prefix
 from peer.storage.tasks.rows import Task
@@ -22,7 +22,10 @@ from soma_protocol.task_records import Refusal, RepositoryConfig
 
 # Loopback and link-local addresses are left out: they lead to local services and cloud credentials.
 _ADDRESS = r"(?!127\.|169\.254\.)[1-9]\d{0,2}(\.(0|[1-9]\d{0,2})){3}"
-_PLAIN_SETTING = r"""[\w ~/.*@+,:='"-]*"""
+_METADATA_HOST = r"(metadata|instance-data)\..*|100\.100\.100\.200|168\.63\.129\.16|192\.0\.0\.192"
+# Docker, Kubernetes, Vault and the debuggers of browsers and Node would undo the sandbox.
+_CONTROL_PORTS = (2375, 2376, 6443, 8200, 9222, 9229, 10250)
+_PATH_KINDS = ("path", "read_only", "private")
 _HINTS = {
     "closed": "the sandbox on {machine} refused {subjects}; use a public host name instead",
     "unreachable": (
@@ -30,8 +33,8 @@ _HINTS = {
         "and HTTPS_PROXY there, or configure a mirror"
     ),
     "program": (
-        "the command found no {subjects} on {machine}; install it there, then run `peer agent "
-        "list` in a terminal that finds it, which records your PATH"
+        "the command found no {subjects} on {machine}; have `setup` install it, or install it "
+        "there and run `peer agent list` in a terminal that finds it, which records your PATH"
     ),
     "direct": (
         "the sandbox on {machine} allows no direct connection to {subjects}; use a remote host "
@@ -40,6 +43,10 @@ _HINTS = {
     "local_port": (
         "the sandbox on {machine} blocks the local port {subjects}; use a repository with `ports` "
         f"in {CONFIG_FILE}, or submit a local task with --no-sandbox"
+    ),
+    "control_port": (
+        "the sandbox on {machine} blocks the local port {subjects}, which usually gives control of "
+        "the machine; leave out the tests that need it"
     ),
     "read_only": (
         "the sandbox on {machine} cannot write {subjects}; write to the working directory, $HOME "
@@ -58,6 +65,9 @@ def list_task_hints(peer: LocalPeer, task: Task) -> tuple[str, ...]:
     refusals = (*(metadata.check.refusals if metadata.check else ()), *metadata.refusals)
     if not refusals:
         return ()
+    if task.is_replica and all("@" in run.engine for run in peer.home.tasks.list_runs(task)):
+        # A coordinator must not talk the user into opening a sandbox that never ran the task.
+        refusals = tuple(refusal for refusal in refusals if refusal.machine != peer.address)
     queue = peer.home.merge_queues.find(task.code.queue)
     return describe_refusals(peer, refusals, queue.state.config if queue else None)
 
@@ -82,35 +92,48 @@ def describe_refusals(
         config: The repository's configuration, or None for a task without a repository.
         is_trial: Whether `peer task init` ran the commands, so that no task waits for the fix.
     """
-    groups: dict[tuple[str, str], list[Refusal]] = {}
-    for refusal in refusals:
-        groups.setdefault((_select_remedy(refusal, config), refusal.machine), []).append(refusal)
+    groups: dict[tuple[str, str, bool], list[str]] = {}
+    for refusal in filter(_is_well_formed, dict.fromkeys(refusals)):
+        key = (_select_remedy(refusal, config), refusal.machine, refusal.is_guess)
+        subject = f'"{refusal.subject}"' if " " in refusal.subject else refusal.subject
+        groups.setdefault(key, []).append(subject)
     hints = []
-    for (remedy, address), group in groups.items():
+    for (remedy, address, is_guess), subjects in groups.items():
         machine = peer.short_name(address)
-        subjects = list(dict.fromkeys(refusal.subject for refusal in group))
         listed = ", ".join(subjects)
         if remedy in _HINTS:
-            hints.append(_HINTS[remedy].format(machine=machine, subjects=listed))
-            continue
-        if config is not None and remedy in ("hosts", "ports"):
-            fix = _suggest_config_line(config, remedy, subjects, is_trial)
+            hint = _HINTS[remedy].format(machine=machine, subjects=listed)
         else:
-            fix = f"{_suggest_setting(peer, remedy, group[0], subjects)} on {machine}"
-        verb = {"ports": "blocks the local port", "work.read": "hides"}.get(remedy, "refused")
-        hints.append(f"the sandbox on {machine} {verb} {listed}; {fix}")
+            if config is not None and remedy in ("hosts", "ports"):
+                fix = _suggest_config_line(config, remedy, subjects, is_trial)
+            else:
+                fix = _suggest_setting(remedy, machine, subjects)
+            verb = {"ports": "blocks the local port", "work.read": "hides"}.get(remedy, "refused")
+            hint = f"the sandbox on {machine} {verb} {listed}; {fix}"
+        hints.append(f"possible cause, judging by the output: {hint}" if is_guess else hint)
     return tuple(hints)
+
+
+def _is_well_formed(refusal: Refusal) -> bool:
+    """Return whether a subject is a single name or path, which cannot pass for advice."""
+    if refusal.kind in _PATH_KINDS:
+        return refusal.subject.startswith("/") and not re.search("[:, ] |peer ", refusal.subject)
+    return " " not in refusal.subject
 
 
 def _select_remedy(refusal: Refusal, config: RepositoryConfig | None) -> str:
     """Return a key of `.peer.toml`, the name of a setting, or a key of `_HINTS`."""
     subject = refusal.subject
     if refusal.kind == "host":
+        if re.fullmatch(_METADATA_HOST, subject):
+            return "closed"
         if find_host_problem(subject):
             return "work.hosts" if re.fullmatch(_ADDRESS, subject, re.ASCII) else "closed"
         return "work.hosts" if config is None else "hosts"
     if refusal.kind == "port":
         is_valid = subject.isdecimal() and not find_port_problem(int(subject))
+        if is_valid and int(subject) in _CONTROL_PORTS:
+            return "control_port"
         return "ports" if is_valid and config is not None else "local_port"
     if refusal.kind == "path":
         is_plain = subject == posixpath.normpath("/" + subject.lstrip("/"))
@@ -133,22 +156,11 @@ def _suggest_config_line(
     creation = " (`peer task init` creates it)" if config.detected else ""
     return (
         f"to allow it, commit `{line}` in {CONFIG_FILE}{creation}, then run `peer task rebase` and "
-        "approve the request"
+        "approve the request that `peer task allow` lists"
     )
 
 
-def _suggest_setting(peer: LocalPeer, name: str, refusal: Refusal, subjects: Sequence[str]) -> str:
-    if refusal.machine == peer.address:
-        current = getattr(peer.settings.work, name.removeprefix("work."))
-        identity = ""
-    else:
-        current = refusal.setting
-        # The command then fails on any other machine, whose settings it would overwrite.
-        identity = f" --as {peer.short_name(refusal.machine)}"
-    added = " ".join(f'"{subject}"' if " " in subject else subject for subject in subjects)
-    if current is None or not re.fullmatch(_PLAIN_SETTING, current):
-        return f"to allow it for every task, add {added} to the setting {name}"
-    value = current if f" {added} " in f" {current} " else f"{current} {added}".strip()
-    return (
-        f"to allow it for every task, run `peer config set {name} {quote_posix(value)}{identity}`"
-    )
+def _suggest_setting(name: str, machine: str, subjects: Sequence[str]) -> str:
+    # With --as, the command fails if it is pasted on the wrong machine.
+    command = f"peer config set {name} --add {quote_argument(' '.join(subjects))} --as {machine}"
+    return f"to allow it for every task, run `{command}` on {machine}"

@@ -159,6 +159,7 @@ class CommandRunner:
         timeout_minutes: The time limit of all steps together. Exceeding it is `TIMEOUT_STATUS`.
         log: Receives each line of output, and a heading for each step.
         should_stop: Polled several times a second.
+        is_for_user: Whether the run belongs to no task, so that only the user sees its result.
     """
 
     peer: LocalPeer
@@ -169,6 +170,7 @@ class CommandRunner:
     timeout_minutes: int
     log: Callable[[str], None]
     should_stop: Callable[[], bool]
+    is_for_user: bool = False
 
     def require_shell(self, need: str) -> None:
         """Raise CheckBlockedError, which names the `need`, if no command may run here."""
@@ -222,7 +224,9 @@ class CommandRunner:
                         additions=additions,
                     )
                 )
-            finder = RefusalFinder(self.peer, sandbox, is_trusted=self.is_trusted)
+            finder = RefusalFinder(
+                self.peer, sandbox, may_probe=self.is_trusted or self.is_for_user
+            )
             result = _follow_steps(self, steps, start, finder, sandbox.scratch if sandbox else "")
         if result.index < 0:
             raise OSError(f"the command did not start: {one_line(result.output, 200)}")
@@ -236,12 +240,11 @@ def _follow_steps(
     finder: RefusalFinder,
     scratch: str,
 ) -> StepResult:
-    timeout_minutes = runner.timeout_minutes
     marker = f"peer-step-{runner.peer.entropy.random_bytes(8).hex()}"
     last_lines = deque[str](maxlen=MAX_OUTPUT_LINES)
     index = -1
     checked_ms = runner.peer.clock.monotonic_ms()
-    deadline_ms = checked_ms + timeout_minutes * _MINUTE_MS
+    deadline_ms = checked_ms + runner.timeout_minutes * _MINUTE_MS
     has_timed_out = False
     process = start(build_shell_command("".join(_build_script(step, marker) for step in steps)))
     try:
@@ -259,6 +262,7 @@ def _follow_steps(
                     deadline_ms += _start_step(runner, process, steps[index:], scratch)
                     if steps[index].command:
                         last_lines.clear()
+                        finder.clear_output()
                         runner.log(f"--- {steps[index].command}")
             now_ms = runner.peer.clock.monotonic_ms()
             if now_ms - checked_ms >= _STOP_CHECK_INTERVAL_MS:
@@ -272,7 +276,9 @@ def _follow_steps(
         status = process.stop()
     if has_timed_out:
         status = TIMEOUT_STATUS
-        last_lines.append(f"stopped after {timeout_minutes} min; `timeout` in .peer.toml sets this")
+        last_lines.append(
+            f"stopped after {runner.timeout_minutes} min; `timeout` in .peer.toml sets this"
+        )
         runner.log(last_lines[-1])
     elif status == 0 and index + 1 < len(steps):
         status = 1  # A sandbox that was killed may report success.

@@ -50,9 +50,12 @@ def show_settings(invocation: Invocation) -> None:
 @click.option(
     "--default", "default", is_flag=True, help="Reset the setting by removing it from settings.toml"
 )
-def set_setting(invocation: Invocation, name: str, value: str | None, default: bool) -> None:
+@click.option("--add", is_flag=True, help="Keep the current entries of work.hosts or work.read")
+def set_setting(
+    invocation: Invocation, name: str, value: str | None, default: bool, add: bool
+) -> None:
     """Set NAME to VALUE in settings.toml, leaving all other lines unchanged."""
-    if (value is None) != default:
+    if (value is None) != default or (add and default):
         raise UsageError(
             f"specify either a value, as in `peer config set {name} VALUE`, or --default to reset "
             "it"
@@ -63,6 +66,8 @@ def set_setting(invocation: Invocation, name: str, value: str | None, default: b
     folder, identity = invocation.identity()
     if value is None:
         path = settings_editor.unset_setting(folder, name)
+    elif add:
+        path = settings_editor.extend_setting(folder, name, value)
     else:
         path = settings_editor.save_setting(folder, name, settings.parse_setting(name, value))
     # Ticks will now start tasks, and a scheduler does not give them the user's PATH.
