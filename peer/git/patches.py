@@ -14,6 +14,7 @@ from typing import NamedTuple
 from peer.git.command import Git, GitError
 
 LINK_MODE = "120000"
+ABSENT_MODE = "000000"
 EXECUTABLE_MODE = "100755"
 MAX_PATCH_CHARS = 512 << 10
 MAX_LOCK_FILE_PATCH_CHARS = 8 << 20

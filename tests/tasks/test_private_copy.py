@@ -176,11 +176,9 @@ def test_files_over_a_limit_are_refused(
         runs.save()
 
 
-def test_link_in_the_checkout_is_refused_or_replaced_but_never_followed(runs: Runs) -> None:
+def test_link_in_the_checkout_is_replaced_but_never_followed(runs: Runs) -> None:
     runs.save()
     (runs.check / "repo/deps").symlink_to(runs.outside)
-    with pytest.raises(CopyError):
-        restore_files(str(runs.saved), str(runs.check), may_replace=lambda path: False)
     runs.restore(runs.check)
     assert os.listdir(runs.outside) == ["secret"]
 

@@ -16,11 +16,11 @@ from typing import NamedTuple
 
 from peer.catalog import list_programs
 from peer.git.command import SUBMODULE_MODE, Git, GitError, split_paths
+from peer.git.patches import LINK_MODE
 from peer.platform.encoding import decode_losslessly
 from peer.sandbox.credentials import CREDENTIAL_PATHS
 from peer.sandbox.paths import has_prefix
 
-_LINK_MODE = "120000"
 _DOCUMENTS = (".md", ".mdc", ".mdx", ".markdown")
 _MAX_LINK_DEPTH = 8
 _MAX_LINK_BYTES = 4096
@@ -115,7 +115,7 @@ class CommitSource(Source):
             mode, _, _, size = self.entries.get(prefix, [""] * 4)
             if mode == SUBMODULE_MODE:
                 return ""
-            if mode == _LINK_MODE:
+            if mode == LINK_MODE:
                 target = self._read_link(prefix, size)
                 joined = posixpath.join(posixpath.dirname(prefix), target, *parts[count:])
                 return self._resolve(joined, depth + 1) if target else ""

@@ -15,21 +15,21 @@ from soma_protocol.task_messages import CheckSummary
 
 Cause = Literal["tests", "setup", "refusal", "program", "timeout", "detection", "task_check"]
 
-CANNOT_RUN_STATUSES = (126, 127)  # A shell's: the program is not executable, or not found.
-_TIMEOUT_STATUS = 124  # As reported by timeout(1).
+CANNOT_RUN_STATUSES = (126, 127)  # From a shell: the program is not executable, or not found.
+TIMEOUT_STATUS = 124  # As reported by timeout(1).
 # Test runners print these if the project does not use them.
 _WRONG_RUNNER = re.compile(
     r"no tests ran|Ran 0 tests|No tests (were )?found|no test specified|Missing script"
     r"|No module named '?pytest|Failed to spawn|command not found|Don't know how to build task",
     re.IGNORECASE,
 )
-MISSING_FILE_HINT = "if it needs an uncommitted file, commit that or use `copy` in .peer.toml"
+MISSING_FILE_HINT = "if it needs an uncommitted file, commit the file or use `copy` in .peer.toml"
 _REBASE = "run `peer task rebase`"
 _REMEDIES: dict[Cause, str] = {
     "tests": "have an agent repair it first with `peer task retry {id} --repair`, or commit a fix "
     f"and {_REBASE}",
     "setup": f"commit a fix for setup or install its tools on {{machine}}, then {_REBASE}",
-    "refusal": f"once the command has what it lacked, {_REBASE}",
+    "refusal": f"once the command has the access that it needs, {_REBASE}",
     "program": f"install the program on {{machine}} or commit another check, then {_REBASE}",
     "timeout": f"commit a higher `timeout` or a faster command in .peer.toml, then {_REBASE}",
     "detection": f"commit a check that runs this project's tests, then {_REBASE}",
@@ -50,7 +50,7 @@ def classify_failure(peer: LocalPeer, task: Task) -> Cause:
     causes: dict[Cause, object] = {
         "task_check": state.baseline != "failed",
         "refusal": is_refused and check.status not in CANNOT_RUN_STATUSES,
-        "timeout": check.status == _TIMEOUT_STATUS,
+        "timeout": check.status == TIMEOUT_STATUS,
         "setup": check.is_setup,
         "program": check.status in CANNOT_RUN_STATUSES,
         "detection": state.config.detected and _WRONG_RUNNER.search(check.output),

@@ -18,7 +18,14 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel
 from peer.git.command import Git, split_paths
 from peer.git.mirror import TaskMirror
-from peer.git.patches import FilePatch, escape_bytes, list_files, read_patches, read_whole_patch
+from peer.git.patches import (
+    ABSENT_MODE,
+    FilePatch,
+    escape_bytes,
+    list_files,
+    read_patches,
+    read_whole_patch,
+)
 from peer.git.trees import Tree
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.evidence import Evidence, derive_evidence
@@ -43,7 +50,6 @@ from soma_protocol.records import record, replace
 
 _STATUSES = {"A": "added", "D": "deleted", "R": "renamed"}
 _MODE_NAMES = {"100644": "file", "100755": "executable", "120000": "symbolic link"}
-_ABSENT_MODE = "000000"
 _RECENT_COMMITS = 100  # The history that is searched for the deletion of an added file.
 
 
@@ -290,6 +296,6 @@ def _list_recently_deleted(git: Git, commit: str) -> set[str]:
 
 
 def _describe_new_type(old_mode: str, new_mode: str) -> str | None:
-    if new_mode in (old_mode, _ABSENT_MODE) or (old_mode, new_mode) == (_ABSENT_MODE, "100644"):
+    if new_mode in (old_mode, ABSENT_MODE) or (old_mode, new_mode) == (ABSENT_MODE, "100644"):
         return None
     return _MODE_NAMES.get(new_mode, "submodule")

@@ -64,8 +64,6 @@ _HASHED_ENVIRONMENT = re.compile(
 # uv finds these wheels by the checkout's path, so a run at another location ignores them.
 _EDITABLE_WHEEL = re.compile(rf"{re.escape(_HOME)}/.*/uv/sdists-v\d+/editable/.*\.whl")
 
-PathFilter = Callable[[str], bool]
-
 
 class CopyError(SomaError):
     """Files cannot be saved or restored, so setup has to run."""
@@ -100,7 +98,6 @@ def save_files(
     paths: Iterable[str],
     target: str,
     *,
-    skip: PathFilter = lambda path: False,
     is_confined: bool = True,
     spares: str = "",
 ) -> None:
@@ -110,7 +107,6 @@ def save_files(
         parent: The trusted directory that holds the run's checkout and HOME.
         paths: The paths to save with everything below them, relative to `parent`.
         target: The directory for the saved files. The caller deletes it after a failure.
-        skip: Selects relative paths to leave out, with everything below them.
         is_confined: Whether the run had a sandbox, out of which a hard link must not lead.
         spares: As for `restore_files`. The originals are the first copy to be recycled.
 
@@ -120,7 +116,7 @@ def save_files(
     with _report_errors("save"):
         os.makedirs(os.path.join(target, _BLOBS), 0o700)
         with _open_directory(parent) as directory, Path(target, _PACK).open("xb") as pack:
-            saver = _Saver(parent, {path.rstrip("/") for path in paths}, target, pack, skip)
+            saver = _Saver(parent, {path.rstrip("/") for path in paths}, target, pack)
             saver.save_directory(directory, "", is_selected=False)
         if is_confined and any(saver.unseen_links.values()):
             raise CopyError("setup left a hard link to a file that it did not create")
@@ -135,21 +131,19 @@ def restore_files(
     parent: str,
     *,
     spares: str = "",
-    select: PathFilter = lambda path: True,
-    may_replace: PathFilter = lambda path: True,
+    select: Callable[[str], bool] = lambda path: True,
 ) -> None:
-    """Add a private copy of saved files to the directories of a run.
+    """Add a private copy of saved files to the directories of a run, replacing those in the way.
 
     Args:
         saved: The directory that `save_files` has filled.
         parent: The trusted directory that holds the run's checkout and HOME.
         spares: The repository's directory for used copies, or "" not to recycle any.
         select: Selects the relative paths to restore. Their parents are restored too.
-        may_replace: Selects the relative paths at which an existing entry may be deleted.
 
     Raises:
         NotRelocatableError: The files would not work in this run's directories.
-        CopyError: An entry is in the way, or the copy failed. It may be incomplete.
+        CopyError: The copy failed, and may be incomplete.
     """
     with _report_errors("restore"):
         origin, immovable_paths, entries = json.loads(Path(saved, _MANIFEST).read_bytes())
@@ -163,8 +157,8 @@ def restore_files(
             _take_spare(spares, parent) as spare,
             _open_directory(parent) as directory,
         ):
-            restorer = _Restorer(saved, pack, origin, location, may_replace)
-            selected = _add_parents(filter(select, entries))
+            restorer = _Restorer(saved, pack, origin, location)
+            selected = add_parent_paths(filter(select, entries))
             for path in filter(selected.__contains__, entries):  # In the order of the pack.
                 head, separator, name = path.rpartition("/")
                 restorer.children[head + separator][name] = _Entry._make(entries[path])
@@ -211,18 +205,15 @@ class _Saver:
         unseen_links: By inode, the number of its hard links that the walk has not come across.
     """
 
-    def __init__(
-        self, parent: str, paths: set[str], target: str, pack: BinaryIO, skip: PathFilter
-    ) -> None:
+    def __init__(self, parent: str, paths: set[str], target: str, pack: BinaryIO) -> None:
         self.location = _name_location(parent)
         self.entries: dict[str, _Entry] = {}
         self.immovable_paths: list[str] = []
         self.unseen_links: dict[int, int] = {}
         self._run_name = os.path.basename(parent)
         self._paths = paths
-        self._visited_paths = _add_parents(paths)
+        self._visited_paths = add_parent_paths(paths)
         self._blobs = os.path.join(target, _BLOBS)
-        self._skip = skip
         self._pack = pack
         self._positions: dict[str, int] = {}  # By SHA-256.
         self._total_bytes = 0
@@ -233,7 +224,7 @@ class _Saver:
             raise CopyError(f"setup left directories that are nested more than {MAX_DEPTH} deep")
         for name in os.listdir(directory):
             path = prefix + name
-            if not (is_selected or path in self._visited_paths) or self._skip(path):
+            if not (is_selected or path in self._visited_paths):
                 continue
             is_included = is_selected or path in self._paths
             status = os.stat(name, dir_fd=directory, follow_symlinks=False)
@@ -337,15 +328,12 @@ class _Restorer:
         children: The entries by the prefix of their directory, and by name.
     """
 
-    def __init__(
-        self, saved: str, pack: BinaryIO, origin: str, location: str, may_replace: PathFilter
-    ) -> None:
+    def __init__(self, saved: str, pack: BinaryIO, origin: str, location: str) -> None:
         self.children = defaultdict[str, dict[str, _Entry]](dict)
         self._pack = pack
         self._blobs = os.path.join(saved, _BLOBS)
         self._origin = origin
         self._location = location
-        self._may_replace = may_replace
 
     def merge_directory(self, directory: int, spare: int | None, prefix: str) -> None:
         """Add entries to a directory of the run, taking missing subdirectories from a spare."""
@@ -361,8 +349,6 @@ class _Restorer:
                     self.merge_directory(child, spare_child, f"{path}/")
                 continue
             if mode:
-                if not self._may_replace(path):
-                    raise CopyError(f"the checkout has {path!a}, which setup also creates")
                 delete_entry(name, directory)
             if has_spare:
                 with suppress(OSError):
@@ -503,11 +489,11 @@ def _rename_first(moves: Iterable[tuple[str, str]]) -> bool:
 @contextmanager
 def _report_errors(verb: str) -> Iterator[None]:
     if not HAS_PERMISSION_BITS:
-        raise NotRelocatableError("the files of setup cannot be reused on Windows")
+        raise NotRelocatableError("the prepared environment cannot be reused on Windows")
     try:
         yield
     except (OSError, json.JSONDecodeError) as error:
-        raise CopyError(f"cannot {verb} the files of setup ({error})") from error
+        raise CopyError(f"cannot {verb} the prepared environment ({error})") from error
 
 
 @contextmanager
@@ -523,7 +509,7 @@ def _name_location(parent: str) -> str:
     return "/".join(Path(parent).parts[-2:])
 
 
-def _add_parents(paths: Iterable[str]) -> set[str]:
+def add_parent_paths(paths: Iterable[str]) -> set[str]:
     """Return relative paths together with all directories above them."""
     combined: set[str] = set()
     for path in paths:

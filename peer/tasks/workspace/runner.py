@@ -28,12 +28,12 @@ from peer.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxAdditions, Sandbox
 from peer.sandbox.probe import update_sandbox_problem
 from peer.sandbox.process import TaskProcess, check_wrap_command
 from peer.sandbox.refusals import RefusalFinder
+from peer.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.tasks.policy.confinement import describe_missing_sandbox
 from soma_protocol.errors import HumanNeededError, SomaError
 from soma_protocol.records import record
 from soma_protocol.task_records import Refusal
 
-TIMEOUT_STATUS = 124  # As reported by timeout(1).
 MAX_OUTPUT_LINES = 80
 MAX_OUTPUT_CHARS = 8_000
 _MINUTE_MS = 60_000

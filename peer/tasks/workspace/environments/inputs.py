@@ -13,12 +13,13 @@ from pathlib import PurePosixPath
 
 from peer.ecosystems.table import is_dependency_file
 from peer.git.command import Git, split_paths
+from peer.git.patches import ABSENT_MODE
 from peer.git.read_only import Change, list_changes
+from peer.tasks.workspace.private_copy import add_parent_paths
 from soma_protocol.records import record
 
 MAX_NEW_NAMES = 200  # With more new or deleted paths, running setup is cheaper than a search.
 _REGULAR_MODES = ({"100644"}, {"100755"})
-_ABSENT_MODE = "000000"
 _CONFIGURATION = re.compile(
     r"\..*|.*\.(toml|cfg|ini|in|json|ya?ml|gyp|lock|mk)|.*\.config\..*|.*file|pip\.py|venv\.py"
 )
@@ -40,7 +41,7 @@ class SetupInputs:
         command: The commands that ran.
         read: The files that they opened or changed.
         listed: The directories that they listed.
-        scanned: The directories that a scanner listed (see `Stage`).
+        scanned: The directories that a package manager listed only to find the project.
         created: The outermost paths that they created.
     """
 
@@ -80,7 +81,7 @@ def find_changed_input(git: Git, inputs: SetupInputs, tree: str) -> str:
 
 def _is_always_input(change: Change, command: str) -> bool:
     return (
-        {change.old_mode, change.new_mode} - {_ABSENT_MODE} not in _REGULAR_MODES
+        {change.old_mode, change.new_mode} - {ABSENT_MODE} not in _REGULAR_MODES
         or is_dependency_file(change.path)
         or posixpath.basename(change.path) in (".gitattributes", ".gitmodules")
         or _has_word(command, change.path)
@@ -142,9 +143,4 @@ def _has_word(text: str, word: str) -> bool:
 
 
 def _list_directories(files: Collection[str]) -> set[str]:
-    directories = {""}
-    for path in files:
-        parent = path
-        while (parent := posixpath.dirname(parent)) not in directories:
-            directories.add(parent)
-    return directories
+    return {"", *add_parent_paths(map(posixpath.dirname, files))}
