@@ -1,4 +1,4 @@
-"""Follow submitted work until it has started, and offer the remedies that need only a yes."""
+"""Follow submitted work until it has started, and offer a repair or an approval if needed."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from soma_protocol.errors import HumanNeededError, SomaError, TimedOutError
 
 DEFAULT_TIMEOUT_S = 3600.0
 _OUTPUT_LINES = 15
-_LATER = "check with `peer status`"
+_STATUS_HINT = "check with `peer status`"
 
 
 class Waiting(NamedTuple):
@@ -89,7 +89,9 @@ def report_start(
     except KeyboardInterrupt:
         status = assess_start(peer.local, ids)
         if waiting.for_start:  # The caller takes the exit code 0 as a confirmation.
-            raise KeyboardInterrupt(f"{status.summary}; nothing is cancelled; {_LATER}") from None
+            raise KeyboardInterrupt(
+                f"{status.summary}; nothing is cancelled; {_STATUS_HINT}"
+            ) from None
         output.print_note("stopped waiting; the work stays submitted")
         _print_status(peer, status)
         raise click.exceptions.Exit from None
@@ -100,7 +102,7 @@ def report_start(
         start = {"may_sleep": status.may_sleep, "start": status}
         output.print_committed(invocation, document | start, list)
     if waits and status.is_pending:
-        raise TimedOutError(_describe(status), f"the work stays submitted; {_LATER}")
+        raise TimedOutError(_describe(status), f"the work stays submitted; {_STATUS_HINT}")
     if waits and status.is_stopped:
         if not can_ask:
             _print_output(peer, status)
@@ -199,7 +201,7 @@ def _describe(status: StartStatus) -> str:
 def _print_status(peer: Peer, status: StartStatus) -> None:
     if status.is_pending or status.is_stopped:
         remedy = status.remedy if status.is_pending else ""
-        output.print_note(f"{status.summary}; {remedy or _LATER}")
+        output.print_note(f"{status.summary}; {remedy or _STATUS_HINT}")
         if peer.home.tasks.get(status.task).is_coordinated_here:
             output.print_note("keep this machine awake: it coordinates the work")
     elif status.stage != "idle":

@@ -51,10 +51,10 @@ def plan_pnpm(project: Project) -> Commands | None:
     if version is None:
         return None
     lock = re.match(r"lockfileVersion: '?(\d+)", project.read("pnpm-lock.yaml"))
-    former = _PNPM_BY_LOCK_VERSION.get(lock[1]) if lock else None
+    legacy_version = _PNPM_BY_LOCK_VERSION.get(lock[1]) if lock else None
     pnpm = "pnpm"
-    if former or not project.has_program("pnpm"):
-        pnpm = f"npx --yes pnpm@{version or former or 10}"
+    if legacy_version or not project.has_program("pnpm"):
+        pnpm = f"npx --yes pnpm@{version or legacy_version or 10}"
     options = " --frozen-lockfile" if project.has("pnpm-lock.yaml") else ""
     return _plan(project, pnpm, f"{pnpm} install{options}", f"{pnpm} --recursive run {{}}")
 
@@ -78,7 +78,7 @@ def plan_yarn(project: Project) -> Commands | None:
     return _plan(project, yarn, setup, "")
 
 
-def list_build_outputs(project: Project) -> list[str]:
+def _list_build_outputs(project: Project) -> list[str]:
     """Return the top-level names of a package's entry points that a build has yet to create."""
     manifest = project.parse("package.json")
     entries = str([manifest.get(key) for key in ("main", "module", "types", "bin", "exports")])
@@ -93,7 +93,7 @@ def list_generated_directories(project: Project) -> list[str]:
     known = _OUTPUT_SETTING.findall(project.read("tsconfig.json"))
     if project.has("src", "source"):
         known.append("lib")
-    names = list_build_outputs(project)
+    names = _list_build_outputs(project)
     return [name for name in names if name in known or _OUTPUT_NAME.fullmatch(name)]
 
 
@@ -186,7 +186,7 @@ class _Package:
     def plan_build(self) -> list[str]:
         """Return the command that builds the tested code, unless another script does so."""
         name = next((name for name in ("build", "compile") if name in self.scripts), "")
-        if not name or not (list_build_outputs(self._project) or self._tests_committed_build()):
+        if not name or not (_list_build_outputs(self._project) or self._tests_committed_build()):
             return []
         steps = {*self._expand(self.scripts[name])}
         is_built = steps <= {*self._expand("npm run pretest && npm run test")}

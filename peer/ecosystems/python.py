@@ -62,11 +62,13 @@ def plan_uv(project: Project) -> Commands | None:
     options = ["--frozen"]
     if get_table(manifest, "tool", "uv", "workspace"):
         options.append("--all-packages")
-    options += [f"--group={name}" for name in _select(get_table(manifest, "dependency-groups"))]
-    options += [f"--extra={name}" for name in _select(_list_extras(project))]
+    options += [
+        f"--group={name}" for name in _select_test_groups(get_table(manifest, "dependency-groups"))
+    ]
+    options += [f"--extra={name}" for name in _select_test_groups(_list_extras(project))]
     setup, uv, programs = _provide_tool(project, "uv")
     setup.append(f"{uv} sync {join_posix(options)}")
-    if packages := _list_unlocked(project, runner, "uv.lock"):
+    if packages := _list_unlocked_packages(project, runner, "uv.lock"):
         setup.append(f"{uv} pip install --python .venv {join_posix(packages)}")
     return _build_commands(project, setup, runner, programs)
 
@@ -78,16 +80,16 @@ def plan_poetry(project: Project) -> Commands | None:
     groups = get_table(project.parse("pyproject.toml"), "tool", "poetry", "group")
     options = ["--no-interaction"]
     default = [name for name in groups if not get_table(groups, name).get("optional")]
-    if optional := [name for name in _select(groups) if name not in default]:
+    if optional := [name for name in _select_test_groups(groups) if name not in default]:
         options.append(f"--only={','.join(['main', *default, *optional])}")
-    options += [f"--extras={name}" for name in _select(_list_extras(project))]
+    options += [f"--extras={name}" for name in _select_test_groups(_list_extras(project))]
     setup, poetry, programs = _provide_tool(project, "poetry")
     # Without a sandbox, Poetry would install into the environment that the user has activated.
     setup.append(
         "env -u VIRTUAL_ENV -u CONDA_PREFIX POETRY_VIRTUALENVS_CREATE=1"
         f" POETRY_VIRTUALENVS_IN_PROJECT=1 {poetry} install {join_posix(options)}"
     )
-    if packages := _list_unlocked(project, runner, "poetry.lock"):
+    if packages := _list_unlocked_packages(project, runner, "poetry.lock"):
         setup.append(_format_install(packages))
     return _build_commands(project, setup, runner, programs)
 
@@ -120,7 +122,9 @@ def plan_pip(project: Project) -> Commands | None:
             declared += list_strings(
                 get_table(manifest, "project", "optional-dependencies").get(name)
             )
-        declared += _convert_poetry(get_table(manifest, "tool", "poetry", "dependencies"))
+        declared += _convert_poetry_dependencies(
+            get_table(manifest, "tool", "poetry", "dependencies")
+        )
         arguments += filter(_REQUIREMENT.fullmatch, declared)
     if arguments := [*arguments, *_list_runner_packages(project, runner)]:
         setup.append(_pin_version(project) + _format_install(dict.fromkeys(arguments)))
@@ -140,21 +144,21 @@ def _build_commands(
         generated += [name for name in dict.fromkeys(names) if name in project.paths]
     if generated:
         setup = [*setup, f"git checkout -q -- {join_posix(generated)}"]
-    return Commands(tuple(setup), (f". .venv/{_name_scripts()}/activate", runner), programs)
+    return Commands(tuple(setup), (f". .venv/{_get_bin_name()}/activate", runner), programs)
 
 
-def _name_scripts() -> str:
+def _get_bin_name() -> str:
     """Return the name of the directory with a virtual environment's programs."""
     return os.path.basename(sysconfig.get_path("scripts", "venv"))
 
 
 def _format_install(arguments: Iterable[str], environment: str = ".venv") -> str:
-    return f"{environment}/{_name_scripts()}/python -m pip install {join_posix(arguments)}"
+    return f"{environment}/{_get_bin_name()}/python -m pip install {join_posix(arguments)}"
 
 
 def _create_environment(project: Project, path: str) -> tuple[list[str], tuple[str, ...]]:
     """Return the commands that create a virtual environment with pip, and their programs."""
-    python = "python3" if _name_scripts() == "bin" else "python"
+    python = "python3" if _get_bin_name() == "bin" else "python"
     if not (project.has_program(python) and project.has_program(VENV_MODULE)):
         alternatives = {
             "uv": [f"uv venv --seed --allow-existing {path}"],
@@ -172,7 +176,7 @@ def _provide_tool(project: Project, name: str) -> tuple[list[str], str, tuple[st
         return [], name, (name,)
     path = f".{name}-venv"  # Poetry takes any path that starts with `.venv` for the project's own.
     setup, programs = _create_environment(project, path)
-    return [*setup, _format_install([name], path)], f"{path}/{_name_scripts()}/{name}", programs
+    return [*setup, _format_install([name], path)], f"{path}/{_get_bin_name()}/{name}", programs
 
 
 def _is_package(project: Project, manifest: dict[str, Any]) -> bool:
@@ -289,7 +293,7 @@ def _list_runner_packages(project: Project, runner: str) -> list[str]:
     return ["pytest", *plugins, *filter(_REQUIREMENT.fullmatch, required)]
 
 
-def _list_unlocked(project: Project, runner: str, lock: str) -> list[str]:
+def _list_unlocked_packages(project: Project, runner: str, lock: str) -> list[str]:
     """Return the runner's packages, unless the groups that are installed evidently have them."""
     manifest = project.parse("pyproject.toml")
     tables = (
@@ -297,12 +301,12 @@ def _list_unlocked(project: Project, runner: str, lock: str) -> list[str]:
         get_table(manifest, "project", "optional-dependencies"),
         get_table(manifest, "tool", "poetry", "group"),
     )
-    declared = str([table[name] for table in tables for name in _select(table)])
+    declared = str([table[name] for table in tables for name in _select_test_groups(table)])
     declared += str(get_table(manifest, "tool", lock.removesuffix(".lock")).get("dev-dependencies"))
     return [name for name in _list_runner_packages(project, runner) if name not in declared]
 
 
-def _select(names: Iterable[str]) -> list[str]:
+def _select_test_groups(names: Iterable[str]) -> list[str]:
     """Return the names of the groups for tests, or else of those for development."""
     names = list(names)
     return [*filter(_TEST_NAME.fullmatch, names)] or [*filter(_DEVELOPMENT_NAME.fullmatch, names)]
@@ -381,17 +385,17 @@ def _list_tool_groups(manifest: dict[str, Any], purpose: re.Pattern[str]) -> lis
     requirements = []
     for name, group in get_table(tools, "poetry", "group").items():
         if purpose.fullmatch(name):
-            requirements += _convert_poetry(get_table(group, "dependencies"))
+            requirements += _convert_poetry_dependencies(get_table(group, "dependencies"))
     for name, group in get_table(tools, "pdm", "dev-dependencies").items():
         if purpose.fullmatch(name):
             requirements += list_strings(group)
     if purpose.fullmatch("dev"):
-        requirements += _convert_poetry(get_table(tools, "poetry", "dev-dependencies"))
+        requirements += _convert_poetry_dependencies(get_table(tools, "poetry", "dev-dependencies"))
         requirements += list_strings(get_table(tools, "uv").get("dev-dependencies"))
     return requirements
 
 
-def _convert_poetry(dependencies: dict[str, Any]) -> list[str]:
+def _convert_poetry_dependencies(dependencies: dict[str, Any]) -> list[str]:
     """Return Poetry's dependencies as requirements, except for conditional and local ones."""
     requirements = []
     for name, value in dependencies.items():

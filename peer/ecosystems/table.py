@@ -48,7 +48,7 @@ _NPM = ("registry.npmjs.org",)
 _MAVEN_CENTRAL = ("repo.maven.apache.org", "repo1.maven.org")
 
 
-def _name_caches(*names: str) -> tuple[str, ...]:
+def _list_cache_paths(*names: str) -> tuple[str, ...]:
     return tuple(f"{parent}/{name}" for name in names for parent in (".cache", "Library/Caches"))
 
 
@@ -71,7 +71,7 @@ ECOSYSTEMS = (
         manifests=("pyproject.toml", "poetry.toml"),
         locks=("poetry.lock",),
         hosts=_PYPI,
-        caches=_name_caches("pypoetry/artifacts", "pypoetry/cache"),
+        caches=_list_cache_paths("pypoetry/artifacts", "pypoetry/cache"),
     ),
     Ecosystem(
         name="pip",
@@ -102,7 +102,7 @@ ECOSYSTEMS = (
         manifests=("pyproject.toml", "setup.py", "setup.cfg", "*requirements*.txt"),
         hosts=_PYPI,
         # Its `wheels` can include builds of the project, which it finds by their path alone.
-        caches=_name_caches("pip/http", "pip/http-v2"),
+        caches=_list_cache_paths("pip/http", "pip/http-v2"),
     ),
     Ecosystem(
         name="pnpm",
@@ -112,7 +112,7 @@ ECOSYSTEMS = (
         manifests=("package.json", "pnpm-workspace.yaml", ".npmrc"),
         locks=("pnpm-lock.yaml",),
         hosts=_NPM,
-        caches=(".cache/pnpm-store", ".cache/node/corepack", *_name_caches("pnpm")),
+        caches=(".cache/pnpm-store", ".cache/node/corepack", *_list_cache_paths("pnpm")),
     ),
     Ecosystem(
         name="Yarn",
@@ -165,7 +165,7 @@ ECOSYSTEMS = (
         manifests=("go.mod", "go.work"),
         locks=("go.sum", "go.work.sum"),
         hosts=("proxy.golang.org", "sum.golang.org"),
-        caches=("go/pkg", *_name_caches("go-build")),
+        caches=("go/pkg", *_list_cache_paths("go-build")),
     ),
     Ecosystem(
         name="Maven",

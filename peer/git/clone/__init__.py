@@ -1,1 +1,1 @@
-"""Capture what the user's clone has beyond a commit, and reproduce it in checkouts."""
+"""Capture the tags, branches, submodules and LFS files of a clone, and reproduce them in checkouts."""

@@ -141,8 +141,8 @@ class _Loader:
         self._source = source
         self._is_personal = not isinstance(source, CommitSource)
         self._size_reason = f"beyond the limit of {max_bytes >> 20} MiB in total"
-        self._free_bytes = max_bytes
-        self._free_visits = _MAX_VISITED_PATHS
+        self._remaining_bytes = max_bytes
+        self._remaining_visits = _MAX_VISITED_PATHS
         self._equipment = Equipment()
         self._texts: dict[str, str] = {}
         self._general_paths = set[str]()  # The files that apply to all paths.
@@ -187,8 +187,8 @@ class _Loader:
         return sorted({"", *(find_scope(path, locations) or "" for path in paths)})
 
     def _check_reachable(self, path: str, folder: str = "") -> bool:
-        self._free_visits -= 1
-        if self._free_visits < 0:
+        self._remaining_visits -= 1
+        if self._remaining_visits < 0:
             self._report("limit", "further rules and skills", "there are too many files")
         elif not self._source.is_unreachable(path, folder):
             return True
@@ -223,10 +223,10 @@ class _Loader:
         if file.size_bytes > MAX_SKILL_BYTES:
             self._report("limit", file.path, f"larger than {MAX_SKILL_BYTES:,} bytes; split it")
             return ""
-        if file.size_bytes > self._free_bytes:
+        if file.size_bytes > self._remaining_bytes:
             self._report("limit", file.path, self._size_reason)
             return ""
-        self._free_bytes -= file.size_bytes
+        self._remaining_bytes -= file.size_bytes
         if file.path in self._texts:
             return self._texts[file.path]
         if len(self._texts) >= MAX_TEXT_FILES:
@@ -338,10 +338,10 @@ class _Loader:
                 continue
             if find_path_problem(name):
                 self._report("invalid", path, "its name is not portable")
-            elif file.size_bytes > self._free_bytes:
+            elif file.size_bytes > self._remaining_bytes:
                 self._report("limit", f"part of {folder}", self._size_reason)
             else:
-                self._free_bytes -= file.size_bytes
+                self._remaining_bytes -= file.size_bytes
                 skill.files[name] = file
                 self._equipment.files.append(file)
 

@@ -60,7 +60,7 @@ class Trial:
 
     Attributes:
         outcome: `not_tried` means that this machine lacks something that the commands need.
-        problems: Each reason for another outcome than `passed`, with its fix if that is known.
+        problems: Each reason why the trial did not pass, with its fix if that is known.
         output: The end of a failed command's output. It is untrusted.
         sandbox: The sandbox mode in which the commands ran, or "" if nothing ran.
     """

@@ -1,4 +1,4 @@
-"""Decide how far submitted work has got, and whether this machine may sleep.
+"""Decide how far submitted work has progressed, and whether this machine may sleep.
 
 Every interface takes both from `assess_start`. It reads only the home, so the caller ticks first.
 A coordinator verifies a queue's commits before the baseline, which therefore also confirms them.
@@ -42,7 +42,7 @@ _SUMMARIES: dict[Stage, str] = {
     "failed": "a task has failed or was cancelled",
     "blocked": "the work cannot start yet",
     "offline": "{} is not available",
-    "sending": "the work is not sent to {} yet",
+    "sending": "the work has not been sent to {} yet",
     "accepting": "{} has not accepted the work yet",
     "baseline": "the baseline on {} has not passed yet",
     "assigning": "{} has not confirmed the start yet",
@@ -182,7 +182,9 @@ def _assess_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> StartStatus:
             status = replace(status, remedy=remedy)
         statuses.append(replace(status, task=task.id))
     stages = get_args(Stage)
-    return min(statuses, key=lambda each: stages.index(each.stage), default=_make_status("idle"))
+    return min(
+        statuses, key=lambda status: stages.index(status.stage), default=_make_status("idle")
+    )
 
 
 def _add_awaited_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> list[Task]:

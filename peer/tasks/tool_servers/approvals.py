@@ -3,7 +3,7 @@
 These are the trust rules, in order:
 
 1. A task gets only the servers that `tools` names in the submitter's commit.
-2. The owner's definition of a name prevails over the repository's.
+2. The owner's definition of a name overrides the repository's.
 3. The owner approves each server for one repository, submitter and coordinator, and separately for
    the tasks that agents create there (the key, see `offers`).
 4. The request's ID is a hash of that key and the definition, so any change needs a new approval.

@@ -66,7 +66,7 @@ class ServerDefinition:
 
     @property
     def is_from_repository(self) -> bool:
-        """Whether the submitter wrote it, so that it must get nothing of the owner's."""
+        """Whether the submitter wrote it, so that it must not get the owner's credentials."""
         return self.source == REPOSITORY_FILE
 
     @property

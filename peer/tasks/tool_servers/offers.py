@@ -2,7 +2,7 @@
 
 An approval has a key, `NAME:HASH`, which any holder of the task can compute. The hash covers the
 repository, its submitter and coordinator, the repository's own definition, and whether an agent
-created the task. It covers nothing of the owner's, so a heartbeat can list it.
+created the task. It omits the owner's definition, so a heartbeat can list it.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def list_needed_keys(peer: LocalPeer, task: Task) -> list[str]:
 
 
 def is_from_agent(peer: LocalPeer, task: Task) -> bool:
-    """Return whether no person wrote a task. A subtask has the rights of its parent."""
+    """Return whether an agent created a task. A subtask has the rights of its parent."""
     return all(
         other.origin.by_agent or other.origin.autonomous or other.method == THINK
         for other in peer.home.tasks.list_ancestry(task)
@@ -60,14 +60,14 @@ def decode_repository_entries(config: RepositoryConfig) -> dict[str, Any]:
         entries = json.loads(config.tool_definitions or "{}")
     except (ValueError, RecursionError):
         return {}
-    return entries if isinstance(entries, dict) and _is_shallow(entries, _MAX_DEPTH) else {}
+    return entries if isinstance(entries, dict) and _is_within_depth(entries, _MAX_DEPTH) else {}
 
 
-def _is_shallow(value: object, depth: int) -> bool:
+def _is_within_depth(value: object, depth: int) -> bool:
     if not isinstance(value, dict | list):
         return True
     children = value.values() if isinstance(value, dict) else value
-    return depth > 0 and all(_is_shallow(child, depth - 1) for child in children)
+    return depth > 0 and all(_is_within_depth(child, depth - 1) for child in children)
 
 
 def hash_values(*values: object) -> str:

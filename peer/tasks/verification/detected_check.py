@@ -13,7 +13,7 @@ from peer.tasks.workspace.detection import detect_in_commit
 
 
 def list_check_changing_paths(git: Git, parent: str, commit: str) -> list[str]:
-    """Return the changed files because of which a step of the parent's detected check is lost.
+    """Return the changed files that remove a step from the parent's detected check.
 
     Changes to the tests themselves do not count, because the result's evidence reports them.
     """

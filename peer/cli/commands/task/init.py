@@ -17,7 +17,7 @@ _OUTCOMES = {
     "passed": (0, "The commands passed"),
     "failed": (1, "The commands failed"),
     "no_check": (1, "There is nothing to try"),
-    "not_tried": (6, "The commands could not be tried to the end on this machine"),
+    "not_tried": (6, "The commands could not be fully tried on this machine"),
 }
 _CHANGES = {"created": "Wrote", "extended": "Added the commands to", "unchanged": "Kept"}
 

@@ -89,7 +89,9 @@ class SetupObserver:
         outputs = []
         for path in sorted(current.keys() | self._initial.keys()):
             git_file = _GIT_FILE.fullmatch(path)
-            is_same = _identify(current.get(path)) == _identify(self._initial.get(path))
+            is_same = _fingerprint_file(current.get(path)) == _fingerprint_file(
+                self._initial.get(path)
+            )
             if is_same or (git_file and git_file[1] == "index"):
                 continue
             is_history = git_file and not _SAVED_GIT_FILE.fullmatch(git_file[1])
@@ -148,7 +150,7 @@ class SetupObserver:
         raise CopyError("it leaves a process running")
 
 
-def _identify(status: os.stat_result | None) -> tuple[int, ...]:
+def _fingerprint_file(status: os.stat_result | None) -> tuple[int, ...]:
     """Return values that change if a file is written, linked or replaced. No process sets ctime."""
     if status is None:
         return ()

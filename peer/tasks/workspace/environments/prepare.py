@@ -146,8 +146,8 @@ class _Preparation:
         self._spares = spares if self._is_confined else ""
         self._git = open_mirror(runner.peer, target.queue).git
         self._stages = split_setup(target.queue.state.config.setup)
-        self._reusable = _count_reusable_stages(runner, target.queue, self._stages)
-        self._done = 0  # The number of stages that do not have to run.
+        self._reusable_stages = _count_reusable_stages(runner, target.queue, self._stages)
+        self._skipped_stages = 0
         self._observer: SetupObserver | None = None
         self._created_ms = self._cached_since_ms = runner.peer.clock.wall_ms()
 
@@ -158,26 +158,30 @@ class _Preparation:
         reason = ""
         if reuse == "resume":
             reason = self._resume()
-        elif not self._reusable:
+        elif not self._reusable_stages:
             reason = "it may have effects outside the checkout"
         elif reuse != "fresh":
             reason = self._restore(may_save=reuse == "share")
-        if self._done == len(self._stages):
+        if self._skipped_stages == len(self._stages):
             self._runner.log("--- reusing the prepared environment; setup is skipped")
             self._resources.close()
             return []
-        action = "reusing the dependencies for the rest of setup" if self._done else "running setup"
+        action = (
+            "reusing the dependencies for the rest of setup"
+            if self._skipped_stages
+            else "running setup"
+        )
         self._runner.log(f"--- {action}: {reason}" if reason else f"--- {action}")
-        if self._is_confined and reuse != "resume" and not self._done:
+        if self._is_confined and reuse != "resume" and not self._skipped_stages:
             self._restore_caches()
-        commands = [stage.command for stage in self._stages[self._done :]]
+        commands = [stage.command for stage in self._stages[self._skipped_stages :]]
         if self._observer is None:
             self._resources.close()
             if reuse != "share" or not self._is_confined:
                 return list(map(Step, commands))
         return [
             Step(command, on_start=partial(self._pause, position))
-            for position, command in enumerate([*commands, ""], self._done)
+            for position, command in enumerate([*commands, ""], self._skipped_stages)
         ]
 
     @cached_property
@@ -195,9 +199,9 @@ class _Preparation:
         return not state.snapshot and root_tree == self._tree
 
     @cached_property
-    def _installed(self) -> int:
+    def _install_stages(self) -> int:
         """The number of reusable stages up to the last installer."""
-        stages = enumerate(self._stages[: self._reusable], 1)
+        stages = enumerate(self._stages[: self._reusable_stages], 1)
         return max((number for number, stage in stages if stage.is_installer), default=0)
 
     def _resume(self) -> str:
@@ -212,9 +216,9 @@ class _Preparation:
             if all(map(os.path.lexists, paths)):
                 reason = self._store.explain_mismatch(self._git, environment, self._tree)
         if reason:
-            self._remember(None)
+            self._record_environment(None)
         else:
-            self._done = environment.stages
+            self._skipped_stages = environment.stages
         return reason
 
     def _restore(self, *, may_save: bool) -> str:
@@ -238,17 +242,17 @@ class _Preparation:
                 install_copies(self._target.copies, self._target.checkout.directory)
             return str(error)
         self.reused_directory = directory
-        self._done = environment.stages
+        self._skipped_stages = environment.stages
         self._created_ms = environment.created_ms
         self._cached_since_ms = environment.cached_since_ms
-        self._remember(environment)
+        self._record_environment(environment)
         if self._observer:
             self._observer.inputs = replace(environment.inputs, tree=self._tree)
         return reason
 
     def _is_worth_saving(self, restored: Environment | None) -> bool:
         # The build of a result rarely serves another run, and saving it copies all dependencies.
-        return restored is None or (restored.stages < self._reusable and self._is_submitted)
+        return restored is None or (restored.stages < self._reusable_stages and self._is_submitted)
 
     def _wait_for_other_setup(self) -> None:
         """Take the tree's lock, or wait for its holder. Waiting runs then continue together."""
@@ -294,9 +298,9 @@ class _Preparation:
     def _pause(self, position: int, scratch: str) -> None:
         """Observe and save while the shell waits, after `position` stages have succeeded."""
         try:
-            if self._observer and position > self._done:
+            if self._observer and position > self._skipped_stages:
                 self._observer.end_stage(self._stages[position - 1], scratch)
-                if position in (self._installed, self._reusable):
+                if position in (self._install_stages, self._reusable_stages):
                     self._save_environment(self._observer, position)
             if self._observer:
                 self._observer.start_stage(scratch)
@@ -306,14 +310,14 @@ class _Preparation:
             self._resources.close()
         if position == len(self._stages) and self._is_confined and self._is_submitted:
             source = self._store.find_caches()
-            if not (self._done or (source and source.inputs.tree == self._tree)):
+            if not (self._skipped_stages or (source and source.inputs.tree == self._tree)):
                 with suppress(CopyError, OSError):  # The packages are only downloaded again.
                     self._save_files(self._caches, 0, None)
 
     def _save_environment(self, observer: SetupObserver, stages: int) -> None:
         paths = [f"{self._name}/{path}" for path in observer.list_outputs()]
         environment = self._save_files([*paths, self._home], stages, observer)
-        self._remember(environment)
+        self._record_environment(environment)
         if not self._is_worth_saving(environment):
             self._observer = None
 
@@ -343,7 +347,7 @@ class _Preparation:
             delete_tree(staging)
         return environment
 
-    def _remember(self, environment: Environment | None) -> None:
+    def _record_environment(self, environment: Environment | None) -> None:
         """Record the environment that the checkout has, for a later attempt in it."""
         make_private_folder(self._target.checkout.setup_directory)
         write_environment(self._target.checkout.setup_directory, environment)
