@@ -11,7 +11,7 @@ from click.core import ParameterSource
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.cli.progress import Progress
-from peer.cli.start import Waiting, report_start, require_baseline
+from peer.cli.start import WaitOptions, report_start, require_baseline
 from peer.cli.submission import confirm_and_submit, dump_submitted_task, print_facts
 from peer.core.text import format_count
 from peer.formatting import output
@@ -52,7 +52,7 @@ def run_plan(
     path: str,
     options: TaskOptions,
     key: str,
-    waiting: Waiting,
+    waiting: WaitOptions,
     *,
     no_repo: bool,
 ) -> None:

@@ -31,7 +31,7 @@ _OUTPUT_LINES = 15
 _STATUS_HINT = "check with `peer status`"
 
 
-class Waiting(NamedTuple):
+class WaitOptions(NamedTuple):
     """The options `--timeout`, `--wait-start` (None without it or its negation) and `--wait`."""
 
     timeout_s: float = DEFAULT_TIMEOUT_S
@@ -51,7 +51,7 @@ def report_start(
     tasks: Sequence[TaskSummary],
     lines: Iterable[str],
     build_document: Callable[[list[TaskSummary]], Row],
-    waiting: Waiting | None = None,
+    waiting: WaitOptions | None = None,
 ) -> list[TaskSummary]:
     """Print the result of a command that has queued tasks, and say whether they have started.
 
@@ -72,7 +72,7 @@ def report_start(
         click.exceptions.Exit: The work cannot start, or the user has skipped the wait.
         TimedOutError: The start was not confirmed in time.
     """
-    waiting = waiting or Waiting()
+    waiting = waiting or WaitOptions()
     ids = [task.id for task in tasks]
     options = [peer.home.tasks.get(task_id).options for task_id in ids]
     is_remote = any(option.is_remote for option in options)

@@ -33,6 +33,7 @@ from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.dispatch.launcher import list_free_merge_queues, name_merge_lock
 from peer.tasks.lifecycle import baselines, merge_state
+from peer.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.tasks.merging.peer_branch import update_user_branch
 from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.policy import permissions
@@ -58,7 +59,6 @@ from peer.tasks.workspace.repositories import (
     require_mirror,
 )
 from peer.tasks.workspace.runner import (
-    TIMEOUT_STATUS,
     AccessNeededError,
     CheckBlockedError,
     CheckStoppedError,

@@ -13,7 +13,7 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option
 from peer.cli.plans import print_task, reject_task_options, run_plan
 from peer.cli.progress import Progress
-from peer.cli.start import DEFAULT_TIMEOUT_S, Waiting, report_start, require_baseline
+from peer.cli.start import DEFAULT_TIMEOUT_S, WaitOptions, report_start, require_baseline
 from peer.cli.submission import confirm_and_submit, dump_submitted_task
 from peer.core.validation import validate_timeout
 from peer.formatting import output
@@ -172,7 +172,7 @@ def command(
     if no_repo and (options.repo or options.uncommitted):
         option = "--repo" if options.repo else "--uncommitted"
         raise UsageError(f"{option} and --no-repo contradict each other; remove one")
-    waiting = Waiting(timeout_s, for_start=wait_start, for_result=wait)
+    waiting = WaitOptions(timeout_s, for_start=wait_start, for_result=wait)
     if plan_path is not None:
         reject_task_options(text)
         run_plan(invocation, plan_path, options, key or "", waiting, no_repo=no_repo)
@@ -190,7 +190,7 @@ def run_task(
     invocation: Invocation,
     request: NewTask,
     key: str | None,
-    waiting: Waiting,
+    waiting: WaitOptions,
     *,
     no_repo: bool,
 ) -> None:

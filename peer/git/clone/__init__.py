@@ -1,1 +1,1 @@
-"""Capture the tags, branches, submodules and LFS files of a clone, and reproduce them in checkouts."""
+"""Reproduce the tags, branches, submodules and LFS files of the user's clone in checkouts."""

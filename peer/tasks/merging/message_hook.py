@@ -20,6 +20,7 @@ from peer.platform.shell import join_posix
 from peer.sandbox.files import open_untrusted_file
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.tasks.merging.errors import MergeBlockedError, MergeError
 from peer.tasks.merging.unmerged import UserBranch
 from peer.tasks.workspace import checks
@@ -27,7 +28,7 @@ from peer.tasks.workspace.checkout import Checkout, create_checkout, locate_chec
 from peer.tasks.workspace.copies import install_copies, load_copies
 from peer.tasks.workspace.environments.prepare import Reuse, SetupTarget, run_in_environment
 from peer.tasks.workspace.repo_config import read_repository_config
-from peer.tasks.workspace.runner import TIMEOUT_STATUS, CheckBlockedError, Step, StepResult
+from peer.tasks.workspace.runner import CheckBlockedError, Step, StepResult
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 

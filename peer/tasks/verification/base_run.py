@@ -24,9 +24,9 @@ from peer.git.mirror import TaskMirror
 from peer.git.saved_work import limit_file_list
 from peer.git.trees import Tree
 from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.tasks.verification.check_inputs import InputChanges
 from peer.tasks.workspace.checks import CheckResult
-from peer.tasks.workspace.runner import TIMEOUT_STATUS
 from soma_protocol.records import replace
 from soma_protocol.task_messages import CheckSummary
 

@@ -28,7 +28,7 @@ from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle.baselines import CANNOT_RUN_STATUSES
+from peer.tasks.lifecycle.baselines import CANNOT_RUN_STATUSES, TIMEOUT_STATUS
 from peer.tasks.policy import confinement
 from peer.tasks.workspace.check_slots import open_check_slot
 from peer.tasks.workspace.checkout import create_checkout, locate_checkout
@@ -39,7 +39,6 @@ from peer.tasks.workspace.network_access import find_access_blocker
 from peer.tasks.workspace.repositories import load_clone, open_mirror, require_mirror
 from peer.tasks.workspace.repository_data import PASSES, locate_repository_data
 from peer.tasks.workspace.runner import (
-    TIMEOUT_STATUS,
     AccessNeededError,
     CheckBlockedError,
     CommandRunner,

@@ -15,7 +15,7 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option
 from peer.cli.plans import accept_plan, print_task
 from peer.cli.progress import Progress
-from peer.cli.start import Waiting, report_start
+from peer.cli.start import WaitOptions, report_start
 from peer.cli.task_log import follow_task, get_log_path, read_last_lines
 from peer.core.text import format_count
 from peer.formatting import output
@@ -218,7 +218,7 @@ def rebase_tasks(invocation: Invocation, id: str, into: str) -> None:
         for row in peer.home.tasks.list_by_queue(queue.id)
         if row.state not in ("failed", "cancelled", "running") and not row.is_merged
     ]
-    waiting = Waiting(for_start=False if failures else None)
+    waiting = WaitOptions(for_start=False if failures else None)
     report_start(invocation, peer, rebuilt, lines, lambda _: document, waiting)
     _exit_with_failures(failures)
 

@@ -12,7 +12,7 @@ from peer.cli.commands import do
 from peer.cli.commands.task import group
 from peer.cli.invocation import Invocation
 from peer.cli.plans import print_task
-from peer.cli.start import Waiting
+from peer.cli.start import WaitOptions
 from peer.core.validation import validate_timeout
 from peer.platform.terminal import is_terminal
 from peer.storage.tasks.options import TaskOptions
@@ -58,7 +58,7 @@ def request_plan(
     if options.repo and no_repo:
         raise UsageError("--repo and --no-repo contradict each other; remove one")
     request = NewTask(require_text(text), PLAN, options, files=attach)
-    waiting = Waiting(validate_timeout(timeout), for_start=False, for_result=wait)
+    waiting = WaitOptions(validate_timeout(timeout), for_start=False, for_result=wait)
     do.run_task(invocation, request, None, waiting, no_repo=no_repo)
 
 
