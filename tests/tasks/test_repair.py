@@ -87,3 +87,11 @@ def test_repair_is_refused_if_no_test_has_run(
     assert "--repair" not in list_task_items(shop.peer)[0].remedy
     with pytest.raises(UsageError):
         submit_repair(shop.peer, task)
+
+
+def test_repair_does_not_follow_the_paused_tasks_skill(shop: RepositoryPeer) -> None:
+    skill = {".claude/skills/release/SKILL.md": "Raise the version."}
+    shop.commit_files({".peer.toml": 'check = "sh test.sh"', **skill})
+    task = shop.add_task("prepare a release", skill="release")
+    shop.run_merge_queues()
+    assert submit_repair(shop.peer, shop.reload(task)).options.skill == ""

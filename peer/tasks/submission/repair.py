@@ -55,6 +55,7 @@ def submit_repair(peer: LocalPeer, paused: Task) -> Task:
     options = replace(
         paused.options,
         repo=queue.path,
+        skill="",
         check="",
         review=False,
         reviewer="",
