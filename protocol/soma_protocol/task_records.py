@@ -40,7 +40,7 @@ class Refusal:
             `private` path that should stay hidden.
         subject: Its name, number or absolute path.
         machine: The peer that ran the command.
-        is_guess: Whether that peer did not look whether the path or port exists.
+        is_guess: Whether that peer has not checked that the path or port exists.
     """
 
     kind: RefusalKind
@@ -57,7 +57,7 @@ class RepositoryConfig:
     """The content of a repository's `.peer.toml`, or the commands that were detected instead.
 
     Attributes:
-        setup: The shell command that prepares a checkout, before each attempt and each check.
+        setup: The shell command that prepares a checkout for attempts and checks.
         check: The shell command that must succeed on every commit of the integration branch.
         copy: The ignored files to copy into each checkout, relative to the top of the repository.
         hosts: The hosts that the commands ask to reach.
