@@ -8,6 +8,7 @@ from peer.core.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 
 TASKS_DIR = "tasks"  # In the identity's directory: one subdirectory per task.
+GIT_PIN_FILE = "peer-checkout"  # In a checkout's `.git`. Sandboxes keep it in its place.
 MIRRORS = "mirrors"  # Also in the identity's directory: bare git repositories.
 FILES = "files"  # In a task's directory: its input files.
 INPUTS = "inputs"  # In a task's directory: the copies that its agent may read.

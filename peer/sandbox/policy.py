@@ -24,6 +24,7 @@ from urllib.parse import urlsplit
 from peer.catalog import list_programs
 from peer.core.config.providers import list_key_sources
 from peer.core.local_peer import LocalPeer
+from peer.core.task_paths import GIT_PIN_FILE
 from peer.ecosystems.table import REGISTRY_HOSTS
 from peer.platform.shell import split_command
 from peer.platform.temporary import open_temporary_directory
@@ -159,7 +160,9 @@ def open_sandbox(
     inputs = [os.path.realpath(path) for path in inputs if os.path.exists(path)]
     directory = _resolve_parent(directory)
     git_directories = [_resolve_parent(git_directory)] if git_directory else []
-    git_files = [os.path.join(directory, ".git")] if git_directory else []
+    git_files = (
+        [os.path.join(directory, ".git")] if git_directory else _pin_git_directory(directory)
+    )
 
     with (
         open_temporary_directory(
@@ -212,6 +215,12 @@ def list_direct_hosts(hosts: Sequence[str]) -> list[str]:
 def _list_configured_paths(peer: LocalPeer) -> list[str]:
     paths = map(os.path.expanduser, split_command(peer.settings.work.read))
     return list(filter(os.path.exists, paths))
+
+
+def _pin_git_directory(directory: str) -> list[str]:
+    """Return the file to protect in a checkout's `.git`, which then cannot be moved or replaced."""
+    path = os.path.join(directory, ".git", GIT_PIN_FILE)
+    return [path] if os.path.realpath(path) == path and os.path.isfile(path) else []
 
 
 def _select_readable_paths(

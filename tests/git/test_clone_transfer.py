@@ -18,6 +18,7 @@ from peer.tasks.transfer.commit_verification import verify_claims
 from peer.tasks.workspace.repositories import load_clone, open_mirror, prepare_submission
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
+from tests.support import homes
 from tests.support.tasks.external_content import (
     READ_ALL_CONTENT,
     SUBMODULE_COMMAND,
@@ -97,10 +98,9 @@ def test_coordinator_cannot_select_the_content_of_the_submitters_checkouts(
     run_git(squad.shop.repo, "switch", "-qc", "private")
     private = prepare_submission(submitter, str(squad.shop.repo), "").clone
     squad.step(squad.coordinator)
-    with squad.coordinator.home.transaction():
-        stored = squad.coordinator.home.merge_queues.get(queue.id)
-        forged = replace(stored.state, clone=private, revision=99)
-        squad.coordinator.home.merge_queues.put(stored._replace(state=forged))
+    stored = homes.get_merge_queue(squad.coordinator, task)
+    forged = replace(stored.state, clone=private, revision=99)
+    homes.put_merge_queue(squad.coordinator, stored._replace(state=forged))
     squad.step(squad.worker, squad.coordinator, submitter)
     state = squad.shop.get_queue(task).state
     assert (state.revision, state.clone) == (99, queue.state.clone)

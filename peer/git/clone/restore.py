@@ -12,6 +12,7 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
+from peer.core.task_paths import GIT_PIN_FILE
 from peer.git import bundles
 from peer.git.clone import objects
 from peer.git.clone.manifest import CloneManifest, RepositoryManifest, format_refs
@@ -52,6 +53,7 @@ class CloneBuilder:
         entry = self._manifest.top
         git = self._initialize(directory, commit, entry)
         git_directory = os.path.join(directory, ".git")
+        Path(git_directory, GIT_PIN_FILE).write_bytes(b"This is the checkout of a task.\n")
         install_rules(self._rules, git_directory, seen_as=".git")
         objects.install_history(self._mirror, entry.commit or commit, commit, git_directory)
         boundary = {*entry.shallow, *read_shallow_commits(self._mirror.path)}
