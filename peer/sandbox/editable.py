@@ -55,7 +55,8 @@ def redirect_variables(environment: Mapping[str, str], clone: str, checkout: str
 
     roots = [root for root in _list_import_roots(environment) if redirect(root) != root]
     variables = {}
-    for name, added in {"PATH": [], "PYTHONPATH": roots}.items():
+    for name in ("PATH", "PYTHONPATH"):
+        added = roots if name == "PYTHONPATH" else []
         entries = list(filter(None, environment.get(name, "").split(os.pathsep)))
         if (redirected := [*map(redirect, [*entries, *added])]) != entries:
             variables[name] = os.pathsep.join(dict.fromkeys(redirected))

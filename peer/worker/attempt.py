@@ -21,6 +21,7 @@ from peer.git.snapshot import Confine, run_unconfined
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import read_local_documents
 from peer.platform.deletion import delete_tree
+from peer.sandbox.editable import redirect_variables
 from peer.sandbox.launch import Launch, launch_in_sandbox, offline_prefix
 from peer.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxMode, open_sandbox
 from peer.sandbox.process import TaskProcess
@@ -308,7 +309,11 @@ class Attempt:
 
     def unconfined_environment(self) -> dict[str, str]:
         """Return the environment for a program that runs outside the sandbox."""
-        return build_unconfined_environment(self.peer, is_trusted=self.is_trusted)
+        environment = build_unconfined_environment(self.peer, is_trusted=self.is_trusted)
+        queue = self.peer.home.merge_queues.find(self.task.code.queue)
+        if queue is not None and self.sandbox_mode in ("off", "unavailable"):
+            environment |= redirect_variables(environment, queue.path, self.workdir)
+        return environment
 
     @contextmanager
     def open_sandbox(

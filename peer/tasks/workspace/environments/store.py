@@ -23,6 +23,7 @@ from peer.platform.deletion import delete_tree
 from peer.platform.programs import find_program
 from peer.sandbox import indexes
 from peer.sandbox.environment import TOOLCHAIN_VARIABLES, select_variables
+from peer.sandbox.mirrors import Mirrors
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.tasks.workspace.copies import CopiedFile
@@ -106,6 +107,7 @@ def hash_conditions(
         "a package index": sorted(
             indexes.configured_indexes(indexes.load_index_variables(peer) | os.environ).items()
         ),
+        "a mirror": Mirrors(os.environ).locations,
         "the peer's directory": os.path.realpath(peer.folder or ""),
     }
     return {
