@@ -35,7 +35,6 @@ from peer.core.task_paths import AGENT_STATE
 from peer.core.text import one_line
 from peer.core.version import PEER_COMMAND
 from peer.git.message_text import MAX_MESSAGE_BYTES
-from peer.platform.shell import split_command
 from peer.sandbox.environment import select_variables
 from peer.sandbox.policy import Sandbox
 from peer.sandbox.process import TaskProcess, locate_group_records
@@ -433,7 +432,6 @@ class _RunSupervisor:
             access_level=access_level,
             inputs=attempt.inputs_directory,
             state_directory=os.path.join(attempt.folder, f"{AGENT_STATE}-{self._choice.name}"),
-            read_paths=split_command(peer.settings.work.read),
             record_prefix=locate_group_records(peer.folder, attempt.name),
             is_trusted=attempt.is_trusted,
             sandbox_mode=attempt.sandbox_mode,

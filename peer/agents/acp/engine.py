@@ -7,7 +7,7 @@ import re
 from abc import abstractmethod
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from pathlib import Path, PurePath
+from pathlib import Path
 
 from peer.agents.acp.job import AGENT_VARIABLE_PREFIX, Job, encode_job
 from peer.agents.base.driver import DriverEngine, decode_event
@@ -22,7 +22,7 @@ from peer.agents.base.whole_agent import (
     prepare_state_directory,
 )
 from peer.core.version import python_command
-from peer.platform.shell import quote_posix, split_command
+from peer.platform.shell import split_command
 from peer.sandbox.launch import Launch
 from soma_protocol.errors import UsageError
 from soma_protocol.records import project, replace
@@ -121,7 +121,6 @@ class CustomAcpEngine(AcpEngine):
         setup = AgentSetup(
             variables={**turn.login, "HOME": home},
             writable=(state,),
-            prefix=_build_link_prefix(turn.read_paths),
         )
         return launch_whole_agent(turn, self.arguments, setup)
 
@@ -130,24 +129,6 @@ class CustomAcpEngine(AcpEngine):
         if _MISSING_LOGIN.search(error):
             return append_fix(error, _LOGIN_FIX)
         return super().explain_error(error)
-
-
-def _build_link_prefix(paths: Sequence[str]) -> list[str]:
-    """Return a command prefix that links paths in the user's home into the agent's home.
-
-    An agent looks for its login below HOME. The links are made inside the sandbox, because the
-    agent can write that directory.
-    """
-    user_home = PurePath(os.path.expanduser("~"))
-    statements = []
-    for path in map(PurePath, map(os.path.expanduser, paths)):
-        if user_home in path.parents and os.path.exists(path):
-            link = f'"$HOME"/{quote_posix(str(path.relative_to(user_home)))}'
-            statements.append(
-                f'[ -e {link} ] || {{ mkdir -p "$(dirname {link})" && '
-                f"ln -s {quote_posix(str(path))} {link}; }}\n"
-            )
-    return ["/bin/sh", "-c", f'{"".join(statements)}exec "$@"', "sh"] if statements else []
 
 
 class AcpInterface:

@@ -63,7 +63,6 @@ class Turn:
             `peer.agents.acp.permissions.collect_answers`.
         spent_tokens: The session's tokens so far, for a program that counts only its own turns.
         spent_micro_usd: Its reported cost so far, in millionths of a dollar.
-        read_paths: The paths that the owner lets sandboxes read (the setting `work.read`).
         record_prefix: The path prefix for recording further process groups of the attempt.
         subagents: The subagents to offer, if the engine runs any.
         may_use_personal_files: Whether the program may load the personal rules on this machine.
@@ -91,7 +90,6 @@ class Turn:
     permission_answers: Sequence[tuple[str, bool]] = ()
     spent_tokens: int = 0
     spent_micro_usd: int = 0
-    read_paths: Sequence[str] = ()
     record_prefix: str = ""
     subagents: Sequence[Subagent] = ()
     may_use_personal_files: bool = False

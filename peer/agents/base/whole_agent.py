@@ -47,7 +47,6 @@ class AgentSetup:
         readable: Further paths that it can read.
         write_protected: Paths inside the writable ones that it cannot change.
         hidden: Paths inside the writable ones that it cannot see.
-        prefix: A command that runs inside the sandbox and then starts the program.
     """
 
     variables: Mapping[str, str]
@@ -56,7 +55,6 @@ class AgentSetup:
     readable: Sequence[str] = ()
     write_protected: Sequence[str] = ()
     hidden: Sequence[str] = ()
-    prefix: Sequence[str] = ()
 
 
 def prepare_state_directory(turn: Turn) -> str:
@@ -111,7 +109,7 @@ def launch_whole_agent(turn: Turn, command: Sequence[str], setup: AgentSetup) ->
             name: setup.variables.get(name, value) for name, value in sandbox.environment.items()
         },
     )
-    return launch_in_sandbox(sandbox, [*setup.prefix, *command], setup.variables)
+    return launch_in_sandbox(sandbox, command, setup.variables)
 
 
 def _list_package_paths(program: str) -> list[str]:
