@@ -256,8 +256,8 @@ class TasksApi(RuntimeApi):
             if problem and (status.is_pending or status.stage == "offline"):
                 status = replace(status, detail=problem, remedy="see `peer status`")
             # A folder that has just come online may still hold an old heartbeat.
-            is_doubtful = status.stage == "offline" and elapsed_ms < _WORKER_CHECK_INTERVAL_MS
-            if not (status.is_pending or is_doubtful) or elapsed_ms >= seconds * 1000:
+            may_be_stale = status.stage == "offline" and elapsed_ms < _WORKER_CHECK_INTERVAL_MS
+            if not (status.is_pending or may_be_stale) or elapsed_ms >= seconds * 1000:
                 return status
             on_progress(status, elapsed_ms / 1000)
             sleep_ms(_POLL_INTERVAL_MS)

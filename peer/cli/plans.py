@@ -12,7 +12,7 @@ from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.cli.progress import Progress
 from peer.cli.start import WaitOptions, report_start, require_baseline
-from peer.cli.submission import confirm_and_submit, dump_submitted_task, print_facts
+from peer.cli.submission import confirm_and_submit, dump_submitted_task, print_run_details
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.formatting.tasks import describe_task_state, format_task_details
@@ -125,7 +125,7 @@ def accept_plan(invocation: Invocation, peer: Peer, id: str) -> None:
     if not is_new:
         output.print_note("this plan was already accepted; no task was added")
     elif not invocation.json:
-        print_facts(peer, tasks)
+        print_run_details(peer, tasks)
     document = peer.task(id).to_json() | {"tasks": tasks}
     has_ended = all(planned.state in FINISHED_STATES for planned in tasks)
     tasks = report_start(invocation, peer, tasks, _format_tasks(tasks), lambda _: document)

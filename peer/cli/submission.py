@@ -42,30 +42,30 @@ def confirm_and_submit(
         )
     tasks, is_new = peer.submit_prepared(prepared, output.print_note)
     if is_new and not invocation.json:
-        print_facts(peer, tasks)
+        print_run_details(peer, tasks)
     return tasks, is_new
 
 
-def print_facts(peer: Peer, tasks: Sequence[TaskSummary]) -> None:
+def print_run_details(peer: Peer, tasks: Sequence[TaskSummary]) -> None:
     """Print the detected commands and the models of new tasks, and the equipment that they lack."""
-    facts = []
+    details = []
     for task in tasks:
-        commands = get_commands(peer, task)
+        commands = _get_commands(peer, task)
         if commands and commands["detected"]:
             tools = ", ".join(commands["detected"])
-            facts.append(("project", f"{tools} (detected; `peer task init` writes .peer.toml)"))
-            facts += [(name, commands[name]) for name in ("setup", "check") if commands[name]]
+            details.append(("project", f"{tools} (detected; `peer task init` writes .peer.toml)"))
+            details += [(name, commands[name]) for name in ("setup", "check") if commands[name]]
     agent_tasks = [task for task in tasks if uses_agent(peer.local, task.method)]
-    facts += [("model", describe_model(task)) for task in agent_tasks]
-    facts += [("lacks", line) for line in describe_lacks(agent_tasks)]
+    details += [("model", describe_model(task)) for task in agent_tasks]
+    details += [("lacks", line) for line in describe_lacks(agent_tasks)]
     columns = output.get_terminal_width(err=True)
-    for label, text in dict.fromkeys(facts):
+    for label, text in dict.fromkeys(details):
         rows = wrap_line(output.sanitize_line(text), columns and columns - _LABEL_COLUMNS)
         body = f"\n{' ' * _LABEL_COLUMNS}".join(rows)
         click.echo(output.dim(f"  {label}".ljust(_LABEL_COLUMNS)) + body, err=True)
 
 
-def get_commands(peer: Peer, task: TaskSummary) -> Row | None:
+def _get_commands(peer: Peer, task: TaskSummary) -> Row | None:
     """Return the `setup` and `check` of a task's repository, and the tools that were `detected`."""
     queue = peer.home.merge_queues.find(peer.home.tasks.get(task.id).code.queue)
     if queue is None:
@@ -76,4 +76,4 @@ def get_commands(peer: Peer, task: TaskSummary) -> Row | None:
 
 def dump_submitted_task(peer: Peer, task: TaskSummary) -> Row:
     """Return the JSON of a new task, with the `commands` of its repository."""
-    return task.to_json() | {"commands": get_commands(peer, task)}
+    return task.to_json() | {"commands": _get_commands(peer, task)}

@@ -147,7 +147,7 @@ def locate_content(git: Git, commit: str, working_tree: str) -> LocalContent:
 
 
 def select_sent_content(content: LocalContent) -> LocalContent:
-    """Return the content that another peer gets. All beyond `MAX_SENT_BYTES` counts as missing."""
+    """Return the content that fits into `MAX_SENT_BYTES`. The rest counts as missing."""
     return _limit_content(content, MAX_SENT_BYTES)[0]
 
 

@@ -35,7 +35,7 @@ def clone_file(source: int, name: str, directory: int) -> int:
     try:
         if not _clone_blocks(source, target):
             write_chunks(target, read_chunks(source, os.fstat(source).st_size))
-    except BaseException:
+    except BaseException:  # The descriptor must not leak, even on an interrupt.
         os.close(target)
         raise
     return target

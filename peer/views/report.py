@@ -298,7 +298,7 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
             *other.home.tasks.list_recent(since_ms),
             *other.home.tasks.list_by_state(("failed", "cancelled")),
         }:
-            if _is_only_listed_there(peer, task):
+            if _is_unknown_submission(peer, task):
                 runs = [
                     run for run in other.home.tasks.list_runs(task) if run.started_at >= since_ms
                 ]
@@ -307,7 +307,7 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
         tasks += [
             row
             for row in _list_task_rows(other, since_ms)
-            if _is_only_listed_there(peer, other.home.tasks.get(row["id"]))
+            if _is_unknown_submission(peer, other.home.tasks.get(row["id"]))
         ]
 
     # Sort before formatting, which drops the milliseconds.
@@ -338,7 +338,7 @@ def _open_other_peers(peer: LocalPeer) -> Iterator[LocalPeer]:
                     yield other
 
 
-def _is_only_listed_there(peer: LocalPeer, task: Task) -> bool:
+def _is_unknown_submission(peer: LocalPeer, task: Task) -> bool:
     """Return whether another peer in this home has submitted a task that is unknown to this one."""
     return task.is_own and not peer.home.tasks.exists(task.id)
 

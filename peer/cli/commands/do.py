@@ -55,7 +55,7 @@ from soma_protocol.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS
 @click.option(
     "--wait-start/--no-wait-start",
     default=None,
-    help="Wait for acceptance and the baseline  [default: at a terminal]",
+    help="Wait until the work can start  [default: at a terminal]",
 )
 @click.option(
     "--timeout",

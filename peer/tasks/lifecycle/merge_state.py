@@ -229,7 +229,7 @@ def rebase_queue(peer: LocalPeer, state: MergeQueueState) -> None:
     """
     queue = peer.home.merge_queues.get(state.id)
     members = peer.home.tasks.list_by_queue(queue.id)
-    is_same_root = _has_same_start(state, queue.state)
+    is_same_root = _has_same_baseline_inputs(state, queue.state)
     if is_same_root and not any(map(is_left_behind, members)):
         is_idle = all(task.is_finished and not has_unmerged_commits(task) for task in members)
         if not is_idle or queue.state.tip == state.root:
@@ -347,7 +347,7 @@ def record_baseline(
     current = peer.home.merge_queues.find(queue.id)
     if current is None or current.coordinator or not is_baseline_due(current):
         return False
-    if not _has_same_start(current.state, queue.state):
+    if not _has_same_baseline_inputs(current.state, queue.state):
         return False
     if failure and _start_repair(peer, current, check):
         return True
@@ -614,12 +614,12 @@ def _reload_unchanged(peer: LocalPeer, queue: MergeQueue | None, task: Task) -> 
         return None
     if queue is not None:
         state = peer.home.merge_queues.get(queue.id).state
-        if state.tip != queue.state.tip or not _has_same_start(state, queue.state):
+        if state.tip != queue.state.tip or not _has_same_baseline_inputs(state, queue.state):
             return None
     return current
 
 
-def _has_same_start(first: MergeQueueState, second: MergeQueueState) -> bool:
+def _has_same_baseline_inputs(first: MergeQueueState, second: MergeQueueState) -> bool:
     return (first.root, first.clone, first.config) == (second.root, second.clone, second.config)
 
 

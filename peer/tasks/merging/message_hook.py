@@ -34,7 +34,7 @@ from soma_protocol.records import replace
 
 _MESSAGE_FILE = "COMMIT_EDITMSG"
 _COPIED_SETTINGS = r"^(gerrit\..*|core\.commentchar)$"
-_ATTEMPTS: tuple[Reuse, ...] = ("restore", "fresh")
+_REUSE_MODES: tuple[Reuse, ...] = ("restore", "fresh")
 _FAILURES = {
     TIMEOUT_STATUS: "it timed out",
     126: "a program that it needs cannot be started",
@@ -99,7 +99,7 @@ def run_message_hook(
 
             copies = load_copies(peer, queue, *tasks)
             target = SetupTarget(queue, checkout, branch.head, copies, create)
-            for reuse in _ATTEMPTS:
+            for reuse in _REUSE_MODES:
                 path, readable = create()
                 install_copies(copies, checkout.directory)
                 steps = _build_steps(branch, checkout, path, len(texts))

@@ -42,10 +42,10 @@ def read_repository_config(git: Git, commit: str) -> RepositoryConfig:
         UsageError: The file is invalid. The message has the line and the reason.
         GitError: The commit cannot be read.
     """
-    return build_repository_config(git, commit, read_config_source(git, commit))
+    return build_repository_config(git, commit, _read_config_source(git, commit))
 
 
-def read_config_source(git: Git, commit: str) -> str:
+def _read_config_source(git: Git, commit: str) -> str:
     """Return the text of a commit's `.peer.toml`, or "" if it has none."""
     entry = git.run("ls-tree", "--full-tree", "--long", commit, "--", CONFIG_FILE).split()
     if not entry:

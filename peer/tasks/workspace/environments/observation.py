@@ -166,7 +166,7 @@ def _list_temporary_files(scratch: str) -> set[str]:
 
 def _scan_directory(root: str, entered: Collection[str] | None) -> dict[str, os.stat_result]:
     """Return the entries of a hostile directory, and of the `entered` subdirectories or of all."""
-    entries = {}
+    entries: dict[str, os.stat_result] = {}
 
     def visit(name: str, parent: int | None, prefix: str) -> None:
         if prefix.count("/") > MAX_DEPTH:
