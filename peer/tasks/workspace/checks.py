@@ -144,7 +144,8 @@ def run_checks(
         commands = (config.setup, "", task_check)
 
     def run_once(reuse: Reuse = "share") -> CheckResult:
-        with open_runner(peer, task, tasks, config, log, should_stop) as (runner, directory):
+        with open_runner(peer, task, tasks, config, log, should_stop) as (opened, directory):
+            runner = replace(opened, is_for_user=not (tasks or queue.submitter))
             require_access(runner, queue)
             outcome = _run_in_checkout(runner, directory, queue, commit, commands, copies, reuse)
         if outcome.has_failed_check and not (is_baseline or outcome.environment):
@@ -264,7 +265,6 @@ def open_runner(
             lock_fd=slot.lock_fd,
             sandbox_mode=sandbox_mode,
             is_trusted=is_trusted,
-            is_for_user=task is None and not tasks,
             timeout_minutes=config.timeout,
             log=log,
             should_stop=should_stop,
