@@ -203,7 +203,7 @@ class Triggers:
             elif re.fullmatch(r"include(if\..*)?\.path", name):
                 self._included.update(_resolve_words(".git/config", [value]))
             elif re.search(r"\.(fsmonitor|command|clean|smudge|process|textconv|driver)$", name):
-                self.add_settings(".git/config", value)
+                self.add_settings(".git/config", re.sub(r"^git-lfs [a-z-]+", "", value))
         files = [(f".git/hooks/{path.name}", path) for d in directories for path in d.glob("*")]
         files += [(".git/hooks", directory) for directory in directories]
         for path in (*top.glob("*"), *top.glob(".*/*")):
