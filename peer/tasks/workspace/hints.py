@@ -1,6 +1,6 @@
 """Explain a sandbox's refusals, each with the line that allows the host, port or path.
 
-Refusals travel between peers as data, and the reader's own machine words them. Another peer can
+Refusals travel between peers as data, and the reader's own machine formats them. Another peer can
 therefore choose a name in a suggested command, but not the command.
 """
 
