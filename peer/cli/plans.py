@@ -11,7 +11,7 @@ from click.core import ParameterSource
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.cli.progress import Progress
-from peer.cli.start import WaitOptions, report_start, require_baseline
+from peer.cli.start import WaitOptions, offer_remedy, report_start, require_baseline
 from peer.cli.submission import confirm_and_submit, dump_submitted_task, print_run_details
 from peer.core.text import format_count
 from peer.formatting import output
@@ -79,7 +79,7 @@ def run_plan(
     if not is_new:
         output.print_note("this plan was already submitted; to run it again, add --key NEW_NAME")
     if waiting.for_result:
-        tasks = _wait_with_progress(peer, tasks, waiting.timeout_s)
+        tasks = _wait_with_progress(invocation, peer, tasks, waiting.timeout_s)
         output.print_committed(invocation, {"tasks": tasks}, lambda: _format_tasks(tasks))
         require_baseline(peer, tasks)
     else:
@@ -148,12 +148,16 @@ def _report_next_step(invocation: Invocation, tasks: list[TaskSummary], *, has_e
 
 
 def _wait_with_progress(
-    peer: Peer, tasks: list[TaskSummary], timeout_s: float
+    invocation: Invocation, peer: Peer, tasks: list[TaskSummary], timeout_s: float
 ) -> list[TaskSummary]:
     with Progress() as progress:
-        progress.update(f"waiting for {format_count(len(tasks), 'task')}")
         try:
-            return peer.wait_for_plan(tasks, timeout_s)
+            while True:
+                progress.update(f"waiting for {format_count(len(tasks), 'task')}")
+                tasks = peer.wait_for_plan(tasks, timeout_s)
+                progress.clear()
+                if not offer_remedy(invocation, peer, tasks, timeout_s):
+                    return tasks
         except KeyboardInterrupt:
             raise KeyboardInterrupt(
                 "the plan continues in the background; see `peer task list`"

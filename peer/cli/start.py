@@ -123,6 +123,39 @@ def require_baseline(peer: Peer, tasks: Sequence[TaskSummary]) -> None:
         _exit_with_remedy(status)
 
 
+def offer_remedy(
+    invocation: Invocation, peer: Peer, tasks: Sequence[TaskSummary], timeout_s: float
+) -> bool:
+    """At a terminal, offer the repair or the approval that has stopped a wait for results.
+
+    Returns:
+        Whether a remedy has taken effect, so that the caller can wait again.
+
+    Raises:
+        click.exceptions.Exit: A baseline has failed, and no repair was started.
+        HumanNeededError: The repair has not succeeded.
+        TimedOutError: The repair has not finished in time.
+    """
+    if not is_interactive(invocation) or peer.caller.is_agent:
+        return False
+    status = assess_start(peer.local, [task.id for task in tasks])
+    if status.stage != "baseline_failed":
+        return status.is_stopped and _offer_approval(peer, status)
+    _print_output(peer, status)
+    repair = _offer_repair(peer, status)
+    if repair is None:
+        _exit_with_remedy(status)
+    with Progress() as progress:
+        progress.update("waiting for the repair")
+        repair = peer.wait_for(repair, timeout_s)
+    if repair.state != "done":
+        raise HumanNeededError(
+            "the check is not repaired, so the work keeps waiting",
+            f"see `peer task show {repair.id[: output.ID_CHARS]}`",
+        )
+    return True
+
+
 def _wait(peer: Peer, ids: list[str], timeout_s: float, *, can_ask: bool) -> StartStatus:
     """Wait with a progress line, also after each remedy that the user has accepted.
 

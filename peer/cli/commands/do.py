@@ -13,7 +13,13 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option
 from peer.cli.plans import print_task, reject_task_options, run_plan
 from peer.cli.progress import Progress
-from peer.cli.start import DEFAULT_TIMEOUT_S, WaitOptions, report_start, require_baseline
+from peer.cli.start import (
+    DEFAULT_TIMEOUT_S,
+    WaitOptions,
+    offer_remedy,
+    report_start,
+    require_baseline,
+)
 from peer.cli.submission import confirm_and_submit, dump_submitted_task
 from peer.core.validation import validate_timeout
 from peer.formatting import output
@@ -202,7 +208,7 @@ def run_task(
     [task], _ = confirm_and_submit(invocation, peer, prepared)
     assignee = prepared.runners[""]
     if waiting.for_result:
-        task = _wait_with_progress(peer, task, assignee, waiting.timeout_s)
+        task = _wait_with_progress(invocation, peer, task, assignee, waiting.timeout_s)
         _report_remote_sandbox(peer, task, prepared.tasks[""].options)
         if task.method == PLAN and task.state == "review":
             print_task(invocation, peer, peer.task(task.id))
@@ -233,13 +239,18 @@ def _print_next_step(
 
 
 def _wait_with_progress(
-    peer: Peer, task: TaskSummary, assignee: str | None, timeout_s: float
+    invocation: Invocation, peer: Peer, task: TaskSummary, assignee: str | None, timeout_s: float
 ) -> TaskSummary:
     """Wait for a task to finish, showing a progress line at a terminal."""
     with Progress() as progress:
-        progress.update(_format_submission(task, assignee))
         try:
-            return peer.wait_for(task, timeout_s)
+            while True:
+                progress.update(_format_submission(task, assignee))
+                task = peer.wait_for(task, timeout_s)
+                progress.clear()
+                if not offer_remedy(invocation, peer, [task], timeout_s):
+                    return task
+                task = peer.task(task.id)
         except KeyboardInterrupt:
             short_id = task.id[: output.ID_CHARS]
             raise KeyboardInterrupt(
