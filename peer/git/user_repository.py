@@ -59,6 +59,8 @@ class UserRepository:
                 "rev-parse", "--is-inside-work-tree", "--path-format=absolute", "--git-common-dir"
             ).split("\n", 1)
         except GitError as error:
+            if "not a git repository (or any" in str(error):
+                raise UsageError(f"{path} is not a git repository") from error
             raise UsageError(f"{path} is not a usable git repository ({error})") from error
         self._has_working_tree = is_inside == "true"
         self.head = self.git.resolve_commit("HEAD")

@@ -106,15 +106,17 @@ def plan_setup(home: str, network: NetworkChoice) -> SetupPlan:
         f"connect {agent.title}: tools, hooks and permissions in {agent.directory.resolve()}"
         for agent in agents
     ]
-    missing = [] if any(find_program(agent.name) for agent in agents) else [NO_AGENT.text]
-    if not find_program("git"):
-        missing.append(_NO_GIT.text)
+    missing = [] if find_program("git") else [_NO_GIT.text]
     folder = None
     scheduler = None
     if identity := network.identity:
         folder = get_identity_dir(home, "peers", identity.address, identity.network)
         scheduler = install.find_installed_scheduler(folder, identity)
-    uses_sandbox = load_settings(folder, os.environ).work.sandbox == "on"
+    settings = load_settings(folder, os.environ)
+    has_engine = settings.engines or settings.acp
+    if not has_engine and not any(find_program(agent.name) for agent in agents):
+        missing.insert(0, NO_AGENT.text)
+    uses_sandbox = settings.work.sandbox == "on"
     for problem in find_missing_programs() if uses_sandbox else ():
         if problem.is_installable:
             changes.append(f"install the sandbox ({SRT_PACKAGE}) with npm in {tools_directory()}")

@@ -438,7 +438,7 @@ def _select_scheduler(
         if name is None or not alternatives:
             raise
         raise SchedulerError(
-            f"{error}, or use another scheduler: --scheduler {alternatives[0]}"
+            f"{error}, or run `peer config schedule install --scheduler {alternatives[0]}`"
         ) from error
 
 

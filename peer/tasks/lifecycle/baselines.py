@@ -23,7 +23,7 @@ _WRONG_RUNNER = re.compile(
     r"|No module named '?pytest|Failed to spawn|command not found|Don't know how to build task",
     re.IGNORECASE,
 )
-MISSING_FILE_HINT = "if it needs an uncommitted file, commit the file or use `copy` in .peer.toml"
+MISSING_FILE_HINT = "if the check needs an uncommitted file, commit it or use `copy` in .peer.toml"
 _REBASE = "run `peer task rebase`"
 _REMEDIES: dict[Cause, str] = {
     "tests": "have an agent repair it first with `peer task retry {id} --repair`, or commit a fix "

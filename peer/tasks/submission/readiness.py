@@ -109,7 +109,10 @@ def assess_start(peer: LocalPeer, task_ids: Sequence[str] | None = None) -> Star
         status = _assess_tasks(peer, [*map(peer.home.tasks.get, task_ids)])
         overall = _assess_home(peer) if status.stage == "ready" else status
     if status.stage == "ready" and overall.stage != "ready":
-        return replace(status, summary=f"this work is under way; for other work, {overall.summary}")
+        advice = (
+            overall.summary if overall.stage == "local" else "check `peer status` before you leave"
+        )
+        return replace(status, summary=f"this work is under way; for other work, {advice}")
     return replace(status, may_sleep=status.stage == "ready")
 
 

@@ -81,6 +81,9 @@ def _format_result(result: Initialization) -> Iterator[str]:
     for problem in trial.problems:
         yield f"  {output.sanitize_line(problem)}"
     yield f"{_CHANGES[result.change]} {output.sanitize_line(result.path)}"
+    if trial.outcome == "no_check":
+        yield "Edit that file, then run this command again."
+        return
     if trial.outcome != "passed":
         yield "Fix the cause or edit that file, then run this command again."
     if result.commit_commands:
