@@ -14,6 +14,12 @@ def describe_model(task: TaskSummary) -> str:
     """Name the model of an agent's task, or else the place where it is chosen."""
     if task.model:
         return sanitize_line(task.model)
+    if task.worker_models:
+        workers_by_model: dict[str, list[str]] = {}
+        for worker, model in task.worker_models.items():
+            workers_by_model.setdefault(model or "as configured", []).append(worker)
+        choices = (f"{model} on {_join_names(names)}" for model, names in workers_by_model.items())
+        return sanitize_line("; ".join(choices))
     if task.engine or task.runner == task.method:
         return "the agent program's default"
     return sanitize_line(f"as configured on {task.runner}")
@@ -25,8 +31,12 @@ def describe_lacks(tasks: Sequence[TaskSummary]) -> list[str]:
     for task in tasks:
         for lack in task.lacks:
             names_by_reason.setdefault(lack["reason"], {})[lack["name"]] = None
-    lines = []
-    for reason, names in names_by_reason.items():
-        rest = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
-        lines.append(sanitize_line(f"{', '.join(list(names)[:_MAX_NAMES])}{rest}: {reason}"))
-    return lines
+    return [
+        sanitize_line(f"{_join_names(list(names))}: {reason}")
+        for reason, names in names_by_reason.items()
+    ]
+
+
+def _join_names(names: Sequence[str]) -> str:
+    rest = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
+    return ", ".join(names[:_MAX_NAMES]) + rest

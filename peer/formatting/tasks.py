@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from peer.core.clock import SystemClock
 from peer.core.text import format_count, format_minute, format_usd, one_line
-from peer.formatting.equipment import describe_lacks
+from peer.formatting.equipment import describe_lacks, describe_model
 from peer.formatting.messages import format_quoted_text
 from peer.formatting.output import (
     ID_CHARS,
@@ -246,8 +246,8 @@ def _format_facts(task: TaskSummary) -> Iterator[str]:
     ]
     settings += [f"priority {task.priority}"] if task.priority != 2 else []
     yield f"  method     {sanitize_line(', '.join(settings))}"
-    if task.model:
-        yield f"  model      {sanitize_line(task.model)}"
+    if task.model or task.worker_models:
+        yield f"  model      {describe_model(task)}"
     for line in describe_lacks([task]):
         yield from textwrap.wrap(
             line,

@@ -82,6 +82,7 @@ LAST_SUCCESS_AT = IntKey("last_success_at")
 LAST_SCHEDULE_SLOT = TextKey("last_schedule_slot")  # A local time.
 LAST_RETENTION_DAY = IntKey("last_retention_day")
 FEED_EXTRA_PAGES = IntKey("feed_extra_pages")  # Allowed beyond the limit, for lasting items.
+DEFAULT_MODEL = KeyFamily(TextKey, "default_model")  # By engine: a stamp and the model.
 ENGINES_STAMP = TextKey("engines_stamp")  # Without it, an idle tick searches for engines.
 HAS_APPLICATION_HANDLERS = IntKey("has_application_handlers")  # As of the last tick.
 QUESTION_FOLLOW_UP = TextKey("question_follow_up")  # The last one's stamp, time and delay.

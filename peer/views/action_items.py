@@ -129,7 +129,10 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Acti
     yield from _list_approvals(peer)
     yield from list_direct_questions(peer, summarize=summarize)
     yield from list_agent_messages(peer)
-    yield from list_task_items(peer, summarize=summarize)
+    escalations = list(_list_escalations(peer))
+    for item in list_task_items(peer, summarize=summarize):
+        if not _is_escalated_approval(peer, item, escalations):
+            yield item
     yield from list_result_items(peer, summarize=summarize)
     for vote in list_proposals(peer):
         if vote.state == "open" and peer.name in vote.missing:
@@ -141,9 +144,22 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Acti
         for problem in peer.home.problems.list_open()
         if problem.kind != "outage"
     ]
-    problems += _list_escalations(peer)
+    problems += escalations
     yield from sorted(problems, key=lambda item: (item.sender != peer.name, item.since))
     yield from list_skill_items(peer)
+
+
+def _is_escalated_approval(
+    peer: LocalPeer, item: ActionItem, escalations: Sequence[ActionItem]
+) -> bool:
+    """Return whether a check waits for an approval that its coordinator has also escalated."""
+    if item.kind != "blocked_check" or peer.caller.is_agent:  # Agents cannot read escalations.
+        return False
+    command = item.text.partition("`")[2].partition("`")[0]
+    return any(
+        f"`{command}`" in report.remedy and item.text.endswith(f"` on {report.sender}")
+        for report in escalations
+    )
 
 
 def _convert_problem(peer: LocalPeer, problem: Problem) -> ActionItem:

@@ -100,6 +100,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         agent=str(ran or runs[-1].engine) if runs else None,
         engine=ran.engine if ran else None,
         model=(ran.model if ran else task.origin.model) or None,
+        worker_models=None if ran else task.origin.worker_models,
         lacks=_list_lacks(task),
         lease_renewed_at=_get_last_renewal(peer, task),
         lifecycle=_get_agent_lifecycle(peer, task, runs),
@@ -275,7 +276,9 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
     return {
         "options": wire.dump_changed(task.options),
         "destination": describe_squad(peer, task.options.squad) if task.options.squad else None,
-        "origin": wire.dump_changed(replace(task.origin, account="", model="", lacks=())),
+        "origin": wire.dump_changed(
+            replace(task.origin, account="", model="", worker_models=None, lacks=())
+        ),
         "failed_attempts": task.failed_attempts,
         "key": task.key,
         "attempts": _summarize_attempts(peer, task),

@@ -246,6 +246,7 @@ class Capacity:
         worker: Whether it runs other machines' tasks. If absent, it does unless it is a steward's
             mailbox.
         tools: The MCP servers that its owner has approved, each as `NAME:HASH`.
+        models: The models that it would choose, each as `LEVEL:ENGINE:MODEL`, most preferred first.
     """
 
     free_slots: Count
@@ -260,6 +261,7 @@ class Capacity:
     epoch: Epoch | None = None
     worker: bool | None = None
     tools: Annotated[tuple[Line, ...], AtMost(limits.held_tasks_max)] | None = None
+    models: Annotated[tuple[Line, ...], AtMost(3 * limits.engines_max)] | None = None
 
 
 @record(kw_only=True)

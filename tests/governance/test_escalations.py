@@ -10,6 +10,8 @@ from peer.governance.authorization import get_authorization
 from peer.governance.escalations import MAX_REPORTS
 from peer.governance.policy import MAX_AUTO_SENDS_PER_HOUR
 from peer.mail.mailbox import Mailbox
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.submission import submit
 from peer.views import status
 from peer.views.action_items import list_action_items
 from soma_protocol.governance.documents import Rule
@@ -306,3 +308,23 @@ def test_issue_that_recurs_between_ticks_is_escalated_as_new() -> None:
     raise_issue(network)
     network.run_rounds(1)
     assert [entry["report_count"] for entry in list_escalations(network)] == [1, 1]
+
+
+def test_approval_that_blocks_a_remote_check_is_listed_once() -> None:
+    network = make_network_with_mailboxes()
+    kay, core = network.peers["kay"], network.peers["core"]
+    task = submit.add_task(kay, "count", options=TaskOptions(on="core"))
+    advice = "run `peer task allow abc`"
+
+    def list_kinds(reason: str) -> list[str]:
+        with kay.home.transaction():
+            kay.home.tasks.update(
+                task.row_id, state="waiting", reason=reason, reason_code="check_access_needed"
+            )
+        items = list_action_items(kay, offline=True)
+        return [item.kind for item in items if "task allow" in item.text + item.remedy]
+
+    homes.open_problem(core, "network_access", "critical", "hosts", advice, network.clock.wall_ms())
+    network.run_rounds(2)
+    assert list_kinds(f"blocked: {advice} on core") == ["escalation"]
+    assert "blocked_check" in list_kinds("blocked: run `peer task allow other` on core")

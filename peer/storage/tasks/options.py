@@ -64,6 +64,7 @@ class TaskOrigin(SharedOrigin):
         requested_on: For the method `plan`, the option `on` before any default, for its tasks.
         requested_squad: The same for `squad`.
         model: The model that was expected to run the task, if it was known.
+        worker_models: The expected model ("" if unknown) of each possible worker, if these differ.
         lacks: The customisations that its agent was expected to lack.
     """
 
@@ -75,6 +76,7 @@ class TaskOrigin(SharedOrigin):
     requested_on: str = ""
     requested_squad: str = ""
     model: str = ""
+    worker_models: dict[str, str] | None = None
     lacks: tuple[Lack, ...] = ()
 
     @property

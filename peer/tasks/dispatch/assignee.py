@@ -7,6 +7,7 @@ the replica then waits for the coordinator's next record.
 
 from __future__ import annotations
 
+from peer.agents.selection.model_offers import list_model_offers
 from peer.agents.selection.ranking import list_offered_engines
 from peer.core.local_peer import LocalPeer
 from peer.core.validation import validate_topics
@@ -230,7 +231,9 @@ def record_capacity(peer: LocalPeer, *, may_act: bool) -> None:
             transitions.end_assignment(peer, task, "refuse", task.reason)
     capacity = Capacity(free_slots=0, version=WORK_VERSION)
     if may_act:
-        capacity = replace(get_local_capacity(peer), results=tally_results(peer))
+        capacity = get_local_capacity(peer)
+        models = tuple(list_model_offers(peer, capacity.engines or ())) or None
+        capacity = replace(capacity, results=tally_results(peer), models=models)
     capacity = replace(capacity, worker=get_worker_setting(peer))
     encoded = canonical.encode(wire.dump(capacity))
     if peer.home.state.get(state_keys.CAPACITY) != encoded:

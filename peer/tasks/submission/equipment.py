@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import cache
 
+from peer.agents.selection.model_offers import list_model_offers, select_offered_model
 from peer.agents.selection.ranking import list_candidates
 from peer.catalog import list_equipment_paths
 from peer.core.caller import get_agent_name
@@ -19,6 +20,7 @@ from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.tasks.dispatch.engine_offers import (
     list_peer_engines,
     list_possible_workers,
+    offers_engine,
     split_engine_option,
 )
 from peer.tasks.dispatch.select_engine import get_engine, is_engine_available, load_engines
@@ -36,8 +38,10 @@ from peer.tasks.equipment.selection import (
     sends_personal_files,
 )
 from peer.tasks.equipment.sources import CommitSource, HomeSource
+from peer.tasks.lifecycle.leases import get_advertised_capacity
 from peer.tasks.lifecycle.methods import list_skill_sources, uses_agent
 from peer.tasks.policy.confinement import select_sandbox_mode
+from peer.tasks.policy.workers import accepts_tasks
 from peer.tasks.submission.request import NewTask
 from peer.tasks.submission.tool_notes import list_server_lacks
 from soma_protocol.errors import SomaError, UsageError
@@ -112,6 +116,31 @@ class EquipmentPreview:
         with suppress(OSError, UsageError):  # The launch reports damaged settings.
             model = model or get_engine(peer, runner).find_default_model()
         return model
+
+    def predict_worker_models(self, options: TaskOptions) -> dict[str, str]:
+        """Return the model ("" if unknown) of each peer that could choose one for a remote task."""
+        peer, options = self._peer, split_engine_option(options)
+        if not options.is_remote or options.model:
+            return {}
+        neighbours = peer.home.neighbours.all()
+        models = {}
+        for name in list_possible_workers(peer, options):
+            is_local = name == peer.name
+            engines = list_peer_engines(peer, name, is_own_task=not self._origin.by_agent)
+            if not options.on and (
+                engines == []
+                or (is_local and not options.on_submitter)
+                or not accepts_tasks(peer, name, peer.address)
+                or not offers_engine(peer, name, options, "")
+            ):
+                continue
+            offers = (
+                list_model_offers(peer, engines or ())
+                if is_local
+                else get_advertised_capacity(neighbours.get(name)).models
+            )
+            models[name] = select_offered_model(offers or (), options)
+        return models
 
     def list_lacks(self, task: NewTask, runner: str | None) -> list[Lack]:
         """Return what a task's agent will lack, as far as this machine can know it."""
