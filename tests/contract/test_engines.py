@@ -252,7 +252,8 @@ def test_engine_gets_the_rules_and_skills_and_uses_the_announced_model(rig: Engi
         steps = [rig.call_shell(f"{skills}/migrate/scripts/run > made")]
         if rig.engine != "small-command":
             steps.append(rig.call_task_tool("read_skill", name="migrate"))
-        return (*steps, "Done.")[len(request.tool_results)]
+        responses: list[ModelResponse] = [*steps, "Done."]
+        return responses[len(request.tool_results)]
 
     with rig.use_model(script) as model:
         arguments = ("--json", "--engine", rig.engine, "--repo", str(shop), "Migrate.")

@@ -43,7 +43,7 @@ def read_config(shop: RepositoryPeer) -> RepositoryConfig:
 def initialize(shop: RepositoryPeer, code: int = 0, **variables: str) -> Any:
     variables["PATH"] = os.environ["PATH"]
     return shop.cli(
-        "task", "init", shop.repo / "src", "--json", "--as", "core", code=code, env=variables
+        "task", "init", str(shop.repo / "src"), "--json", "--as", "core", code=code, env=variables
     )
 
 

@@ -80,7 +80,7 @@ def test_sleep_needs_acceptance_commits_and_baseline_of_all_work(
     run_baseline(network)
     assert assess(network, task) == assess(network) == ("ready", True)
     add_task(network.peers["core"], "noop", options=TaskOptions(on="scout"))
-    assert assess(network, task) == ("ready", False)
+    assert assess(network, task) == ("accepting", False)
     network.run_rounds(2)
     assert assess(network, task) == ("ready", True)
     add_task(network.peers["core"], "noop")

@@ -108,6 +108,8 @@ def assess_start(peer: LocalPeer, task_ids: Sequence[str] | None = None) -> Star
     else:
         status = _assess_tasks(peer, [*map(peer.home.tasks.get, task_ids)])
         overall = _assess_home(peer) if status.stage == "ready" else status
+    if status.stage == "ready" and overall.is_pending:
+        return overall  # A wait continues until earlier work is confirmed too.
     if status.stage == "ready" and overall.stage != "ready":
         advice = (
             overall.summary if overall.stage == "local" else "check `peer status` before you leave"
