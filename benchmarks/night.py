@@ -261,10 +261,10 @@ def _run_night(team: Team, plan: Path) -> None:
     team.call("laptop", "task", "merge")
 
 
-def run_plan(team: Team, plan: Path, count: int) -> None:
+def run_plan(team: Team, plan: Path, count: int, worker: str = WORKERS[0]) -> None:
     """Submit a plan with a number of tasks, and wait until the laptop has their results."""
     team.call("laptop", "do", "--plan", str(plan))
-    with team.open(WORKERS[0]) as coordinator:
+    with team.open(worker) as coordinator:
         for _ in iter_until_done(coordinator, count):
             pass
     with team.open("laptop") as laptop:

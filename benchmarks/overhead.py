@@ -2,8 +2,8 @@
 
 Setup creates a virtual environment, and has pip install a local wheel with 20,000 files and 200 MB.
 The check uses ten seconds of CPU time. The script has no sandbox: it sets up once, and checks the
-base and each commit. A laptop submits the tasks, a server under `peer run` runs them, and the
-laptop checks and merges them. All processes of both machines count, including detached ones.
+base and each commit. The tasks are measured twice: on the laptop alone, and on a server, after
+which the laptop repeats setup and the check to merge. All processes count, also detached ones.
 
 `python -m benchmarks.overhead --help` lists variants, such as tasks that also edit the tests. Each
 of those is checked a second time, with the base's tests.
@@ -15,8 +15,8 @@ import argparse
 import ctypes
 import json
 import os
+import platform
 import subprocess
-import sys
 import zipfile
 from collections.abc import Callable
 from contextlib import suppress
@@ -66,18 +66,20 @@ class Scenario(NamedTuple):
     package_files: int = 20_000
     edit_tests: bool = False
     chained: bool = False
+    local: bool = False
 
 
 def run(rounds: int) -> None:
     """Measure the scenario of the targets."""
     for _ in range(rounds):
+        measure_scenario(Scenario(local=True))
         measure_scenario(Scenario())
 
 
 def measure_scenario(scenario: Scenario) -> None:
     """Run the script and the peers once, and print the figures."""
     with night.prepare_variables() as has_sandbox, night.open_repository() as repository:
-        if not (has_sandbox and sys.platform == "linux"):
+        if not (has_sandbox and platform.system() == "Linux"):
             print("\nThe overhead is not measured: it needs Linux and `make sandbox`")
             return
         wheels = repository.parent / "wheels"
@@ -85,8 +87,12 @@ def measure_scenario(scenario: Scenario) -> None:
         plain = repository.parent / "plain"
         night.run_git(repository, "clone", ".", str(plain))
         script_s = _measure_cpu(partial(_run_script, plain))
-        team = night.Team(repository, [SERVER])
-        for name in (SERVER, "laptop"):
+        servers = [] if scenario.local else [SERVER]
+        team = night.Team(repository, servers)
+        if scenario.local:
+            team.call("laptop", "config", "set", "engines.script", "sh agent.sh")
+            team.call("laptop", "config", "set", "work.normal", "script")
+        for name in (*servers, "laptop"):
             team.call(name, "config", "set", "work.read", str(wheels))
         sizes_mb: list[float] = []
         peer_s = _measure_cpu(lambda: sizes_mb.extend(_run_peers(team, scenario)))
@@ -97,9 +103,9 @@ def measure_scenario(scenario: Scenario) -> None:
     home_mb, *task_sizes_mb = sizes_mb
     print(f"\n{TASKS} tasks, {scenario}\n")
     print(f"  CPU time: script {script_s:.1f} s, peer {peer_s:.1f} s, {peer_s / script_s:.2f} ×")
-    print(f"  of that, the merge with the laptop's own setup and check: {merge_s:.1f} s")
-    print(f"  the server's home before the merge: {home_mb:.0f} MB\n")
-    if scenario == Scenario(chained=scenario.chained):
+    print(f"  of that, the merge: {merge_s:.1f} s")
+    print(f"  the worker's home before the merge: {home_mb:.0f} MB\n")
+    if scenario == Scenario(chained=scenario.chained, local=scenario.local):
         ratio = peer_s / script_s
         print_verdict("peer ÷ script", "at most 1.5 ×", f"{ratio:.2f} ×", ratio <= MAX_RATIO)
     task_mb = max(task_sizes_mb)
@@ -167,18 +173,19 @@ def _run_script(repository: Path) -> None:
 
 
 def _run_peers(team: night.Team, scenario: Scenario) -> list[float]:
-    """Run the tasks, and return the MB of the server's home and of each task's directory."""
+    """Run the tasks, and return the MB of the worker's home and of each task's directory."""
     plan = team.repository.parent / "plan.toml"
-    lines = ['squad = "dev"']
+    worker = "laptop" if scenario.local else SERVER
+    lines = [] if scenario.local else ['squad = "dev"']
     for number in range(TASKS):
         lines += ["[[task]]", f'name = "t{number}"', f'text = "step{number}"']
         if scenario.chained and number:
             lines.append(f'after = ["t{number - 1}"]')
     plan.write_text("\n".join(lines))
-    home = team.repository.parent / SERVER / "home"
-    daemon = team.start(SERVER, "run", stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    home = team.repository.parent / worker / "home"
+    daemon = team.start(worker, "run", stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
-        night.run_plan(team, plan, TASKS)
+        night.run_plan(team, plan, TASKS, worker)
         team.wait_for_workers()
         sizes_mb = [_count_megabytes(path) for path in (home, *home.glob("peers/*/tasks/*"))]
     finally:
@@ -202,6 +209,7 @@ def main() -> None:
     parser.add_argument("--package-files", type=int, help="number of installed files")
     parser.add_argument("--edit-tests", action="store_true", help="each task also edits a test")
     parser.add_argument("--chained", action="store_true", help="each task follows the last one")
+    parser.add_argument("--local", action="store_true", help="the laptop runs the tasks itself")
     measure_scenario(Scenario(**vars(parser.parse_args())))
 
 
