@@ -33,7 +33,7 @@ def test_remote_task_names_the_models_that_its_workers_advertise(
     core = network.peers["core"]
 
     def add(**options: Any) -> TaskSummary:
-        prepared = prepare_tasks(core, NewTask("count", options=TaskOptions(**options)), "cli")
+        prepared = prepare_tasks(core, NewTask("count", options=TaskOptions(**options)), "script")
         return summarize_task(core, submit.submit_tasks(core, prepared).tasks[0])
 
     assert add(on="scout").model == "sonnet"

@@ -264,7 +264,8 @@ def test_task_note_reaches_agent_and_is_recorded(peer: PeerCli) -> None:
 
 @pytest.mark.integration
 def test_task_watch_streams_log_and_forwards_typed_lines(peer: PeerCli) -> None:
-    add_script_engine(peer, "clerk", 'echo "heard: $1"; sleep 3')
+    script = 'echo "heard: $1"; until [ -e ../../../go ]; do sleep 0.1; done'
+    add_script_engine(peer, "clerk", script)
     task = peer("do", "count").stdout.strip()
     leader, follower = os.openpty()
     watching = subprocess.Popen(
@@ -278,6 +279,8 @@ def test_task_watch_streams_log_and_forwards_typed_lines(peer: PeerCli) -> None:
     )
     wait_until(lambda: "heard" in peer("task", "log", task).stdout)
     os.write(leader, b"and the tin\n")
+    wait_until(lambda: show_task(peer, task)["notes"])
+    (peer.get_peer_dir("core") / "go").touch()
     stdout, _ = watching.communicate(timeout=TIMEOUT_S)
     assert watching.returncode == 0
     assert "heard: count" in stdout
