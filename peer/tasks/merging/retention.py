@@ -12,6 +12,7 @@ from contextlib import suppress
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import OMITTED_DIR, WORKSPACE, get_task_dir
 from peer.git.mirror import list_mirrors
+from peer.git.read_only import format_paths
 from peer.platform.deletion import delete_tree
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
@@ -141,7 +142,10 @@ def _check_working_directory(peer: LocalPeer, task: Task) -> None:
         raise SomaError(f"{directory} may hold work that never reached your repository")
     config = peer.home.merge_queues.get(task.code.queue).state.config
     if state.omitted_paths and not (config.setup or config.copy):  # These leave files anyway.
-        raise SomaError(f"{directory} has files that are in no commit")
+        paths = [
+            path for path in state.omitted_paths if os.path.lexists(os.path.join(directory, path))
+        ]
+        raise SomaError(f"{directory} has files that are in no commit: {format_paths(paths)}")
 
 
 def _delete_unused_mirrors(peer: LocalPeer, folder: str, deleted_queue_ids: list[str]) -> None:
