@@ -64,6 +64,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
     if task.state == "failed" and task.open_dependencies:
         awaited = [other for other in dependencies if other.state in ("failed", "cancelled")]
     code = task.code
+    is_asking = task.state == "needs_input" and not is_paused_by_baseline(task)
     has_start_time = task.state == "scheduled" or (is_waiting and task.not_before_ms)
     state, reason = get_displayed_state(peer, task)
     ran = _find_last_engine(runs)
@@ -75,9 +76,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         state=state,
         name=task.name,
         plan=task.plan,
-        question=task.question
-        if task.state == "needs_input" and not is_paused_by_baseline(task)
-        else None,
+        question=task.question if is_asking else None,
         reason=reason or None,
         reason_code=task.reason_code or None,
         hints=list_task_hints(peer, task),

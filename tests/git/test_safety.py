@@ -119,6 +119,7 @@ def test_workers_global_gitignore_does_not_apply_to_another_peers_task(
     mirror = open_mirror(shop.peer, queue)
     mirror.create("sha1")
     mirror.git.fetch(str(shop.repo), queue.state.root)
+    assert queue.state.clone
     mirror.git.fetch(open_mirror(shop.peer, shop.get_queue(task)).path, queue.state.clone)
     homes.put_merge_queue(shop.peer, queue)
     assert run_attempt(shop, task, "touch notes build.log").changed_files == ("notes",)

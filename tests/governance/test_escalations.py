@@ -317,10 +317,9 @@ def test_approval_that_blocks_a_remote_check_is_listed_once() -> None:
     advice = "run `peer task allow abc`"
 
     def list_kinds(reason: str) -> list[str]:
-        with kay.home.transaction():
-            kay.home.tasks.update(
-                task.row_id, state="waiting", reason=reason, reason_code="check_access_needed"
-            )
+        homes.update_task(
+            kay, task, state="waiting", reason=reason, reason_code="check_access_needed"
+        )
         items = list_action_items(kay, offline=True)
         return [item.kind for item in items if "task allow" in item.text + item.remedy]
 
