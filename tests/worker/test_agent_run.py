@@ -10,6 +10,7 @@ import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -254,6 +255,22 @@ def test_process_start_failure_does_not_fail_the_tick(
     submit.add_task(harness.peer, "echo x")
     assert not launcher.start_worker(harness.peer)
     assert run_monitored_tick(harness.peer).state != "busy"
+
+
+@pytest.mark.integration
+def test_free_slot_gets_a_second_worker_only_if_the_first_has_died(
+    harness: WorkerHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    start = Mock(return_value=Mock(poll=lambda: None))
+    monkeypatch.setattr(launcher, "start_background_process", start)
+    monkeypatch.setattr(launcher, "_started_workers", [])
+    submit.add_task(harness.peer, "echo x")
+    for _ in range(3):
+        launcher.start_parallel_worker(harness.peer)
+    assert start.call_count == 1
+    start.return_value.poll = lambda: 1
+    launcher.start_parallel_worker(harness.peer)
+    assert start.call_count == 2
 
 
 @pytest.mark.integration

@@ -44,6 +44,9 @@ MAX_IDLE_WAIT_MS = HOUR_MS  # A later tick starts a worker for tasks that are du
 _WORKER_REQUEST = "worker.request"  # In the identity's directory.
 # A daemon may run for weeks, so it must reap its children.
 _started_workers: list[subprocess.Popen[bytes]] = []
+# The last worker that was started for a free slot, and the time, by the peer's directory and slot.
+_workers_by_slot: dict[tuple[str | None, int], tuple[subprocess.Popen[bytes], int]] = {}
+_MAX_START_MS = 5_000
 _RETRY_INTERVAL_MS = HOUR_MS
 
 
@@ -101,11 +104,21 @@ def start_requested_worker(peer: LocalPeer) -> None:
 
 
 def start_parallel_worker(peer: LocalPeer) -> None:
-    """Start another worker if a task is ready and a slot is free."""
-    if peer.home.tasks.has_open_task() and any(
-        not lock.is_held(peer.folder, slot_lock_name(slot)) for slot in list_worker_slots(peer)
-    ):
-        start_worker(peer)
+    """Start another worker if a task is ready, and a free slot has no worker on its way.
+
+    A worker needs about a second to load and lock its slot. It then starts the next one itself.
+    """
+    if not peer.home.tasks.has_open_task():
+        return
+    now_ms = peer.clock.monotonic_ms()
+    for slot in list_worker_slots(peer):
+        if lock.is_held(peer.folder, slot_lock_name(slot)):
+            continue
+        worker, started_ms = _workers_by_slot.get((peer.folder, slot), (None, 0))
+        is_starting = worker and worker.poll() is None and now_ms - started_ms < _MAX_START_MS
+        if not is_starting and start_worker(peer):
+            _workers_by_slot[peer.folder, slot] = _started_workers[-1], now_ms
+        return
 
 
 def name_merge_lock(queue_id: str) -> str:
