@@ -72,6 +72,7 @@ class LocalPeer:
         folder: The peer's directory, or None for an in-memory peer.
         next_signer: The key that awaits a steward's approval; see `peer.delivery.key_state`.
         next_tick_ms: The interval until the next tick, as announced in heartbeats.
+        is_resident: Whether this process is the peer's daemon.
         settings: The peer's settings.
         caller: The user or session on whose behalf messages are sent.
         cached_blobs: The attachment store, once `blobs` has opened it.
@@ -100,6 +101,7 @@ class LocalPeer:
     folder: str | None = None
     next_signer: Signer | None = None
     next_tick_ms: int = 6 * HOUR_MS
+    is_resident: bool = False
     settings: Settings = field(default_factory=Settings)
     caller: Caller = field(default_factory=Caller)
     cached_blobs: BlobStore | None = None

@@ -18,6 +18,7 @@ from peer.core.tick_report import TickReport
 from peer.daemon.due_ticks import TickSchedule
 from peer.daemon.waiter import Waiter
 from peer.daemon.watcher import ChangeNotifier, FolderScanner
+from peer.delivery.cadence import BUSY_TICK_INTERVAL_MS, is_ticking_often
 from peer.storage.mail.sent import UnsentMonitor
 from peer.tick.runner import record_failed_tick, record_outage, run_monitored_tick
 from soma_protocol.errors import ShareError
@@ -90,6 +91,8 @@ class DaemonLoop:
         self._send_backoff_ms = 0
         self._send_retry_at_ms = 0  # Zero if no retry is scheduled.
         self._required_action: str | None = None
+        self._last_tick_ms = 0
+        self._had_shared_tasks = False
 
     def run(self) -> bool:
         """Run ticks until a stop is requested or the identity's files change.
@@ -97,6 +100,13 @@ class DaemonLoop:
         Returns:
             True if the files changed and the caller must reopen the peer.
         """
+        self._peer.is_resident = True
+        try:
+            return self._run_ticks()
+        finally:
+            self._peer.is_resident = False
+
+    def _run_ticks(self) -> bool:
         reason: str | None = "start"
         outage = self._peer.home.problems.get_outage()
         if outage is not None:  # A previous process reported the outage and the slots until then.
@@ -176,7 +186,14 @@ class DaemonLoop:
         except ShareError as error:
             self._handle_outage(error)
             return None
-        return self._get_send_reason()
+        return self._get_send_reason() or self._get_task_reason()
+
+    def _get_task_reason(self) -> str | None:
+        """Return a reason to tick if shared tasks need it, or have ended since the last tick."""
+        is_due = self._now_ms() - self._last_tick_ms >= BUSY_TICK_INTERVAL_MS
+        if is_due and (self._had_shared_tasks or is_ticking_often(self._peer)):
+            return "tasks"
+        return None
 
     def _get_send_reason(self) -> str | None:
         """Return a reason to tick if the home changed or a send retry is due, otherwise None."""
@@ -244,6 +261,8 @@ class DaemonLoop:
         if self._should_stop() and not report.seq:
             return
         self._schedule.record_tick(peer.next_tick_ms)
+        self._last_tick_ms = started_ms
+        self._had_shared_tasks = is_ticking_often(peer)
         self._outage_backoff_ms = 0
         self._scanner.select_folders()
         self._refresh_watches()

@@ -7,7 +7,7 @@ from typing import Any
 
 from peer.core import version
 from peer.core.local_peer import LocalPeer
-from peer.delivery import announced_tasks, key_state, spending
+from peer.delivery import announced_tasks, cadence, key_state, spending
 from peer.governance.authorization import get_heartbeat_heads
 from peer.sessions import announcements
 from peer.storage import state_keys, statistics
@@ -52,19 +52,22 @@ def is_heartbeat_due(peer: LocalPeer, *, halted: bool) -> bool:
     current = canonical.decode(
         canonical.encode(wire.dump(build_heartbeat(peer, "idle", 1, halted)))
     )
-    gap_until_next_tick_ms = abs(current["at"] - last["at"]) + peer.next_tick_ms
-    is_on_time = (
-        1 / _MAX_INTERVAL_RATIO
-        < gap_until_next_tick_ms / last["next_tick_ms"]
-        < _MAX_INTERVAL_RATIO
-    )
     return (
-        not is_on_time
+        not _is_promise_valid(peer, abs(current["at"] - last["at"]), last["next_tick_ms"])
         or last["lifecycle"] == "left"
         or any(last.get(name) != current.get(name) for name in _URGENT_FIELDS)
         or announcements.is_announcement_due(peer)
         or announced_tasks.has_unpublished_tasks(peer)
         or spending.has_unpublished_spending(peer)
+    )
+
+
+def _is_promise_valid(peer: LocalPeer, age_ms: int, promised_ms: int) -> bool:
+    """Return whether the last heartbeat's interval lasts until the next tick and still applies."""
+    wait_ms = cadence.BUSY_TICK_INTERVAL_MS if cadence.is_ticking_often(peer) else peer.next_tick_ms
+    return (
+        age_ms + wait_ms < promised_ms * _MAX_INTERVAL_RATIO
+        and age_ms + peer.next_tick_ms > promised_ms / _MAX_INTERVAL_RATIO
     )
 
 

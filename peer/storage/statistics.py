@@ -34,6 +34,29 @@ def has_task_work(db: Database) -> bool:
     return db.read_one(f"{query} LIMIT 1") is not None
 
 
+def list_task_roles(db: Database) -> set[str]:
+    """Return the peer's roles in the tasks that it shares with other peers and that are under way.
+
+    The roles are `coordinator`, `worker`, `submitter` and, for any other replica, `observer`.
+    Tasks that wait for a person do not count, because that can take days.
+    """
+    if db.read_one(_ANY_TASK) is None:
+        return set()
+    select = (
+        "SELECT CASE WHEN coordinator = '' THEN 'coordinator' WHEN assignee IS NULL THEN 'worker'"
+        " WHEN submitter = '' THEN 'submitter' ELSE 'observer' END FROM task"
+        " WHERE (submitter <> '' OR coordinator <> '' OR json_extract(options, '$.on') <> ''"
+        " OR json_extract(options, '$.squad') <> '')"
+    )
+    states = ("open", "running", "merging", "reviewing", "submitted")
+    conditions = [
+        *(f"state = '{state}'" for state in states),
+        "state = 'waiting' AND open_dependencies + awaiting_approval = 0",
+    ]
+    query = " UNION ".join(f"{select} AND {condition}" for condition in conditions)
+    return {str(row[0]) for row in db.read_cached(query)}
+
+
 def summarize_knowledge(db: Database) -> str:
     """Return a text that changes with the knowledge, and with all else that reputations depend on.
 

@@ -21,6 +21,7 @@ from peer.core.autonomy import is_autonomous
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery import key_state
+from peer.delivery.cadence import shorten_promised_interval
 from peer.delivery.history import truncate_history
 from peer.delivery.pending import deliver_pending
 from peer.delivery.progress import schedule_progress_receipts
@@ -595,6 +596,12 @@ _PHASES = (
     _Phase("questions", _follow_up_questions, lambda tick: is_follow_up_due(tick.peer)),
     _Phase("overlapping work", _withdraw_overlapping_tasks, _has_planned_tasks),
     _Phase("cluster budgets", _review_cluster_budgets, _has_cluster_budgets, acts=False),
+    _Phase(
+        "heartbeat interval",
+        lambda tick: shorten_promised_interval(tick.peer),
+        lambda tick: tick.peer.is_resident,
+        acts=False,
+    ),
     _Phase("tasks", _sync_tasks, acts=False),
     _Phase("Markdown", _import_markdown, lambda tick: tick.peer.home.imports.list_paths()),
     _Phase("planning", _schedule_planning, lambda tick: tick.is_planning),
