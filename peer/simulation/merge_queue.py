@@ -59,15 +59,31 @@ def save_work(world: World, peer: LocalPeer, task: Task, author: str) -> Attempt
         tree |= {Edit(task.id, author, "follow-up", rng.randrange(FILES))}
     if not world.quiet and rng.roll_permille(DEFECT_PERMILLE):
         tree |= {Edit(task.id, author, "defect", rng.randrange(FILES))}
-    saved = repository.create_commit(base, tree)
-    with peer.home.transaction():
-        current = peer.home.tasks.get_by_row_id(task.row_id)
-        peer.home.tasks.set_code(current, replace(current.code, saved=saved))
-    # A worker may report a command, and an agent's result has none.
-    metadata = ResultMetadata(command=saved if task.is_replica else None)
+    metadata = _store_commit(peer, task, repository.create_commit(base, tree))
     if not world.quiet and rng.roll_permille(QUESTION_PERMILLE):
         return AttemptOutcome(question=author, metadata=metadata)
     return AttemptOutcome(result=author, metadata=metadata)
+
+
+def _store_commit(peer: LocalPeer, task: Task, saved: str) -> ResultMetadata:
+    with peer.home.transaction():
+        current = peer.home.tasks.get_by_row_id(task.row_id)
+        if current.term == task.term:
+            peer.home.tasks.set_code(current, replace(current.code, saved=saved))
+    # A worker may report a command, and an agent's result has none.
+    return ResultMetadata(command=saved if task.is_replica else None, saved_commit=saved)
+
+
+def rebase_adopted_work(
+    world: World, peer: LocalPeer, task: Task, outcome: AttemptOutcome
+) -> AttemptOutcome:
+    """Apply kept work to the base of the attempt that delivers it, resolving all conflicts."""
+    saved = outcome.metadata.saved_commit
+    if saved is None or task.code.base is None:
+        return outcome
+    tree = world.repository.apply_saved_work(task.id, saved, task.code.base).tree
+    commit = world.repository.create_commit(task.code.base, tree)
+    return replace(outcome, metadata=_store_commit(peer, task, commit))
 
 
 def unpack_results(instance: Instance) -> None:

@@ -22,7 +22,9 @@ from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy import permissions
 from peer.tasks.submission import commands, submit
 from peer.worker import loop
+from peer.worker.adopted_work import find_adopted_outcome
 from peer.worker.attempt import Attempt, find_work_blocker
+from soma_protocol.records import replace
 from soma_protocol.tasks import AGENT
 
 SQUAD = "dev"  # All initial peers belong to this squad.
@@ -135,6 +137,12 @@ def _poll_worker(world: World, instance: Instance) -> None:
 
 
 def _start_agent(world: World, instance: Instance, peer: LocalPeer, task: Task) -> None:
+    if adopted := find_adopted_outcome(peer, task):
+        world.totals["attempts_adopted"] += 1
+        if adopted.result:  # The checkers identify the delivering attempt by its result.
+            adopted = replace(adopted, result=format_result(task.lease_id, peer.address))
+        _finish_task(peer, task, merge_queue.rebase_adopted_work(world, peer, task, adopted))
+        return
     if task.method == AGENT and isinstance(
         no_engine := select_engine(peer, task, "on"), AttemptOutcome
     ):

@@ -663,6 +663,7 @@ CREATE TABLE task (
     processed_commands INTEGER NOT NULL DEFAULT 0,
     pending_commands   TEXT NOT NULL DEFAULT '[]',
     lease_ms           INTEGER NOT NULL DEFAULT 0,
+    carried_term       INTEGER NOT NULL DEFAULT 0,
     -- The home's age when the task was seen to be finished.
     finished_day       INTEGER,
     -- On the submitter, the state in which the coordinator of a `submitted` task should continue.

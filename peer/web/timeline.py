@@ -21,6 +21,7 @@ _OUTCOMES: dict[Outcome | None, tuple[str, Tone]] = {
     "rejected": ("rejected", "bad"),
     "gave_up": ("gave up", "bad"),
     "error": ("error", "bad"),
+    "moved": ("moved", "neutral"),
     "lease_expired": ("lease expired", "bad"),
     "declined": ("interrupted or declined", "neutral"),
     "cancelled": ("cancelled", "neutral"),

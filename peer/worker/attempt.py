@@ -261,11 +261,7 @@ class Attempt:
         right to run another peer's task) is expiring.
         """
         current = self.peer.home.tasks.get_by_row_id(self.task.row_id)
-        if (
-            current.state != "running"
-            or current.lease_id != self.task.lease_id
-            or not current.runs_here
-        ):
+        if current.state != "running" or not current.continues(self.task) or not current.runs_here:
             return AttemptOutcome(error="stopped", is_permanent=True)
         elapsed_ms = self.peer.clock.monotonic_ms() - self._last_check_ms
         if elapsed_ms >= _HALT_CHECK_INTERVAL_MS:

@@ -46,11 +46,13 @@ from peer.tasks.workspace.cleanup import release_workspaces
 from peer.tasks.workspace.network_access import withdraw_obsolete_requests
 from peer.tick.overlap import publish_announcements
 from peer.tick.presence import fetch_spending, publish_presence
+from peer.worker.adopted_work import find_adopted_outcome
 from peer.worker.attempt import find_work_blocker, format_attempt_id
 from peer.worker.merge_thread import MergeQueueThread
 from peer.worker.methods import reload_settings
 from peer.worker.open_attempts import clean_up_attempts
 from peer.worker.tool_servers import check_approvals
+from soma_protocol.tasks import BUILTIN_METHODS
 
 TaskRunner = Callable[[LocalPeer, Task], AttemptOutcome]
 _CHECK_INTERVAL_MS = 1_000
@@ -192,7 +194,9 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") 
         if task.is_autonomous and not switch.admit_autonomous_task(peer, task):
             continue
         assignee.report_start(peer, task)
-        commit_outcome(peer, task, runner(peer, task))
+        has_files = peer.folder is not None and task.method not in BUILTIN_METHODS
+        adopted = None if has_files else find_adopted_outcome(peer, task)
+        commit_outcome(peer, task, adopted or runner(peer, task))
         if get_authorization(peer).policy.list_cluster_budgets():
             publish_presence(peer)
         if task.origin.proposal_id:
@@ -271,7 +275,13 @@ def commit_outcome(peer: LocalPeer, task: Task, outcome: AttemptOutcome) -> None
         outcome: The attempt's outcome.
     """
     feedback.publish_verdicts(peer, task)
-    _apply_outcome(peer, task, outcome)
+    if not task.options.is_remote:
+        _apply_outcome(peer, task, outcome)
+        return
+    with peer.home.transaction():
+        current = peer.home.tasks.get_by_row_id(task.row_id)
+        is_carried = current.carried_term and current.continues(task)
+        _apply_outcome(peer, current if is_carried else task, outcome)
 
 
 def _apply_outcome(peer: LocalPeer, task: Task, outcome: AttemptOutcome) -> None:

@@ -390,7 +390,7 @@ class _InterfaceRun:
             return None
         with self._peer.home.transaction():
             task = self._reload_task()
-            if (task.state, task.lease_id) == ("running", self._attempt.task.lease_id):
+            if task.state == "running" and task.continues(self._attempt.task):
                 transitions.apply_cancellation(self._peer, task, _CLOSED)
         return AttemptOutcome(error=_CLOSED, is_permanent=True)
 

@@ -31,6 +31,7 @@ from peer.tasks.workspace.cleanup import make_room_for_workspace
 from peer.tasks.workspace.repositories import join_merge_queue, lacks_merge_queue, open_mirror
 from peer.tasks.workspace.setup import list_modified_paths
 from peer.terminal.state import is_attached
+from peer.worker.adopted_work import deliver_adopted_work
 from peer.worker.attempt import Attempt
 from peer.worker.commit_proposal import select_proposal
 from peer.worker.prompt import REVIEWED_DIFF, UNCOMMITTED_DIFF, describe_refusal, describe_workspace
@@ -62,15 +63,18 @@ def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
         )
         if lacks_merge_queue(task):
             task = join_merge_queue(peer, task)
-        attempt.task = attempt.task._replace(code=task.code)
+        if task.term == attempt.task.term:
+            attempt.task = attempt.task._replace(code=task.code)
         if (interruption := attempt.check_interrupt()) is not None:
             return interruption
+        adopted = deliver_adopted_work(attempt)
     except CommitsMissingError as error:
         return AttemptOutcome(error=str(error), retry_at_ms=peer.clock.wall_ms() + HOUR_MS)
     except (OSError, SomaError) as error:
         return _describe_error(error)
-    outcome = _mask_secrets(attempt, _run_until_finished(attempt, work))
-    outcome = _add_refusals(attempt, outcome)
+    outcome = adopted or _add_refusals(
+        attempt, _mask_secrets(attempt, _run_until_finished(attempt, work))
+    )
     if attempt.task.is_coordinated_here and attempt.task.is_own:
         return outcome
     try:
@@ -259,6 +263,8 @@ def _save_work(attempt: Attempt, outcome: AttemptOutcome, *, was_refused: bool) 
         # After a crash in a further turn, the checkout must be recognised as the latest work.
         attempt.task = task._replace(code=replace(task.code, saved=saved))
         mirror = open_mirror(peer, peer.home.merge_queues.get(task.code.queue))
+        if task.options.is_remote:
+            metadata = replace(metadata, saved_queue=task.code.queue, saved_commit=saved)
         may_refuse = not (was_refused or outcome.error or outcome.question)
         may_refuse &= uses_agent(peer, task.method)
         message = select_proposal(
@@ -316,6 +322,8 @@ def _pack_result(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
     if not _store_result(attempt, result, metadata):
         return outcome
     task = peer.home.tasks.get_by_row_id(attempt.task.row_id)
+    if task.carried_term:  # It is packed once the new coordinator has chosen its base.
+        return outcome
     packed = artifacts.pack_artifacts(peer, task, task.coordinator, "result")
     outcome = replace(outcome, metadata=replace(metadata, packed=packed))
     _store_result(attempt, result, outcome.metadata)

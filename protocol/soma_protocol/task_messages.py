@@ -101,6 +101,7 @@ class SharedOrigin:
         is_repair: Whether the task repairs a check that fails on the submitter's commit.
         review_of: The task whose result this one reviews. Only a coordinator sets it.
         review_cost: The cost of the reviews under earlier coordinators, in millionths of a dollar.
+        moved_from: The coordinator of the previous term.
     """
 
     by_agent: bool = False
@@ -110,6 +111,7 @@ class SharedOrigin:
     is_repair: bool = False
     review_of: ItemId | Unset = ""
     review_cost: Counter = 0
+    moved_from: AddressText | None = None
 
 
 @record(kw_only=True)
@@ -404,6 +406,7 @@ class Assignment:
         epoch: The worker's epoch as the coordinator last saw it. In a later epoch, the worker may
             have no record of running the attempt.
         context_files: Texts that the agent receives as files, by file name.
+        adopts: The stage of the offered work that the attempt continues or delivers, if any.
     """
 
     lease_ms: Count
@@ -411,6 +414,26 @@ class Assignment:
     tokens: Count = 0
     epoch: Epoch | None = None
     context_files: dict[str, Text] = field(default_factory=dict)
+    adopts: Literal["running", "finished"] | None = None
+
+
+@record(kw_only=True)
+class WorkOffer:
+    """A worker's attempt that a coordinator can adopt.
+
+    Attributes:
+        term: The term in which it was assigned.
+        coordinator: The peer that assigned it.
+        reserved_tokens: The tokens that a running attempt may still use, or 0 without a limit.
+        reserved_micro_usd: The same for its cost, in millionths of a dollar.
+    """
+
+    stage: Literal["running", "finished"]
+    term: Counter
+    attempt: Counter
+    coordinator: AddressText
+    reserved_tokens: Counter = 0
+    reserved_micro_usd: Counter = 0
 
 
 @record(kw_only=True)
@@ -457,11 +480,11 @@ class TaskEvent:
     """The body of a message that reports or requests a change to a task.
 
     Attributes:
-        action: From a worker: `result`, `question`, `error`, `give-up`,
-            `refuse` (permanently), `decline`, `note`, `hold`, `start` or `claim`. From the
-            submitter: a command of the user, `sync`, or `move`, which announces a new term. From a
-            coordinator: `deny` (a batch, command or claim) or `resign`. From a former
-            coordinator or worker to the submitter: `usage`.
+        action: From a worker: `result`, `question`, `error`, `give-up`, `refuse` (permanently),
+            `decline`, `note`, `hold`, `start`, `claim` or `offer`. From the submitter: a command of
+            the user, `sync`, or `move`, which announces a new term. From a coordinator: `deny` (a
+            batch, command, claim or offer), `poll` or `resign`. From a former coordinator or worker
+            to the submitter: `usage`.
         reason_code: For `decline` and `hold`, the code of the reason in `text`.
         seq: The position of a command among the submitter's commands on this task. For `resign`,
             the highest term that the sender knows.
@@ -472,6 +495,7 @@ class TaskEvent:
         engine: The last engine that a worker has run in this attempt.
         model: That engine's model.
         started_at: The Unix time, in milliseconds, at which a worker started this attempt.
+        offer: For `offer`, the work, or absent if the worker has none.
         usage: For `usage`, all that the sender knows of.
         allowance: With a command or `sync`, the latest terms of the recipient's allowance.
     """
@@ -491,5 +515,6 @@ class TaskEvent:
     engine: EngineName | None = None
     model: ModelName | None = None
     started_at: Count | None = None
+    offer: WorkOffer | None = None
     usage: Annotated[tuple[UsageRecord, ...], AtMost(MAX_RECORD_USAGE)] = ()
     allowance: Allowance | None = None

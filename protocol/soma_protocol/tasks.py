@@ -58,6 +58,7 @@ Outcome = Literal[
     "error",
     "declined",
     "lease_expired",
+    "moved",  # A new term began, or other work was adopted in its place.
     "cancelled",
 ]
 # The reasons for a task's state on which programs act. Every other reason has the code "".
@@ -74,6 +75,7 @@ ReasonCode = Literal[
     "daily_budget",  # The daily budget of autonomy is spent or reserved.
     "start_unconfirmed",  # The worker has yet to report whether it needs an approval.
     "result_sent",  # The local attempt's result or question was sent to the coordinator.
+    "adopted",  # The next local attempt delivers finished work, and already has its number.
     "overlap",  # The task was cancelled because another peer does the same work.
     "stopped",  # The user cancelled it without giving a reason.
 ]

@@ -231,7 +231,7 @@ def test_dependency_on_another_coordinators_task_is_coordinated_by_the_submitter
 
 @pytest.mark.integration
 def test_submitter_takes_over_after_a_lease_of_its_waking_time(night: Night) -> None:
-    """TEAM-75, TEAM-76: the old coordinator's and the old attempt's work is discarded."""
+    """TEAM-75, TEAM-76: the attempt continues, but events of the old term do not count."""
     task, stale = night.start("paint it")
     dependent = night.submit("dry it", task)
     pinned = night.submit("echo there", options=TaskOptions(on="scout"))
@@ -240,12 +240,13 @@ def test_submitter_takes_over_after_a_lease_of_its_waking_time(night: Night) -> 
     night.tick("core", "librarian", rounds=8, minutes=5)
     assert [night.get(row).coordinator for row in (task, dependent)] == ["", ""]
     assert night.get(pinned).coordinator == night["scout"].address
-    assert not transitions.finish_attempt(night["librarian"], stale, "stale")
     late = TaskEvent(task=task.id, term=1, attempt=night.get(task).attempt, action="result")
     queue_forged_item(night["librarian"], "core", late)
     night.tick("librarian", "core")
     assert night.get(task).state == "running"
+    assert transitions.finish_attempt(night["librarian"], stale, "painted")
     assert night.work("librarian", "core", "scout", rounds=6).count("dry it") == 1
+    assert night.get(task).result == "painted"
     assert [night.get(row).state for row in (task, dependent)] == ["done", "done"]
     assert night.get(task, "scout").coordinator == night["core"].address
 

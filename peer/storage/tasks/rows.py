@@ -36,11 +36,15 @@ class ResultMetadata(SharedMetadata):
         gave_up: Whether the submitted result reports that the agent could not do the task.
         chose_to_wait: Whether a planning cycle has found nothing to do.
         packed: The stored attachments that are sent to the coordinator with the result.
+        saved_commit: The work that a local attempt has saved, if the task can move.
+        saved_queue: The merge queue whose mirror has that commit.
     """
 
     gave_up: bool = False
     chose_to_wait: bool = False
     packed: tuple[Attachment, ...] = ()
+    saved_commit: str | None = None
+    saved_queue: str | None = None
 
 
 NO_METADATA = ResultMetadata()
@@ -98,6 +102,7 @@ class Task(NamedTuple):
             processed.
         pending_commands: On the submitter, the later commands, oldest first.
         lease_ms: On a worker, the duration of the attempt's lease, or 0 if it has none.
+        carried_term: The earlier term in which the unfinished local attempt began, or 0.
     """
 
     row_id: int
@@ -136,6 +141,7 @@ class Task(NamedTuple):
     processed_commands: int
     pending_commands: tuple[PendingCommand, ...]
     lease_ms: int
+    carried_term: int
 
     @property
     def is_own(self) -> bool:
@@ -182,6 +188,11 @@ class Task(NamedTuple):
     def lease_id(self) -> str:
         """The `ID:TERM:ATTEMPT` by which heartbeats identify the current attempt."""
         return f"{self.id}:{self.term}:{self.attempt}"
+
+    def continues(self, earlier: Task) -> bool:
+        """Return whether it has the same attempt as an earlier snapshot, even in a new term."""
+        is_carried = 0 < self.carried_term <= earlier.term
+        return self.attempt == earlier.attempt and (self.term == earlier.term or is_carried)
 
     @property
     def can_ask(self) -> bool:
@@ -263,6 +274,7 @@ class TaskChanges(TypedDict, total=False):
     processed_commands: int
     pending_commands: tuple[PendingCommand, ...]
     lease_ms: int
+    carried_term: int
     finished_day: None
     resume_state: State
     context_files: dict[str, str]

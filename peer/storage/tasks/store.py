@@ -345,7 +345,8 @@ class TaskStore(TaskHistory):
         if row is None:
             return None
         sql = "UPDATE task SET state = 'running', slot = ?, since_ms = ?, attempt = attempt"
-        self._db.write(f"{sql} + (coordinator = '') WHERE row_id = ?", slot, now_ms, *row)
+        sql += " + (coordinator = '' AND reason_code <> 'adopted')"
+        self._db.write(f"{sql} WHERE row_id = ?", slot, now_ms, *row)
         task = self.get_by_row_id(*row)
         self.record_attempt(task, TaskAttempt(task.attempt, "", None), now_ms)
         return task
@@ -514,7 +515,7 @@ class TaskStore(TaskHistory):
         """Do what `apply_event` does, except for releasing or failing the task's dependents."""
         assignee = UNASSIGNED if task.options.is_remote else LOCAL_WORKERS
         assignments, values = encode_changes(
-            {"slot": None, "question": None, "assignee": assignee, **changes}
+            {"slot": None, "question": None, "assignee": assignee, "carried_term": 0, **changes}
         )
         changed = self._db.write(
             f"UPDATE task SET state = ?, since_ms = ?, {assignments} WHERE row_id = ?"

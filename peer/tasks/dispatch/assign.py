@@ -35,7 +35,7 @@ from peer.tasks.budgets.limits import (
 )
 from peer.tasks.budgets.portions import reserve_portion, set_local_portion
 from peer.tasks.dispatch import assignee, engine_offers
-from peer.tasks.lifecycle import leases, merge_state, reviews, updates
+from peer.tasks.lifecycle import kept_work, leases, merge_state, offers, reviews, updates
 from peer.tasks.lifecycle.leases import get_advertised_capacity
 from peer.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.tasks.policy import permissions
@@ -189,8 +189,12 @@ def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
             if chosen is None:
                 continue
             name, choice = chosen
+            if _has_finished_offer(peer, task):
+                _assign_finished_work(peer, task, name)
+                continue
             peer.home.tasks.set_choice(task, task.attempt + 1, choice)
             if name == peer.name:
+                kept_work.discard_work(peer, task)
                 _assign_locally(peer, task)
             else:
                 assign_task(peer, task, peer.full_address(name))
@@ -198,6 +202,44 @@ def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
         *submissions.send_submissions(peer, may_pack=may_pack),
         *publish.publish_records(peer, may_pack=may_pack),
     ]
+
+
+def _has_finished_offer(peer: LocalPeer, task: Task) -> bool:
+    adoption = offers.load_adoption(peer, task)
+    return (
+        adoption.offer is not None
+        and adoption.offer.stage == "finished"
+        and offers.is_adoptable(peer, task, adoption.offer)
+        and is_eligible_worker(peer, task, adoption.worker)
+    )
+
+
+def _assign_finished_work(peer: LocalPeer, task: Task, name: str) -> None:
+    """Let a worker deliver the work that it has offered. Call inside a transaction."""
+    store = peer.home.tasks
+    number = offers.use_offer(peer, task)
+    if name == peer.name:
+        kept_work.request_work(peer, task)
+        store.update(task.row_id, attempt=number, reason="", reason_code="adopted")
+        _assign_locally(peer, task)
+    else:
+        store.update(task.row_id, attempt=number - 1, reason="")
+        assign_task(peer, store.get_by_row_id(task.row_id), peer.full_address(name))
+
+
+def is_eligible_worker(peer: LocalPeer, task: Task, address: str) -> bool:
+    """Return whether the peer with this full address may work on a task, even if it is busy."""
+    options = task.options
+    name = peer.short_name(address)
+    if _is_halted(peer, name) or not can_assign_to(peer, name):
+        return False
+    if options.on:
+        return peer.full_address(options.on) == address
+    return (
+        name in list_squad_members(peer, options.squad)
+        and accepts_tasks(peer, name, task.submitter)
+        and (address != task.submitter or options.on_submitter)
+    )
 
 
 def _explain_missing_workers(peer: LocalPeer) -> None:
@@ -270,6 +312,9 @@ def select_assignee(peer: LocalPeer, task: Task) -> str | None:
 
 def _choose_worker(peer: LocalPeer, task: Task) -> tuple[str, str] | None:
     """Return the result of `select_assignee` and the reason for it, which may be empty."""
+    adoption = offers.load_adoption(peer, task)
+    if adoption.offer or adoption.awaited:  # Finished work has been paid for, and needs no budget.
+        return (peer.short_name(adoption.worker), "") if _has_finished_offer(peer, task) else None
     if uses_agent(peer, task.method) and (budget := find_exhausted_budget(peer, task)):
         return None if budget.refills else (peer.name, "")
     if uses_agent(peer, task.method) and is_fully_reserved(peer, task):
@@ -300,13 +345,7 @@ def _find_available_members(peer: LocalPeer, task: Task) -> dict[str, int]:
     for name in list_squad_members(peer, options.squad):
         neighbour = neighbours.get(name)
         is_alive = neighbour is None or _is_alive(peer, neighbour)
-        if (
-            not is_alive
-            or _is_halted(peer, name)
-            or not can_assign_to(peer, name)
-            or not accepts_tasks(peer, name, task.submitter)
-            or (peer.full_address(name) == task.submitter and not options.on_submitter)
-        ):
+        if not is_alive or not is_eligible_worker(peer, task, peer.full_address(name)):
             continue
         if not engine_offers.offers_engine(peer, name, options, task.submitter):
             continue
@@ -319,6 +358,9 @@ def _find_available_members(peer: LocalPeer, task: Task) -> dict[str, int]:
             available[name] = free_slots
     # If no member has the task's MCP servers yet, the chosen one asks its owner for them.
     capable_names = {*select_equipped_members(peer, task, sorted(capable_names))} or capable_names
+    # A member that has not answered in this term, such as the former coordinator, may be gone.
+    unanswered = set(map(peer.short_name, offers.load_adoption(peer, task).polled))
+    capable_names = capable_names - unanswered or capable_names
     available = {name: free for name, free in available.items() if name in capable_names}
     if options.reviewer and len(capable_names) > 1:
         available.pop(peer.short_name(options.reviewer), None)

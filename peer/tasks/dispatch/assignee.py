@@ -17,7 +17,7 @@ from peer.storage import state_keys
 from peer.storage.tasks.rows import LOCAL_WORKERS, ResultMetadata, Task
 from peer.tasks.budgets.portions import has_local_portion, set_local_portion
 from peer.tasks.dispatch.announcements import tally_results
-from peer.tasks.lifecycle import transitions
+from peer.tasks.lifecycle import kept_work, transitions
 from peer.tasks.lifecycle.leases import is_lost_epoch
 from peer.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.tasks.lifecycle.updates import flush_outbox, report_to_coordinator, send_update
@@ -36,6 +36,9 @@ from soma_protocol.records import replace
 from soma_protocol.task_messages import Assignment, TaskEvent, TaskRecord
 from soma_protocol.task_records import RepositoryConfig
 from soma_protocol.tasks import BUILTIN_METHODS, SHELL, WORK_VERSION, ReasonCode
+
+# An attempt outlives a short lease while the shared folder is unavailable, since it can be adopted.
+_MIN_LOCAL_LEASE_MS = 30 * 60_000
 
 
 def start_assignment(
@@ -64,6 +67,10 @@ def start_assignment(
         reason = f"{peer.name} was restored or reset (a new epoch) after this task was assigned"
         transitions.end_assignment(peer, task, "decline", reason)
         return None
+    if assignment.adopts == "running":
+        transitions.end_assignment(peer, task, "decline", "the adopted attempt has ended")
+        return None
+    _select_kept_work(peer, task, assignment)
     if was_claimed:
         home.tasks.start_run(task, peer.address, "", None, now_ms)
         for text in assignment.context_files.values():  # A person reads these among the notes.
@@ -83,6 +90,22 @@ def start_assignment(
         transitions.end_assignment(peer, task, "refuse", f"{peer.name} refused: {error}")
         return str(error)
     return None
+
+
+def _select_kept_work(peer: LocalPeer, task: Task, assignment: Assignment) -> None:
+    """Let a new attempt deliver the kept work if its coordinator lacks that, or discard it."""
+    if (work := kept_work.load_kept_work(peer, task)) is None:
+        return
+    # The assignment may have crossed the offer, or the late result.
+    attempts = peer.home.tasks.list_attempts(task)
+    is_missed = any(
+        (work.offer.attempt, "", outcome) in attempts
+        for outcome in ("moved", "lease_expired", "declined")
+    )
+    if assignment.adopts or is_missed:
+        kept_work.request_work(peer, task)
+    else:
+        kept_work.discard_work(peer, task)
 
 
 def release_held_task(peer: LocalPeer, task: Task) -> None:
@@ -119,7 +142,7 @@ def _apply_terms(peer: LocalPeer, task: Task, assignment: Assignment) -> None:
     check = task.result_metadata.check
     home.tasks.update(
         task.row_id,
-        lease_ms=assignment.lease_ms,
+        lease_ms=max(assignment.lease_ms, _MIN_LOCAL_LEASE_MS),
         result=None,
         result_metadata=ResultMetadata(
             check=check, commit_message=task.result_metadata.commit_message

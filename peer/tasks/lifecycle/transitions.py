@@ -28,7 +28,7 @@ from peer.storage.tasks.rows import (
     TaskChanges,
 )
 from peer.tasks.budgets import limits
-from peer.tasks.lifecycle import merge_state
+from peer.tasks.lifecycle import kept_work, merge_state, offers
 from peer.tasks.lifecycle.credit import credit_verified_result
 from peer.tasks.lifecycle.evidence import derive_evidence
 from peer.tasks.lifecycle.updates import report_to_coordinator
@@ -148,6 +148,8 @@ def finish_attempt(
     if metadata.gave_up:
         return give_up_attempt(peer, task, result, metadata)
     _keep_lesson(peer, task, metadata)
+    if _keep_outcome(peer, task, result, metadata, is_question=False):
+        return True
     if task.is_replica:
         return end_assignment(peer, task, "result", result, metadata)
     event: Event = task.options.review_event or "done"
@@ -193,6 +195,16 @@ def _commit_event(
 ) -> bool:
     with peer.home.db.atomic(durable=True):
         return peer.home.tasks.apply_event(task, event, peer.clock.wall_ms(), **changes)
+
+
+def _keep_outcome(
+    peer: LocalPeer, task: Task, text: str, metadata: ResultMetadata, *, is_question: bool
+) -> bool:
+    """Keep a local outcome for a later coordinator, and return whether that ends the attempt."""
+    if not task.options.is_remote or task.origin.review_of:
+        return False
+    with peer.home.db.atomic(durable=True):
+        return kept_work.keep_outcome(peer, task, text, metadata, is_question=is_question)
 
 
 def _keep_lesson(peer: LocalPeer, task: Task, metadata: ResultMetadata) -> None:
@@ -270,6 +282,8 @@ def pause_for_answer(
         False if the attempt is no longer current.
     """
     question = question[: tasks.MAX_QUESTION_CHARS]
+    if _keep_outcome(peer, task, question, metadata, is_question=True):
+        return True
     if task.is_replica:
         return end_assignment(peer, task, "question", question, metadata)
     return _commit_event(
@@ -404,6 +418,8 @@ def end_assignment(
         if not is_assigned or current.lease_id != task.lease_id:
             return False
         metadata = metadata or current.result_metadata
+        if current.carried_term:  # The new coordinator may lack the base of these commits.
+            metadata = replace(metadata, packed=())
         home.tasks.update(task.row_id, result_metadata=metadata)
         report_to_coordinator(peer, task, action, text, reason_code)
         has_result = action in ("result", "question")
@@ -413,6 +429,7 @@ def end_assignment(
             task.row_id,
             assignee=UNASSIGNED,
             slot=None,
+            carried_term=0,
             awaiting_approval=False,
             result=None,
             reason=reason,
@@ -449,6 +466,7 @@ def apply_acceptance(peer: LocalPeer, task: Task) -> None:
 def apply_rejection(peer: LocalPeer, task: Task, reason: str) -> None:
     """Reopen a task whose result was not accepted, in a transaction. The caller adds a note."""
     now_ms = peer.clock.wall_ms()
+    offers.close_adoption(peer, task)
     metadata = drop_verdicts(task) if task.code.queue else NO_METADATA
     peer.home.tasks.apply_event(
         task, "rejected", now_ms, result=None, result_metadata=metadata, reason=reason
@@ -475,6 +493,7 @@ def apply_cancellation(
     ):
         return False
     merge_state.withdraw_commits(peer, task)
+    offers.close_adoption(peer, task)
     return True
 
 

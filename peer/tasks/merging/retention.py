@@ -17,6 +17,7 @@ from peer.platform.deletion import delete_tree
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.launcher import name_merge_lock
+from peer.tasks.lifecycle.kept_work import list_kept_queues
 from peer.tasks.lifecycle.merge_records import load_merge_record
 from peer.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.tasks.merging.refresh import refresh_queues
@@ -55,10 +56,11 @@ def delete_old_tasks(peer: LocalPeer) -> None:
     with peer.home.transaction():
         now_ms = peer.clock.wall_ms()
         peer.home.tasks.delete(task for task, reason in blockers.items() if not reason)
+        kept_queues = list_kept_queues(peer)
         unused_queues = [
             queue.id
             for queue in peer.home.merge_queues.list_all()
-            if not peer.home.tasks.list_by_queue(queue.id)
+            if not peer.home.tasks.list_by_queue(queue.id) and queue.id not in kept_queues
         ]
         for queue_id in unused_queues:
             peer.home.merge_queues.delete(queue_id)
@@ -85,6 +87,8 @@ def _delete_unused_records(peer: LocalPeer) -> None:
     ids = {name for queue in queues for name in (queue.id, queue.state.repository)}
     for family in (
         state_keys.ACCEPTANCE,
+        state_keys.ADOPTION,
+        state_keys.KEPT_WORK,
         state_keys.MERGE_RECORD,
         state_keys.MERGE_STAMP,
         state_keys.GIT_DIRECTORY,

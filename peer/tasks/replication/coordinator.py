@@ -2,7 +2,7 @@
 
 Every function must be called inside a transaction. An event counts only in the task's current term,
 and a worker's only for the attempt that it was assigned. A stale event changes nothing but the
-cost.
+cost, although `adoption` may then ask for a late result again.
 """
 
 from __future__ import annotations
@@ -23,9 +23,10 @@ from peer.storage.tasks.rows import (
     Task,
     TaskChanges,
 )
-from peer.tasks.lifecycle import merge_state, transitions, updates
+from peer.tasks.lifecycle import kept_work, merge_state, transitions, updates
 from peer.tasks.lifecycle.leases import is_lost_epoch
 from peer.tasks.policy import permissions
+from peer.tasks.replication import adoption
 from peer.tasks.submission import commands
 from peer.tasks.transfer import allowances, artifacts, records, usage
 from peer.tasks.transfer.commit_transfer import list_bundle_parts
@@ -107,11 +108,22 @@ def _accept_task(peer: LocalPeer, item: Item) -> None:
         if record.term <= task.term:
             _answer_repeated_submission(peer, task, item)
             return
+        before = kept_work.prepare_for_term(peer, task)
+        limit = home.allowances.get_local_limit(task.row_id)
         if task.is_coordinated_here:
             merge_state.withdraw_commits(peer, task)
         records.adopt_definition(peer, task, record, record.submitter)
     else:
-        task = records.add_foreign_task(peer, record, LOCAL_PEER)
+        task = before = records.add_foreign_task(peer, record, LOCAL_PEER)
+        limit = (0, 0)
+    _resume_submission(peer, task, item, submission)
+    adoption.begin_adoption(peer, before, limit)
+
+
+def _resume_submission(peer: LocalPeer, task: Task, item: Item, submission: TaskSubmission) -> None:
+    """Give an accepted task the state of its submission, or raise SomaError."""
+    home = peer.home
+    record = submission.task
     changes: TaskChanges = {
         **records.get_state_columns(record),
         "coordinator": LOCAL_PEER,
@@ -180,7 +192,7 @@ def resume_task(peer: LocalPeer, task: Task, state: State) -> None:
     Args:
         peer: The local peer.
         task: The task, after its predecessors have been resumed.
-        state: Its state in the submitter's checkpoint. A running attempt starts again.
+        state: Its state in the submitter's checkpoint. A running task waits for `adoption`.
     """
     store = peer.home.tasks
     now_ms = peer.clock.wall_ms()
@@ -189,7 +201,7 @@ def resume_task(peer: LocalPeer, task: Task, state: State) -> None:
     elif state == "reviewing" and not task.options.reviewer:
         state = "review"
     if state == "waiting":
-        store.set_outcome(task, "cancelled")
+        store.set_outcome(task, "moved")
     peer.home.tasks.update(
         task.row_id, state=state, since_ms=now_ms, assignee=UNASSIGNED, awaiting_approval=False
     )
@@ -225,6 +237,8 @@ def apply_command_event(peer: LocalPeer, task: Task, event: TaskEvent, sender: s
     if event.seq <= task.processed_commands:
         return
     peer.home.tasks.update(task.row_id, processed_commands=event.seq)
+    if adoption.reject_earlier_work(peer, task, event, sender):
+        return
     try:
         if event.action in commands.ATTEMPT_ACTIONS and event.attempt != task.attempt:
             raise UsageError(f"`{event.action}` was meant for an earlier attempt")
@@ -271,6 +285,8 @@ def apply_worker_event(peer: LocalPeer, task: Task, item: Item, event: TaskEvent
     if is_current:
         is_spent = any(0 < allowed <= amount for allowed, amount in zip(portion, used, strict=True))
         _end_attempt(peer, task, item, event, is_spent=is_spent)
+    elif event.action in ("result", "question"):
+        adoption.record_late_result(peer, task, worker, event)
     return None
 
 

@@ -7,7 +7,7 @@ from peer.governance.authorization import get_authorization
 from peer.storage.tasks.rows import LOCAL_PEER, Task
 from peer.tasks.dispatch import assignee, claims
 from peer.tasks.policy import stolen_keys
-from peer.tasks.replication import coordinator, replica, takeover
+from peer.tasks.replication import adoption, coordinator, replica, takeover
 from peer.tasks.submission import commands
 from peer.tasks.transfer import allowances, artifacts, commit_transfer, usage
 from soma_protocol.messages import Item, TaskCommits, TaskRequest
@@ -74,6 +74,10 @@ def _receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:
     peer.home.attachments.release([item.id])
     if event.action == "move":
         return replica.begin_term(peer, author, event)
+    if event.action in ("poll", "offer"):
+        handle = adoption.answer_poll if event.action == "poll" else adoption.receive_offer
+        handle(peer, task, author, event)
+        return None
     if event.action in (*commands.ACTIONS, "sync"):
         return _receive_command(peer, task, author, event)
     if task is None:

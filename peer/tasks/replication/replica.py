@@ -17,7 +17,7 @@ from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import LOCAL_PEER, UNASSIGNED, Task, TaskChanges
 from peer.tasks.dispatch import assignee
-from peer.tasks.lifecycle import merge_state, reviews, updates
+from peer.tasks.lifecycle import kept_work, merge_state, offers, reviews, updates
 from peer.tasks.lifecycle.credit import credit_verified_result
 from peer.tasks.policy import acceptance, permissions
 from peer.tasks.policy.workers import (
@@ -59,13 +59,19 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
         return f"task {record.id[:8]}: {problem}"
     if task is None:
         task = _add_replica(peer, record, author)
+    elif _keeps_local_work(peer, task, message):
+        peer.home.attachments.release([item.id])
+        if task.carried_term and message.assignment is not None:
+            records.import_history(peer, task, record)  # The agent gets any new notes.
+        return None
     elif task.is_foreign and task.revision < 0:
         records.adopt_definition(peer, task, record, author)
     if record.revision <= task.revision:
         peer.home.attachments.release([item.id])
         return None
     is_assigned = message.assignment is not None
-    is_new_attempt = is_assigned and (task.revision < 0 or record.attempt > task.attempt)
+    kept_work.discard_if_obsolete(peer, task, record, record.attempts)
+    is_new_attempt = _is_new_attempt(peer, task, message)
     if task.is_own:
         _confirm_commands(peer, task, message)
     _store_queue(peer, task, record)
@@ -83,6 +89,30 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
         was_claimed = (task.state, task.assignee) == ("open", peer.address)
         return assignee.start_assignment(peer, current, message.assignment, was_claimed=was_claimed)
     return None
+
+
+def _keeps_local_work(peer: LocalPeer, task: Task, message: TaskState) -> bool:
+    """Return whether a record must not replace the row of an attempt from an earlier term."""
+    record = message.task
+    if message.assignment is not None:
+        is_adopted = message.assignment.adopts == "running" and record.attempt == task.attempt
+        return is_adopted and kept_work.load_kept_work(peer, task) is not None
+    if not task.carried_term or record.state in ("running", "cancelled") or record.code.merged:
+        return False
+    is_open = record.state in ("waiting", "open")
+    return record.attempt < task.attempt or (
+        is_open and offers.is_unjudged(record.attempts, task.attempt)
+    )
+
+
+def _is_new_attempt(peer: LocalPeer, task: Task, message: TaskState) -> bool:
+    if message.assignment is None:
+        return False
+    # Adopted work keeps the number of its attempt, which an earlier record may have shown.
+    work = kept_work.load_kept_work(peer, task)
+    is_undelivered = work is not None and work.offer.term < task.term and not task.runs_here
+    is_adopted = message.assignment.adopts == "finished" and is_undelivered
+    return is_adopted or task.revision < 0 or message.task.attempt > task.attempt
 
 
 def _add_replica(peer: LocalPeer, record: TaskRecord, coordinator: str) -> Task:
@@ -225,7 +255,7 @@ def _store_state(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
 def begin_term(peer: LocalPeer, submitter: str, event: TaskEvent) -> str | None:
     """Follow a submitter's announcement that a task has a new coordinator (the action `move`).
 
-    If the local peer was the coordinator or a worker, it stops. Call inside a transaction.
+    A former coordinator stops, and a worker offers its work. Call inside a transaction.
 
     Returns:
         The reason if the announcement was refused, otherwise None.
@@ -244,11 +274,30 @@ def begin_term(peer: LocalPeer, submitter: str, event: TaskEvent) -> str | None:
     if task.submitter != submitter:
         return f"task {task.id[:8]} was not submitted by {submitter}"
     if event.term > task.term:
-        assignee.report_stopped_attempt(peer, task)
-        usage.send_late_usage(peer, task, task.term)
         reason = f"{peer.short_name(submitter)} moved it to {peer.short_name(coordinator)}"
-        abandon_task(peer, task, coordinator, event.term, reason)
+        _follow_coordinator(peer, task, coordinator, event.term, reason)
     return None
+
+
+def _follow_coordinator(
+    peer: LocalPeer, task: Task, coordinator: str, term: int, reason: str
+) -> None:
+    """Enter a new term of another peer's task, and offer any work to its coordinator."""
+    store = peer.home.tasks
+    carried_term = kept_work.prepare_for_term(peer, task).carried_term
+    usage.send_late_usage(peer, task, task.term)
+    # Without a squad, a task that leaves its worker is meant to run on its new coordinator.
+    if carried_term and (task.options.squad or task.is_replica):
+        if task.is_coordinated_here:
+            merge_state.withdraw_commits(peer, task)
+        store.update(
+            task.row_id, coordinator=coordinator, term=term, revision=-1, carried_term=carried_term
+        )
+    else:
+        assignee.report_stopped_attempt(peer, task)
+        abandon_task(peer, task, coordinator, term, reason)
+    if not kept_work.send_offer(peer, store.get_by_row_id(task.row_id)) and task.runs_here:
+        updates.send_update(peer, coordinator, TaskEvent(task=task.id, term=term, action="offer"))
 
 
 def abandon_task(peer: LocalPeer, task: Task, coordinator: str, term: int, reason: str) -> None:
@@ -272,6 +321,7 @@ def abandon_task(peer: LocalPeer, task: Task, coordinator: str, term: int, reaso
         revision=-1,
         assignee=UNASSIGNED,
         slot=None,
+        carried_term=0,
         awaiting_approval=False,
         question=None,
         reason=reason,
@@ -284,10 +334,13 @@ def _load_early_terms(peer: LocalPeer, submitter: str) -> dict[str, tuple[int, s
 
 
 def handle_denial(peer: LocalPeer, task: Task, event: TaskEvent) -> None:
-    """Apply a coordinator's refusal of a submission, a command or a claim, in a transaction."""
+    """Apply a coordinator's refusal of a submission, command, claim or offer, in a transaction."""
     name = peer.short_name(task.coordinator)
     if event.seq:
         commands.report_denied_command(peer, task, one_line(event.text, 300))
+    elif task.carried_term:
+        usage.send_late_usage(peer, task, task.carried_term)
+        abandon_task(peer, task, task.coordinator, task.term, f"{name} did not adopt the attempt")
     elif task.state == "submitted":
         submissions.fail_submission(peer, task, f"{name} refused: {event.text}")
     elif (task.state, task.assignee) == ("open", peer.address):

@@ -2,7 +2,7 @@
 
 There is no election, because a shared folder has no compare-and-swap. Only the submitter decides.
 It raises each task's term and tells the old coordinator and the squad, so that records and events
-of earlier terms no longer count. The replica is the checkpoint; running attempts start again.
+of earlier terms no longer count. The replica is the checkpoint; `adoption` finds the later work.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from peer.storage.tasks.rows import LOCAL_PEER, LOCAL_WORKERS, Task
 from peer.tasks.budgets.portions import set_local_portion
 from peer.tasks.dispatch import assign
 from peer.tasks.dispatch.engine_offers import can_coordinate
-from peer.tasks.lifecycle import leases, merge_state, reviews, updates
+from peer.tasks.lifecycle import kept_work, leases, merge_state, reviews, updates
 from peer.tasks.policy.workers import (
     accepts_tasks,
     describe_non_worker,
 )
-from peer.tasks.replication import coordinator, replica
+from peer.tasks.replication import adoption, coordinator, replica
 from peer.tasks.transfer import artifacts, submissions
 from peer.tasks.workspace.repositories import name_queue
 from soma_protocol.errors import NotFoundError, UsageError
@@ -159,15 +159,17 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
     tasks = [store.get_by_row_id(task.row_id) for task in tasks]
     for row_id in [task.row_id for task in tasks]:
         task = store.get_by_row_id(row_id)
+        before = kept_work.prepare_for_term(peer, task)
+        limit = peer.home.allowances.get_local_limit(row_id)
         state = _get_checkpoint_state(peer, task)
         term = _choose_term(peer, max(task.term, min_term))
         recipients += _announce_term(peer, task, new, term)
         peer.home.tasks.update(row_id, term=term, slot=None, awaiting_approval=False, revision=0)
         review_cost = reviews.sum_review_cost(peer, task, new)
         set_local_portion(peer, task, (0, 0))
-        peer.home.tasks.update(
-            row_id, lease_ms=0, origin=replace(task.origin, review_cost=review_cost)
-        )
+        moved_from = task.coordinator or peer.address
+        origin = replace(task.origin, review_cost=review_cost, moved_from=moved_from)
+        peer.home.tasks.update(row_id, lease_ms=0, carried_term=0, origin=origin)
         if state == "waiting":
             peer.home.tasks.update(row_id, result=None, question=None, not_before_ms=0, reason="")
         if task.code.queue is not None:
@@ -181,6 +183,7 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
         for address in peer.home.task_sync.list_subscribers(row_id):
             peer.home.task_sync.subscribe(row_id, address)
         coordinator.resume_task(peer, store.get_by_row_id(row_id), state)
+        adoption.begin_adoption(peer, before, limit)
     for task in tasks if new == peer.address else ():
         for command in task.pending_commands:
             current = store.get_by_row_id(task.row_id)
@@ -312,15 +315,17 @@ def check_own_epoch(peer: LocalPeer) -> None:
 
 
 def _fence_own_task(peer: LocalPeer, task: Task, term: int) -> None:
-    """Begin a new term for a task that stays with this peer, and restart a remote attempt."""
+    """Begin a new term for a task that stays with this peer, and look for a remote attempt."""
     store = peer.home.tasks
     if task.state == "running" and task.assignee not in (LOCAL_WORKERS, peer.address):
         reason = f"{peer.name} was restored or reset"
+        store.set_outcome(task, "moved")
         store.apply_event(task, "released", peer.clock.wall_ms(), reason=reason, not_before_ms=0)
     elif task.state == "running":
         return  # No other peer has an attempt, and a new term would discard the local one.
     _announce_term(peer, task, peer.address, term)
     peer.home.tasks.update(task.row_id, term=term)
+    adoption.begin_adoption(peer, task, (0, 0))
 
 
 def supervise_coordinators(peer: LocalPeer) -> list[str]:

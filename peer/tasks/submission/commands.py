@@ -20,7 +20,7 @@ from peer.storage.paths import make_private_folder
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.tasks.dispatch import assign, assignee
-from peer.tasks.lifecycle import merge_state, transitions, updates
+from peer.tasks.lifecycle import merge_state, offers, transitions, updates
 from peer.tasks.policy import acceptance, permissions, user_review
 from peer.tasks.transfer import artifacts, submissions
 from soma_protocol import canonical, limits, wire
@@ -217,6 +217,7 @@ def apply_command(
     if action == "tell":
         store.add_note(task, sender, text, now_ms)
     elif action == "answer":
+        offers.close_adoption(peer, task)
         store.apply_event(task, "answered", now_ms)
         store.add_note(task, sender, text, now_ms, task.question or "")
     elif action == "accept":

@@ -39,6 +39,16 @@ def mark_attempt_start(task_folder: str, name: str) -> None:
         index.setdefault(name, _measure_files(task_folder))
 
 
+def continue_attempt(task_folder: str, former_name: str, name: str) -> None:
+    """Count the output of an adopted attempt as that of the attempt which delivers its work."""
+    with suppress(OSError), _edit_index(task_folder) as index:
+        names = list(index)
+        if former_name in names[:-1] and names[-1] == name:
+            index[name] = index[former_name]
+            for other in names[names.index(former_name) : -1]:
+                del index[other]
+
+
 def list_attempt_names(task_folder: str) -> list[str]:
     """Return the names of the attempts whose output this peer has, in the order of the log."""
     return list(_load_index(task_folder))

@@ -19,7 +19,7 @@ from peer.mail.encryption import find_encryption_key
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.portions import get_reserved_portion
-from peer.tasks.lifecycle import leases, transitions, updates
+from peer.tasks.lifecycle import leases, offers, transitions, updates
 from peer.tasks.lifecycle.context_files import collect_context_files
 from peer.tasks.transfer import artifacts, records
 from peer.tasks.transfer.commit_transfer import CommitsMissingError
@@ -99,7 +99,8 @@ def _is_assigned(task: Task, address: str) -> bool:
 
 def _needs_packing(peer: LocalPeer, task: Task, address: str) -> bool:
     if _is_assigned(task, address):
-        return artifacts.needs_packing(peer, task, "assignment")
+        is_running = offers.get_adopted_stage(peer, task) == "running"
+        return not is_running and artifacts.needs_packing(peer, task, "assignment")
     return address == task.submitter and artifacts.needs_packing(peer, task, "replica")
 
 
@@ -188,6 +189,7 @@ def _build_assignment(peer: LocalPeer, task: Task, worker: str) -> Assignment:
         lease_ms=leases.lease_duration_ms(peer, peer.home.neighbours.all().get(name), name),
         micro_usd=micro_usd,
         tokens=tokens,
+        adopts=offers.get_adopted_stage(peer, task),
         epoch=leases.get_assigned_epoch(peer, task),
         context_files=dict(list(collect_context_files(peer, task).items())[-_MAX_CONTEXT_FILES:]),
     )

@@ -301,6 +301,7 @@ def get_state_columns(record: TaskRecord) -> TaskChanges:
         "question": record.question and record.question[:MAX_QUESTION_CHARS],
         "result_metadata": project(ResultMetadata, record.result_metadata),
         "slot": None,
+        "carried_term": 0,
         "not_before_ms": 0,
         "finished_day": None,
     }

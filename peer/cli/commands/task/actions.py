@@ -506,7 +506,7 @@ def fetch_task_result(
 def move_tasks(invocation: Invocation, source: str, destination: str) -> None:
     """Give all your unmerged tasks on one coordinator to another.
 
-    Finished work is kept, and running attempts start again. A task that was submitted with --on
+    Finished work is kept, and running attempts continue. A task that was submitted with --on
     then runs on the new peer.
     """
     peer = invocation.open_peer()
