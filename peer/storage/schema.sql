@@ -655,6 +655,7 @@ CREATE TABLE task (
     name               TEXT,
     plan               TEXT,
     question           TEXT,
+    incidents          TEXT NOT NULL DEFAULT '[]',
     submitter          TEXT NOT NULL DEFAULT '',
     coordinator        TEXT NOT NULL DEFAULT '',
     term               INTEGER NOT NULL DEFAULT 1,
@@ -699,7 +700,7 @@ END;
 
 CREATE TRIGGER task_changed
 AFTER UPDATE OF state, reason, result, result_metadata, code, assignee, open_dependencies,
-    awaiting_approval, processed_commands, options, origin ON task
+    awaiting_approval, processed_commands, options, incidents, origin ON task
 WHEN NEW.coordinator = ''
 BEGIN UPDATE task SET revision = revision + 1 WHERE row_id = NEW.row_id; END;
 

@@ -35,6 +35,7 @@ from soma_protocol.wire import (
 MAX_RECORD_ATTEMPTS = 50  # A record lists the latest ones.
 MAX_RECORD_NOTES = 50  # Likewise.
 MAX_RECORD_USAGE = 100  # Likewise.
+MAX_INCIDENTS = 12  # Likewise.
 MAX_LACKS = 12
 MAX_PREDECESSORS = 256
 MAX_BATCH_TASKS = 1_000
@@ -43,6 +44,7 @@ MAX_BATCH_TASKS = 1_000
 Counter = Annotated[int, Between(0, 2**40)]
 FileName = Annotated[str, Matches(r"[^/\\\x00]+", limits.line_chars_max)]
 Unset = Literal[""]
+IncidentKind = Literal["failover", "adoption", "restart", "departure", "silence", "fault", "limit"]
 Predecessors = Annotated[tuple[ItemId, ...], AtMost(MAX_PREDECESSORS)]
 
 
@@ -335,6 +337,22 @@ class NoteRecord:
 
 
 @record(kw_only=True)
+class Incident:
+    """An event on a machine that affected a task. It is for display only.
+
+    Attributes:
+        text: A clause that follows the machine's name.
+        at: The Unix time in milliseconds.
+    """
+
+    kind: IncidentKind
+    machine: AddressText
+    text: Line
+    attempt: Counter
+    at: Count
+
+
+@record(kw_only=True)
 class TaskProgress:
     """The fields of a task that replicas and new coordinators copy from its record by name.
 
@@ -390,6 +408,7 @@ class TaskRecord(TaskProgress):
     attempts: Annotated[tuple[AttemptRecord, ...], AtMost(MAX_RECORD_ATTEMPTS)] = ()
     usage: Annotated[tuple[UsageRecord, ...], AtMost(MAX_RECORD_USAGE)] = ()
     notes: Annotated[tuple[NoteRecord, ...], AtMost(MAX_RECORD_NOTES)] = ()
+    incidents: Annotated[tuple[Incident, ...], AtMost(MAX_INCIDENTS)] = ()
     code: TaskCode = TaskCode()
     queue: MergeQueueState | None = None
 
@@ -496,6 +515,7 @@ class TaskEvent:
         model: That engine's model.
         started_at: The Unix time, in milliseconds, at which a worker started this attempt.
         offer: For `offer`, the work, or absent if the worker has none.
+        incidents: From a worker, the incidents of its own machine.
         usage: For `usage`, all that the sender knows of.
         allowance: With a command or `sync`, the latest terms of the recipient's allowance.
     """
@@ -516,5 +536,6 @@ class TaskEvent:
     model: ModelName | None = None
     started_at: Count | None = None
     offer: WorkOffer | None = None
+    incidents: Annotated[tuple[Incident, ...], AtMost(MAX_INCIDENTS)] = ()
     usage: Annotated[tuple[UsageRecord, ...], AtMost(MAX_RECORD_USAGE)] = ()
     allowance: Allowance | None = None

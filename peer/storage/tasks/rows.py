@@ -15,7 +15,7 @@ from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, USER_ORIGIN, TaskOp
 from soma_protocol import canonical, tasks, wire
 from soma_protocol.messages import Attachment
 from soma_protocol.records import record
-from soma_protocol.task_messages import SharedMetadata
+from soma_protocol.task_messages import Incident, SharedMetadata
 from soma_protocol.task_records import TaskCode
 from soma_protocol.tasks import Lifecycle, Outcome, ReasonCode, State
 
@@ -93,6 +93,7 @@ class Task(NamedTuple):
         name: Its name in its plan, or None.
         plan: The id of the batch in which it was submitted, or None.
         question: Its agent's unanswered question, or None. The text is untrusted.
+        incidents: The latest events on machines that affected it, oldest first.
         submitter: The address of the peer that wrote it, or `LOCAL_PEER`.
         coordinator: The address of the peer that owns its state, or `LOCAL_PEER`.
         term: Raised by the submitter whenever it gives the task to a coordinator again.
@@ -133,6 +134,7 @@ class Task(NamedTuple):
     name: str | None
     plan: str | None
     question: str | None
+    incidents: tuple[Incident, ...]
     submitter: str
     coordinator: str
     term: int
@@ -266,6 +268,7 @@ class TaskChanges(TypedDict, total=False):
     assignee: str | None
     plan: str | None
     question: str | None
+    incidents: tuple[Incident, ...]
     submitter: str
     coordinator: str
     term: int
@@ -284,6 +287,7 @@ class TaskChanges(TypedDict, total=False):
 _RECORD_COLUMNS: dict[int, Any] = {
     Task._fields.index("options"): TaskOptions,
     Task._fields.index("origin"): TaskOrigin,
+    Task._fields.index("incidents"): Incident,
     Task._fields.index("code"): TaskCode,
     Task._fields.index("result_metadata"): ResultMetadata,
     Task._fields.index("pending_commands"): PendingCommand,

@@ -59,7 +59,8 @@ def report_to_coordinator(
         text: The result, question, reason or note. It is truncated to fit into a message.
         reason_code: The code of that reason.
     """
-    metadata = peer.home.tasks.get_by_row_id(task.row_id).result_metadata
+    current = peer.home.tasks.get_by_row_id(task.row_id)
+    metadata = current.result_metadata
     tokens, micro_usd = peer.home.tasks.sum_local_usage(task)
     runs = [
         run
@@ -79,6 +80,7 @@ def report_to_coordinator(
         micro_usd=micro_usd,
         engine=engine,
         model=model,
+        incidents=tuple(entry for entry in current.incidents if entry.machine == peer.address),
         started_at=task.since_ms if task.state == "running" else None,
     )
     send_update(peer, task.coordinator, event, files=metadata.packed)

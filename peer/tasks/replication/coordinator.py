@@ -24,6 +24,7 @@ from peer.storage.tasks.rows import (
     TaskChanges,
 )
 from peer.tasks.lifecycle import kept_work, merge_state, transitions, updates
+from peer.tasks.lifecycle.incidents import add_incidents
 from peer.tasks.lifecycle.leases import is_lost_epoch
 from peer.tasks.policy import permissions
 from peer.tasks.replication import adoption
@@ -272,6 +273,7 @@ def apply_worker_event(peer: LocalPeer, task: Task, item: Item, event: TaskEvent
         peer.home.attachments.release([item.id])
     if not runs:
         return f"task {task.id[:8]} was never assigned to {worker}"
+    add_incidents(peer, task, (entry for entry in event.incidents if entry.machine == worker))
     used = usage.charge_worker(peer, task, worker, event.attempt, (event.tokens, event.micro_usd))
     if event.term == task.term:
         usage.record_engine(peer, task, worker, event)

@@ -15,6 +15,7 @@ from peer.mail.save_attachments import sanitize_filename
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import UNASSIGNED, ResultMetadata, Task, TaskAttempt, TaskChanges
 from peer.tasks.budgets.portions import set_local_portion
+from peer.tasks.lifecycle.incidents import add_incidents
 from peer.tasks.lifecycle.updates import truncate_for_message
 from peer.tasks.transfer import usage
 from peer.tasks.workspace.repositories import name_queue
@@ -84,6 +85,7 @@ def build_record(peer: LocalPeer, task: Task) -> TaskRecord:
             )
             for note in store.list_notes(task)[-MAX_RECORD_NOTES:]
         ),
+        incidents=task.incidents,
         code=task.code,
         queue=None if queue is None else queue.state,
         **progress,
@@ -169,6 +171,7 @@ def _shorten_record(record: TaskRecord, detail_bytes: int) -> TaskRecord:
     return replace(
         record,
         result_metadata=metadata,
+        incidents=record.incidents[-max(max_paths, 1) :],
         result=record.result and truncate_for_message(record.result, 8 * detail_bytes),
         question=record.question and truncate_for_message(record.question, 8 * detail_bytes),
         notes=tuple(
@@ -308,7 +311,7 @@ def get_state_columns(record: TaskRecord) -> TaskChanges:
 
 
 def import_history(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
-    """Add a record's attempts and notes to a stored task, inside a transaction.
+    """Add a record's attempts, incidents and notes to a stored task, inside a transaction.
 
     The submitter and the coordinator also record what other peers have spent on it.
     """
@@ -326,6 +329,7 @@ def import_history(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
             store.set_choice(task, attempt.attempt, attempt.choice)
     if not (task.is_foreign and task.is_replica):
         usage.import_usage(peer, task, record.usage)
+    add_incidents(peer, task, record.incidents)
     known = {(note.at, note.text[:_NOTE_IDENTITY_CHARS]) for note in store.list_notes(task)}
     for note in record.notes:
         if (note.at, note.text[:_NOTE_IDENTITY_CHARS]) not in known:
