@@ -204,6 +204,7 @@ def _load_capacity(peer: LocalPeer) -> Capacity | None:
         version=fields.pop("version", 1),
         answers_questions=fields.pop("answers_questions", None),
         epoch=peer.home.state.get(state_keys.INVITATION_EPOCH),
+        fault=fields.pop("fault", None),
         worker=fields.pop("worker", None),
         revision=fields.pop("revision", None),
         **{name: tuple(values) for name, values in fields.items()},

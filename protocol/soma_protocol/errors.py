@@ -17,6 +17,7 @@
     ├── HumanNeededError            6   a person has to act
     │   └── WaitingError            6   more stewards have to sign
     └── HomeError                   1   the local home is unusable
+        ├── MachineFaultError           the machine cannot work, whatever the task
         └── DamagedHomeError            its database is missing, empty or unreadable
 
 `str(error)` is one line that states the problem and the fix. It is meant for display only: code
@@ -155,6 +156,22 @@ class WaitingError(HumanNeededError):
 
 class HomeError(SomaError):
     """The peer's local storage is unusable because of a full disk, wrong ownership or damage."""
+
+
+class MachineFaultError(HomeError):
+    """The local machine cannot work, as with a full disk. No task or other peer is to blame.
+
+    Attributes:
+        fault: A clause that follows the machine's name. Other peers see it, so it has no path.
+    """
+
+    def __init__(self, fault: str, remedy: str = "") -> None:
+        super().__init__(f"this machine {fault}", remedy)
+        self.args = (fault, remedy)  # Copying and pickling call the constructor with `args`.
+        self.fault = fault
+
+    def __str__(self) -> str:
+        return _format_message(self.problem, self.remedy)
 
 
 class DamagedHomeError(HomeError):

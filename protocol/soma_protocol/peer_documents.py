@@ -247,6 +247,7 @@ class Capacity:
             mailbox.
         tools: The MCP servers that its owner has approved, each as `NAME:HASH`.
         models: The models that it would choose, each as `LEVEL:ENGINE:MODEL`, most preferred first.
+        fault: Why its machine cannot work now, as a clause that follows its name.
     """
 
     free_slots: Count
@@ -262,6 +263,7 @@ class Capacity:
     worker: bool | None = None
     tools: Annotated[tuple[Line, ...], AtMost(limits.held_tasks_max)] | None = None
     models: Annotated[tuple[Line, ...], AtMost(3 * limits.engines_max)] | None = None
+    fault: Line | None = None
 
 
 @record(kw_only=True)
