@@ -24,5 +24,5 @@ def shorten_promised_interval(peer: LocalPeer) -> None:
     """Promise frequent heartbeats if other peers depend on this daemon for their tasks."""
     roles = list_task_roles(peer.home.db)
     is_rate_limited = get_batching(peer.share).is_rate_limited
-    if "coordinator" in roles or ("worker" in roles and not is_rate_limited):
+    if "coordinator" in roles or (roles & {"worker", "standby"} and not is_rate_limited):
         peer.next_tick_ms = min(peer.next_tick_ms, BUSY_HEARTBEAT_INTERVAL_MS)

@@ -57,6 +57,7 @@ if TYPE_CHECKING:
     from peer.storage.tasks.private_records import PrivateRecordStore
     from peer.storage.tasks.results import TaskResultStore
     from peer.storage.tasks.spending import SpendingStore
+    from peer.storage.tasks.standby import StandbyStore
     from peer.storage.tasks.store import TaskStore
     from peer.storage.tasks.sync import TaskSyncStore
     from peer.storage.tasks.transfers import TransferStore
@@ -141,6 +142,7 @@ class Home:
     allowances: _LazyStore[AllowanceStore] = _LazyStore("tasks.allowances", "AllowanceStore")
     task_results: _LazyStore[TaskResultStore] = _LazyStore("tasks.results", "TaskResultStore")
     spending: _LazyStore[SpendingStore] = _LazyStore("tasks.spending", "SpendingStore")
+    standby: _LazyStore[StandbyStore] = _LazyStore("tasks.standby", "StandbyStore")
     task_sync: _LazyStore[TaskSyncStore] = _LazyStore("tasks.sync", "TaskSyncStore")
     tasks: _LazyStore[TaskStore] = _LazyStore("tasks.store", "TaskStore")
     transfers: _LazyStore[TransferStore] = _LazyStore("tasks.transfers", "TransferStore")

@@ -745,16 +745,33 @@ CREATE TABLE task_choice (
 ) WITHOUT ROWID;
 
 -- The peers to which a coordinator sends a task's record, and the `revision` that each was sent
--- last.
+-- last. A peer that is also a standby has a second row, for its checkpoints.
 CREATE TABLE task_subscriber (
     task_row_id   INTEGER NOT NULL,
     address       TEXT NOT NULL,
     sent_revision INTEGER NOT NULL DEFAULT -1,
-    PRIMARY KEY (task_row_id, address)
+    is_standby    INTEGER NOT NULL DEFAULT 0,
+    PRIMARY KEY (task_row_id, address, is_standby)
 ) WITHOUT ROWID;
+
+-- The tasks for which this peer is a standby; see `peer.storage.tasks.standby.StandbyEntry`.
+CREATE TABLE task_standby (
+    submitter  TEXT NOT NULL,
+    task_id    TEXT NOT NULL,
+    succession BLOB NOT NULL,
+    term       INTEGER NOT NULL,
+    submission TEXT NOT NULL,
+    checkpoint TEXT NOT NULL,
+    queue_id   TEXT NOT NULL,
+    roots      TEXT NOT NULL,
+    is_active  INTEGER NOT NULL,
+    day        INTEGER NOT NULL,
+    PRIMARY KEY (submitter, task_id)
+);
 
 -- `state` is a `MergeQueueState`. `path` is the user's repository, or '' on other peers. On a
 -- submitter whose queue runs elsewhere, `submitted_state` is the state that it submitted last.
+-- On a standby, it is the state that it received last.
 CREATE TABLE merge_queue (
     id              TEXT PRIMARY KEY,
     submitter       TEXT NOT NULL,

@@ -13,7 +13,7 @@ from peer.storage.database import Database
 from peer.storage.key_value import KeyValueStore
 from soma_protocol import DAY_MS
 
-_ANY_TASK = "SELECT 1 FROM task LIMIT 1"
+_ANY_TASK = "SELECT 1 FROM task UNION ALL SELECT 1 FROM task_standby LIMIT 1"
 # The reason code in `agent_run.state` for a remote attempt whose worker stopped renewing its lease.
 LEASE_EXPIRED: Final = "lease-expired"
 _SESSION_TIMEOUT_MS = 15 * 60_000  # No hook reports that a window was closed.
@@ -27,6 +27,7 @@ def has_task_work(db: Database) -> bool:
     sources = [
         *(f"task WHERE state = '{state}'" for state in states),
         "transfer_pending",
+        "task_subscriber WHERE is_standby AND sent_revision < 0",
         "task_subscriber CROSS JOIN task ON row_id = task_row_id WHERE coordinator = ''"
         " AND sent_revision < revision",
     ]
@@ -37,7 +38,7 @@ def has_task_work(db: Database) -> bool:
 def list_task_roles(db: Database) -> set[str]:
     """Return the peer's roles in the tasks that it shares with other peers and that are under way.
 
-    The roles are `coordinator`, `worker`, `submitter` and, for any other replica, `observer`.
+    The roles are `coordinator`, `worker`, `submitter`, `standby` and otherwise `observer`.
     Tasks that wait for a person do not count, because that can take days.
     """
     if db.read_one(_ANY_TASK) is None:
@@ -54,6 +55,7 @@ def list_task_roles(db: Database) -> set[str]:
         "state = 'waiting' AND open_dependencies + awaiting_approval = 0",
     ]
     query = " UNION ".join(f"{select} AND {condition}" for condition in conditions)
+    query += " UNION SELECT 'standby' FROM task_standby WHERE is_active"
     return {str(row[0]) for row in db.read_cached(query)}
 
 

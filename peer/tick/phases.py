@@ -424,7 +424,7 @@ def _sync_tasks(tick: _Tick) -> None:
         if authorization.may_act:
             assignee.cancel_unauthorized_tasks(peer)
             report.problems += leases.expire_leases(peer)
-            report.problems += takeover.supervise_coordinators(peer)
+            report.problems += failover.supervise_coordinators(peer)
             adoption.advance_adoptions(peer)
             allowances.top_up_empty_allowances(peer)
             claims.advertise_tasks(peer)

@@ -2,7 +2,8 @@
 
 The *submitter* writes a task and sends it to a *coordinator*, which owns its state and assigns each
 attempt to a *worker*. The fencing token is the pair (`term`, `attempt`): the submitter raises the
-term whenever it gives the task to a coordinator, and the coordinator raises the attempt.
+term whenever it gives the task to a coordinator, and the coordinator raises the attempt. A
+*standby* may begin the term that the submitter has signed for it; see `succession`.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from typing import Annotated, Any, ClassVar, Literal
 from soma_protocol import limits
 from soma_protocol.names import address_pattern, session_pattern
 from soma_protocol.records import record
+from soma_protocol.succession import Ranks, Succession
 from soma_protocol.task_records import MergeQueueState, Refusals, TaskCode
 from soma_protocol.tasks import Level, Outcome, ReasonCode, State, Verdict
 from soma_protocol.wire import (
@@ -39,6 +41,7 @@ MAX_INCIDENTS = 12  # Likewise.
 MAX_LACKS = 12
 MAX_PREDECESSORS = 256
 MAX_BATCH_TASKS = 1_000
+MAX_STANDBY_COMMANDS = 100
 
 # Counters stay far below the largest JSON integer, so that they can always be raised.
 Counter = Annotated[int, Between(0, 2**40)]
@@ -103,6 +106,7 @@ class SharedOrigin:
         is_repair: Whether the task repairs a check that fails on the submitter's commit.
         review_of: The task whose result this one reviews. Only a coordinator sets it.
         review_cost: The cost of the reviews under earlier coordinators, in millionths of a dollar.
+        succession: The peers that may coordinate the task without another word from the submitter.
         moved_from: The coordinator of the previous term.
     """
 
@@ -113,6 +117,7 @@ class SharedOrigin:
     is_repair: bool = False
     review_of: ItemId | Unset = ""
     review_cost: Counter = 0
+    succession: Succession | None = None
     moved_from: AddressText | None = None
 
 
@@ -295,6 +300,7 @@ class Allowance:
         micro_usd: The same for the cost, in millionths of a dollar.
         share_tokens: The usual token limit of one attempt.
         share_micro_usd: The same for its cost.
+        ranks: The coordinator and the standbys between which it is divided, if there are any.
     """
 
     opened_at: Count
@@ -303,6 +309,7 @@ class Allowance:
     micro_usd: Count | None = None
     share_tokens: Count = 0
     share_micro_usd: Count = 0
+    ranks: Ranks = ()
 
     @property
     def limits(self) -> tuple[int | None, int | None]:
@@ -468,6 +475,8 @@ class TaskSubmission:
         epoch: The recipient's epoch as the submitter last saw it.
         requires: The predecessors that are not done yet. The recipient must know these.
         allowance: The latest terms of the recipient's allowance.
+        commands: For a standby, the commands that the coordinator has not confirmed.
+        former: The coordinator that the recipient replaces, which may be dead.
     """
 
     kind: ClassVar[str] = "task-submit"
@@ -476,6 +485,8 @@ class TaskSubmission:
     size: Annotated[int, Between(1, MAX_BATCH_TASKS)] = 1
     epoch: Epoch | None = None
     requires: Predecessors = ()
+    commands: Annotated[tuple[TaskEvent, ...], AtMost(MAX_STANDBY_COMMANDS)] = ()
+    former: AddressText | None = None
     allowance: Allowance | None = None
 
 
@@ -486,12 +497,14 @@ class TaskState:
     Attributes:
         epoch: The coordinator's epoch.
         assignment: Present if the record names the recipient as the worker.
+        is_checkpoint: Whether the recipient gets the record as a standby.
     """
 
     kind: ClassVar[str] = "task-state"
     task: TaskRecord
     epoch: Epoch
     assignment: Assignment | None = None
+    is_checkpoint: bool = False
 
 
 @record(kw_only=True)
@@ -503,7 +516,8 @@ class TaskEvent:
             `decline`, `note`, `hold`, `start`, `claim` or `offer`. From the submitter: a command of
             the user, `sync`, or `move`, which announces a new term. From a coordinator: `deny` (a
             batch, command, claim or offer), `poll` or `resign`. From a former coordinator or worker
-            to the submitter: `usage`.
+            to the submitter: `usage`. Between a coordinator and a standby:
+            `borrow` and `cede`.
         reason_code: For `decline` and `hold`, the code of the reason in `text`.
         seq: The position of a command among the submitter's commands on this task. For `resign`,
             the highest term that the sender knows.
@@ -516,6 +530,7 @@ class TaskEvent:
         started_at: The Unix time, in milliseconds, at which a worker started this attempt.
         offer: For `offer`, the work, or absent if the worker has none.
         incidents: From a worker, the incidents of its own machine.
+        succession: With a standby's `move`, its right to the term. `data.submitter` signed it.
         usage: For `usage`, all that the sender knows of.
         allowance: With a command or `sync`, the latest terms of the recipient's allowance.
     """
@@ -539,3 +554,4 @@ class TaskEvent:
     incidents: Annotated[tuple[Incident, ...], AtMost(MAX_INCIDENTS)] = ()
     usage: Annotated[tuple[UsageRecord, ...], AtMost(MAX_RECORD_USAGE)] = ()
     allowance: Allowance | None = None
+    succession: Succession | None = None

@@ -103,6 +103,11 @@ class MergeQueueStore(Store):
                     "UPDATE merge_queue SET submitted_state = ? WHERE id = ?", encoded, queue.id
                 )
 
+    def set_received_state(self, state: MergeQueueState) -> None:
+        """Record another user's latest commit and settings, from which a takeover starts."""
+        sql = "UPDATE merge_queue SET submitted_state = ? WHERE id = ? AND submitter <> ''"
+        self._db.write(sql, canonical.encode(wire.dump(state)).decode(), state.id)
+
     def list_unsettled(self) -> list[MergeQueue]:
         """Return the queues coordinated here whose baseline is pending or being repaired."""
         rows = self._db.read_cached(

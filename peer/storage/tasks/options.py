@@ -66,6 +66,8 @@ class TaskOrigin(SharedOrigin):
         model: The model that was expected to run the task, if it was known.
         worker_models: The expected model ("" if unknown) of each possible worker, if these differ.
         lacks: The customisations that its agent was expected to lack.
+        announced_term: On the submitter, a standby's term of which no record has arrived yet.
+        inherited_cost: On a former standby, the cost before its term, in millionths of a dollar.
     """
 
     account: str = ""
@@ -78,6 +80,8 @@ class TaskOrigin(SharedOrigin):
     model: str = ""
     worker_models: dict[str, str] | None = None
     lacks: tuple[Lack, ...] = ()
+    announced_term: int = 0
+    inherited_cost: int = 0
 
     @property
     def is_reply(self) -> bool:

@@ -15,6 +15,7 @@ from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, USER_ORIGIN, TaskOp
 from soma_protocol import canonical, tasks, wire
 from soma_protocol.messages import Attachment
 from soma_protocol.records import record
+from soma_protocol.succession import Succession
 from soma_protocol.task_messages import Incident, SharedMetadata
 from soma_protocol.task_records import TaskCode
 from soma_protocol.tasks import Lifecycle, Outcome, ReasonCode, State
@@ -96,7 +97,7 @@ class Task(NamedTuple):
         incidents: The latest events on machines that affected it, oldest first.
         submitter: The address of the peer that wrote it, or `LOCAL_PEER`.
         coordinator: The address of the peer that owns its state, or `LOCAL_PEER`.
-        term: Raised by the submitter whenever it gives the task to a coordinator again.
+        term: Raised whenever the task gets a new coordinator.
         revision: Raised by the coordinator with every change.
         code: Its merge queue and commits.
         processed_commands: The number of the submitter's commands that the coordinator has
@@ -164,6 +165,32 @@ class Task(NamedTuple):
     def is_replica(self) -> bool:
         """Whether another peer owns its state, so that this row follows that peer's records."""
         return self.coordinator != LOCAL_PEER
+
+    @property
+    def succession(self) -> Succession | None:
+        """The signed order of coordinators that includes its term, or None."""
+        signed = self.origin.succession
+        return (
+            signed if signed and signed.task == self.id and signed.find_owner(self.term) else None
+        )
+
+    @property
+    def standbys(self) -> tuple[str, ...]:
+        """The addresses of the peers that may replace its coordinator, in their order."""
+        ranks = self.succession.list_later_ranks(self.term) if self.succession else ()
+        return tuple(rank.address for rank in ranks)
+
+    @property
+    def has_failed_over(self) -> bool:
+        """Whether its coordinator was a standby."""
+        return self.succession is not None and self.term > self.succession.term
+
+    @property
+    def allowance_holder(self) -> str:
+        """The coordinator whose allowance pays for it. A standby spends from its predecessor's."""
+        if self.succession is not None and self.has_failed_over:
+            return self.succession.ranks[0].address
+        return self.coordinator
 
     @property
     def runs_here(self) -> bool:

@@ -769,8 +769,13 @@ class TaskStore(TaskHistory):
             not public,
             owner.submitter,
             owner.submitter,
-            owner.coordinator,
+            self.get_allowance_holder(owner),
         )
+
+    def get_allowance_holder(self, task: Task) -> str:
+        """Return the `allowance_holder` of a task, or of the task that it reviews."""
+        payer = self.list_ancestry(task)[:2][-1] if task.origin.review_of else task
+        return payer.allowance_holder
 
     def list_by_plan(self, plan: str) -> list[Task]:
         """Return the tasks of a plan, each after its dependencies."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from peer.storage.database import Store
@@ -27,12 +28,13 @@ class TaskSyncStore(Store):
 
     def subscribe(self, row_id: int, address: str, sent_revision: int = NEVER_SENT) -> None:
         """Add a subscriber or record the revision that it was sent; by default, send it again."""
-        sql = "INSERT OR REPLACE INTO task_subscriber VALUES (?, ?, ?)"
+        sql = "INSERT OR REPLACE INTO task_subscriber VALUES (?, ?, ?, 0)"
         self._db.write(sql, row_id, address, sent_revision)
 
     def list_subscribers(self, row_id: int) -> list[str]:
         """Return the addresses of a task's subscribers."""
-        sql = "SELECT address FROM task_subscriber WHERE task_row_id = ? ORDER BY address"
+        sql = "SELECT address FROM task_subscriber WHERE task_row_id = ? AND NOT is_standby"
+        sql += " ORDER BY address"
         return [row[0] for row in self._db.read_cached(sql, row_id)]
 
     def list_unsent_records(self) -> list[Unsent]:
@@ -46,11 +48,37 @@ class TaskSyncStore(Store):
             f" AND sent_revision = {NEVER_SENT}"
         )
 
-    def _list_unsent(self, condition: str) -> list[Unsent]:
+    def set_standbys(self, row_id: int, addresses: Sequence[str]) -> None:
+        """Replace a task's standbys, and have each of them sent the task's present state."""
+        self._db.write("DELETE FROM task_subscriber WHERE task_row_id = ? AND is_standby", row_id)
+        for address in addresses:
+            self.record_standby_update(row_id, address, NEVER_SENT)
+
+    def record_standby_update(self, row_id: int, address: str, sent_revision: int) -> None:
+        """Record the revision that a standby was sent."""
+        sql = "INSERT OR REPLACE INTO task_subscriber VALUES (?, ?, ?, 1)"
+        self._db.write(sql, row_id, address, sent_revision)
+
+    def list_latest_standbys(self) -> list[str]:
+        """Return the standbys of the newest task that has any."""
+        rows = self._db.read(
+            "SELECT address FROM task_subscriber WHERE is_standby AND task_row_id ="
+            " (SELECT max(task_row_id) FROM task_subscriber WHERE is_standby)"
+        )
+        return [row[0] for row in rows]
+
+    def list_outdated_standbys(self) -> list[Unsent]:
+        """Return the standbys that lack a checkpoint, or a submission of the local peer."""
+        return self._list_unsent(
+            "iif(submitter = '', sent_revision < 0, coordinator = '' AND sent_revision < revision)",
+            is_standby=True,
+        )
+
+    def _list_unsent(self, condition: str, *, is_standby: bool = False) -> list[Unsent]:
         rows = self._db.read_cached(
             "SELECT row_id, address FROM task_subscriber CROSS"
             " JOIN task ON row_id = task_subscriber.task_row_id"
-            f" WHERE {condition} ORDER BY row_id, address"
+            f" WHERE is_standby = {is_standby:d} AND {condition} ORDER BY row_id, address"
         )
         return [Unsent(*row) for row in rows]
 

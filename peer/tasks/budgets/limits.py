@@ -15,6 +15,8 @@ The budgets of the whole cluster are not divided into portions; see `cluster`.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from fractions import Fraction
+from math import ceil
 
 from peer.core.autonomy import get_daily_budget
 from peer.core.local_peer import LocalPeer
@@ -22,16 +24,18 @@ from peer.core.text import format_usd
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks.allowances import Amounts, StoredAllowance
 from peer.storage.tasks.rows import Task
-from peer.tasks.budgets import cluster, daily
+from peer.tasks.budgets import cluster, daily, escrow
 from peer.tasks.budgets.portions import Portion, has_local_portion, list_portions, sum_portion_usage
 from soma_protocol import HOUR_MS
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
 from soma_protocol.records import record
+from soma_protocol.succession import Rank, Succession
 from soma_protocol.tasks import BUILTIN_METHODS, SETTLED_STATES, SHELL, ReasonCode
 
 MAX_BUDGET_DOLLARS = 1_000_000
 RESOURCES = ("tokens", "money")  # In the order of `Amounts`.
 _MONEY = RESOURCES.index("money")
+_MIN_UNSPENT_PORTIONS = 4  # With fewer, a coordinator asks its standbys for more.
 _RESERVED_RETRY_MS = 2 * 60_000
 
 
@@ -49,6 +53,7 @@ class Budget:
         keeps_last_portion: Whether the last portion is left for local agents.
         retry_ms: How long a local task waits if this budget is exhausted and refills.
         reason_code: The code of `exhausted_reason`.
+        pool: Set if a standby may still cede a part of this budget; see `escrow`.
     """
 
     resource: str
@@ -60,6 +65,7 @@ class Budget:
     keeps_last_portion: bool = False
     retry_ms: int = HOUR_MS
     reason_code: ReasonCode = ""
+    pool: escrow.Pool | None = None
 
 
 def find_exhausted_budget(peer: LocalPeer, task: Task) -> Budget | None:
@@ -92,10 +98,43 @@ def compute_portion(peer: LocalPeer, task: Task) -> Amounts:
 def is_fully_reserved(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task must wait because too much of its budget is promised to others."""
     return any(
-        budget.reserved
+        (budget.reserved or budget.pool)
         and budget.remaining < _compute_portion(peer, task, budget) + budget.keeps_last_portion
         for budget in _list_budgets(peer, task)
     )
+
+
+def list_depleted_pools(peer: LocalPeer, task: Task) -> list[escrow.Pool]:
+    """Return the budgets of which a task's coordinator should ask its standbys for more."""
+    pools = []
+    for budget in _list_budgets(peer, task):
+        portion = max(_compute_portion(peer, task, budget), 1)
+        is_low = budget.remaining + budget.reserved < _MIN_UNSPENT_PORTIONS * portion
+        if budget.pool and budget.remaining < portion and is_low:
+            pools.append(budget.pool)
+    return pools
+
+
+def list_pools(peer: LocalPeer, task: Task) -> list[escrow.Pool]:
+    """Return the budgets that the coordinator of another peer's task shares with standbys."""
+    allowance = peer.home.allowances.find(task.submitter, task.allowance_holder)
+    pools = [_get_allowance_pool(peer, allowance)] if allowance else []
+    if task.options.plan_budget and task.succession:
+        pools.append(_get_plan_pool(task, task.succession))
+    return pools
+
+
+def _get_allowance_pool(peer: LocalPeer, allowance: StoredAllowance) -> escrow.Pool:
+    ranks = allowance.terms.ranks or (Rank(allowance.coordinator or peer.address),)
+    return escrow.Pool(allowance.submitter, f"allowance {allowance.terms.opened_at}", ranks)
+
+
+def _get_plan_pool(task: Task, succession: Succession) -> escrow.Pool:
+    return escrow.Pool(task.submitter, f"plan {task.plan} {succession.plan_cost}", succession.ranks)
+
+
+def _describe_part(part: Fraction) -> str:
+    return "" if part == 1 else f", of which other coordinators hold {float(1 - part):.0%}"
 
 
 def _compute_portion(peer: LocalPeer, task: Task, budget: Budget) -> int:
@@ -158,7 +197,7 @@ def list_spending_tasks(peer: LocalPeer, coordinator: str, since_ms: int = 0) ->
     return [
         task
         for task in peer.home.tasks.list_own_replicas()
-        if task.coordinator == coordinator
+        if task.allowance_holder == coordinator
         and may_spend(task)
         and (is_recent or task.pending_action != "cancel")
         and (
@@ -215,7 +254,7 @@ def _list_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
         # The user's own attempt at a replica is paid from its coordinator's allowance.
         root = ancestry[-1]
         is_covered = root.is_own and any(other.runs_here for other in ancestry)
-        yield from list_charter_budgets(peer, root.coordinator if is_covered else "")
+        yield from list_charter_budgets(peer, root.allowance_holder if is_covered else "")
     if task.is_autonomous:
         yield from _list_autonomy_budgets(peer, task)
     for ancestor in ancestry:
@@ -225,13 +264,14 @@ def _list_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
             return  # The coordinator has divided the remaining budgets.
         options = ancestor.options
         if options.budget and not options.every:
-            remaining = options.budget - _sum_cost(peer, ancestor)
+            remaining = options.budget - sum_cost(peer, ancestor)
             reason = _describe_task_budget(ancestor, format_dollars(options.budget))
             yield Budget("money", remaining, reason, refills=False)
         if options.plan_budget:
             yield _compute_plan_budget(peer, ancestor)
     submitter = ancestry[-1].submitter
-    if submitter and (allowance := peer.home.allowances.find(submitter, "")):
+    holder = ancestry[-1].allowance_holder
+    if submitter and (allowance := peer.home.allowances.find(submitter, holder)):
         yield from _list_allowance_budgets(peer, ancestry[-1], allowance)
 
 
@@ -292,7 +332,7 @@ def _subtract_portions(unspent: int, portions: Sequence[Portion], index: int) ->
     return unspent - sum(portion.amounts[index] for portion in portions), reserved
 
 
-def _sum_cost(peer: LocalPeer, task: Task) -> int:
+def sum_cost(peer: LocalPeer, task: Task) -> int:
     """Return the micro-USD that a task has cost, with its subtasks and reviews."""
     return peer.home.tasks.sum_task_usage(task)[_MONEY] + task.origin.review_cost
 
@@ -303,21 +343,34 @@ def _compute_plan_budget(peer: LocalPeer, task: Task) -> Budget:
     members = {member.id: member for member in tasks.list_by_plan(task.plan or "")}
     # The budget may have been replaced since the caller read the task.
     amount = members.get(task.id, task).options.plan_budget
-    spent = sum(_sum_cost(peer, member) for member in members.values())
+    spent = sum(sum_cost(peer, member) for member in members.values())
     portions = [
         portion
         for portion in list_portions(peer)
         if portion.task.id in members or portion.task.cause in members
         if portion.task.is_foreign or not portion.is_local
     ]
-    remaining, reserved = _subtract_portions(amount - spent, portions, _MONEY)
-    refills = reserved > 0 and remaining + reserved > 0
-    reason = f"the plan's budget ({format_dollars(amount)}) is " + (
+    unspent = amount - spent
+    part = Fraction(1)
+    open_pool = None
+    successions = (member.succession for member in members.values() if member.is_coordinated_here)
+    if succession := next(filter(None, successions), None):
+        pool = _get_plan_pool(task, succession)
+        part = escrow.compute_own_part(peer, pool)
+        open_pool = pool if escrow.list_lenders(peer, pool) else None
+        inherited = sum(member.origin.inherited_cost for member in members.values())
+        if succession.ranks[0].address == peer.address:
+            inherited = succession.plan_cost
+        unspent = min(unspent, int((amount - succession.plan_cost) * part) - (spent - inherited))
+    remaining, reserved = _subtract_portions(unspent, portions, _MONEY)
+    refills = bool(open_pool) or (reserved > 0 and remaining + reserved > 0)
+    reason = f"the plan's budget ({format_dollars(amount)}{_describe_part(part)}) is " + (
         "reserved for other attempts"
         if refills
         else f"exhausted; raise it with `peer task retry {task.id[:8]} --plan --budget DOLLARS`"
     )
-    return Budget("money", remaining, reason, refills, _compute_share(peer, amount), reserved)
+    share = max(ceil(_compute_share(peer, amount) * part), 1)
+    return Budget("money", remaining, reason, refills, share, reserved, pool=open_pool)
 
 
 def _list_allowance_budgets(
@@ -329,20 +382,27 @@ def _list_allowance_budgets(
     for index, (resource, limit) in enumerate(zip(RESOURCES, terms.limits, strict=True)):
         if limit is None:
             continue
-        unspent = limit - peer.home.allowances.sum_spent(allowance)[index]
+        pool = _get_allowance_pool(peer, allowance)
+        part = escrow.compute_own_part(peer, pool)
+        open_pool = pool if limit and escrow.list_lenders(peer, pool) else None
+        unspent = int(limit * part) - peer.home.allowances.sum_spent(allowance)[index]
         portions = [
             each for each in list_portions(peer) if each.allowance_row_id == allowance.row_id
         ]
         remaining, reserved = _subtract_portions(unspent, portions, index)
         # The submitter tops up an empty allowance by itself once its charter's budget recovers.
-        refills = not limit or (reserved > 0 and remaining + reserved > 0)
+        refills = not limit or bool(open_pool) or (reserved > 0 and remaining + reserved > 0)
         amount = format_dollars(limit) if index == _MONEY else f"{limit} tokens"
-        reason = f"the allowance from {name}'s charter budget ({amount}) is " + (
-            "not available yet"
-            if refills
-            else f"used up; send a new one with `peer task retry {task.id[:8]}`"
+        reason = (
+            f"the allowance from {name}'s charter budget ({amount}{_describe_part(part)}) is "
+            + (
+                "not available yet"
+                if refills
+                else f"used up; send a new one with `peer task retry {task.id[:8]}`"
+            )
         )
-        yield Budget(resource, remaining, reason, refills, max(terms.shares[index], 1), reserved)
+        share = max(ceil(terms.shares[index] * part), 1)
+        yield Budget(resource, remaining, reason, refills, share, reserved, pool=open_pool)
 
 
 def to_micro_usd(dollars: float) -> int:

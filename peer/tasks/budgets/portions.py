@@ -119,5 +119,7 @@ def get_reserved_portion(peer: LocalPeer, task: Task) -> Amounts:
 
 
 def _find_allowance_id(peer: LocalPeer, task: Task) -> int | None:
-    allowance = peer.home.allowances.find(task.submitter, task.coordinator)
+    allowance = peer.home.allowances.find(
+        task.submitter, peer.home.tasks.get_allowance_holder(task)
+    )
     return allowance.row_id if allowance else None

@@ -21,7 +21,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.validation import validate_topics
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import evaluate_policy
-from peer.governance.squads import find_squad_coordinator, list_squad_members
+from peer.governance.squads import list_squad_members
 from peer.health.liveness import evaluate_liveness
 from peer.mail.recipients import resolve_recipient
 from peer.storage.neighbours import Neighbour
@@ -39,12 +39,13 @@ from peer.tasks.lifecycle import kept_work, leases, merge_state, offers, reviews
 from peer.tasks.lifecycle.leases import get_advertised_capacity
 from peer.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.tasks.policy import permissions
+from peer.tasks.policy.succession import find_acting_coordinator
 from peer.tasks.policy.workers import (
     accepts_tasks,
     describe_non_worker,
 )
 from peer.tasks.tool_servers.offers import select_equipped_members
-from peer.tasks.transfer import publish, submissions
+from peer.tasks.transfer import borrowing, checkpoints, publish, submissions
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.page import ALL
@@ -70,7 +71,7 @@ def select_coordinator(peer: LocalPeer, options: TaskOptions) -> str:
     if options.every:
         return ""
     if options.squad:
-        address = find_squad_coordinator(peer, options.squad)
+        address = find_acting_coordinator(peer, options.squad)
     else:
         address = peer.full_address(options.on) if options.on else ""
     is_usable = address not in ("", peer.address) and accepts_tasks(peer, address)
@@ -201,6 +202,8 @@ def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
     return [
         *submissions.send_submissions(peer, may_pack=may_pack),
         *publish.publish_records(peer, may_pack=may_pack),
+        *checkpoints.update_standbys(peer, may_pack=may_pack),
+        *borrowing.request_budgets(peer),
     ]
 
 
@@ -270,7 +273,11 @@ def has_dispatchable_task(peer: LocalPeer) -> bool:
 
 def has_unsent_messages(peer: LocalPeer) -> bool:
     """Return whether `dispatch_pending` would try to send a submission or a record."""
-    return bool(publish.list_due_records(peer) or submissions.list_unsent_batches(peer))
+    return bool(
+        publish.list_due_records(peer)
+        or submissions.list_unsent_batches(peer)
+        or checkpoints.list_due_updates(peer)
+    )
 
 
 def _list_pending_tasks(peer: LocalPeer) -> list[Task]:

@@ -170,6 +170,7 @@ def _is_worker_needed(peer: LocalPeer) -> bool:
         tasks.list_awaiting_dispatch()
         or sync.list_unsent_records()
         or sync.list_unsent_submissions()
+        or sync.list_outdated_standbys()
     ):
         from peer.tasks.dispatch import assign  # Deferred: ticks load this module.
 

@@ -10,14 +10,20 @@ from collections.abc import Mapping
 
 from peer.core.clock import read_clock
 from peer.core.local_peer import LocalPeer
+from peer.core.text import one_line
+from peer.governance.authorization import get_authorization
 from peer.storage import state_keys
 from peer.storage.neighbours import Neighbour
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import transitions
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.peer_documents import Capacity
+from soma_protocol.succession import Rank
+from soma_protocol.tasks import SHELL
 
-MIN_LEASE_MS = 30 * 60_000
+MIN_LEASE_MS = 3 * 60_000
+# A worker that is cut off continues for this long, because the outage may be everyone's.
+MIN_OFFLINE_WORK_MS = 30 * 60_000
 HEARTBEATS_PER_LEASE = 3
 _CROSS_CLUSTER_LEASE_MS = 7 * DAY_MS
 
@@ -40,6 +46,67 @@ def lease_duration_ms(peer: LocalPeer, neighbour: Neighbour | None, name: str = 
         peer.next_tick_ms, min(neighbour.next_tick_ms, _CROSS_CLUSTER_LEASE_MS) if neighbour else 0
     )
     return max(MIN_LEASE_MS, HEARTBEATS_PER_LEASE * interval_ms)
+
+
+def coordinator_lease_ms(peer: LocalPeer, address: str) -> int:
+    """Return how long a coordinator may be silent: three of the intervals that it has promised."""
+    name = peer.short_name(address)
+    neighbour = peer.home.neighbours.all().get(name)
+    if neighbour is None:
+        return lease_duration_ms(peer, None, name)
+    interval_ms = min(neighbour.next_tick_ms, _CROSS_CLUSTER_LEASE_MS)
+    return max(MIN_LEASE_MS, HEARTBEATS_PER_LEASE * interval_ms)
+
+
+def has_left(peer: LocalPeer, address: str) -> bool:
+    """Return whether a peer of the local cluster was removed, or has announced its departure."""
+    name = peer.short_name(address)
+    neighbour = peer.home.neighbours.all().get(name)
+    is_removed = "@" not in name and not get_authorization(peer).admits(address)
+    return is_removed or (neighbour is not None and neighbour.lifecycle == "left")
+
+
+def describe_loss(peer: LocalPeer, rank: Rank) -> str:
+    """Return why a peer is known to be unable to coordinate, to follow its name, or else ""."""
+    if has_left(peer, rank.address):
+        return "has left"
+    neighbour = peer.home.neighbours.all().get(peer.short_name(rank.address))
+    capacity = get_advertised_capacity(neighbour)
+    if neighbour is not None and rank.epoch not in (None, neighbour.epoch, capacity.epoch):
+        return "was restored or reset"
+    return f"cannot work ({one_line(capacity.fault, 100)})" if capacity.fault else ""
+
+
+def is_available(peer: LocalPeer, rank: Rank) -> bool:
+    """Return whether another peer could coordinate, as far as is known."""
+    neighbour = peer.home.neighbours.all().get(peer.short_name(rank.address))
+    is_down = neighbour is not None and neighbour.state in ("dead", "halted")
+    return not (is_down or describe_loss(peer, rank) or is_presumed_silent(peer, rank.address))
+
+
+def get_own_fault(peer: LocalPeer) -> str | None:
+    """Return the fault that the local peer advertises, if any."""
+    fault: str | None = canonical.decode(peer.home.state.get(state_keys.CAPACITY) or b"{}").get(
+        "fault"
+    )
+    return fault
+
+
+def presume_silent(peer: LocalPeer, address: str) -> None:
+    """Give a peer no new work until it writes another heartbeat. Call inside a transaction."""
+    if peer.short_name(address) in peer.home.neighbours.all():
+        peer.home.state.put(state_keys.PRESUMED_SILENT_AT[address], peer.clock.wall_ms())
+
+
+def is_presumed_silent(peer: LocalPeer, name: str) -> bool:
+    """Return whether a peer, by name or address, has been silent since `presume_silent`."""
+    since_ms = peer.home.state.get(state_keys.PRESUMED_SILENT_AT[peer.full_address(name)])
+    neighbour = peer.home.neighbours.all().get(peer.short_name(name))
+    if neighbour is None or not 0 < since_ms <= peer.clock.wall_ms():
+        return False
+    # An old heartbeat can arrive late, but the other peer's clock may also be wrong.
+    is_recent = neighbour.at > since_ms or neighbour.seen_wall_ms > since_ms + MIN_LEASE_MS
+    return not (is_recent and neighbour.seen_wall_ms > since_ms)
 
 
 def get_advertised_capacity(neighbour: Neighbour | None) -> Capacity:
@@ -100,13 +167,19 @@ def expire_leases(peer: LocalPeer) -> list[str]:
     for task in tasks:
         name = peer.short_name(task.assignee or "")
         age_ms = ages[task.lease_id]
-        if age_ms <= lease_duration_ms(peer, neighbours.get(name), name):
-            continue
+        lease_ms = lease_duration_ms(peer, neighbours.get(name), name)
+        if task.options.on or task.method == SHELL:  # No other peer could, or should, start sooner.
+            lease_ms = max(lease_ms, MIN_OFFLINE_WORK_MS)
         reason = f"{name} did not renew its lease for {age_ms // 60_000} minutes"
+        if has_left(peer, task.assignee or ""):
+            reason = f"{name} has left"
+        elif age_ms <= lease_ms:
+            continue
         with peer.home.transaction():
             if store.get_by_row_id(task.row_id).state != "running":
                 continue
             store.set_outcome(task, "lease_expired")
+            presume_silent(peer, task.assignee or "")
             if transitions.interrupt_attempt(peer, task, reason):
                 store.end_run(store.list_runs(task)[-1].row_id, reason, peer.clock.wall_ms())
                 store.mark_lease_expired(task)
@@ -115,7 +188,10 @@ def expire_leases(peer: LocalPeer) -> list[str]:
 
 
 def update_ages(
-    peer: LocalPeer, key: state_keys.BytesKey, renewals: Mapping[str, tuple[Neighbour | None, bool]]
+    peer: LocalPeer,
+    key: state_keys.BytesKey,
+    renewals: Mapping[str, tuple[Neighbour | None, bool]],
+    max_steps_ms: Mapping[str, int] | None = None,
 ) -> dict[str, int]:
     """Return the milliseconds since a new heartbeat last renewed each of some leases.
 
@@ -126,6 +202,7 @@ def update_ages(
         peer: The local peer.
         key: The key under which the ages are stored. Leases that are not given are forgotten.
         renewals: By lease ID, the holder's last heartbeat and whether that renews the lease.
+        max_steps_ms: By lease ID, a lower limit than the tick interval.
     """
     state = peer.home.state
     now = read_clock(peer.clock)
@@ -135,9 +212,10 @@ def update_ages(
     ages = dict[str, tuple[int, str]]()
     for lease_id, (neighbour, is_held) in renewals.items():
         heartbeat = f"{neighbour.epoch}:{neighbour.seq}" if neighbour else ""
-        age_ms, last_heartbeat = stored["ages"].get(lease_id, (-elapsed_ms, ""))
+        step_ms = min(elapsed_ms, (max_steps_ms or {}).get(lease_id, elapsed_ms))
+        age_ms, last_heartbeat = stored["ages"].get(lease_id, (-step_ms, ""))
         is_renewed = is_held and heartbeat != last_heartbeat
-        ages[lease_id] = (0 if is_renewed else age_ms + elapsed_ms, heartbeat)
+        ages[lease_id] = (0 if is_renewed else age_ms + step_ms, heartbeat)
     with peer.home.transaction(durable=False):
         state.put(key, canonical.encode({"monotonic_ms": now.monotonic_ms, "ages": ages}))
     return {lease_id: age_ms for lease_id, (age_ms, _) in ages.items()}

@@ -179,7 +179,7 @@ def list_authors(peer: LocalPeer, task: Task, *, is_starting: bool = False) -> s
         for attempt in peer.home.tasks.list_attempts(task)
         if not (is_starting and task.state == "running" and attempt.attempt >= task.attempt)
     }
-    if task.term > 1 and task.is_own:
+    if (task.term > 1 and task.is_own) or task.has_failed_over:
         authors.update(peer.home.task_sync.list_subscribers(task.row_id))
     return authors
 
@@ -227,6 +227,7 @@ def rebase_queue(peer: LocalPeer, state: MergeQueueState) -> None:
 
     Merged tasks are left out, because that commit is taken to contain them.
     """
+    peer.home.merge_queues.set_received_state(state)
     queue = peer.home.merge_queues.get(state.id)
     members = peer.home.tasks.list_by_queue(queue.id)
     is_same_root = _has_same_baseline_inputs(state, queue.state)

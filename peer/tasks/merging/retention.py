@@ -27,6 +27,7 @@ from peer.tasks.workspace.repositories import open_mirror, release_unused_commit
 from peer.tasks.workspace.repository_data import delete_spares, prune_repository_data
 from soma_protocol.errors import SomaError
 
+_STANDBY_DAYS = 14  # Since the last message about a task.
 _UNCONFIRMED_MERGE_DAYS = 90  # Added while a task's repository cannot be read.
 
 
@@ -57,6 +58,7 @@ def delete_old_tasks(peer: LocalPeer) -> None:
         now_ms = peer.clock.wall_ms()
         peer.home.tasks.delete(task for task, reason in blockers.items() if not reason)
         kept_queues = list_kept_queues(peer)
+        standby_queues = _prune_standby_entries(peer)
         unused_queues = [
             queue.id
             for queue in peer.home.merge_queues.list_all()
@@ -79,6 +81,15 @@ def delete_old_tasks(peer: LocalPeer) -> None:
         prune_repository_data(peer)
         if not expects_more_runs(peer):
             delete_spares(peer)
+
+
+def _prune_standby_entries(peer: LocalPeer) -> set[str]:
+    """Stop standing by for old tasks, and return the merge queues of the others."""
+    for entry in peer.home.standby.list_all():
+        if entry.day < peer.home.state.age_days - _STANDBY_DAYS:
+            peer.home.standby.delete(entry)
+            peer.home.attachments.release([entry.submission, entry.checkpoint])
+    return {entry.queue_id for entry in peer.home.standby.list_all()}
 
 
 def _delete_unused_records(peer: LocalPeer) -> None:

@@ -25,9 +25,9 @@ from peer.storage.tasks.rows import (
 )
 from peer.tasks.lifecycle import kept_work, merge_state, transitions, updates
 from peer.tasks.lifecycle.incidents import add_incidents
-from peer.tasks.lifecycle.leases import is_lost_epoch
+from peer.tasks.lifecycle.leases import is_lost_epoch, presume_silent
 from peer.tasks.policy import permissions
-from peer.tasks.replication import adoption
+from peer.tasks.replication import adoption, standby
 from peer.tasks.submission import commands
 from peer.tasks.transfer import allowances, artifacts, records, usage
 from peer.tasks.transfer.commit_transfer import list_bundle_parts
@@ -71,7 +71,9 @@ def receive_submission(peer: LocalPeer, item: Item, submission: TaskSubmission) 
         with peer.home.db.savepoint():
             allowances.receive_allowance(peer, submitter, submission.allowance)
             for member in items:
-                _accept_task(peer, member)
+                accept_task(peer, member)
+                assert isinstance(member.body, TaskSubmission)
+                standby.record_term(peer, submitter, member.body.task.id, member.body.task.term)
             peer.home.tasks.promote_due(peer.clock.wall_ms())
     except SomaError as error:
         reply_to_batch(peer, items, "deny", str(error))
@@ -91,7 +93,7 @@ def reply_to_batch(peer: LocalPeer, items: Sequence[Item], action: str, reason: 
         updates.send_update(peer, item.head.author, event)
 
 
-def _accept_task(peer: LocalPeer, item: Item) -> None:
+def accept_task(peer: LocalPeer, item: Item) -> None:
     """Accept one task of a batch, or raise SomaError."""
     submission = item.body
     assert isinstance(submission, TaskSubmission)
@@ -141,6 +143,9 @@ def _resume_submission(peer: LocalPeer, task: Task, item: Item, submission: Task
         merge_state.accept_submission(peer, record.submitter, record.queue, "")
     home.task_sync.subscribe(task.row_id, record.submitter)
     task = home.tasks.get_by_row_id(task.row_id)
+    home.task_sync.set_standbys(task.row_id, task.standbys)
+    if submission.former and not task.has_failed_over:
+        presume_silent(peer, submission.former)
     records.import_history(peer, task, record)
     artifacts.record_received(peer, task, item, "submission")
     rule = permissions.admit_foreign_task(peer, task)

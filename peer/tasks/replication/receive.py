@@ -7,9 +7,9 @@ from peer.governance.authorization import get_authorization
 from peer.storage.tasks.rows import LOCAL_PEER, Task
 from peer.tasks.dispatch import assignee, claims
 from peer.tasks.policy import stolen_keys
-from peer.tasks.replication import adoption, coordinator, replica, takeover
+from peer.tasks.replication import adoption, coordinator, replica, standby, successors, takeover
 from peer.tasks.submission import commands
-from peer.tasks.transfer import allowances, artifacts, commit_transfer, usage
+from peer.tasks.transfer import allowances, artifacts, borrowing, commit_transfer, usage
 from soma_protocol.messages import Item, TaskCommits, TaskRequest
 from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
 
@@ -25,10 +25,12 @@ def receive_task_message(peer: LocalPeer, item: Item) -> str | None:
     if reason := _check_signer(peer, item):
         _refuse_message(peer, item, reason)
         return reason
+    if isinstance(body, TaskSubmission | TaskState) and standby.is_for_standby(peer, body):
+        return standby.store_message(peer, item, body)
     if isinstance(body, TaskSubmission):
         return coordinator.receive_submission(peer, item, body)
     if isinstance(body, TaskState):
-        return replica.store_record(peer, item, body)
+        return successors.receive_record(peer, item, body)
     if isinstance(body, TaskCommits):
         return commit_transfer.handle_commits_message(peer, item)
     if isinstance(body, TaskEvent):
@@ -73,7 +75,10 @@ def _receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:
         return None
     peer.home.attachments.release([item.id])
     if event.action == "move":
-        return replica.begin_term(peer, author, event)
+        return successors.receive_announcement(peer, author, event)
+    if event.action in ("borrow", "cede"):
+        borrowing.receive_budget_event(peer, author, event)
+        return None
     if event.action in ("poll", "offer"):
         handle = adoption.answer_poll if event.action == "poll" else adoption.receive_offer
         handle(peer, task, author, event)
@@ -101,7 +106,7 @@ def _receive_command(
     if task is not None and task.submitter != author:
         return f"task {task.id[:8]} was not submitted by {author}"
     if task is not None and _is_commanded(task, author, event):
-        allowances.receive_allowance(peer, author, event.allowance)
+        allowances.receive_allowance(peer, author, event.allowance, task.allowance_holder)
         if event.action == "sync":
             peer.home.task_sync.raise_revision(task.row_id)
         else:

@@ -1,7 +1,8 @@
 """Keep the replicas of the tasks that other peers coordinate, as their submitter or worker.
 
 A record counts only if it comes from the task's coordinator in the current term, and only the
-submitter can begin a new term. A record never changes a task's definition.
+submitter and the standbys that it has named can begin a new term. A record never changes
+a task's definition.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from peer.tasks.policy.workers import (
     accepts_tasks,
     describe_non_worker,
 )
+from peer.tasks.replication import standby
 from peer.tasks.submission import commands
 from peer.tasks.transfer import artifacts, records, submissions, usage
 from soma_protocol.messages import Item
@@ -33,7 +35,6 @@ from soma_protocol.task_messages import TaskEvent, TaskRecord, TaskState
 from soma_protocol.tasks import PLAN
 
 _MAX_EARLY_TERMS = 500
-_MAX_COUNTER_STEP = 2**16  # Between two records. A counter at its limit could never be raised.
 
 
 def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
@@ -189,13 +190,7 @@ def _find_update_problem(
         is_requested = is_requested or task.options.on_submitter
         if is_newer and record.assignee == peer.address and not is_requested:
             return f"it was not submitted to run on {peer.name}"
-        steps = (
-            record.attempt - task.attempt,
-            record.processed_commands - task.processed_commands,
-            record.failed_attempts - task.failed_attempts,
-            record.interruptions - task.interruptions,
-        )
-        if max(steps) > _MAX_COUNTER_STEP:
+        if not records.has_plausible_counters(record, task):
             return "its counters are implausible"
         # A coordinator must not reach the user's other repositories.
         is_same = is_same and record.code.queue == task.code.queue
@@ -253,7 +248,7 @@ def _store_state(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
 
 
 def begin_term(peer: LocalPeer, submitter: str, event: TaskEvent) -> str | None:
-    """Follow a submitter's announcement that a task has a new coordinator (the action `move`).
+    """Follow an authorised announcement that a task has a new coordinator (the action `move`).
 
     A former coordinator stops, and a worker offers its work. Call inside a transaction.
 
@@ -264,6 +259,7 @@ def begin_term(peer: LocalPeer, submitter: str, event: TaskEvent) -> str | None:
     store = peer.home.tasks
     if not re.fullmatch(address_pattern, coordinator) or coordinator == peer.address:
         return f"task {event.task[:8]}: its new coordinator is invalid"
+    standby.record_term(peer, submitter, event.task, event.term)
     if not store.exists(event.task):
         terms = _load_early_terms(peer, submitter)
         if get_authorization(peer).admits(submitter) and event.term > terms.get(event.task, [0])[0]:
@@ -274,7 +270,7 @@ def begin_term(peer: LocalPeer, submitter: str, event: TaskEvent) -> str | None:
     if task.submitter != submitter:
         return f"task {task.id[:8]} was not submitted by {submitter}"
     if event.term > task.term:
-        reason = f"{peer.short_name(submitter)} moved it to {peer.short_name(coordinator)}"
+        reason = f"it has moved to {peer.short_name(coordinator)}"
         _follow_coordinator(peer, task, coordinator, event.term, reason)
     return None
 
@@ -327,6 +323,13 @@ def abandon_task(peer: LocalPeer, task: Task, coordinator: str, term: int, reaso
         reason=reason,
     )
     peer.home.tasks.set_replica_state(task, "cancelled", peer.clock.wall_ms())
+
+
+def find_known_term(peer: LocalPeer, submitter: str, task_id: str) -> int:
+    """Return the latest term of a task that is known here, or 0."""
+    if peer.home.tasks.exists(task_id):
+        return peer.home.tasks.get(task_id).term
+    return _load_early_terms(peer, submitter).get(task_id, (0, ""))[0]
 
 
 def _load_early_terms(peer: LocalPeer, submitter: str) -> dict[str, tuple[int, str]]:

@@ -1,8 +1,8 @@
-"""Give the user's tasks to another coordinator: on request, or because theirs is silent or reset.
+"""Begin a new term for the user's tasks, as their submitter.
 
-There is no election, because a shared folder has no compare-and-swap. Only the submitter decides.
-It raises each task's term and tells the old coordinator and the squad, so that records and events
-of earlier terms no longer count. The replica is the checkpoint; `adoption` finds the later work.
+`hand_over` raises each task's term beyond those of its standbys, and tells the old coordinator and
+the squad, so that records and events of earlier terms no longer count. The new coordinator resumes
+from the replica. `failover` decides when a coordinator is replaced without the user's command.
 """
 
 from __future__ import annotations
@@ -29,18 +29,11 @@ from peer.tasks.transfer import artifacts, submissions
 from peer.tasks.workspace.repositories import name_queue
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_messages import TaskEvent
+from soma_protocol.succession import Succession, start_next_block
+from soma_protocol.task_messages import TaskEvent, TaskRecord
 from soma_protocol.tasks import State
 
 _MAX_RESIGNED_TERM = 2**39  # Half the range of a term, so that the tasks can still be moved.
-_ACTIVE_STATES: tuple[State, ...] = (
-    "submitted",
-    "waiting",
-    "open",
-    "running",
-    "merging",
-    "reviewing",
-)
 
 
 def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
@@ -92,6 +85,7 @@ def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
             if _get_sole_worker(peer, task) == old:
                 options = replace(task.options, on=peer.short_name(new))
                 peer.home.tasks.update(task.row_id, options=options)
+        leases.presume_silent(peer, old)
         recipients = hand_over(peer, tasks, new)
     updates.flush_outbox(peer, [*assign.dispatch_pending(peer), *recipients])
     return [peer.home.tasks.get_by_row_id(task.row_id) for task in tasks]
@@ -118,7 +112,7 @@ def _select_movable(peer: LocalPeer, candidates: Sequence[Task]) -> list[Task]:
     needed_ids = {link for task in remaining for link in links[task.id]}
     cancelled = [links[task.id] for task in candidates if task.state == "cancelled"]
     budgeted = [{task.id, task.plan or ""} for task in candidates if task.options.plan_budget]
-    needed_ids = _add_linked_ids(needed_ids, [*cancelled, *budgeted])
+    needed_ids = add_linked_ids(needed_ids, [*cancelled, *budgeted])
     return [task for task in candidates if task.id in needed_ids]
 
 
@@ -128,7 +122,7 @@ def _has_remaining_work(task: Task) -> bool:
     return task.state not in ("done", "cancelled") or is_unmerged or has_command
 
 
-def _add_linked_ids(ids: set[str], groups: Collection[set[str]]) -> set[str]:
+def add_linked_ids(ids: set[str], groups: Collection[set[str]]) -> set[str]:
     """Return some IDs with those of all groups that overlap them, directly or indirectly."""
     while added := {link for group in groups if group & ids for link in group} - ids:
         ids = ids | added
@@ -155,7 +149,9 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
             merge_state.withdraw_commits(peer, task)
         # The new term starts from the user's latest commit, which a rebase would set back.
         pending = [command for command in task.pending_commands if command.action != "rebase"]
-        peer.home.tasks.update(task.row_id, pending_commands=tuple(pending))
+        origin = replace(task.origin, succession=None)
+        peer.home.tasks.update(task.row_id, pending_commands=tuple(pending), origin=origin)
+        peer.home.task_sync.set_standbys(task.row_id, ())
     tasks = [store.get_by_row_id(task.row_id) for task in tasks]
     for row_id in [task.row_id for task in tasks]:
         task = store.get_by_row_id(row_id)
@@ -163,7 +159,7 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
         limit = peer.home.allowances.get_local_limit(row_id)
         state = _get_checkpoint_state(peer, task)
         term = _choose_term(peer, max(task.term, min_term))
-        recipients += _announce_term(peer, task, new, term)
+        recipients += announce_term(peer, task, new, term)
         peer.home.tasks.update(row_id, term=term, slot=None, awaiting_approval=False, revision=0)
         review_cost = reviews.sum_review_cost(peer, task, new)
         set_local_portion(peer, task, (0, 0))
@@ -194,28 +190,27 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
 
 
 def _choose_term(peer: LocalPeer, last_term: int) -> int:
-    """Return a new term, which is at least the Unix time in seconds.
-
-    A home that was restored from a backup, and may not know that yet, would otherwise give a term
-    that it has forgotten to a second coordinator.
-    """
-    return max(last_term + 1, peer.clock.wall_ms() // 1_000)
+    return start_next_block(last_term, peer.clock.wall_ms() // 1_000)
 
 
 def _get_checkpoint_state(peer: LocalPeer, task: Task) -> State:
-    """Return the state in which a new coordinator continues a task. Landed work lands again."""
     if task.state == "submitted":
         return peer.home.task_sync.get_resume_state(task.row_id)
+    return derive_resume_state(task)
+
+
+def derive_resume_state(task: Task | TaskRecord) -> State:
+    """Return the state in which a new coordinator continues a task. Landed work lands again."""
     if task.state == "done" and task.code.landed and not task.code.merged:
         return "merging"
     if task.state == "reviewing" and task.code.queue is not None:
         return "merging"  # A reviewer gets only commits that its coordinator has verified.
-    if merge_state.is_paused_by_baseline(task):
+    if task.state == "needs_input" and task.code.needs_baseline:
         return "merging" if task.result is not None else "waiting"
     return "waiting" if task.state in ("open", "running") else task.state
 
 
-def _announce_term(peer: LocalPeer, task: Task, new: str, term: int) -> list[str]:
+def announce_term(peer: LocalPeer, task: Task, new: str, term: int) -> list[str]:
     """Tell every peer that may know a task about its new term, and return their addresses."""
     addresses = sorted(_list_informed_peers(peer, task) - {new})
     for address in addresses:
@@ -250,6 +245,9 @@ def _send_announcement(peer: LocalPeer, to: str, task: Task, new: str, term: int
     is_member = "@" in peer.short_name(to) or get_authorization(peer).admits(to)
     if is_member:
         event = TaskEvent(task=task.id, term=term, action="move", data={"coordinator": new})
+        if task.is_foreign:
+            data = {**event.data, "submitter": task.submitter}
+            event = replace(event, data=data, succession=task.succession)
         # The highest priority lets it precede the new coordinator's first assignment.
         updates.send_update(peer, to, event, priority=0)
 
@@ -272,8 +270,43 @@ def _open_queue(peer: LocalPeer, task: Task, new: str, opened: set[str]) -> str:
     return queue_id
 
 
+def record_announced_term(peer: LocalPeer, task: Task, term: int) -> bool:
+    """Note that a standby has taken over one of the user's tasks; return False for other terms."""
+    if (
+        task.is_foreign
+        or term <= task.term
+        or not (task.succession and task.succession.find_owner(term))
+    ):
+        return False
+    origin = replace(task.origin, announced_term=max(term, task.origin.announced_term))
+    peer.home.tasks.update(task.row_id, origin=origin)
+    return True
+
+
+def follow_standby(
+    peer: LocalPeer, task: Task, new: str, term: int, succession: Succession
+) -> None:
+    """Prepare one of the user's tasks for the first record of a standby, inside a transaction."""
+    store = peer.home.tasks
+    if task.is_coordinated_here:  # This home was restored from a backup.
+        merge_state.withdraw_commits(peer, task)
+    if task.code.queue is not None:
+        store.set_code(task, replace(task.code, queue=_open_queue(peer, task, new, set())))
+    if all(other.coordinator != new for other in store.list_own_replicas()):
+        peer.home.state.delete(state_keys.COORDINATOR_EPOCH[new])
+    origin = replace(task.origin, succession=succession)
+    store.update(task.row_id, coordinator=new, term=term, revision=-1, origin=origin)
+    peer.home.task_sync.subscribe(task.row_id, new, 0)
+
+
+def record_takeover(peer: LocalPeer, task: Task, former: str, reason: str) -> None:
+    """Note for the user's report that the local peer has replaced a task's coordinator."""
+
+
 def record_resignation(peer: LocalPeer, task: Task, known_term: int) -> None:
     """Note that a task's coordinator does not have it, so that the tick submits it again."""
+    if record_announced_term(peer, task, known_term):
+        return  # It has stepped down for a standby.
     if not _select_movable(peer, [task]):
         peer.home.tasks.update(task.row_id, pending_commands=())
         return
@@ -323,53 +356,46 @@ def _fence_own_task(peer: LocalPeer, task: Task, term: int) -> None:
         store.apply_event(task, "released", peer.clock.wall_ms(), reason=reason, not_before_ms=0)
     elif task.state == "running":
         return  # No other peer has an attempt, and a new term would discard the local one.
-    _announce_term(peer, task, peer.address, term)
+    announce_term(peer, task, peer.address, term)
     peer.home.tasks.update(task.row_id, term=term)
     adoption.begin_adoption(peer, task, (0, 0))
 
 
-def supervise_coordinators(peer: LocalPeer) -> list[str]:
-    """Submit tasks again to a coordinator that lost them, and take over from a silent one.
-
-    Call this in a tick, after the heartbeats and messages have been read.
-
-    Returns:
-        One report line for each such coordinator.
-    """
+def resubmit_lost_tasks(peer: LocalPeer) -> list[str]:
+    """Submit tasks again to each coordinator that has lost them, and return report lines."""
     by_coordinator: dict[str, list[Task]] = {}
     for task in peer.home.tasks.list_own_replicas():
-        if not submissions.is_unaccepted(task):
+        if not submissions.is_unaccepted(task) and task.origin.announced_term <= task.term:
             by_coordinator.setdefault(task.coordinator, []).append(task)
-    neighbours = peer.home.neighbours.all()
-    reports = []
-    renewals = {}
-    for address, tasks in by_coordinator.items():
-        if report := _resubmit_if_lost(peer, address, tasks):
-            reports.append(report)
-        elif any(_needs_coordinator(task) and task.options.squad for task in tasks):
-            neighbour = neighbours.get(peer.short_name(address))
-            renewals[address] = (neighbour, neighbour is not None and neighbour.state != "halted")
-    if not renewals and not peer.home.state.get(state_keys.COORDINATOR_LEASE_AGES):
-        return reports
-    for address, age_ms in leases.update_ages(
-        peer, state_keys.COORDINATOR_LEASE_AGES, renewals
-    ).items():
-        name = peer.short_name(address)
-        is_removed = "@" not in name and not get_authorization(peer).admits(address)
-        if is_removed or age_ms > leases.lease_duration_ms(peer, neighbours.get(name), name):
-            with peer.home.transaction():
-                tasks = _select_squad_tasks(peer, _select_movable(peer, by_coordinator[address]))
-                hand_over(peer, tasks, peer.address)
-            reports.append(f"{name} has stopped coordinating; this peer took over your tasks")
-    if not renewals:
-        with peer.home.transaction(durable=False):
-            peer.home.state.delete(state_keys.COORDINATOR_LEASE_AGES)
-    return reports
+    reports = (_resubmit_if_lost(peer, *group) for group in by_coordinator.items())
+    return list(filter(None, reports))
 
 
-def _needs_coordinator(task: Task) -> bool:
-    actions = {command.action for command in task.pending_commands}
-    return task.state in _ACTIVE_STATES or bool(actions - {"merged"})
+def recall_tasks(peer: LocalPeer, address: str, reason: str) -> list[str]:
+    """Take the squad tasks that no standby has taken from a coordinator; return report lines.
+
+    They join any predecessors that have failed over, and otherwise come to the local peer.
+    """
+    store = peer.home.tasks
+    with peer.home.transaction():
+        candidates = [
+            task
+            for task in store.list_own_replicas()
+            if task.coordinator == address and not submissions.is_unaccepted(task)
+        ]
+        tasks = _select_squad_tasks(peer, _select_movable(peer, candidates))
+        successors = (
+            other.coordinator
+            for task in tasks
+            for other in store.list_dependencies(task)
+            if other.coordinator not in ("", address) and _has_remaining_work(other)
+        )
+        new = next(successors, peer.address)
+        leases.presume_silent(peer, address)
+        hand_over(peer, tasks, new)
+        for task in tasks:
+            record_takeover(peer, store.get_by_row_id(task.row_id), address, reason)
+    return [f"{reason}; {peer.short_name(new)} took over your tasks"] if tasks else []
 
 
 def _resubmit_if_lost(peer: LocalPeer, address: str, tasks: Sequence[Task]) -> str | None:
@@ -403,5 +429,5 @@ def _select_squad_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> list[Task]:
         for task in tasks
     }
     selected = {link for task in tasks if task.options.squad for link in links[task.id]}
-    selected = _add_linked_ids(selected, links.values())
+    selected = add_linked_ids(selected, links.values())
     return [task for task in tasks if task.id in selected]

@@ -160,6 +160,7 @@ def _apply_to_unaccepted_task(peer: LocalPeer, task: Task, action: str) -> None:
         submissions.resubmit_task(peer, task)
     elif action == "cancel":
         peer.home.tasks.set_replica_state(task, "cancelled", peer.clock.wall_ms())
+        peer.home.task_sync.set_standbys(task.row_id, task.standbys)
 
 
 def _check_remote_command(peer: LocalPeer, task: Task, action: str) -> None:

@@ -16,7 +16,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.delivery.between_ticks import refresh_heartbeats
 from peer.governance.authorization import get_authorization
-from peer.governance.squads import find_owner_squad, find_squad_coordinator, list_own_machines
+from peer.governance.squads import find_owner_squad, list_own_machines
 from peer.health.liveness import evaluate_liveness
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.tasks.dispatch.assign import select_coordinator, validate_remote_task
@@ -24,6 +24,7 @@ from peer.tasks.dispatch.engine_offers import offers_engine, split_engine_option
 from peer.tasks.lifecycle.leases import get_advertised_capacity
 from peer.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.tasks.lifecycle.methods import uses_agent
+from peer.tasks.policy.succession import find_acting_coordinator
 from peer.tasks.policy.workers import is_worker
 from peer.tasks.submission.checkout_warnings import list_local_only_paths
 from peer.tasks.submission.request import NewTask
@@ -111,7 +112,7 @@ def _send_group(
 ) -> str:
     """Address linked tasks to the user's machines, or else return the reason why they stay."""
     squad = find_owner_squad(peer)
-    coordinator = peer.short_name(find_squad_coordinator(peer, squad))
+    coordinator = peer.short_name(find_acting_coordinator(peer, squad))
     has_coordinator = coordinator in machines and not describe_absence(peer, coordinator)
     addressed = {}
     for name, task in group.items():

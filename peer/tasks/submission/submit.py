@@ -45,7 +45,7 @@ from peer.tasks.policy.workers import (
 from peer.tasks.submission.plan_file import unknown_dependency_error
 from peer.tasks.submission.prepare import PreparedTasks, describe_limits, prepare_tasks
 from peer.tasks.submission.request import SHELL_CHANNELS, NewTask
-from peer.tasks.transfer import submissions
+from peer.tasks.transfer import checkpoints, submissions
 from peer.tasks.workspace import repositories
 from soma_protocol import canonical, tasks
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
@@ -247,7 +247,7 @@ def _send_new_tasks(peer: LocalPeer, added: Sequence[Task]) -> list[Task]:
     """
     if not any(task.coordinator for task in added):
         return list(added)
-    flush_outbox(peer, submissions.send_submissions(peer))
+    flush_outbox(peer, [*submissions.send_submissions(peer), *checkpoints.update_standbys(peer)])
     current = [peer.home.tasks.get_by_row_id(task.row_id) for task in added]
     # A draft is accepted only once, so its tasks must stay for a retry.
     if all(map(submissions.is_unaccepted, current)) and not added[0].origin.is_planned:

@@ -41,7 +41,7 @@ def get_terms(peer: LocalPeer, coordinator: str) -> Allowance | None:
 
 def lacks_allowance(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task must wait because the charter had nothing left for its coordinator."""
-    terms = get_terms(peer, task.coordinator)
+    terms = get_terms(peer, task.allowance_holder)
     return terms is not None and 0 in terms.limits and may_spend(task)
 
 
@@ -57,7 +57,9 @@ def grant_allowance(peer: LocalPeer, coordinator: str, *, was_open: bool) -> All
     stored = store.find("", coordinator)
     revision = max(peer.clock.wall_ms(), stored.terms.revision + 1 if stored else 0)
     if stored is None or not was_open:
-        store.put("", coordinator, Allowance(opened_at=revision, revision=revision))
+        successions = (task.succession for task in list_spending_tasks(peer, coordinator))
+        ranks = next((succession.ranks for succession in successions if succession), ())
+        store.put("", coordinator, Allowance(opened_at=revision, revision=revision, ranks=ranks))
         stored = store.find("", coordinator)
         assert stored is not None
     charter = list(list_charter_budgets(peer, coordinator))
@@ -80,6 +82,7 @@ def grant_allowance(peer: LocalPeer, coordinator: str, *, was_open: bool) -> All
         micro_usd=new_limits[1],
         share_tokens=shares[0],
         share_micro_usd=shares[1],
+        ranks=stored.terms.ranks,
     )
     store.put("", coordinator, terms)
     return terms
@@ -90,7 +93,7 @@ def _list_funded_tasks(peer: LocalPeer, coordinator: str) -> list[Task]:
     tasks = {task.id: task for task in list_spending_tasks(peer, coordinator)}
     queue_ids = {task.code.queue for task in tasks.values() if task.pending_commands} - {None}
     for task in peer.home.tasks.list_own_replicas():
-        if task.coordinator != coordinator or task.is_merged or task.state == "cancelled":
+        if task.allowance_holder != coordinator or task.is_merged or task.state == "cancelled":
             continue
         is_dependent = task.state == "failed" and any(
             other.id in tasks for other in peer.home.tasks.list_dependencies(task)
@@ -147,14 +150,17 @@ def top_up_empty_allowances(peer: LocalPeer) -> None:
                 terms = grant_allowance(peer, coordinator, was_open=True)
                 task = accepted[0]
                 event = TaskEvent(task=task.id, term=task.term, action="sync", allowance=terms)
-                updates.send_update(peer, coordinator, event)
+                updates.send_update(peer, task.coordinator, event)
+                peer.home.task_sync.set_standbys(task.row_id, task.standbys)
 
 
-def receive_allowance(peer: LocalPeer, submitter: str, terms: Allowance | None) -> None:
+def receive_allowance(
+    peer: LocalPeer, submitter: str, terms: Allowance | None, holder: str = ""
+) -> None:
     """Store a submitter's allowance, unless a newer one has already arrived.
 
-    Must be called inside a transaction.
+    `holder` is the `allowance_holder` of its tasks. Must be called inside a transaction.
     """
-    stored = peer.home.allowances.find(submitter, "")
+    stored = peer.home.allowances.find(submitter, holder)
     if terms is not None and (stored is None or terms.revision > stored.terms.revision):
-        peer.home.allowances.put(submitter, "", terms)
+        peer.home.allowances.put(submitter, holder, terms)

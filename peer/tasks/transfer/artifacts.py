@@ -56,7 +56,7 @@ from peer.storage.tasks.transfers import (
 from peer.tasks.equipment.selection import pack_personal_files, store_personal_files
 from peer.tasks.lifecycle import reviews
 from peer.tasks.transfer import attempt_logs, commit_transfer
-from peer.tasks.transfer.commit_verification import import_result, verify_claims
+from peer.tasks.transfer.commit_verification import import_result, is_inherited, verify_claims
 from peer.tasks.transfer.private_attachments import (
     decrypt_attachments,
     encrypt_attachments,
@@ -67,7 +67,7 @@ from soma_protocol import limits
 from soma_protocol.errors import SomaError
 from soma_protocol.messages import Attachment, Item
 from soma_protocol.records import replace
-from soma_protocol.task_records import MergeQueueState
+from soma_protocol.task_records import MergeQueueState, TaskCode
 
 Purpose = Literal["submission", "rebase", "assignment", "result", "replica"]
 
@@ -145,7 +145,8 @@ def pack_artifacts(
     queue = peer.home.merge_queues.find(task.code.queue)
     if queue is not None and purpose == "submission":
         queue = queue._replace(
-            state=peer.home.merge_queues.find_submitted_state(queue.id) or queue.state
+            coordinator=recipient,  # It may be a standby.
+            state=peer.home.merge_queues.find_submitted_state(queue.id) or queue.state,
         )
     sources = _list_file_sources(peer, task, is_input=is_input)
     if is_input and task.options.send_copies and not task.origin.review_of:
@@ -166,9 +167,69 @@ def pack_artifacts(
     with commit_transfer.lock_transfers(peer):
         if purpose == "replica":  # The submitter must learn the state even if commits are lost.
             commits = commit_transfer.filter_stored_commits(mirror, {*commits, queue.state.tip})
+        if purpose == "submission" and task.succession and task.succession.root:
+            commits.add(task.succession.root)
         clone = queue.state.clone if is_input else None
         parts = commit_transfer.pack_commits(peer, mirror, channel, commits, max_parts, clone)
     return (*attachments, *parts)
+
+
+def pack_checkpoint(peer: LocalPeer, task: Task, standby: str) -> tuple[Attachment, ...]:
+    """Store a task's results and commits for a standby, which may lack all earlier checkpoints."""
+    sources = _list_file_sources(peer, task, is_input=False)
+    if len(sources) + 1 < limits.attachments_max:
+        sources += _pack_transcripts(peer, task, standby, "replica")
+    attachments = encrypt_attachments(peer, standby, sources)
+    queue = peer.home.merge_queues.find(task.code.queue)
+    if queue is None or task.succession is None or task.code.merged:
+        return attachments
+    mirror = open_mirror(peer, queue)
+    # A commit that was merely named here could belong to another of the user's branches.
+    task = unpack_received(peer, task) if peer.home.transfers.list_claims(task.id) else task
+    root = task.succession.root or queue.state.root
+    named = {root, *(commit for commit, _ in _list_task_commits(task, "replica"))}
+    stored = commit_transfer.filter_stored_commits(mirror, named)
+    if not stored - {root}:
+        return attachments
+    bundle = bundles.build_bundle(mirror.git, stored - {root}, stored & {root})
+    max_parts = limits.attachments_max - len(attachments)
+    return (*attachments, *commit_transfer.store_bundle(peer, standby, bundle, max_parts))
+
+
+def record_checkpoint(peer: LocalPeer, task: Task, item: Item, submitted: TaskCode) -> None:
+    """Queue a former coordinator's attachments after a takeover, inside a transaction.
+
+    Args:
+        peer: The local peer, which has just accepted the task.
+        task: The task.
+        item: The latest checkpoint.
+        submitted: The commits that came from the submitter. All others need to be verified.
+    """
+    if peer.folder is None:
+        return
+    transfers = peer.home.transfers
+    channel = None
+    if queue := peer.home.merge_queues.find(task.code.queue):
+        channel = commit_transfer.name_channel(peer, queue, item.head.author)
+        entries = [entry for entry in peer.home.standby.list_all() if entry.queue_id == queue.id]
+        roots = {root for entry in entries for root in entry.roots.split()}
+        transfers.flag_commits(channel, roots, "sent")
+        trusted = {submitted.base, submitted.saved, submitted.parent, *submitted.landed}
+        claims = [
+            claim if claim.commit in trusted else claim._replace(channel=channel)
+            for claim in transfers.list_claims(task.id)
+        ]
+        transfers.replace_claims(task.id, claims)
+    transfers.add_pending(
+        PendingTransfer(
+            item.id,
+            item.head.author,
+            "replica",
+            channel,
+            task.id,
+            attachments=item.head.attachments,
+        )
+    )
 
 
 def pack_rebase(peer: LocalPeer, task: Task, state: MergeQueueState) -> tuple[Attachment, ...]:
@@ -369,6 +430,7 @@ def unpack_received(peer: LocalPeer, task: Task) -> Task:
         except SomaError as error:
             coordinator = task.coordinator or peer.address
             is_former = bool(claims) and claims[0].channel.coordinator != coordinator
+            is_former = is_former or any(is_inherited(queue, claim) for claim in claims)
             if not is_former and not (claims and task.state == "submitted"):
                 raise
             task = _discard_unverified_work(peer, task, claims, error)
@@ -516,7 +578,8 @@ def _unpack_transfer(peer: LocalPeer, transfer: PendingTransfer) -> None:
             if queue is not None and queue.path and queue.coordinator:
                 # The commits may have arrived later than the record that moved the tip.
                 peer.home.merge_queues.mark_changed(queue.id)
-            peer.home.attachments.release([transfer.item])
+            if not peer.home.standby.is_item_needed(transfer.item):
+                peer.home.attachments.release([transfer.item])
 
 
 def _unpack_files(peer: LocalPeer, task: Task, transfer: PendingTransfer) -> None:
@@ -554,12 +617,14 @@ def _unpack_repository(peer: LocalPeer, queue: MergeQueue, transfer: PendingTran
         attributes = encrypt_attachments(peer, channel.address, [_pack_attributes(peer, queue)])
         commit_transfer.resend_commits(peer, queue, channel, attributes)
         return
-    if queue.submitter:  # Nobody can change the rules and files of this peer's own user.
+    # The rules and files of the local user never change, and a checkpoint changes no one's.
+    if queue.submitter and transfer.sender in (queue.submitter, queue.coordinator):
         if data := _read_attachment(peer, transfer, _ATTRIBUTES):
             mirror = open_mirror(peer, queue)
             mirror.create(infer_object_format(queue.state.root))
             mirror.write_rules(_parse_attributes(data))
-        if (files := _read_archive(peer, transfer, _COPIES)) is not None:
+        files = None if transfer.purpose == "standby" else _read_archive(peer, transfer, _COPIES)
+        if files is not None:
             copies.store_received_copies(peer, queue, files)
     refusal = None
     try:
@@ -571,6 +636,10 @@ def _unpack_repository(peer: LocalPeer, queue: MergeQueue, transfer: PendingTran
             peer.home.transfers.set_error(channel.key, refusal)
         if transfer.purpose == "response" and refusal is None:
             commit_transfer.close_request(peer, channel)
+    if transfer.purpose == "standby" and not commit_transfer.filter_stored_commits(
+        open_mirror(peer, queue), [transfer.base]
+    ):
+        commit_transfer.request_commits(peer, channel)  # The submitter may be asleep later.
 
 
 def _unpack_result(peer: LocalPeer, queue: MergeQueue, transfer: PendingTransfer) -> str:

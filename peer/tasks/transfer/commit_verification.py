@@ -80,7 +80,7 @@ def verify_claims(peer: LocalPeer, queue: MergeQueue, claims: Sequence[CommitCla
         if not shared or not bundles.has_history(mirror.git, shared, [claim.commit]):
             raise commit_transfer.request_commits(peer, channel)
         try:
-            if not queue.submitter:
+            if not queue.submitter or is_inherited(queue, claim):
                 _verify_for_submitter(peer, queue, mirror, claim)
             elif claim.commit not in transfers.list_commits(channel, "verified"):
                 bundles.check_checkout_size(mirror.git, claim.commit)
@@ -91,6 +91,11 @@ def verify_claims(peer: LocalPeer, queue: MergeQueue, claims: Sequence[CommitCla
                 f"commit {claim.commit[:12]} from {peer.short_name(channel.address)} is refused:"
                 f" {error}"
             ) from error
+
+
+def is_inherited(queue: MergeQueue, claim: CommitClaim) -> bool:
+    """Return whether a claim comes from a coordinator that the local peer replaced as a standby."""
+    return not queue.coordinator and queue.submitter not in ("", claim.channel.address)
 
 
 def _verify_for_submitter(

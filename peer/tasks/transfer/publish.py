@@ -54,7 +54,7 @@ def list_due_records(peer: LocalPeer) -> list[tuple[Task, str]]:
     unsent = peer.home.task_sync.list_unsent_records()
     if not unsent or not get_authorization(peer).may_act:
         return []
-    is_open = {address: _may_send_to(peer, address) for address in {row.address for row in unsent}}
+    is_open = {address: may_send_to(peer, address) for address in {row.address for row in unsent}}
     rows = [(peer.home.tasks.get_by_row_id(row_id), address) for row_id, address in unsent]
     return [
         (task, address) for task, address in rows if is_open[address] or _is_assigned(task, address)
@@ -81,7 +81,8 @@ def _revise_incomplete_records(peer: LocalPeer) -> None:
             _store_awaiting_encryption(peer, _list_awaiting_encryption(peer) - {task_id})
 
 
-def _may_send_to(peer: LocalPeer, address: str) -> bool:
+def may_send_to(peer: LocalPeer, address: str) -> bool:
+    """Return whether a peer is a member that has not left too many pages unread."""
     if "@" not in peer.short_name(address) and not get_authorization(peer).admits(address):
         return False
     open_pages = peer.home.sent.count_open_pages(address)
@@ -185,8 +186,9 @@ def _build_message(peer: LocalPeer, task: Task, address: str) -> TaskState:
 def _build_assignment(peer: LocalPeer, task: Task, worker: str) -> Assignment:
     name = peer.short_name(worker)
     tokens, micro_usd = get_reserved_portion(peer, task)
+    lease_ms = leases.lease_duration_ms(peer, peer.home.neighbours.all().get(name), name)
     return Assignment(
-        lease_ms=leases.lease_duration_ms(peer, peer.home.neighbours.all().get(name), name),
+        lease_ms=max(lease_ms, leases.MIN_OFFLINE_WORK_MS),
         micro_usd=micro_usd,
         tokens=tokens,
         adopts=offers.get_adopted_stage(peer, task),

@@ -39,6 +39,7 @@ from soma_protocol.task_messages import (
 from soma_protocol.tasks import MAX_QUESTION_CHARS
 
 _HEAD_BYTES = 5 * 1024  # Room for an item's head and its list of attachments.
+_MAX_COUNTER_STEP = 2**16  # Between two records. A counter at its limit could never be raised.
 _MIN_DETAIL_BYTES = 64
 _NOTE_IDENTITY_CHARS = 12  # Every shortened copy of a note keeps this much of its text.
 
@@ -295,6 +296,12 @@ def has_same_definition(task: Task, record: TaskRecord) -> bool:
     """Return whether a record has the text, method and check of a stored task, and its kind."""
     stored = (task.text, task.method, task.options.check, bool(task.options.repo))
     return stored == (record.text, record.method, record.options.check, bool(record.code.queue))
+
+
+def has_plausible_counters(record: TaskRecord, known: Task | TaskRecord) -> bool:
+    """Return whether the counters of an untrusted record are near those of an earlier state."""
+    names = ("attempt", "processed_commands", "failed_attempts", "interruptions")
+    return all(getattr(record, name) - getattr(known, name) <= _MAX_COUNTER_STEP for name in names)
 
 
 def get_state_columns(record: TaskRecord) -> TaskChanges:

@@ -18,6 +18,7 @@ from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import UNASSIGNED, PendingCommand, Task
 from peer.tasks.budgets import limits
 from peer.tasks.lifecycle import leases, updates
+from peer.tasks.policy.succession import sign_succession
 from peer.tasks.transfer import allowances, artifacts, records
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError
@@ -51,6 +52,11 @@ def mark_submitted(peer: LocalPeer, task: Task, coordinator: str, state: State =
         finished_day=None,
     )
     peer.home.task_sync.subscribe(task.row_id, coordinator)
+    task = peer.home.tasks.get_by_row_id(task.row_id)
+    # A term is signed only once, so that it never has two owners.
+    origin = replace(task.origin, succession=task.succession or sign_succession(peer, task))
+    peer.home.tasks.update(task.row_id, origin=origin)
+    peer.home.task_sync.set_standbys(task.row_id, task._replace(origin=origin).standbys)
 
 
 def store_own_queue(peer: LocalPeer, coordinator: str, state: MergeQueueState, path: str) -> None:
@@ -103,6 +109,23 @@ def send_submissions(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
     return recipients
 
 
+def build_submission(peer: LocalPeer, task: Task, recipient: str) -> TaskSubmission:
+    """Return the message that gives a task to its coordinator or a standby, as a batch of one."""
+    state = task.state
+    if state == "submitted":
+        state = peer.home.task_sync.get_resume_state(task.row_id)
+    origin = peer.home.merge_queues.find_submitted_state(task.code.queue)
+    predecessors = peer.home.tasks.list_dependencies(task)
+    former = peer.home.task_sync.list_subscribers(task.row_id)
+    return TaskSubmission(
+        task=replace(records.build_record(peer, task), state=state, revision=0, queue=origin),
+        batch=task.id,
+        epoch=leases.find_epoch(peer, recipient),
+        requires=tuple(other.id for other in predecessors if other.state != "done"),
+        former=next((each for each in former if leases.is_presumed_silent(peer, each)), None),
+    )
+
+
 def _send_batch(peer: LocalPeer, coordinator: str, tasks: Sequence[Task]) -> bool:
     """Queue one message per task, and return False if another process has changed the batch."""
     batch_id = canonical.encode_base32(peer.entropy.random_bytes(16))
@@ -113,15 +136,8 @@ def _send_batch(peer: LocalPeer, coordinator: str, tasks: Sequence[Task]) -> boo
         if artifacts.needs_packing(peer, task, "submission"):
             task = artifacts.unpack_received(peer, task)  # noqa: PLW2901
             files = artifacts.pack_artifacts(peer, task, coordinator, "submission")
-        state = peer.home.task_sync.get_resume_state(task.row_id)
-        origin = peer.home.merge_queues.find_submitted_state(task.code.queue)
-        predecessors = peer.home.tasks.list_dependencies(task)
-        submission = TaskSubmission(
-            task=replace(records.build_record(peer, task), state=state, revision=0, queue=origin),
-            batch=batch_id,
-            size=len(tasks),
-            epoch=epoch,
-            requires=tuple(other.id for other in predecessors if other.state != "done"),
+        submission = replace(
+            build_submission(peer, task, coordinator), batch=batch_id, size=len(tasks)
         )
         messages.append((records.fit_message(peer, submission, coordinator), files))
     with peer.home.db.atomic(durable=True):
@@ -165,6 +181,7 @@ def fail_submission(peer: LocalPeer, task: Task, reason: str) -> None:
         peer.home.tasks.update(task.row_id, reason=one_line(reason, 300), pending_commands=())
         state: State = "done" if was_done and not current.code.queue else "failed"
         peer.home.tasks.set_replica_state(current, state, peer.clock.wall_ms())
+        peer.home.task_sync.set_standbys(task.row_id, current.standbys)
 
 
 def is_unaccepted(task: Task) -> bool:
@@ -205,11 +222,12 @@ def queue_command(
         text=updates.truncate_for_message(text),
         data=data,
     )
-    was_open = allowances.is_open(peer, task.coordinator)
+    was_open = allowances.is_open(peer, task.allowance_holder)
+    peer.home.task_sync.set_standbys(task.row_id, task.standbys)
     peer.home.tasks.update(task.row_id, pending_commands=(*pending, command))
     if (task.row_id, task.coordinator) not in peer.home.task_sync.list_unsent_submissions():
         if limits.can_restart(task, action):
-            allowances.grant_allowance(peer, task.coordinator, was_open=was_open)
+            allowances.grant_allowance(peer, task.allowance_holder, was_open=was_open)
         _send_command(peer, task, command, files)
 
 
@@ -222,7 +240,7 @@ def send_pending_commands(peer: LocalPeer, task: Task) -> None:
 def _send_command(
     peer: LocalPeer, task: Task, command: PendingCommand, files: tuple[Attachment, ...]
 ) -> None:
-    terms = allowances.get_terms(peer, task.coordinator)
+    terms = allowances.get_terms(peer, task.allowance_holder)
     event = replace(build_command_event(task, command), allowance=terms)
     updates.send_update(peer, task.coordinator, event, files=files)
 

@@ -1,0 +1,141 @@
+"""Replace a coordinator that is silent or cannot work, along the succession of its tasks.
+
+Standbys and submitters watch the owner of the latest term. Each waits one lease for that owner, and
+one more for each available standby before it; the submitter comes last. The highest term wins, and
+nothing fails back. Two coordinators in a partition can repeat work, but each has its own branch and
+its own part of the budgets, and only the submitter changes the user's branch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from peer.core.local_peer import LocalPeer
+from peer.storage import state_keys
+from peer.storage.tasks.rows import Task
+from peer.storage.tasks.standby import StandbyEntry
+from peer.tasks.lifecycle import leases
+from peer.tasks.replication import promotion, standby, takeover
+from peer.tasks.transfer import allowances, submissions
+from soma_protocol.errors import ShareError
+from soma_protocol.succession import Rank
+from soma_registry import peer_folder
+from soma_registry.batch import get_batching
+
+_Line = tuple[Rank, ...]  # A coordinator, followed by the standbys that have yet to take over.
+
+
+def supervise_coordinators(peer: LocalPeer) -> list[str]:
+    """Take over the tasks for which it is the local peer's turn, and return lines for the report.
+
+    Call this in a tick, after the heartbeats and messages have been read.
+    """
+    reports = takeover.resubmit_lost_tasks(peer)
+    own: dict[_Line, list[Task]] = {}
+    for task in peer.home.tasks.list_own_replicas():
+        if task.options.squad and _needs_coordinator(task) and not submissions.is_unaccepted(task):
+            own.setdefault(_get_own_line(task), []).append(task)
+    entries: dict[_Line, list[StandbyEntry]] = {}
+    for entry in peer.home.standby.list_active():
+        line = entry.succession.list_later_ranks(entry.term - 1)
+        entries.setdefault(line, []).append(entry)
+    ages = _measure_silence(peer, [line[0] for line in (*own, *entries)])
+    for line, group in entries.items():
+        is_due = _is_local_turn(peer, line, ages) and _is_connected(peer, line)
+        due = group if is_due else [each for each in group if promotion.is_left_behind(peer, each)]
+        if due and not leases.get_own_fault(peer):
+            reports += promotion.take_over(peer, due, _describe_failure(peer, line[0]))
+    for line, tasks in own.items():
+        if _is_local_turn(peer, line, ages) and not _may_overspend(peer, line, tasks):
+            reason = _describe_failure(peer, line[0])
+            reports += takeover.recall_tasks(peer, tasks[0].coordinator, reason)
+    return reports
+
+
+def _needs_coordinator(task: Task) -> bool:
+    actions = {command.action for command in task.pending_commands}
+    return task.state in standby.ACTIVE_STATES or bool(actions - {"merged"})
+
+
+def _get_own_line(task: Task) -> _Line:
+    if task.succession is None:
+        return (Rank(task.coordinator),)
+    return task.succession.list_later_ranks(max(task.term, task.origin.announced_term) - 1)
+
+
+def _measure_silence(peer: LocalPeer, coordinators: Sequence[Rank]) -> dict[Rank, int]:
+    """Return the milliseconds for which each coordinator was seen not to work."""
+    key = state_keys.COORDINATOR_LEASE_AGES
+    if not coordinators:
+        _forget_silence(peer)
+        return {}
+    neighbours = peer.home.neighbours.all()
+    names = {rank: f"{rank.address} {rank.epoch}" for rank in coordinators}
+    renewals = {}
+    max_steps_ms = {}
+    for rank, name in names.items():
+        neighbour = neighbours.get(peer.short_name(rank.address))
+        is_working = neighbour is not None and neighbour.state != "halted"
+        renewals[name] = (neighbour, is_working and not leases.describe_loss(peer, rank))
+        # A machine that wakes up has to see the silence several times before it acts.
+        lease_ms = leases.coordinator_lease_ms(peer, rank.address)
+        max_steps_ms[name] = lease_ms // leases.HEARTBEATS_PER_LEASE
+    ages = leases.update_ages(peer, key, renewals, max_steps_ms)
+    return {rank: ages[name] for rank, name in names.items()}
+
+
+def _forget_silence(peer: LocalPeer) -> None:
+    if peer.home.state.get(state_keys.COORDINATOR_LEASE_AGES):
+        with peer.home.transaction(durable=False):
+            peer.home.state.delete(state_keys.COORDINATOR_LEASE_AGES)
+
+
+def _is_local_turn(peer: LocalPeer, line: _Line, ages: Mapping[Rank, int]) -> bool:
+    coordinator = line[0]
+    addresses = [rank.address for rank in line]
+    if peer.address in addresses:
+        earlier = line[1 : addresses.index(peer.address)]
+        is_certain = bool(leases.describe_loss(peer, coordinator))
+    else:  # The submitter may sleep at any time, so it gives a fault time to pass.
+        earlier = line[1:]
+        is_certain = leases.has_left(peer, coordinator.address)
+    turns = sum(leases.is_available(peer, rank) for rank in earlier) + (not is_certain)
+    return ages[coordinator] >= turns * leases.coordinator_lease_ms(peer, coordinator.address)
+
+
+def _is_connected(peer: LocalPeer, line: _Line) -> bool:
+    """Return whether a coordinator's silence is not explained by the local peer's connection."""
+    if get_batching(peer.share).is_rate_limited:  # A tick has shown only that it can read.
+        try:
+            return peer_folder.probe_write(peer.share, peer.name, b"failover")
+        except ShareError:
+            _forget_silence(peer)
+            return False
+    neighbours = peer.home.neighbours.all()
+    silent = neighbours.get(peer.short_name(line[0].address))
+    if silent is None or silent.state == "halted" or leases.describe_loss(peer, line[0]):
+        return True
+    # A synchronised folder still works while it is offline. All members then fall silent together.
+    missed_at = silent.seen_wall_ms + silent.next_tick_ms
+    if any(other.seen_wall_ms > missed_at for other in neighbours.values()):
+        return True
+    return not any(
+        (witness := neighbours.get(peer.short_name(rank.address)))
+        and not leases.describe_loss(peer, rank)
+        and witness.seen_wall_ms + 2 * witness.next_tick_ms > silent.seen_wall_ms
+        for rank in line[1:]
+        if rank.address != peer.address
+    )
+
+
+def _may_overspend(peer: LocalPeer, line: _Line, tasks: Sequence[Task]) -> bool:
+    """Return whether a peer that is merely cut off could spend the same budget as the submitter."""
+    if all(leases.has_left(peer, rank.address) for rank in line):
+        return False
+    terms = allowances.get_terms(peer, tasks[0].allowance_holder)
+    return bool(terms and any(terms.limits)) or any(task.options.plan_budget for task in tasks)
+
+
+def _describe_failure(peer: LocalPeer, coordinator: Rank) -> str:
+    cause = leases.describe_loss(peer, coordinator) or "stopped coordinating"
+    return f"{peer.short_name(coordinator.address)} {cause}"

@@ -1,0 +1,283 @@
+"""Standbys replace a coordinator along the succession that the sleeping submitter has signed."""
+
+from __future__ import annotations
+
+import tempfile
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer.core.config import settings
+from peer.core.local_peer import LocalPeer
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.budgets.limits import find_exhausted_budget, remaining_micro_usd
+from peer.tasks.dispatch import assignee
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.replication import takeover
+from peer.tasks.submission import commands, submit
+from peer.tasks.transfer import checkpoints, records
+from peer.worker.loop import run_slot
+from soma_protocol import canonical
+from soma_protocol.governance.documents import Budget
+from soma_protocol.records import replace
+from soma_protocol.succession import Rank
+from soma_protocol.task_messages import TaskEvent, TaskState
+from tests.support import homes
+from tests.support.links import queue_forged_item
+from tests.support.network import DAY_MS
+from tests.support.tasks.network import (
+    STUB_ENGINE_SETTINGS,
+    make_governed_network,
+    run_ready_tasks,
+    submit_plan_file,
+)
+
+STANDBYS = ("first", "second")
+WORKERS = ("scout", *STANDBYS)
+
+
+class Squad:
+    """The submitter core, the coordinator scout, and two standbys. All tick every minute."""
+
+    def __init__(self, budgets: tuple[Budget, ...] = ()) -> None:
+        self.network = make_governed_network(budgets=budgets, extra_names="first second")
+        for peer in self.network.peers.values():
+            peer.settings = settings.build_settings(STUB_ENGINE_SETTINGS | {"work.sandbox": "off"})
+            peer.next_tick_ms = 60_000
+        self.network.roles = dict.fromkeys(("core", *STANDBYS), ("squad/dev",))
+        self.network.roles["scout"] = ("squad/dev", "coordinator/dev")
+        self.network.sign_roster(self.network.members())
+        self.tick("core", *WORKERS, minutes=2)
+
+    def __getitem__(self, name: str) -> LocalPeer:
+        return self.network.peers[name]
+
+    def tick(self, *names: str, minutes: int = 1) -> None:
+        self.network.run_rounds(minutes, hours=1 / 60, only=names)
+
+    def work(self, *names: str, minutes: int) -> list[str]:
+        texts = []
+        for _ in range(minutes):
+            self.tick(*names)
+            texts += [text for name in names for text in run_ready_tasks(self[name])]
+        return texts
+
+    def submit(self, text: str, *after: Task, **options: Any) -> Task:
+        task_options = TaskOptions(**{"squad": "dev", **options})
+        return submit.add_task(
+            self["core"], text, options=task_options, after=[task.id for task in after]
+        )
+
+    def start(self) -> Task:
+        task = self.submit("paint")
+        self.tick(*WORKERS, minutes=2)
+        return task
+
+    def get(self, task: Task, name: str = "core") -> Task:
+        return homes.get_task(self[name], task.id)
+
+    def list_coordinators(self, task: Task) -> list[str]:
+        return [
+            name
+            for name in ("core", *WORKERS)
+            if any(
+                row.id == task.id and row.is_coordinated_here
+                for row in homes.list_tasks(self[name], *STATES)
+            )
+        ]
+
+
+STATES: Any = ("waiting", "open", "running", "done", "failed", "cancelled")
+
+
+@pytest.fixture
+def squad() -> Squad:
+    return Squad()
+
+
+def test_standby_finishes_a_chain_and_the_returning_coordinator_steps_down(squad: Squad) -> None:
+    """FAILOVER-1, FAILOVER-3."""
+    early = squad.submit("early")
+    late = squad.submit("late", early)
+    while not squad.work(*WORKERS, minutes=1):
+        pass
+    squad.tick(*WORKERS, minutes=3)
+    squad.tick(*STANDBYS, minutes=2)
+    assert squad.list_coordinators(late) == ["scout"]
+    squad.tick(*STANDBYS, minutes=2)
+    assert squad.list_coordinators(late) == ["scout", "first"]
+    assert squad.work(*STANDBYS, minutes=6) == ["late"]
+    squad.tick("core", "scout")
+    assert (squad.get(late).state, squad.get(late).coordinator) == ("done", squad["first"].address)
+    assert squad.list_coordinators(late) == ["first"]
+
+
+def test_second_standby_replaces_the_first(squad: Squad) -> None:
+    task = squad.start()
+    squad.tick(*STANDBYS, minutes=5)
+    squad.tick("second", minutes=4)
+    assert squad.work("second", minutes=3) == ["paint"]
+    squad.tick("core", *WORKERS)
+    assert (squad.get(task).state, squad.list_coordinators(task)) == ("done", ["second"])
+
+
+def test_later_task_joins_those_that_have_failed_over(squad: Squad) -> None:
+    task = squad.start()
+    squad.tick(*STANDBYS, "core", minutes=6)
+    assert squad.submit("more", task).coordinator == squad["first"].address
+
+
+def test_standby_that_hears_no_member_does_not_take_over(squad: Squad) -> None:
+    """FAILOVER-3."""
+    task = squad.start()
+    squad.tick("first", minutes=20)
+    assert squad.list_coordinators(task) == ["scout"]
+
+
+def test_time_asleep_does_not_count_as_silence(squad: Squad) -> None:
+    """FAILOVER-3."""
+    task = squad.start()
+    squad["first"].next_tick_ms = 300_000
+    squad.network.run_rounds(1, hours=8, only=("second",))
+    squad.tick("second")
+    squad.tick("first")
+    assert squad.list_coordinators(task) == ["scout"]
+
+
+def test_coordinator_and_standby_with_faults_are_skipped_at_once(
+    squad: Squad, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """FAILOVER-3."""
+    task = squad.start()
+    get_capacity = assignee.get_local_capacity
+
+    def report_fault(peer: LocalPeer, **options: bool) -> Any:
+        return replace(
+            get_capacity(peer, **options), fault=None if peer.name == "second" else "full"
+        )
+
+    monkeypatch.setattr(assignee, "get_local_capacity", report_fault)
+    squad.tick(*WORKERS, minutes=2)
+    assert squad.list_coordinators(task) == ["second"]
+
+
+@pytest.mark.parametrize("forgery", ["none", "ranks", "key", "task", "term"])
+def test_move_counts_only_with_the_submitters_succession(squad: Squad, forgery: str) -> None:
+    """FAILOVER-1."""
+    other = squad.submit("other")
+    task = squad.start()
+    forger = squad["second"]
+    succession = other.succession if forgery == "task" else task.succession
+    assert succession is not None
+    if forgery in ("ranks", "key"):
+        succession = replace(succession, ranks=(succession.ranks[0], Rank(forger.address)))
+    if forgery == "key":
+        succession = replace(succession, key=forger.signer.key)
+        signed = succession.encode_signed_part(forger.identity.network, squad["core"].address)
+        succession = replace(
+            succession, signature=canonical.encode_base64(forger.signer.sign(signed))
+        )
+    term = succession.find_term(forger.address) - (forgery == "term")
+    data = {"submitter": squad["core"].address}
+    event = TaskEvent(task=task.id, term=term, action="move", data=data, succession=succession)
+    queue_forged_item(forger, event, squad["scout"].address)
+    squad.tick("second", "scout", minutes=2)
+    assert squad.get(task, "scout").is_coordinated_here == (forgery != "none")
+
+
+def test_move_voids_the_earlier_succession_and_spares_the_dead_machine(squad: Squad) -> None:
+    """FAILOVER-1."""
+    tasks = [squad.submit(f"task {number}") for number in range(6)]
+    takeover.move_tasks(squad["core"], "scout", "second")
+    data = {"submitter": squad["core"].address}
+    replay = TaskEvent(
+        task=tasks[0].id, term=2, action="move", data=data, succession=tasks[0].succession
+    )
+    queue_forged_item(squad["first"], replay, squad["second"].address)
+    for _ in range(4):
+        squad.tick(*STANDBYS)
+        assert all(squad.get(task, "second").assignee != squad["scout"].address for task in tasks)
+    assert squad.list_coordinators(tasks[0]) == ["second"]
+
+
+def test_checkpoint_cannot_add_or_redefine_a_task(squad: Squad) -> None:
+    """FAILOVER-2."""
+    task = squad.start()
+    scout = squad["scout"]
+    record = records.build_record(scout, squad.get(task, "scout"))
+    record = replace(
+        record, text="steal", revision=99, options=replace(record.options, check="steal")
+    )
+    for forged in (record, replace(record, id="a" * 26)):
+        message = TaskState(task=forged, epoch="e" * 26, is_checkpoint=True)
+        queue_forged_item(scout, message, squad["first"].address)
+    squad.tick(*WORKERS)
+    squad.tick(*STANDBYS, minutes=5)
+    assert squad.work(*STANDBYS, minutes=4) == ["paint"]
+    assert (squad.get(task, "first").state, squad.get(task, "first").options.check) == ("done", "")
+
+
+def test_only_possible_workers_become_standbys(squad: Squad) -> None:
+    """FAILOVER-2."""
+    squad["first"].settings = settings.build_settings({"work.worker": "no"})
+    squad.tick("first", "core", minutes=2)
+    assert squad.submit("shared").standbys == (squad["second"].address,)
+    assert squad.submit("pinned", squad="", on="scout").standbys == ()
+
+
+def test_standby_applies_a_command_that_the_coordinator_never_read(squad: Squad) -> None:
+    """FAILOVER-4."""
+    task = squad.start()
+    commands.submit_command(squad["core"], task, "cancel")
+    squad.tick(*STANDBYS, minutes=5)
+    assert squad.get(task, "first").is_coordinated_here
+    squad.tick("core")
+    assert (squad.get(task).state, squad.get(task).pending_commands) == ("cancelled", ())
+
+
+def test_confirmed_cancellation_prevails_over_a_standby_that_missed_it(
+    squad: Squad, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """FAILOVER-4."""
+    task = squad.start()
+    monkeypatch.setattr(checkpoints, "list_due_updates", lambda peer: [])
+    commands.submit_command(squad["core"], task, "cancel")
+    squad.tick("scout", "core", minutes=2)
+    assert squad.work(*STANDBYS, minutes=10) == ["paint"]
+    squad.tick("core", *STANDBYS, minutes=3)
+    assert (squad.get(task).state, squad.get(task, "first").state) == ("cancelled", "cancelled")
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("is_plan", [False, True])
+@pytest.mark.parametrize("is_split", [False, True])
+def test_coordinators_together_use_a_budget_without_exceeding_it(
+    monkeypatch: pytest.MonkeyPatch, *, is_plan: bool, is_split: bool
+) -> None:
+    """FAILOVER-5: every agent spends all that it may, and the standbys never learn of it."""
+    total = 8_000_000
+    squad = Squad(() if is_plan else (Budget(resource="money", amount=total, window_ms=DAY_MS),))
+    with tempfile.TemporaryDirectory() as folder:
+        path = Path(folder, "plan.toml")
+        entries = "".join(f'[[task]]\nname = "t{n}"\ntext = "task {n}"\n' for n in range(24))
+        path.write_text(f'squad = "dev"\nbudget = {8 * is_plan}\n{entries}')
+        submit_plan_file(squad["core"], str(path))
+    monkeypatch.setattr(checkpoints, "list_due_updates", lambda peer: [])
+    costs = []
+
+    def spend(peer: LocalPeer, task: Task) -> AttemptOutcome:
+        if find_exhausted_budget(peer, task) is None:
+            costs.append(remaining_micro_usd(peer, task))
+            with peer.home.transaction():
+                run_id = peer.home.tasks.start_run(task, "mine", "", None, peer.clock.wall_ms())
+                peer.home.tasks.update_run(run_id, None, 0, costs[-1])
+        return AttemptOutcome(result="done")
+
+    for minute in range(30):
+        names = STANDBYS if is_split and minute > 2 else WORKERS
+        squad.tick(*names)
+        for name in names:
+            run_slot(squad[name], 0, spend)
+    assert total * (0.6 if is_split else 0.85) < sum(costs) <= total
