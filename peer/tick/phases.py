@@ -413,7 +413,7 @@ def _sync_tasks(tick: _Tick) -> None:
     if in_squad or has_offer or statistics.has_any_task(peer.home.db):
         from peer.tasks.dispatch import announcements, assign, assignee, claims, holds
         from peer.tasks.lifecycle import leases
-        from peer.tasks.replication import adoption, takeover
+        from peer.tasks.replication import adoption, failover, takeover
         from peer.tasks.transfer import allowances
 
         takeover.check_own_epoch(peer)

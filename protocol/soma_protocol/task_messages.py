@@ -476,7 +476,6 @@ class TaskSubmission:
         requires: The predecessors that are not done yet. The recipient must know these.
         allowance: The latest terms of the recipient's allowance.
         commands: For a standby, the commands that the coordinator has not confirmed.
-        former: The coordinator that the recipient replaces, which may be dead.
     """
 
     kind: ClassVar[str] = "task-submit"
@@ -486,7 +485,6 @@ class TaskSubmission:
     epoch: Epoch | None = None
     requires: Predecessors = ()
     commands: Annotated[tuple[TaskEvent, ...], AtMost(MAX_STANDBY_COMMANDS)] = ()
-    former: AddressText | None = None
     allowance: Allowance | None = None
 
 

@@ -257,7 +257,7 @@ def test_worker_that_has_missed_a_new_term_asks_the_submitter(night: Night) -> N
     task = night.submit("paint it", options=TaskOptions(squad="dev", on="librarian"))
     night.tick("scout", "librarian", "core")
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(takeover, "_announce_term", lambda *_: [])
+        patch.setattr(takeover, "announce_term", lambda *_: [])
         takeover.move_tasks(night["core"], "scout", "core")
     night.tick("librarian", "core", rounds=3)
     assert night.work("librarian", "core") == ["paint it"]

@@ -182,7 +182,7 @@ def test_move_counts_only_with_the_submitters_succession(squad: Squad, forgery: 
     term = succession.find_term(forger.address) - (forgery == "term")
     data = {"submitter": squad["core"].address}
     event = TaskEvent(task=task.id, term=term, action="move", data=data, succession=succession)
-    queue_forged_item(forger, event, squad["scout"].address)
+    queue_forged_item(forger, "scout", event)
     squad.tick("second", "scout", minutes=2)
     assert squad.get(task, "scout").is_coordinated_here == (forgery != "none")
 
@@ -195,7 +195,7 @@ def test_move_voids_the_earlier_succession_and_spares_the_dead_machine(squad: Sq
     replay = TaskEvent(
         task=tasks[0].id, term=2, action="move", data=data, succession=tasks[0].succession
     )
-    queue_forged_item(squad["first"], replay, squad["second"].address)
+    queue_forged_item(squad["first"], "second", replay)
     for _ in range(4):
         squad.tick(*STANDBYS)
         assert all(squad.get(task, "second").assignee != squad["scout"].address for task in tasks)
@@ -212,7 +212,7 @@ def test_checkpoint_cannot_add_or_redefine_a_task(squad: Squad) -> None:
     )
     for forged in (record, replace(record, id="a" * 26)):
         message = TaskState(task=forged, epoch="e" * 26, is_checkpoint=True)
-        queue_forged_item(scout, message, squad["first"].address)
+        queue_forged_item(scout, "first", message)
     squad.tick(*WORKERS)
     squad.tick(*STANDBYS, minutes=5)
     assert squad.work(*STANDBYS, minutes=4) == ["paint"]

@@ -352,6 +352,7 @@ def _find_available_members(peer: LocalPeer, task: Task) -> dict[str, int]:
     for name in list_squad_members(peer, options.squad):
         neighbour = neighbours.get(name)
         is_alive = neighbour is None or _is_alive(peer, neighbour)
+        is_alive = is_alive and not leases.is_presumed_silent(peer, name)
         if not is_alive or not is_eligible_worker(peer, task, peer.full_address(name)):
             continue
         if not engine_offers.offers_engine(peer, name, options, task.submitter):

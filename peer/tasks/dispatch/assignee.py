@@ -18,7 +18,7 @@ from peer.storage.tasks.rows import LOCAL_WORKERS, ResultMetadata, Task
 from peer.tasks.budgets.portions import has_local_portion, set_local_portion
 from peer.tasks.dispatch.announcements import tally_results
 from peer.tasks.lifecycle import kept_work, transitions
-from peer.tasks.lifecycle.leases import is_lost_epoch
+from peer.tasks.lifecycle.leases import MIN_OFFLINE_WORK_MS, is_lost_epoch
 from peer.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.tasks.lifecycle.updates import flush_outbox, report_to_coordinator, send_update
 from peer.tasks.policy import permissions, stolen_keys
@@ -36,9 +36,6 @@ from soma_protocol.records import replace
 from soma_protocol.task_messages import Assignment, TaskEvent, TaskRecord
 from soma_protocol.task_records import RepositoryConfig
 from soma_protocol.tasks import BUILTIN_METHODS, SHELL, WORK_VERSION, ReasonCode
-
-# An attempt outlives a short lease while the shared folder is unavailable, since it can be adopted.
-_MIN_LOCAL_LEASE_MS = 30 * 60_000
 
 
 def start_assignment(
@@ -142,7 +139,7 @@ def _apply_terms(peer: LocalPeer, task: Task, assignment: Assignment) -> None:
     check = task.result_metadata.check
     home.tasks.update(
         task.row_id,
-        lease_ms=max(assignment.lease_ms, _MIN_LOCAL_LEASE_MS),
+        lease_ms=max(assignment.lease_ms, MIN_OFFLINE_WORK_MS),
         result=None,
         result_metadata=ResultMetadata(
             check=check, commit_message=task.result_metadata.commit_message

@@ -22,7 +22,7 @@ from soma_protocol.succession import Rank
 from soma_protocol.tasks import SHELL
 
 MIN_LEASE_MS = 3 * 60_000
-# A worker that is cut off continues for this long, because the outage may be everyone's.
+# A worker that is cut off continues for this long, because its attempt can still be adopted.
 MIN_OFFLINE_WORK_MS = 30 * 60_000
 HEARTBEATS_PER_LEASE = 3
 _CROSS_CLUSTER_LEASE_MS = 7 * DAY_MS

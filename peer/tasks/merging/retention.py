@@ -57,8 +57,7 @@ def delete_old_tasks(peer: LocalPeer) -> None:
     with peer.home.transaction():
         now_ms = peer.clock.wall_ms()
         peer.home.tasks.delete(task for task, reason in blockers.items() if not reason)
-        kept_queues = list_kept_queues(peer)
-        standby_queues = _prune_standby_entries(peer)
+        kept_queues = list_kept_queues(peer) | _prune_standby_entries(peer)
         unused_queues = [
             queue.id
             for queue in peer.home.merge_queues.list_all()

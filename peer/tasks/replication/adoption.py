@@ -69,7 +69,7 @@ def _get_wait_ms(peer: LocalPeer, task: Task, address: str) -> int:
     has_work = any(lease_id.startswith(task.id) for lease_id in held)
     has_work |= (task.attempt, address, "moved") in peer.home.tasks.list_attempts(task)
     if address == task.origin.moved_from:  # It has probably been replaced because it is gone.
-        return ANSWER_WAIT_MS if has_work else 0
+        return ANSWER_WAIT_MS if has_work and not task.has_failed_over else 0
     return leases.lease_duration_ms(peer, neighbour) if has_work else ANSWER_WAIT_MS
 
 

@@ -144,8 +144,8 @@ def _resume_submission(peer: LocalPeer, task: Task, item: Item, submission: Task
     home.task_sync.subscribe(task.row_id, record.submitter)
     task = home.tasks.get_by_row_id(task.row_id)
     home.task_sync.set_standbys(task.row_id, task.standbys)
-    if submission.former and not task.has_failed_over:
-        presume_silent(peer, submission.former)
+    if record.origin.moved_from:
+        presume_silent(peer, record.origin.moved_from)
     records.import_history(peer, task, record)
     artifacts.record_received(peer, task, item, "submission")
     rule = permissions.admit_foreign_task(peer, task)

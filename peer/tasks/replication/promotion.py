@@ -13,7 +13,7 @@ from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks.standby import StandbyEntry
 from peer.tasks.budgets import limits
-from peer.tasks.lifecycle import leases, merge_state
+from peer.tasks.lifecycle import merge_state
 from peer.tasks.policy.succession import is_genuine
 from peer.tasks.replication import coordinator, replica, standby, takeover
 from peer.tasks.transfer import allowances, artifacts, borrowing
@@ -24,7 +24,7 @@ from soma_protocol.task_records import MergeQueueState
 
 
 def is_left_behind(peer: LocalPeer, entry: StandbyEntry) -> bool:
-    """Return whether a task was sent to a coordinator that has lost its predecessor to this peer."""
+    """Return whether this peer has taken over the predecessor of a newly submitted task."""
     store = peer.home.tasks
     if entry.checkpoint:
         return False
@@ -108,7 +108,6 @@ def _accept_entry(
     if is_outdated or not standby.is_waiting(peer, entry):
         raise UsageError(f"{peer.name} is no longer one of its standbys")
     earlier = [rank.address for rank in succession.ranks[: entry.term - succession.term + 1]]
-    leases.presume_silent(peer, earlier[-1])
     allowances.receive_allowance(peer, entry.submitter, submission.allowance, earlier[0])
     item = standby.load_item(peer, entry.submission)
     coordinator.accept_task(peer, replace(item, body=_resume_submission(peer, entry, submission)))
@@ -146,7 +145,10 @@ def _resume_submission(
         merge_state.accept_submission(peer, entry.submitter, queue, "")
         _inherit_baseline(peer, queue.id, checkpoint.queue)
     term = entry.succession.find_term(peer.address)
-    return replace(submission, task=replace(record, term=term, state=state, queue=queue))
+    origin = replace(record.origin, moved_from=entry.succession.find_owner(entry.term))
+    return replace(
+        submission, task=replace(record, origin=origin, term=term, state=state, queue=queue)
+    )
 
 
 def _inherit_baseline(peer: LocalPeer, queue_id: str, former: MergeQueueState) -> None:

@@ -87,8 +87,6 @@ def _receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:
         return _receive_command(peer, task, author, event)
     if task is None:
         return f"task {event.task[:8]} is not known to this peer"
-    if event.action == "usage":
-        return usage.receive_late_usage(peer, task, author, event)
     return _receive_reply(peer, task, author, event)
 
 
@@ -117,6 +115,8 @@ def _receive_command(
 
 
 def _receive_reply(peer: LocalPeer, task: Task, author: str, event: TaskEvent) -> str | None:
+    if event.action == "usage":
+        return usage.receive_late_usage(peer, task, author, event)
     if event.term != task.term:
         return None
     if event.action == "claim" and task.is_coordinated_here:

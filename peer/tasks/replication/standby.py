@@ -16,6 +16,7 @@ from peer.tasks.policy import permissions
 from peer.tasks.policy.succession import is_genuine, may_coordinate
 from peer.tasks.policy.workers import accepts_tasks
 from peer.tasks.transfer import commit_transfer, records
+from peer.tasks.transfer.artifacts import release_items
 from soma_protocol.messages import Item, load_stored_item
 from soma_protocol.records import field_names, replace
 from soma_protocol.task_messages import TaskProgress, TaskRecord, TaskState, TaskSubmission
@@ -148,12 +149,6 @@ def record_term(peer: LocalPeer, submitter: str, task_id: str, term: int) -> Non
     if entry is not None and term >= entry.term:
         _save_entry(peer, entry._replace(term=term))
         release_items(peer, entry.submission, entry.checkpoint)
-
-
-def release_items(peer: LocalPeer, *item_ids: str) -> None:
-    """Release the attachments of those messages that are no longer needed."""
-    is_needed = peer.home.standby.is_item_needed
-    peer.home.attachments.release([item_id for item_id in item_ids if not is_needed(item_id)])
 
 
 def load_item(peer: LocalPeer, item_id: str) -> Item:

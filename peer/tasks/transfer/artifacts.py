@@ -578,8 +578,13 @@ def _unpack_transfer(peer: LocalPeer, transfer: PendingTransfer) -> None:
             if queue is not None and queue.path and queue.coordinator:
                 # The commits may have arrived later than the record that moved the tip.
                 peer.home.merge_queues.mark_changed(queue.id)
-            if not peer.home.standby.is_item_needed(transfer.item):
-                peer.home.attachments.release([transfer.item])
+            release_items(peer, transfer.item)
+
+
+def release_items(peer: LocalPeer, *item_ids: str) -> None:
+    """Release the attachments of those messages that are no longer needed, in a transaction."""
+    is_needed = peer.home.standby.is_item_needed
+    peer.home.attachments.release([item_id for item_id in item_ids if not is_needed(item_id)])
 
 
 def _unpack_files(peer: LocalPeer, task: Task, transfer: PendingTransfer) -> None:

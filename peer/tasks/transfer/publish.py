@@ -186,9 +186,8 @@ def _build_message(peer: LocalPeer, task: Task, address: str) -> TaskState:
 def _build_assignment(peer: LocalPeer, task: Task, worker: str) -> Assignment:
     name = peer.short_name(worker)
     tokens, micro_usd = get_reserved_portion(peer, task)
-    lease_ms = leases.lease_duration_ms(peer, peer.home.neighbours.all().get(name), name)
     return Assignment(
-        lease_ms=max(lease_ms, leases.MIN_OFFLINE_WORK_MS),
+        lease_ms=leases.lease_duration_ms(peer, peer.home.neighbours.all().get(name), name),
         micro_usd=micro_usd,
         tokens=tokens,
         adopts=offers.get_adopted_stage(peer, task),

@@ -116,13 +116,11 @@ def build_submission(peer: LocalPeer, task: Task, recipient: str) -> TaskSubmiss
         state = peer.home.task_sync.get_resume_state(task.row_id)
     origin = peer.home.merge_queues.find_submitted_state(task.code.queue)
     predecessors = peer.home.tasks.list_dependencies(task)
-    former = peer.home.task_sync.list_subscribers(task.row_id)
     return TaskSubmission(
         task=replace(records.build_record(peer, task), state=state, revision=0, queue=origin),
         batch=task.id,
         epoch=leases.find_epoch(peer, recipient),
         requires=tuple(other.id for other in predecessors if other.state != "done"),
-        former=next((each for each in former if leases.is_presumed_silent(peer, each)), None),
     )
 
 
