@@ -261,7 +261,6 @@ class Capacity:
     engines: Annotated[tuple[EngineName, ...], AtMost(limits.engines_max)] | None = None
     epoch: Epoch | None = None
     worker: bool | None = None
-    fault: Line | None = None
     tools: Annotated[tuple[Line, ...], AtMost(limits.held_tasks_max)] | None = None
     models: Annotated[tuple[Line, ...], AtMost(3 * limits.engines_max)] | None = None
     fault: Line | None = None

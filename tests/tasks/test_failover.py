@@ -159,7 +159,7 @@ def test_coordinator_and_standby_with_faults_are_skipped_at_once(
         )
 
     monkeypatch.setattr(assignee, "get_local_capacity", report_fault)
-    squad.tick(*WORKERS, minutes=2)
+    squad.tick(*WORKERS, minutes=3)
     assert squad.list_coordinators(task) == ["second"]
 
 

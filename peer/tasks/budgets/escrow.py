@@ -3,7 +3,7 @@
 In a partition, two of them may coordinate without knowing what the other spends. Each therefore
 owns a fixed part of an allowance or a plan's budget: the first coordinator half, and the standbys
 equal parts of the rest. A coordinator that has used up its part asks the later standbys, which
-*cede* theirs a quarter at a time. A standby stores that before it answers, so the parts never add
+*cede* theirs in quarters. A standby stores that before it answers, so the parts never add
 up to more than the whole (the escrow method: O'Neil, ACM TODS 11(4), 1986).
 
 Every function that writes must be called inside a transaction.
@@ -46,6 +46,7 @@ class Pool(NamedTuple):
     submitter: str
     subject: str
     ranks: tuple[Rank, ...]
+    amount: int = 1
 
     @property
     def name(self) -> str:

@@ -104,14 +104,14 @@ def is_fully_reserved(peer: LocalPeer, task: Task) -> bool:
     )
 
 
-def list_depleted_pools(peer: LocalPeer, task: Task) -> list[escrow.Pool]:
-    """Return the budgets of which a task's coordinator should ask its standbys for more."""
+def list_depleted_pools(peer: LocalPeer, task: Task) -> list[tuple[escrow.Pool, int]]:
+    """Return the budgets of which a task needs more from the standbys, with the missing amounts."""
     pools = []
     for budget in _list_budgets(peer, task):
         portion = max(_compute_portion(peer, task, budget), 1)
         is_low = budget.remaining + budget.reserved < _MIN_UNSPENT_PORTIONS * portion
         if budget.pool and budget.remaining < portion and is_low:
-            pools.append(budget.pool)
+            pools.append((budget.pool, portion - budget.remaining))
     return pools
 
 
@@ -357,7 +357,11 @@ def _compute_plan_budget(peer: LocalPeer, task: Task) -> Budget:
     if succession := next(filter(None, successions), None):
         pool = _get_plan_pool(task, succession)
         part = escrow.compute_own_part(peer, pool)
-        open_pool = pool if escrow.list_lenders(peer, pool) else None
+        open_pool = (
+            pool._replace(amount=amount)
+            if unspent > 0 and escrow.list_lenders(peer, pool)
+            else None
+        )
         inherited = sum(member.origin.inherited_cost for member in members.values())
         if succession.ranks[0].address == peer.address:
             inherited = succession.plan_cost
@@ -384,7 +388,9 @@ def _list_allowance_budgets(
             continue
         pool = _get_allowance_pool(peer, allowance)
         part = escrow.compute_own_part(peer, pool)
-        open_pool = pool if limit and escrow.list_lenders(peer, pool) else None
+        open_pool = (
+            pool._replace(amount=limit) if limit and escrow.list_lenders(peer, pool) else None
+        )
         unspent = int(limit * part) - peer.home.allowances.sum_spent(allowance)[index]
         portions = [
             each for each in list_portions(peer) if each.allowance_row_id == allowance.row_id

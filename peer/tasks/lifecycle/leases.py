@@ -74,7 +74,7 @@ def describe_loss(peer: LocalPeer, rank: Rank) -> str:
     capacity = get_advertised_capacity(neighbour)
     if neighbour is not None and rank.epoch not in (None, neighbour.epoch, capacity.epoch):
         return "was restored or reset"
-    return f"cannot work ({one_line(capacity.fault, 100)})" if capacity.fault else ""
+    return one_line(capacity.fault or "", 100)
 
 
 def is_available(peer: LocalPeer, rank: Rank) -> bool:

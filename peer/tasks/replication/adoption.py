@@ -70,7 +70,7 @@ def _get_wait_ms(peer: LocalPeer, task: Task, address: str) -> int:
     has_work |= (task.attempt, address, "moved") in peer.home.tasks.list_attempts(task)
     if address == task.origin.moved_from:  # It has probably been replaced because it is gone.
         return ANSWER_WAIT_MS if has_work and not task.has_failed_over else 0
-    return leases.lease_duration_ms(peer, neighbour) if has_work else ANSWER_WAIT_MS
+    return ANSWER_WAIT_MS + (leases.lease_duration_ms(peer, neighbour) if has_work else 0)
 
 
 def _is_silent(peer: LocalPeer, address: str) -> bool:

@@ -14,6 +14,7 @@ from peer.governance.authorization import get_authorization
 from peer.storage.tasks.standby import StandbyEntry
 from peer.tasks.budgets import limits
 from peer.tasks.lifecycle import merge_state
+from peer.tasks.lifecycle.incidents import record_incident
 from peer.tasks.policy.succession import is_genuine
 from peer.tasks.replication import coordinator, replica, standby, takeover
 from peer.tasks.transfer import allowances, artifacts, borrowing
@@ -122,7 +123,7 @@ def _accept_entry(
     for address in earlier:  # They count as authors of the work, and step down when they return.
         peer.home.task_sync.subscribe(task.row_id, address)
     takeover.announce_term(peer, task, peer.address, term)
-    takeover.record_takeover(peer, task, earlier[-1], reason)
+    record_incident(peer, task, "failover", f"took over because {reason}")
     for command in submission.commands:
         if command.action == "rebase":  # The queue already starts at the user's latest commit.
             store.update(task.row_id, processed_commands=command.seq)

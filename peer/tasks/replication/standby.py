@@ -31,6 +31,7 @@ _PROGRESS_FIELDS = (
     "state",
     "result_metadata",
     "attempts",
+    "incidents",
     "usage",
     "notes",
 )

@@ -20,6 +20,7 @@ from peer.tasks.budgets.portions import set_local_portion
 from peer.tasks.dispatch import assign
 from peer.tasks.dispatch.engine_offers import can_coordinate
 from peer.tasks.lifecycle import kept_work, leases, merge_state, reviews, updates
+from peer.tasks.lifecycle.incidents import record_incident
 from peer.tasks.policy.workers import (
     accepts_tasks,
     describe_non_worker,
@@ -299,10 +300,6 @@ def follow_standby(
     peer.home.task_sync.subscribe(task.row_id, new, 0)
 
 
-def record_takeover(peer: LocalPeer, task: Task, former: str, reason: str) -> None:
-    """Note for the user's report that the local peer has replaced a task's coordinator."""
-
-
 def record_resignation(peer: LocalPeer, task: Task, known_term: int) -> None:
     """Note that a task's coordinator does not have it, so that the tick submits it again."""
     if record_announced_term(peer, task, known_term):
@@ -394,7 +391,7 @@ def recall_tasks(peer: LocalPeer, address: str, reason: str) -> list[str]:
         leases.presume_silent(peer, address)
         hand_over(peer, tasks, new)
         for task in tasks:
-            record_takeover(peer, store.get_by_row_id(task.row_id), address, reason)
+            record_incident(peer, task, "failover", f"took over because {reason}", new)
     return [f"{reason}; {peer.short_name(new)} took over your tasks"] if tasks else []
 
 

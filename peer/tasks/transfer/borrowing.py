@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from math import ceil
+
 from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import escrow, limits
@@ -16,14 +18,16 @@ def request_budgets(peer: LocalPeer) -> list[str]:
     """Ask the standbys for more of each budget that holds a task back; return their addresses."""
     recipients = []
     for task in peer.home.tasks.list_awaiting_dispatch():
-        for pool in limits.list_depleted_pools(peer, task) if task.is_foreign else ():
+        for pool, missing in limits.list_depleted_pools(peer, task) if task.is_foreign else ():
+            # One quarter from every standby is an eighth of the pool.
+            quarters = min(ceil(2 * escrow.QUARTERS * missing / pool.amount), escrow.QUARTERS)
             with peer.home.transaction():
                 accounts = escrow.load_accounts(peer, pool.submitter, pool.name)
                 for rank in escrow.list_lenders(peer, pool):
                     account = accounts.get(rank.address, escrow.Account())
                     if account.requested > account.received:
                         continue
-                    account = account._replace(requested=account.received + 1)
+                    account = account._replace(requested=account.received + quarters)
                     escrow.store_account(peer, pool.submitter, pool.name, rank.address, account)
                     event = TaskEvent(
                         task=task.id,
