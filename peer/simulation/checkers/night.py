@@ -73,7 +73,8 @@ class FencingChecker(Checker):
     - A worker's event counts only for the term, the attempt and the worker in the coordinator's
       row. A command counts only in the row's term.
     - A record counts only if it comes from the row's coordinator, in its term, with a later
-      `revision`.
+      `revision`, or from the standby that owns a later term. A checkpoint changes no task.
+    - No two peers coordinate a task in the same term.
     - A peer assigns attempts of another peer's task only in the epoch in which it got that term.
     """
 
@@ -83,6 +84,7 @@ class FencingChecker(Checker):
         super().__init__(world)
         self._stale: dict[Instance, tuple[str, TaskRow]] = {}  # The item that is being processed.
         self._epochs: dict[tuple[str, str, int], str] = {}  # By coordinator, task and term.
+        self._owners: dict[tuple[str, int], str] = {}  # By task and term.
         self._attempts: dict[Instance, tuple[Home, dict[tuple[str, int], int]]] = {}
 
     def before_item(self, instance: Instance, item: Item) -> None:
@@ -107,6 +109,12 @@ class FencingChecker(Checker):
             (revision,) = instance.home.db.read("SELECT revision FROM task WHERE id = ?", row.id)[0]
             is_current = (author, body.task.term) == (row.coordinator, row.term)
             is_current = is_current and body.task.revision > revision
+            if body.task.term > row.term and (succession := body.task.origin.succession):
+                standbys = enumerate(succession.ranks[1:], succession.term + 1)
+                is_current = (body.task.term, author) in [
+                    (term, rank.address) for term, rank in standbys
+                ]
+            is_current = is_current and not body.is_checkpoint
             return "" if is_current else f"a record of {author} in term {body.task.term}"
         is_current = not row.coordinator and body.term == row.term
         if body.action in _WORKER_ACTIONS:
@@ -143,6 +151,10 @@ class FencingChecker(Checker):
         self._attempts[instance] = instance.home, attempts
         epoch = instance.home.state.epoch
         for key, attempt in attempts.items():
+            if (owner := self._owners.setdefault(key, instance.name)) != instance.name:
+                self.fail(
+                    instance.name, f"wrongly shares term {key[1]} of task {key[0][:8]} with {owner}"
+                )
             if key not in before:
                 self._epochs[instance.name, *key] = epoch
                 continue

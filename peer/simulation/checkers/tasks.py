@@ -24,7 +24,7 @@ _UNREPORTED_SQL = (
     " AND json_extract(CAST(data AS TEXT), '$.body.task') = task.id"
     " AND json_extract(CAST(data AS TEXT), '$.body.action') IN ('result', 'question'))"
 )
-LEASE_FRESH_MS = 30 * 60_000  # A lease renewed this recently must not expire.
+MIN_LEASE_MS = 3 * 60_000
 
 
 class TaskChecker(Checker):
@@ -34,7 +34,7 @@ class TaskChecker(Checker):
     assignee renews the lease with its heartbeats.
 
     - A lease must not expire if the task's coordinator could see a genuine heartbeat that lists the
-      attempt and is at most 30 minutes old.
+      attempt and is no older than three of the intervals that it promises, or three minutes.
     - Only the result of the latest attempt known to the coordinator is accepted.
     - A worker that cannot write a heartbeat for a whole lease stops working on the task.
     - A worker that completes an attempt reports it to the coordinator.
@@ -87,7 +87,10 @@ class TaskChecker(Checker):
         for task_id, row in sorted(before.items()):
             if task_id not in rows:
                 self.fail(instance.name, f"data loss: task {task_id[:8]} disappeared from its home")
-            is_taken_over = row.coordinator and not (row.submitter or rows[task_id].coordinator)
+            is_taken_over = not row.submitter and row.coordinator not in (
+                "",
+                rows[task_id].coordinator,
+            )
             if is_taken_over and operation == "tick":
                 self.world.totals["tasks_taken_over"] += 1
             if rows[task_id] != row:
@@ -159,10 +162,12 @@ class TaskChecker(Checker):
         if instance.view.interceptors.was_hidden(f"peers/{worker}/heartbeat.json"):
             return
         other = self.world.instances[worker]
-        capacity = orjson.loads(heartbeat.data)["signed"].get("work")
+        signed = orjson.loads(heartbeat.data)["signed"]
+        capacity = signed.get("work")
+        lease_ms = max(MIN_LEASE_MS, 3 * signed["next_tick_ms"])
         age_ms = self.world.now_ms - heartbeat.at_ms
         is_reliable = other.honest and heartbeat.epoch not in other.cloned_epochs
-        if is_reliable and capacity and lease_id in capacity["leases"] and age_ms <= LEASE_FRESH_MS:
+        if is_reliable and capacity and lease_id in capacity["leases"] and age_ms <= lease_ms:
             self.fail(
                 instance.name,
                 f"wrongly expired the lease of {worker} on task {lease_id[:8]} although a "
