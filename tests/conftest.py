@@ -23,7 +23,7 @@ from hypothesis import HealthCheck, is_hypothesis_test, settings
 from peer.core.caller import AGENT_MARKERS
 from peer.tasks.dispatch import launcher
 from soma_protocol.cache import enable_cache
-from tests.support import fork_server
+from tests.support import fork_server, scheduler_tools
 
 pytest_plugins = ["tests.support.harness.tiers", "tests.support.harness.cpu_time"]
 
@@ -90,6 +90,11 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     other_system = "posix" if os.name == "nt" else "windows"
     if item.get_closest_marker(other_system):
         pytest.skip(f"needs {other_system}")
+
+
+def pytest_runtest_teardown() -> None:
+    """Stop the services that a test's squad members have started."""
+    scheduler_tools.disable_services()
 
 
 def _get_timeout_s(item: pytest.Item) -> float:

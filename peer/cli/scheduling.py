@@ -9,7 +9,9 @@ from peer.cli.invocation import Invocation
 from peer.formatting import output
 from peer.scheduling.install import (
     DEFAULT_INTERVAL,
+    allow_service,
     install_default_schedule,
+    install_squad_service,
     interval_to_cron,
     remove_schedule,
 )
@@ -55,6 +57,7 @@ def schedule_new_peer(invocation: Invocation, identity: Identity, every: str | N
             cron, warnings = install_default_schedule(
                 peer_invocation.home, *peer_invocation.identity(), every
             )
+            allow_service(peer_invocation.home, *peer_invocation.identity())
     except SomaError as error:
         warnings = [f"{identity.name} will not sync automatically: {error}"]
     # `peer network link add` schedules two peers, but each warning should appear only once.
@@ -86,6 +89,7 @@ def schedule_and_tick(invocation: Invocation, identity: Identity, every: str | N
                 peer.local
             )  # Scheduled ticks need it to find the installed agents.
             warning = peer.tick().required_action
+        install_squad_service(invocation.home, *select_identity(invocation, identity).identity())
     except SomaError as error:
         warning = str(error)
     output.print_warning(warning)

@@ -13,13 +13,19 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from peer.core import lock
+from peer.core.config.settings import RunSettings
 from peer.core.local_peer import LocalPeer, stat_identity_files
+from peer.core.task_environment import slot_lock_name
 from peer.core.tick_report import TickReport
 from peer.daemon.due_ticks import TickSchedule
 from peer.daemon.waiter import Waiter
 from peer.daemon.watcher import ChangeNotifier, FolderScanner
 from peer.delivery.cadence import BUSY_TICK_INTERVAL_MS, is_ticking_often
+from peer.governance.squads import list_own_squads
 from peer.storage.mail.sent import UnsentMonitor
+from peer.storage.paths import is_git_url, is_nats_url
+from peer.storage.tasks.rows import AWAITING_SLOT
 from peer.tick.runner import record_failed_tick, record_outage, run_monitored_tick
 from soma_protocol.errors import ShareError
 from soma_registry.batch import SNAPSHOT_LIFETIME_MS, get_batching
@@ -30,6 +36,8 @@ MAX_IDLE_BACKOFF_MS = 5_000
 FALLBACK_SCAN_INTERVAL_MS = 30_000  # Catches changes for which no notification arrived.
 MIN_SCAN_INTERVAL_MS = 5  # Rate limit for scans, because unrelated files may arrive in floods.
 HOME_POLL_INTERVAL_MS = 2_000
+TASK_SCAN_INTERVAL_MS = 1_000  # A handover takes two scans, and must take under five seconds.
+DEAD_WORKER_RETRY_MS = 5_000
 BUSY_RETRY_MS = 1_000
 PROGRESS_DELAY_MS = 1_000  # Lets the events of one wake-up share a receipt.
 RATE_LIMITED_PROGRESS_DELAY_MS = 120_000  # Lets them travel with another push.
@@ -93,6 +101,7 @@ class DaemonLoop:
         self._required_action: str | None = None
         self._last_tick_ms = 0
         self._had_shared_tasks = False
+        self._scans_for_tasks = False
 
     def run(self) -> bool:
         """Run ticks until a stop is requested or the identity's files change.
@@ -128,6 +137,8 @@ class DaemonLoop:
     @property
     def scan_interval_ms(self) -> int:
         """The current time between periodic scans of the shared folder."""
+        if self._scans_for_tasks:
+            return TASK_SCAN_INTERVAL_MS
         return self._scan_interval_ms if self._polling_reason is None else self._poll_interval_ms
 
     @property
@@ -189,9 +200,12 @@ class DaemonLoop:
         return self._get_send_reason() or self._get_task_reason()
 
     def _get_task_reason(self) -> str | None:
-        """Return a reason to tick if shared tasks need it, or have ended since the last tick."""
+        """Return a reason to tick if shared tasks are or were under way, or a worker has died."""
         is_due = self._now_ms() - self._last_tick_ms >= BUSY_TICK_INTERVAL_MS
         if is_due and (self._had_shared_tasks or is_ticking_often(self._peer)):
+            return "tasks"
+        may_retry = self._now_ms() - self._last_tick_ms >= DEAD_WORKER_RETRY_MS
+        if may_retry and _has_dead_worker(self._peer):
             return "tasks"
         return None
 
@@ -263,6 +277,8 @@ class DaemonLoop:
         self._schedule.record_tick(peer.next_tick_ms)
         self._last_tick_ms = started_ms
         self._had_shared_tasks = is_ticking_often(peer)
+        expects_tasks = self._had_shared_tasks or bool(list_own_squads(peer))
+        self._scans_for_tasks = expects_tasks and _may_scan_often(peer)
         self._outage_backoff_ms = 0
         self._scanner.select_folders()
         self._refresh_watches()
@@ -329,3 +345,18 @@ class DaemonLoop:
             max(2 * self._outage_backoff_ms, MIN_OUTAGE_BACKOFF_MS), MAX_OUTAGE_BACKOFF_MS
         )
         self._cooldown_until_ms = self._now_ms() + self._outage_backoff_ms
+
+
+def _may_scan_often(peer: LocalPeer) -> bool:
+    """Return whether the shared folder is a directory whose polling the user has not slowed."""
+    share = peer.identity.share
+    is_directory = not (is_git_url(share) or is_nats_url(share))
+    return is_directory and peer.settings.run.poll_s <= RunSettings().poll_s
+
+
+def _has_dead_worker(peer: LocalPeer) -> bool:
+    return peer.folder is not None and any(
+        not lock.is_held(peer.folder, slot_lock_name(task.slot or 0))
+        for task in peer.home.tasks.list_running()
+        if task.slot != AWAITING_SLOT
+    )

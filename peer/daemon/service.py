@@ -17,8 +17,8 @@ from peer.scheduling.service import (
     STATUS_FILE,
     ServiceState,
     ServiceStatus,
-    is_service_enabled,
     load_service_config,
+    should_service_run,
 )
 from peer.storage.paths import write_private
 from soma_protocol.errors import HomeError
@@ -82,7 +82,7 @@ class Service:
         return self._supervisor.run(self._should_yield)
 
     def _should_exit(self) -> bool:
-        return self._is_stopping or not is_service_enabled(self._spec.folder)
+        return self._is_stopping or not should_service_run(self._spec.folder)
 
     def _should_yield(self) -> bool:
         """Return whether the daemon must stop. Each call is also a keepalive for the watchdog."""

@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 
 from peer.core import lock
 from peer.core.clock import Clock, sleep_ms
+from peer.core.departure import DEPARTURE_TIMEOUT_S
 from peer.core.version import python_command
 from peer.daemon.upgrade import is_installation_replaced
 from peer.platform.process_trees import (
@@ -73,6 +74,14 @@ def hold_daemon_lock(folder: str | None, name: str) -> Iterator[None]:
                     return
             sleep_ms(_LOCK_RETRY_MS)
     raise SomaError(f"{name} is already run by another `peer run`; stop that one first")
+
+
+def run_hand_back(specs: Sequence[DaemonSpec]) -> None:
+    """Run `peer.daemon.hand_back` for identities whose daemons a shutdown has stopped."""
+    for spec in specs:
+        with suppress(OSError, subprocess.TimeoutExpired):
+            command = [*python_command("peer.daemon.hand_back"), spec.folder]
+            subprocess.run(command, cwd=spec.folder, timeout=DEPARTURE_TIMEOUT_S, check=False)
 
 
 @dataclass

@@ -15,6 +15,7 @@ from peer.delivery.receive import receive_pages
 from peer.governance import refresh
 from peer.governance.authorization import get_authorization
 from soma_protocol.errors import HomeError, HumanNeededError, ShareError
+from soma_registry.batch import get_batching
 
 SHARE_TIMEOUT_MS = 2_000
 _LOCK_RETRY_MS = 50
@@ -29,6 +30,15 @@ def run_with_tick_lock(peer: LocalPeer, action: Callable[[LocalPeer], bool]) -> 
                 return action(bounded_peer)
         sleep_ms(_LOCK_RETRY_MS)
     return False
+
+
+def fetch_orders(peer: LocalPeer) -> None:
+    """Load new steward documents, such as a halt, unless a daemon is watching for them."""
+    with suppress(HomeError, HumanNeededError, ShareError):
+        if peer.folder is not None and not lock.is_held(peer.folder, lock.DAEMON_LOCK):
+            bounded_peer = peer.with_deadline(peer.clock.monotonic_ms() + SHARE_TIMEOUT_MS)
+            with get_batching(peer.share).snapshot(allow_cached=True):
+                refresh.refresh_documents(bounded_peer)
 
 
 def refresh_heartbeats(peer: LocalPeer) -> None:

@@ -21,6 +21,7 @@ from peer.core.keychain import KeychainError
 from peer.core.local_peer import open_peer
 from peer.core.task_environment import OPEN_ATTEMPTS
 from peer.core.text import format_count
+from peer.daemon.hand_back import hand_back_work_in
 from peer.installation.network import (
     JOURNAL_FILE,
     delete_network_files,
@@ -205,6 +206,7 @@ def _find_processes(home: str) -> list[int]:
 def _stop_processes(home: str) -> None:
     for folder in _list_peer_folders(home):
         service.disable_service(folder)
+        hand_back_work_in(folder)
     for signal_number in (processes.TERMINATE, processes.KILL):
         for pid in _find_processes(home):
             processes.signal_process(pid, signal_number)

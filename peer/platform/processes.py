@@ -12,6 +12,7 @@ from contextlib import suppress
 from peer.platform.programs import find_program
 
 TERMINATE = signal.SIGTERM
+INTERRUPT = signal.SIGINT if hasattr(signal, "SIGKILL") else signal.SIGTERM
 KILL = getattr(signal, "SIGKILL", signal.SIGTERM)
 # Programs that only start another command. On Windows, a virtual environment's Python is one too.
 _LAUNCHERS = ("sh", "bash", "dash", "ash", "zsh", "ksh", "fish", "cmd", "powershell", "pwsh")

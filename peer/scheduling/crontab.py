@@ -99,7 +99,7 @@ class Crontab:
         block = split_crontab(self._read(), label).block
         if not block:
             return None
-        entry = re.search(r"(?m)^[*\d](?:\S* +){5}(.*)", block)
+        entry = re.search(r"(?m)^(?:@reboot |[*\d](?:\S* +){5})(.*)", block)
         command = split_posix(entry[1].replace("\\%", "%")) if entry else ()
         return Installation(files=(CRONTAB_LOCATION,), command=command)
 
@@ -108,7 +108,7 @@ class Crontab:
         return re.findall(rf"(?m)^# ({UNIT_PREFIX}\S+): begin", self._read())
 
     def build_start_command(self, label: str) -> list[str]:
-        """Return nothing, because cron cannot run a service."""
+        """Return nothing, because cron starts a service only after a reboot."""
         return []
 
     def build_advice(self, plan: SchedulePlan) -> ScheduleAdvice:
@@ -146,6 +146,8 @@ def render_block(plan: SchedulePlan) -> str:
     begin, end = _build_markers(plan.label)
     command = _format_command(plan)
     lines = [f"{' '.join(format_cron_fields(fields))} {command}" for fields in plan.expand_cron()]
+    if plan.is_daemon:
+        lines = [f"@reboot {command}"]
     return "\n".join([begin, *lines, end, ""])
 
 

@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, closing, nullcontext
 from typing import Any, NamedTuple
 
 from peer.core import lock
 from peer.core.config import settings, settings_editor
 from peer.core.lock import wait_for_lock
 from peer.core.validation import parse_duration_ms
+from peer.governance.squads import load_own_squads
 from peer.scheduling import select, service
 from peer.scheduling.access_check import find_access_problem
 from peer.scheduling.host import Host
@@ -31,6 +32,7 @@ from peer.scheduling.plan import (
     SchedulerError,
     build_unit_name,
 )
+from peer.storage import open_home_in
 from peer.storage.paths import Identity, is_same_path, make_private_file
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
@@ -92,7 +94,7 @@ def preview_schedule(
     daemon = service.is_service_enabled(folder) if daemon is None else daemon
     service_plan, _, _ = _build_plan(home, folder, identity, cron, daemon=True)
     units = selected.render_units(plan)
-    if daemon and selected.build_start_command(service_plan.label):
+    if daemon and _can_start_service(selected, service_plan):
         units |= selected.render_units(service_plan)
     return _plan_to_json(plan, selected, daemon) | {"units": units}
 
@@ -130,9 +132,10 @@ def install_schedule(
     """
     schedule = select.override_cron(settings.load_settings(folder, os.environ).schedule, cron)
     schedule.build_timetable(identity.address)  # Validate before changing anything.
+    is_switched = daemon is False and service.is_service_on_demand(folder)
     daemon = service.is_service_enabled(folder) if daemon is None else daemon
     service_plan, _, _ = _build_plan(home, folder, identity, cron, daemon=True)
-    is_switched = daemon != service.is_service_enabled(folder)
+    is_switched |= daemon != service.is_service_enabled(folder)
     with _lock_schedule(folder, dry_run):
         plan, candidates, host = _build_plan(home, folder, identity, cron, daemon=False)
         selected, problems = _select_scheduler(scheduler, candidates, host, folder, dry_run)
@@ -160,6 +163,42 @@ def install_schedule(
     return summary
 
 
+def allow_service(home: str, folder: str, identity: Identity) -> None:
+    """Let the scheduled peer in `folder` start its service once it shares tasks or has a squad."""
+    plan, _, _ = _build_plan(home, folder, identity, None, daemon=True)
+    service.allow_service_on_demand(folder, list(plan.command))
+
+
+def install_squad_service(home: str, folder: str, identity: Identity) -> None:
+    """Make the on-demand service of a squad member permanent, since tasks can come at any time.
+
+    The service joins the tick's job in its scheduler. Without that job nothing changes.
+
+    Args:
+        home: The home that contains the peer.
+        folder: The peer's directory.
+        identity: The peer.
+
+    Raises:
+        SomaError: The home or the scheduler cannot be used.
+    """
+    if not service.is_service_on_demand(folder):
+        return
+    with closing(open_home_in(folder)) as database:
+        if not load_own_squads(database, identity):
+            return
+    plan, candidates, _ = _build_plan(home, folder, identity, None, daemon=True)
+    tick_label = plan.label.removesuffix(SERVICE_SUFFIX)
+    with _lock_schedule(folder, dry_run=False):
+        if installations := select.find_installations(candidates, tick_label):
+            _install_service(plan, installations[0][0], candidates, dry_run=False)
+
+
+def _can_start_service(scheduler: Scheduler, plan: SchedulePlan) -> bool:
+    """Return whether a scheduler can start a service, at least after a reboot."""
+    return scheduler.name == "cron" or bool(scheduler.build_start_command(plan.label))
+
+
 def _install_service(
     plan: SchedulePlan, selected: Scheduler, candidates: list[Scheduler], *, dry_run: bool
 ) -> list[InstallStep]:
@@ -167,7 +206,7 @@ def _install_service(
     manager_command = selected.build_start_command(plan.label)
     if not dry_run:
         service.enable_service(plan.folder, list(plan.command), manager_command)
-    if manager_command:
+    if _can_start_service(selected, plan):
         steps = select.plan_install_steps(plan, selected, candidates)
     else:
         steps = select.plan_removal_steps(plan.label, candidates)

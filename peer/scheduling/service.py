@@ -5,6 +5,9 @@ disappears. systemd and launchd run it as a job of its own; elsewhere it is a de
 The running service holds a lock and touches its status file. Each scheduled tick restarts a service
 that does not, and syncs in its place unless the service reports that its own ticks succeed.
 
+A peer from `peer init` or `peer join` has `service-on-demand.json` instead. Its service runs only
+while the file `service.needed` exists, which is while other peers depend on it for their tasks.
+
 Signals go to the service's process alone, so workers survive a restart.
 """
 
@@ -14,6 +17,7 @@ import json
 import os
 from collections.abc import Callable
 from contextlib import suppress
+from pathlib import Path
 from typing import Literal, NamedTuple
 
 from peer.catalog import list_programs
@@ -21,12 +25,14 @@ from peer.core import lock
 from peer.core.caller import AGENT_MARKERS
 from peer.core.clock import SystemClock, sleep_ms
 from peer.platform.process_trees import start_background_process
-from peer.platform.processes import KILL, TERMINATE, read_command_line, signal_process
+from peer.platform.processes import INTERRUPT, KILL, read_command_line, signal_process
 from peer.scheduling.host import Host
 from peer.storage.paths import write_private
 from soma_protocol.errors import SomaError
 
 CONFIG_FILE = "service.json"
+ON_DEMAND_FILE = "service-on-demand.json"
+_NEEDED_FILE = "service.needed"
 STATUS_FILE = "service.status"
 SERVICE_OPTION = "--service"
 MAX_SILENCE_MS = 30_000
@@ -68,10 +74,45 @@ def is_service_enabled(folder: str) -> bool:
     return os.path.exists(os.path.join(folder, CONFIG_FILE))
 
 
+def is_service_on_demand(folder: str) -> bool:
+    """Return whether the peer in a directory may start a service that is not enabled."""
+    return os.path.exists(os.path.join(folder, ON_DEMAND_FILE)) and not is_service_enabled(folder)
+
+
+def should_service_run(folder: str) -> bool:
+    """Return whether the service of the peer in a directory is enabled, or needed for now."""
+    if is_service_on_demand(folder):
+        return os.path.exists(os.path.join(folder, _NEEDED_FILE))
+    return is_service_enabled(folder)
+
+
+def allow_service_on_demand(folder: str, command: list[str]) -> None:
+    """Let the peer in a directory run its service's command line whenever tasks need it."""
+    config = ServiceConfig(command, [], _select_location_variables())
+    write_private(os.path.join(folder, ON_DEMAND_FILE), json.dumps(config._asdict()).encode())
+
+
+def set_service_demand(folder: str, *, is_needed: bool) -> None:
+    """Start the on-demand service of the peer in a directory, or let it exit."""
+    path = os.path.join(folder, _NEEDED_FILE)
+    with suppress(OSError, SomaError):  # Scheduled ticks stand in for the service.
+        if not is_needed:
+            os.unlink(path)
+        elif not lock.is_held(folder, lock.DAEMON_LOCK) or lock.is_held(folder, lock.SERVICE_LOCK):
+            Path(path).touch(0o600)
+            if not lock.is_held(folder, lock.SERVICE_LOCK):
+                revive_service(folder)
+
+
+def _select_location_variables() -> dict[str, str]:
+    return {name: os.environ[name] for name in _LOCATION_VARIABLES if name in os.environ}
+
+
 def load_service_config(folder: str) -> ServiceConfig | None:
     """Return the configuration in a peer's directory, or None if it is missing or damaged."""
+    name = CONFIG_FILE if is_service_enabled(folder) else ON_DEMAND_FILE
     try:
-        with open(os.path.join(folder, CONFIG_FILE), "rb") as file:
+        with open(os.path.join(folder, name), "rb") as file:
             return ServiceConfig(**json.load(file))
     except (OSError, ValueError, TypeError):
         return None
@@ -80,17 +121,17 @@ def load_service_config(folder: str) -> ServiceConfig | None:
 def enable_service(folder: str, command: list[str], manager_command: list[str]) -> None:
     """Save a peer's `ServiceConfig`, and stop a service that runs with another one."""
     previous = load_service_config(folder)
-    environment = {name: os.environ[name] for name in _LOCATION_VARIABLES if name in os.environ}
-    config = ServiceConfig(command, manager_command, environment)
-    if config != previous:
+    config = ServiceConfig(command, manager_command, _select_location_variables())
+    if config != previous or not is_service_enabled(folder):
         stop_service(folder)
         write_private(os.path.join(folder, CONFIG_FILE), json.dumps(config._asdict()).encode())
 
 
 def disable_service(folder: str) -> None:
     """Stop the service of the peer in a directory, and keep ticks from restarting it."""
-    with suppress(FileNotFoundError):
-        os.unlink(os.path.join(folder, CONFIG_FILE))
+    for name in (ON_DEMAND_FILE, CONFIG_FILE):
+        with suppress(FileNotFoundError):
+            os.unlink(os.path.join(folder, name))
     stop_service(folder)
 
 
@@ -119,7 +160,7 @@ def revive_service(folder: str) -> None:
         SomaError: The service cannot be stopped or started.
     """
     config = load_service_config(folder)
-    if config is None or any(map(os.environ.get, AGENT_MARKERS)):
+    if config is None or not should_service_run(folder) or any(map(os.environ.get, AGENT_MARKERS)):
         return
     if not wait_until(lambda: read_service_status(folder).state != "hung", _WAKE_UP_GRACE_MS):
         stop_service(folder)
@@ -150,7 +191,7 @@ def wait_for_service(folder: str) -> ServiceStatus:
 
 def stop_service(folder: str) -> None:
     """End the service of the peer in a directory, or raise `SomaError` if it does not exit."""
-    for signal_number in (TERMINATE, KILL):
+    for signal_number in (INTERRUPT, KILL):  # SIGTERM would hand its tasks to other machines.
         status = read_service_status(folder)
         # In a container, the recorded PID may belong to another process.
         if status.pid and SERVICE_OPTION in read_command_line(status.pid):

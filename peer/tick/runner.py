@@ -93,6 +93,10 @@ def _start_worker(peer: LocalPeer) -> None:
             from peer.tasks.dispatch.launcher import start_worker
 
             start_worker(peer)
+        elif peer.is_resident or statistics.list_task_roles(peer.home.db):
+            from peer.tasks.dispatch.launcher import update_service_demand
+
+            update_service_demand(peer)
 
 
 def record_outage(peer: LocalPeer, text: str) -> None:

@@ -13,10 +13,12 @@ from peer.agents.base.engine import Engine
 from peer.core import lock
 from peer.core.caller import PROGRAM_VARIABLE
 from peer.core.clock import sleep_ms
+from peer.core.departure import DEPARTURE_REASON, is_departing
 from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import mask_prefixed_secrets
 from peer.core.task_environment import AGENT_VARIABLE, ATTEMPT_LOCK, TASK_VARIABLE
 from peer.core.task_paths import FILES, INPUTS, LOG, get_task_dir
+from peer.delivery.between_ticks import fetch_orders
 from peer.git.snapshot import Confine, run_unconfined
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import read_local_documents
@@ -62,7 +64,7 @@ SKILL_INPUT = "skill"  # In the inputs directory.
 SETUP_OUTPUT = "setup-output.txt"  # Also there, if setup has failed.
 _UNCONFINED_MARKER = "unconfined"  # In the task's folder.
 POLL_INTERVAL_S = 0.5
-_HALT_CHECK_INTERVAL_MS = 5_000
+_HALT_CHECK_INTERVAL_MS = 1_000
 _LOCK_RETRY_MS = 100
 MAX_LOG_BYTES = 256 * 1024 * 1024  # Per task. Further output is discarded.
 
@@ -264,9 +266,10 @@ class Attempt:
         if current.state != "running" or not current.continues(self.task) or not current.runs_here:
             return AttemptOutcome(error="stopped", is_permanent=True)
         elapsed_ms = self.peer.clock.monotonic_ms() - self._last_check_ms
-        if elapsed_ms >= _HALT_CHECK_INTERVAL_MS:
+        if elapsed_ms >= _HALT_CHECK_INTERVAL_MS or is_departing(self.peer.folder):
             self._last_check_ms += elapsed_ms
             start_requested_worker(self.peer)
+            fetch_orders(self.peer)
             if reason := find_work_blocker(self.peer) or self._check_lease(elapsed_ms):
                 # A future retry time declines a remote task, so that it can be reassigned at once.
                 retry_at_ms = self.peer.clock.wall_ms() + HOUR_MS if self.task.is_replica else 0
@@ -420,6 +423,10 @@ def find_work_blocker(peer: LocalPeer) -> str:
         return "halted by a steward"
     if get_authorization(peer).withheld_orders:
         return "paused, because a halt or resume order is missing from the shared folder"
+    if is_departing(peer.folder):
+        return f"{peer.name} {DEPARTURE_REASON}"
+    if peer.home.state.has(state_keys.HAS_LEFT):
+        return f"{peer.name} has left the network"
     if is_stale_coordinator(peer):
         return "restored or reset, and waiting for its next tick"
     return "moved to another machine" if peer.home.state.has(state_keys.EXPORTED_AT) else ""
@@ -500,4 +507,5 @@ def follow_output(
                 return outcome
     finally:  # Stop the process even if a callback fails, for example on a full disk.
         process.stop()
-    return None
+    # A shutdown signals the process too, whose exit must not be taken for its result.
+    return check_interrupt() if is_departing(None) else None

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from peer.autonomy import answers, switch, votes
 from peer.core import lock
 from peer.core.clock import sleep_ms
+from peer.core.departure import DEPARTURE_REASON, is_departing
 from peer.core.local_peer import LocalPeer, stat_identity_files
 from peer.core.notification_scan import has_targets, is_scan_due
 from peer.core.task_environment import WAITING_LOCK, list_worker_slots, slot_lock_name
@@ -21,7 +22,7 @@ from peer.integrations.notifications import telegram
 from peer.integrations.notifications.sync import sync_notifications
 from peer.platform.sleep import SleepInhibitor
 from peer.sandbox.process import kill_leftover_processes
-from peer.storage.tasks.rows import Task
+from peer.storage.tasks.rows import AWAITING_SLOT, Task
 from peer.tasks.budgets import limits
 from peer.tasks.dispatch import assign, assignee
 from peer.tasks.dispatch.launcher import (
@@ -51,6 +52,7 @@ from peer.worker.attempt import find_work_blocker, format_attempt_id
 from peer.worker.merge_thread import MergeQueueThread
 from peer.worker.methods import reload_settings
 from peer.worker.open_attempts import clean_up_attempts
+from peer.worker.resumption import resume_attempt
 from peer.worker.tool_servers import check_approvals
 from soma_protocol.tasks import BUILTIN_METHODS
 
@@ -82,7 +84,7 @@ def run_worker(
         def run_awake(peer: LocalPeer, task: Task) -> AttemptOutcome:
             update_inhibitor(peer, inhibitor)
             merge_thread.wake()  # The previous attempt's result lands while this one runs.
-            if task.options.repo:
+            if task.options.repo or task.is_replica or task.options.is_remote:
                 start_parallel_worker(peer)
             return runner(peer, task)
 
@@ -244,24 +246,28 @@ def recover_orphaned_tasks(peer: LocalPeer) -> None:
     clean_up_attempts(peer)
     clean_up_checks(peer)
     withdraw_obsolete_requests(peer)
-    for slot in sorted({running.slot or 0 for running in peer.home.tasks.list_running()}):
+    slots = {running.slot or 0 for running in peer.home.tasks.list_running()}
+    if not find_work_blocker(peer):
+        slots.discard(AWAITING_SLOT)  # Another worker may resume such a task at any moment.
+    for slot in sorted(slots):
         with lock.try_acquire(peer.folder, slot_lock_name(slot)) as is_orphaned:
             for task in peer.home.tasks.list_running(slot) if is_orphaned else ():
                 kill_leftover_processes(peer.folder, format_attempt_id(peer, task))
                 # Reload the task, because its agent may have submitted a result until it was
                 # killed.
                 recover_task(peer, peer.home.tasks.get_by_row_id(task.row_id))
+                updates.flush_outbox(peer, [task.coordinator])
 
 
 def recover_task(peer: LocalPeer, task: Task) -> None:
-    """Apply a dead worker's question, or a result that needs no more work; else requeue."""
+    """Apply a dead worker's question, or a finished result; else resume or requeue its task."""
     feedback.publish_verdicts(peer, task)
     if task.result is not None and not task.options.needs_postprocessing:
         transitions.finish_attempt(peer, task, task.result, task.result_metadata)
     elif task.question is not None and not (task.is_replica or task.options.is_remote):
         # The agent must not continue without the answer. Its files stay in its directory.
         transitions.pause_for_answer(peer, task, task.question, task.result_metadata)
-    else:
+    elif not resume_attempt(peer, task):
         transitions.interrupt_attempt(peer, task, "interrupted")
 
 
@@ -275,6 +281,8 @@ def commit_outcome(peer: LocalPeer, task: Task, outcome: AttemptOutcome) -> None
         outcome: The attempt's outcome.
     """
     feedback.publish_verdicts(peer, task)
+    if outcome.error and is_departing(peer.folder):  # A shutdown also ends setup and git.
+        outcome = AttemptOutcome(error=f"{peer.name} {DEPARTURE_REASON}", retry_at_ms=0)
     if not task.options.is_remote:
         _apply_outcome(peer, task, outcome)
         return

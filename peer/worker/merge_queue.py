@@ -72,7 +72,7 @@ from soma_protocol.task_messages import CheckSummary
 from soma_protocol.tasks import ReasonCode
 
 _POLL_INTERVAL_MS = 250
-_HALT_CHECK_INTERVAL_MS = 5_000
+_HALT_CHECK_INTERVAL_MS = 1_000
 
 
 def run_merge_queues(

@@ -15,6 +15,7 @@ from peer.agents.base.event_fields import clean_text
 from peer.autonomy import brain_actions
 from peer.core.clock import sleep_ms
 from peer.core.config.settings import load_settings
+from peer.core.departure import is_departing
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import FILES
 from peer.core.text import one_line
@@ -122,6 +123,8 @@ def _run_sleep(peer: LocalPeer, task: Task) -> AttemptOutcome:
     deadline_ms = peer.clock.monotonic_ms() + 1_000 * (parse_sleep_seconds(task.text) or 0)
     while (remaining_ms := deadline_ms - peer.clock.monotonic_ms()) > 0:
         sleep_ms(min(remaining_ms, _SLEEP_STEP_MS))
+        if is_departing(peer.folder):
+            return AttemptOutcome(error="stopped", retry_at_ms=0)
         if peer.home.tasks.get_by_row_id(task.row_id).state != "running":
             break
     return AttemptOutcome(result="slept")

@@ -12,7 +12,7 @@ from typing import Protocol
 
 from soma_registry.interface import Share
 
-SNAPSHOT_LIFETIME_MS = 15_000
+SNAPSHOT_LIFETIME_MS = 10_000
 
 
 class Batching(Protocol):

@@ -325,7 +325,7 @@ def test_charter_of_the_workers_cluster_can_refuse_a_task() -> None:
     assert (state, reason.partition(":")[0]) == ("failed", "core@eu refused")
 
 
-def test_remote_task_is_requeued_if_worker_crashes_before_attaching_its_result_files() -> None:
+def test_remote_task_is_resumed_if_worker_crashes_before_attaching_its_result_files() -> None:
     """TEAM-10: otherwise it would be sent without its files."""
     network = make_squad_network("core", "scout")
     dispatch_task(network, "draw it", on="scout")
@@ -335,7 +335,8 @@ def test_remote_task_is_requeued_if_worker_crashes_before_attaching_its_result_f
         assert received is not None
         homes.submit_result(scout, received, "drawn", ResultMetadata(files=("plan.svg",)))
     recover_orphaned_tasks(scout)
-    assert get_outcome(network, received, "scout") == ("waiting", "drawn")
+    assert get_outcome(network, received, "scout") == ("running", "drawn")
+    assert run_ready_tasks(scout) == ["draw it"]
 
 
 def test_api_engine_makes_a_peer_eligible_for_agent_tasks() -> None:

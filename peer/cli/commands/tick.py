@@ -53,7 +53,7 @@ def command(invocation: Invocation, all_peers: bool, spread: bool) -> None:
     folder, identity = invocation.identity()
     if spread:
         [(delay_ms, _, _)] = _order_by_delay([(folder, identity)], spread)
-        if _watch_service(folder) and not invocation.json:
+        if _watch_service(invocation.home, folder, identity) and not invocation.json:
             return
         sleep_ms(delay_ms)
     report = _run_tick(folder, identity)
@@ -97,11 +97,13 @@ def _tick_all(invocation: Invocation, spread: bool) -> None:
     raise click.exceptions.Exit(exit_code)
 
 
-def _watch_service(folder: str) -> bool:
-    """Restart a peer's service if necessary, and return whether it already does the syncing."""
+def _watch_service(home: str, folder: str, identity: Identity) -> bool:
+    """Start a peer's service if necessary, and return whether it already does the syncing."""
+    from peer.scheduling.install import install_squad_service
     from peer.scheduling.service import read_service_status, revive_service
 
     try:
+        install_squad_service(home, folder, identity)
         revive_service(folder)
         return read_service_status(folder).state == "syncing"
     except SomaError as error:

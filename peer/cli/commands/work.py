@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import signal
+
 import click
 
 from peer.agents.base.accounts import use_user_environment
 from peer.cli.invocation import Invocation
 from peer.cli.options import PeerCommand
+from peer.core.departure import begin_process_departure
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.text import format_count
 from peer.formatting import output
@@ -27,6 +30,10 @@ def command(invocation: Invocation, attached: str) -> None:
     It also stays to keep the machine awake while tasks are delayed or on other peers.
     """
     peer = open_peer(*invocation.identity())
+    previous_handler = signal.signal(signal.SIGTERM, lambda *_: begin_process_departure())
+    click.get_current_context().call_on_close(
+        lambda: signal.signal(signal.SIGTERM, previous_handler)
+    )
     with log_crash(peer, "worker"), use_user_environment(peer, None):
         task_count = run_worker(peer, _make_account_runner, attached)
     output.print_result(

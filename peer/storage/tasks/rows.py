@@ -23,6 +23,7 @@ from soma_protocol.tasks import Lifecycle, Outcome, ReasonCode, State
 LOCAL_PEER: Final = ""  # Stands for the local peer's address as a submitter or coordinator.
 # The values of `Task.assignee` other than an address.
 LOCAL_WORKERS: Final = None
+AWAITING_SLOT = -1  # The slot of a running task that the next free worker resumes.
 UNASSIGNED: Final = ""
 
 HELD: Final = "held"  # The state of a run whose worker waits for a steward's approval.

@@ -17,6 +17,7 @@ from peer.storage.tasks.merge_queues import MergeQueueStore
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.private_records import PrivateRecordStore
 from peer.storage.tasks.rows import (
+    AWAITING_SLOT,
     HELD,
     LOCAL_WORKERS,
     NO_METADATA,
@@ -335,8 +336,12 @@ class TaskStore(TaskHistory):
         """Start the most urgent, then oldest, open local task, or return None if there is none.
 
         The task is recorded under `slot`, the number of the local worker that runs it. With
-        `task_id`, no other task is started.
+        `task_id`, no other task is started. An attempt whose worker has died comes first.
         """
+        for task in self.list_running(AWAITING_SLOT):
+            if task_id in ("", task.id):
+                self.update(task.row_id, slot=slot)
+                return task._replace(slot=slot)
         sql = f"SELECT row_id FROM task WHERE {_OPEN_LOCALLY}"
         if task_id:
             row = self._db.read_one(f"{sql} AND id = ?", task_id)

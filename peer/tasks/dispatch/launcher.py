@@ -17,6 +17,7 @@ from peer.agents.base.accounts import remove_agent_values
 from peer.core import lock
 from peer.core.caller import AGENT_MARKERS
 from peer.core.config.settings import effective_environment
+from peer.core.departure import is_departing
 from peer.core.local_peer import LocalPeer
 from peer.core.notification_scan import is_scan_due
 from peer.core.task_environment import (
@@ -32,8 +33,10 @@ from peer.core.task_paths import get_task_dir
 from peer.core.version import PEER_COMMAND
 from peer.platform.process_trees import CAN_LEAVE_PROCESS_TREE, start_background_process
 from peer.platform.sleep import SleepInhibitor, is_inhibitor_installed
+from peer.scheduling.service import is_service_on_demand, set_service_demand
 from peer.storage import state_keys
 from peer.storage.paths import get_home_root, write_private
+from peer.storage.statistics import list_task_roles
 from peer.tasks.dispatch.shell_logins import is_login_needed
 from peer.tasks.lifecycle.merge_state import list_ready_tasks
 from peer.tasks.workspace.in_use import list_tasks_with_workspace
@@ -60,6 +63,9 @@ def start_worker(peer: LocalPeer, attached_task_id: str = "") -> bool:
     Returns:
         False if no worker is needed or the process cannot be created.
     """
+    if is_departing(peer.folder):
+        return False
+    update_service_demand(peer)
     if peer.folder is None or not (attached_task_id or _is_worker_needed(peer)):
         return False
     if os.environ.get(TASK_VARIABLE) and not CAN_LEAVE_PROCESS_TREE:
@@ -93,6 +99,14 @@ def start_worker(peer: LocalPeer, attached_task_id: str = "") -> bool:
         return False  # The next tick tries again.
     _started_workers.append(process)
     return True
+
+
+def update_service_demand(peer: LocalPeer) -> None:
+    """Run an on-demand service for as long as other peers depend on this one for their tasks."""
+    if peer.folder is not None and is_service_on_demand(peer.folder):
+        has_left = peer.home.state.has(state_keys.HAS_LEFT, state_keys.EXPORTED_AT)
+        roles = list_task_roles(peer.home.db) - {"submitter"}
+        set_service_demand(peer.folder, is_needed=bool(roles) and not has_left)
 
 
 def start_requested_worker(peer: LocalPeer) -> None:
