@@ -26,6 +26,7 @@ BENCHMARKS = (
     "web",
     "tasks",
     "night",
+    "handover",
     "overhead",
     "sandbox",
     "authority",

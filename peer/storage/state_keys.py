@@ -222,7 +222,7 @@ GIT_DIRECTORY = KeyFamily(TextKey, "git_directory")  # By repository ID.
 USER_REVIEWS = TextKey("user_reviews")
 EDITED_MESSAGES = TextKey("edited_messages")
 INHIBITOR_REFUSED_AT = IntKey("inhibitor_refused_at")
-RESUMED_LEASES = TextKey("resumed-leases")  # The lease ID of each recent resumption of an attempt.
+RESUMED_LEASES = TextKey("resumed_leases")  # The lease ID of each recent resumption of an attempt.
 
 # Owned by peer.agents and peer.sandbox.
 USER_ENVIRONMENT = TextKey("user_environment")

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import signal
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime
 from typing import Any
 
@@ -17,7 +18,13 @@ from peer.core.config.settings import environment_name, parse_setting
 from peer.core.text import format_timestamp
 from peer.core.tick_report import TickReport
 from peer.daemon.service import Service
-from peer.daemon.supervisor import DaemonSpec, EventFields, Supervisor, hold_daemon_lock
+from peer.daemon.supervisor import (
+    DaemonSpec,
+    EventFields,
+    Supervisor,
+    hold_daemon_lock,
+    run_hand_back,
+)
 from peer.daemon.upgrade import restart_after_upgrade
 from peer.formatting import output
 from peer.formatting.ticks import format_tick_report, label_identities
@@ -73,7 +80,7 @@ def command(
     Prints one line for each tick that did something; with --json, one JSON line for every tick. It
     waits while the shared folder is unreachable or a human has to act. SIGTERM or Ctrl-C stops it
     after the current message; a second signal stops it at once. The service of `peer setup` stands
-    by while this runs.
+    by while this runs. SIGTERM also hands shared tasks to the other machines.
     """
     environment = {**os.environ, **_options_to_environment(cron, poll, watch)}
     errors: list[HomeError] = []
@@ -88,8 +95,9 @@ def command(
     ]
     if is_service:
         service = Service(jobs[0])
-        _install_signal_handlers(service)
-        raise click.exceptions.Exit(service.run())
+        with _handle_signals(service, jobs):
+            code = service.run()
+        raise click.exceptions.Exit(code)
     with ExitStack() as locks:
         for job in jobs:
             locks.enter_context(hold_daemon_lock(job.folder, job.name))
@@ -99,7 +107,7 @@ def command(
             SystemClock(),
             environment=environment,
         )
-        _install_signal_handlers(supervisor)
+        locks.enter_context(_handle_signals(supervisor, jobs))
         if web:
             _, mailbox = invocation.identity()
             locks.enter_context(
@@ -140,12 +148,23 @@ def _options_to_environment(
     return overrides
 
 
-def _install_signal_handlers(supervisor: Supervisor | Service) -> None:
-    """Stop the supervisor on any termination signal that is not being ignored."""
+@contextmanager
+def _handle_signals(supervisor: Supervisor | Service, jobs: list[DaemonSpec]) -> Iterator[None]:
+    """Stop the supervisor on a termination signal. After SIGTERM, hand back the jobs' tasks."""
+    received = []
+
+    def stop(number: int, frame: object) -> None:
+        received.append(number)
+        supervisor.stop()
+
     for number in list_stop_signals():
+        is_restart = number == signal.SIGINT and isinstance(supervisor, Service)
         # nohup ignores SIGHUP, and that must be preserved.
-        if signal.getsignal(number) is not signal.SIG_IGN:
-            signal.signal(number, lambda *_: supervisor.stop())
+        if is_restart or signal.getsignal(number) is not signal.SIG_IGN:
+            signal.signal(number, stop)
+    yield
+    if received == [signal.SIGTERM]:
+        run_hand_back(jobs)
 
 
 class _EventPrinter:

@@ -319,7 +319,8 @@ class TaskStore(TaskHistory):
 
     def has_open_task(self) -> bool:
         """Return whether any task is ready for a local worker."""
-        return self._db.read_one(f"SELECT 1 FROM task WHERE {_OPEN_LOCALLY} LIMIT 1") is not None
+        row = self._db.read_one(f"SELECT 1 FROM task WHERE {_OPEN_LOCALLY} LIMIT 1")
+        return row is not None or bool(self.list_running(AWAITING_SLOT))
 
     def has_active_task(self) -> bool:
         """Return whether a task needs this peer now, or is waiting only for a retry.
