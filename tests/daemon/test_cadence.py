@@ -15,7 +15,7 @@ from tests.support.tasks.network import dispatch_task, make_squad_network, run_r
 def test_daemon_promises_a_heartbeat_each_minute_only_while_it_has_work(name: str) -> None:
     """SERVICE-5."""
     network = make_squad_network("core", "scout")
-    dispatch_task(network, "draw it", on="scout")
+    dispatch_task(network, "draw it", squad="dev")
     harness = LoopHarness(network, name)
     assert len(harness.run_for(MINUTE_MS)) >= MINUTE_MS // BUSY_TICK_INTERVAL_MS
     assert load_announced_interval_ms(harness.peer.home) == MINUTE_MS

@@ -119,7 +119,7 @@ def test_rebooted_member_resumes_the_attempt_in_its_directory(team: Team) -> Non
     assert "@reboot " in (team.tools.crontab or "")
     server("tick", "--spread")
     team.wait_for_result("server", task_id)
-    assert server("task", "show", task_id, "--json").json["attempt"] == 1
+    assert server("task", "show", task_id, "--json").json["attempts"] == 1
 
 
 @pytest.mark.parametrize("departure", ["shutdown", "member leave", "uninstall --yes"])
@@ -142,6 +142,7 @@ def test_departing_worker_sends_its_work_to_another_member(team: Team, departure
 def test_service_on_demand_runs_only_while_a_shared_task_is_unfinished(team: Team) -> None:
     """SERVICE-4."""
     server = team.join("server", "--every", "never")
+    team.kay("config", "set", "work.worker", "yes")
     team.add_agent("kay")
     server("tick")
     task_id = server("do", "--on", "kay", "--no-repo", "Work.", "--json").json["id"]

@@ -34,7 +34,7 @@ def test_orphaned_attempt_continues_without_a_new_assignment(options: dict[str, 
 def test_attempt_that_keeps_killing_its_worker_is_requeued() -> None:
     """SERVICE-6."""
     network = make_squad_network("core", "scout")
-    task = dispatch_task(network, "draw it", on="scout")
+    task = dispatch_task(network, "draw it", squad="dev")
     scout = network.peers["scout"]
     for _ in range(MAX_RESUMPTIONS + 1):
         crash_worker(scout)
