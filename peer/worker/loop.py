@@ -35,6 +35,7 @@ from peer.tasks.dispatch.launcher import (
 from peer.tasks.dispatch.shell_logins import wait_with_login
 from peer.tasks.learning import feedback, lessons
 from peer.tasks.lifecycle import merge_state, transitions, updates
+from peer.tasks.lifecycle.incidents import record_incident
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy import permissions
@@ -283,6 +284,8 @@ def commit_outcome(peer: LocalPeer, task: Task, outcome: AttemptOutcome) -> None
     feedback.publish_verdicts(peer, task)
     if outcome.error and is_departing(peer.folder):  # A shutdown also ends setup and git.
         outcome = AttemptOutcome(error=f"{peer.name} {DEPARTURE_REASON}", retry_at_ms=0)
+        with peer.home.transaction():
+            record_incident(peer, task, "departure", f"{DEPARTURE_REASON} during its work")
     if not task.options.is_remote:
         _apply_outcome(peer, task, outcome)
         return

@@ -9,6 +9,7 @@ from __future__ import annotations
 from peer.core.local_peer import LocalPeer
 from peer.storage import state_keys
 from peer.storage.tasks.rows import AWAITING_SLOT, Task
+from peer.tasks.lifecycle.incidents import record_incident
 from peer.worker.attempt import find_work_blocker
 
 MAX_RESUMPTIONS = 3  # For each attempt, because the task itself may be killing its worker.
@@ -31,4 +32,5 @@ def resume_attempt(peer: LocalPeer, task: Task) -> bool:
             return False
         home.state.put(state_keys.RESUMED_LEASES, " ".join([*resumed, task.lease_id]))
         home.tasks.update(task.row_id, slot=AWAITING_SLOT)
+        record_incident(peer, current, "restart", "restarted and resumed its work")
     return True

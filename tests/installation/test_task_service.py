@@ -119,7 +119,7 @@ def test_rebooted_member_resumes_the_attempt_in_its_directory(team: Team) -> Non
     assert "@reboot " in (team.tools.crontab or "")
     server("tick", "--spread")
     team.wait_for_result("server", task_id)
-    assert server("task", "show", task_id, "--json").json["attempts"] == 1
+    assert len(server("task", "show", task_id, "--json").json["attempts"]) == 1
 
 
 @pytest.mark.parametrize("departure", ["shutdown", "member leave", "uninstall --yes"])

@@ -29,6 +29,7 @@ def test_orphaned_attempt_continues_without_a_new_assignment(options: dict[str, 
     network.run_rounds()
     task = homes.get_task(network.peers["core"], task.id)
     assert (task.state, task.attempt, task.interruptions) == ("done", 1, 0)
+    assert [incident.kind for incident in task.incidents] == ["restart"]
 
 
 def test_attempt_that_keeps_killing_its_worker_is_requeued() -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from peer.agents.selection.model_offers import list_model_offers
 from peer.agents.selection.ranking import list_offered_engines
+from peer.core.departure import DEPARTURE_REASON, is_departing
 from peer.core.local_peer import LocalPeer
 from peer.core.validation import validate_topics
 from peer.governance.answering import has_answering_agent
@@ -255,6 +256,8 @@ def record_capacity(peer: LocalPeer, *, may_act: bool) -> None:
         models = tuple(list_model_offers(peer, capacity.engines or ())) or None
         capacity = replace(capacity, results=tally_results(peer), models=models)
     capacity = replace(capacity, worker=get_worker_setting(peer))
+    if is_departing(peer.folder):
+        capacity = replace(capacity, fault=DEPARTURE_REASON)
     encoded = canonical.encode(wire.dump(capacity))
     if peer.home.state.get(state_keys.CAPACITY) != encoded:
         with peer.home.transaction(durable=False):
@@ -282,8 +285,9 @@ def get_local_capacity(peer: LocalPeer, *, is_own_task: bool = False) -> Capacit
         and (engines or not uses_agent(peer, method))
     ]
     lease_ids = [task.lease_id for task in tasks.list_foreign(peer.address) if task.is_replica]
+    slots = 0 if is_departing(peer.folder) else work.slots
     return Capacity(
-        free_slots=max(work.slots - tasks.count_local_active(), 0),
+        free_slots=max(slots - tasks.count_local_active(), 0),
         methods=tuple(methods[: limits.held_tasks_max]),
         labels=validate_topics(work.labels.split()),
         leases=tuple(lease_ids[: limits.held_tasks_max]),
