@@ -504,7 +504,7 @@ class TasksApi(RuntimeApi):
     def move_tasks(self, source: str, destination: str) -> list[TaskSummary]:
         """Give all your unmerged tasks on one coordinator to another, and return them.
 
-        Running attempts start again from their last saved work.
+        The new coordinator adopts the running and finished attempts.
 
         Args:
             source: The name of the peer that coordinates the tasks now.

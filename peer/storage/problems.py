@@ -44,6 +44,7 @@ ProblemKind = Literal[
     "junk_files",
     "knowledge_limit",
     "lost_attachments",
+    "lost_tasks",  # The name of their coordinator.
     "message",  # The id of the alert, or other item, for which a handler opened the problem.
     "missing_login",  # The engine.
     "network_access",  # The repository's key.
@@ -79,6 +80,7 @@ _LIFETIME_DAYS: dict[ProblemKind, int] = {
     "discarded_items": HISTORY_DAYS,
     "expired_messages": HISTORY_DAYS,
     "forbidden_item": HISTORY_DAYS,
+    "lost_tasks": 7,
     "message": HISTORY_DAYS,
     "unverified_alert": HISTORY_DAYS,
 }

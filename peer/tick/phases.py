@@ -413,7 +413,7 @@ def _sync_tasks(tick: _Tick) -> None:
     if in_squad or has_offer or statistics.has_any_task(peer.home.db):
         from peer.tasks.dispatch import announcements, assign, assignee, claims, holds
         from peer.tasks.lifecycle import leases
-        from peer.tasks.replication import adoption, failover, takeover
+        from peer.tasks.replication import adoption, failover, lost_tasks, takeover
         from peer.tasks.transfer import allowances
 
         takeover.check_own_epoch(peer)
@@ -425,6 +425,7 @@ def _sync_tasks(tick: _Tick) -> None:
             assignee.cancel_unauthorized_tasks(peer)
             report.problems += leases.expire_leases(peer)
             report.problems += failover.supervise_coordinators(peer)
+            lost_tasks.notify_reset_submitters(peer)
             adoption.advance_adoptions(peer)
             allowances.top_up_empty_allowances(peer)
             claims.advertise_tasks(peer)

@@ -37,7 +37,7 @@ def deliver_adopted_work(attempt: Attempt) -> AttemptOutcome | None:
     peer = attempt.peer
     task = attempt.task
     outcome = find_adopted_outcome(peer, task)
-    work = outcome and kept_work.load_kept_work(peer, task)
+    work = kept_work.load_kept_work(peer, task)
     if outcome is None or work is None:
         return None
     attempt_logs.continue_attempt(

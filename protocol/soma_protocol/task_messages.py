@@ -496,6 +496,7 @@ class TaskState:
         epoch: The coordinator's epoch.
         assignment: Present if the record names the recipient as the worker.
         is_checkpoint: Whether the recipient gets the record as a standby.
+        is_recalled: Whether it only tells a submitter of a task that it may have lost.
     """
 
     kind: ClassVar[str] = "task-state"
@@ -503,6 +504,7 @@ class TaskState:
     epoch: Epoch
     assignment: Assignment | None = None
     is_checkpoint: bool = False
+    is_recalled: bool = False
 
 
 @record(kw_only=True)
@@ -516,6 +518,7 @@ class TaskEvent:
             batch, command, claim or offer), `poll` or `resign`. From a former coordinator or worker
             to the submitter: `usage`. Between a coordinator and a standby:
             `borrow` and `cede`.
+            From a submitter that has lost tasks: `recall` or `recover`.
         reason_code: For `decline` and `hold`, the code of the reason in `text`.
         seq: The position of a command among the submitter's commands on this task. For `resign`,
             the highest term that the sender knows.

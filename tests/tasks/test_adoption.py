@@ -198,7 +198,7 @@ def test_offer_needs_an_eligible_worker_and_coordinator(author: str, assigner: s
 def test_commits_land_without_a_second_run(
     squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch, destination: str, is_running: bool
 ) -> None:
-    runs = []
+    runs = list[str]()
     run_setup = Attempt.run_setup
 
     def start_agent(attempt: Attempt) -> AttemptOutcome | None:

@@ -246,6 +246,7 @@ def test_moved_tasks_keep_their_landed_and_saved_work_without_the_old_coordinato
 def test_result_that_has_not_been_unpacked_survives_a_move(squad: RemoteSquad) -> None:
     task = squad.submit("echo a > a; echo $((6 * 7))")
     takeover.move_tasks(squad.submitter, "scout", "core")
+    squad.step(squad.worker)  # It answers that it has no earlier work.
     for _ in range(2):
         squad.step(squad.submitter)
     squad.step(squad.worker)

@@ -61,6 +61,7 @@ class TaskOrigin(SharedOrigin):
         question_id: The message that the result answers. Such a task has restricted permissions.
         proposal_id: The proposal on which the result votes, with the same restrictions.
         is_planned: Whether the task comes from a draft that the user accepted.
+        is_recovered: Whether its definition came from its coordinator, after this peer lost it.
         requested_on: For the method `plan`, the option `on` before any default, for its tasks.
         requested_squad: The same for `squad`.
         model: The model that was expected to run the task, if it was known.
@@ -75,6 +76,7 @@ class TaskOrigin(SharedOrigin):
     question_id: str = ""
     proposal_id: str = ""
     is_planned: bool = False
+    is_recovered: bool = False
     requested_on: str = ""
     requested_squad: str = ""
     model: str = ""

@@ -12,7 +12,7 @@ from typing import Literal
 from peer.git.read_only import format_paths
 from peer.storage.tasks.rows import Task
 
-Evidence = Literal["checked", "unchecked", "flaky", "tests_changed", "no_change"]
+Evidence = Literal["checked", "unchecked", "flaky", "tests_changed", "no_change", "recovered"]
 
 _DESCRIPTIONS: dict[Evidence, str] = {
     "checked": "checked",
@@ -20,6 +20,7 @@ _DESCRIPTIONS: dict[Evidence, str] = {
     "flaky": "passed only on repeat",
     "tests_changed": "passed only with its own changes to the tests",
     "no_change": "made no change",
+    "recovered": "recovered from another machine",
 }
 
 
@@ -44,7 +45,9 @@ def derive_evidence(task: Task) -> Evidence | None:
         return "unchecked"
     if check.base_status:
         return "tests_changed"
-    return "flaky" if check.is_flaky else "checked"
+    if check.is_flaky:
+        return "flaky"
+    return "recovered" if task.origin.is_recovered else "checked"
 
 
 def describe_evidence(evidence: Evidence) -> str:

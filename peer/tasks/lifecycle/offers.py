@@ -14,6 +14,7 @@ from typing import Literal
 from peer.core.local_peer import LocalPeer
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task, TaskAttempt
+from peer.tasks.lifecycle.incidents import record_incident
 from soma_protocol import wire
 from soma_protocol.records import record, replace
 from soma_protocol.task_messages import AttemptRecord, WorkOffer
@@ -117,6 +118,8 @@ def use_offer(peer: LocalPeer, task: Task) -> int:
     number = task.attempt if is_free else max(offer.attempt, task.attempt + 1)
     store_adoption(peer, task, replace(adoption, offer=None, attempt=number, stage=offer.stage))
     peer.home.tasks.set_choice(task, number, f"its {offer.stage} attempt was adopted")
+    text = "had earlier work, which was adopted"
+    record_incident(peer, task, "adoption", text, adoption.worker)
     return number
 
 

@@ -19,6 +19,8 @@ from peer.tasks.workspace.checks import CheckResult, run_checks
 from soma_protocol.records import project, replace
 from soma_protocol.task_messages import CheckSummary
 
+_PASSES = ("checked", "recovered")
+
 
 def revise_evidence(
     peer: LocalPeer,
@@ -74,7 +76,7 @@ class _Revision:
         for task, _, _ in commits:
             # Without a command, nothing can confirm a coordinator's claim of a pass.
             has_check = queue.state.config.check or task.options.check
-            if task.is_replica and not has_check and derive_evidence(task) == "checked":
+            if task.is_replica and not has_check and derive_evidence(task) in _PASSES:
                 self._set_check(task.id, None)
 
     def examine_pass(self, passed: CheckSummary, commit: str, owner: Task | None) -> None:
@@ -98,7 +100,7 @@ class _Revision:
                 self._set_check(self._commits[-1].task.id, overall)
         if overall.is_flaky and "flaky" not in map(derive_evidence, self.tasks.values()):
             for task_id in ids:
-                if derive_evidence(self.tasks[task_id]) == "checked":
+                if derive_evidence(self.tasks[task_id]) in _PASSES:
                     self._set_check(task_id, replace(passed, is_flaky=True))
 
     def _trace_failure(self, runner: BaseRunner, passed: CheckSummary, ids: Sequence[str]) -> None:

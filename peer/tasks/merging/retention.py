@@ -99,6 +99,7 @@ def _delete_unused_records(peer: LocalPeer) -> None:
         state_keys.ACCEPTANCE,
         state_keys.ADOPTION,
         state_keys.KEPT_WORK,
+        state_keys.SUBMITTER_REUSE,
         state_keys.MERGE_RECORD,
         state_keys.MERGE_STAMP,
         state_keys.GIT_DIRECTORY,

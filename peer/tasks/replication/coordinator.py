@@ -27,7 +27,7 @@ from peer.tasks.lifecycle import kept_work, merge_state, transitions, updates
 from peer.tasks.lifecycle.incidents import add_incidents
 from peer.tasks.lifecycle.leases import is_lost_epoch, presume_silent
 from peer.tasks.policy import permissions
-from peer.tasks.replication import adoption, standby
+from peer.tasks.replication import adoption, lost_tasks, standby
 from peer.tasks.submission import commands
 from peer.tasks.transfer import allowances, artifacts, records, usage
 from peer.tasks.transfer.commit_transfer import list_bundle_parts
@@ -120,6 +120,7 @@ def accept_task(peer: LocalPeer, item: Item) -> None:
         task = before = records.add_foreign_task(peer, record, LOCAL_PEER)
         limit = (0, 0)
     _resume_submission(peer, task, item, submission)
+    lost_tasks.record_submitter(peer, task)
     adoption.begin_adoption(peer, before, limit)
 
 

@@ -7,11 +7,27 @@ from peer.governance.authorization import get_authorization
 from peer.storage.tasks.rows import LOCAL_PEER, Task
 from peer.tasks.dispatch import assignee, claims
 from peer.tasks.policy import stolen_keys
-from peer.tasks.replication import adoption, coordinator, replica, standby, successors, takeover
+from peer.tasks.replication import (
+    adoption,
+    coordinator,
+    lost_tasks,
+    replica,
+    standby,
+    successors,
+    takeover,
+)
 from peer.tasks.submission import commands
 from peer.tasks.transfer import allowances, artifacts, borrowing, commit_transfer, usage
 from soma_protocol.messages import Item, TaskCommits, TaskRequest
 from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
+
+# These actions are valid even if the task is unknown here.
+_REQUEST_HANDLERS = {
+    "poll": adoption.answer_poll,
+    "offer": adoption.receive_offer,
+    "recall": lost_tasks.answer_recall,
+    "recover": lost_tasks.return_task,
+}
 
 
 def receive_task_message(peer: LocalPeer, item: Item) -> str | None:
@@ -29,6 +45,9 @@ def receive_task_message(peer: LocalPeer, item: Item) -> str | None:
         return standby.store_message(peer, item, body)
     if isinstance(body, TaskSubmission):
         return coordinator.receive_submission(peer, item, body)
+    if isinstance(body, TaskState) and body.is_recalled:
+        lost_tasks.store_recalled_record(peer, item, body.task)
+        return None
     if isinstance(body, TaskState):
         return successors.receive_record(peer, item, body)
     if isinstance(body, TaskCommits):
@@ -79,8 +98,7 @@ def _receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:
     if event.action in ("borrow", "cede"):
         borrowing.receive_budget_event(peer, author, event)
         return None
-    if event.action in ("poll", "offer"):
-        handle = adoption.answer_poll if event.action == "poll" else adoption.receive_offer
+    if handle := _REQUEST_HANDLERS.get(event.action):
         handle(peer, task, author, event)
         return None
     if event.action in (*commands.ACTIONS, "sync"):

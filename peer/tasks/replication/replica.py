@@ -26,6 +26,7 @@ from peer.tasks.policy.workers import (
     describe_non_worker,
 )
 from peer.tasks.replication import standby
+from peer.tasks.replication.lost_tasks import is_heir
 from peer.tasks.submission import commands
 from peer.tasks.transfer import artifacts, records, submissions, usage
 from soma_protocol.messages import Item
@@ -48,7 +49,7 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
     record = message.task
     author = item.head.author
     store = peer.home.tasks
-    task = store.get(record.id) if store.exists(record.id) else None
+    task = _follow_heir(peer, record, author) if store.exists(record.id) else None
     if problem := _find_record_problem(peer, task, message, author):
         peer.home.attachments.release([item.id])
         if message.assignment is not None:
@@ -90,6 +91,20 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
         was_claimed = (task.state, task.assignee) == ("open", peer.address)
         return assignee.start_assignment(peer, current, message.assignment, was_claimed=was_claimed)
     return None
+
+
+def _follow_heir(peer: LocalPeer, record: TaskRecord, author: str) -> Task:
+    """Return a record's stored task, with its new submitter if an heir has recovered it."""
+    task = peer.home.tasks.get(record.id)
+    is_replaced = task.is_foreign and record.submitter not in (task.submitter, peer.address)
+    if (
+        is_replaced
+        and task.coordinator == author
+        and is_heir(peer, record.submitter, task.submitter)
+    ):
+        peer.home.tasks.update(task.row_id, submitter=record.submitter)
+        return task._replace(submitter=record.submitter)
+    return task
 
 
 def _keeps_local_work(peer: LocalPeer, task: Task, message: TaskState) -> bool:

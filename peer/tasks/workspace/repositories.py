@@ -38,6 +38,7 @@ def prepare_submission(
     *,
     branch: str = "",
     config: RepositoryConfig | None = None,
+    repository_id: str = "",
 ) -> MergeQueueState:
     """Copy the user's current commit into the mirror, and return a merge queue that starts there.
 
@@ -48,6 +49,7 @@ def prepare_submission(
         snapshot: The uncommitted changes from which a separate queue starts instead.
         branch: The branch to use instead of the one that is checked out.
         config: The configuration to use instead of the commit's.
+        repository_id: The ID that the repository had on a lost machine, if any.
 
     Raises:
         UsageError: Tasks cannot run in that repository.
@@ -55,7 +57,8 @@ def prepare_submission(
     repository = UserRepository(path)
     current = repository.git.query("symbolic-ref", "HEAD").removeprefix("refs/heads/")
     target = branch or current or "HEAD"
-    repository_id = _assign_repository_id(peer, repository)
+    repository_id = repository_id or _choose_repository_id(peer, repository)
+    record_location(peer, repository_id, repository)
     scope = identify_repository(path)
     head = snapshot.parent if snapshot else repository.head
     if branch not in ("", "HEAD"):
@@ -146,7 +149,7 @@ def _store_clone_again(peer: LocalPeer, queue: MergeQueue) -> str:
     return store_clone(peer, queue, repository, state.root, state.target)
 
 
-def _assign_repository_id(peer: LocalPeer, repository: UserRepository) -> str:
+def _choose_repository_id(peer: LocalPeer, repository: UserRepository) -> str:
     """Return the ID that a repository has from earlier tasks, also after a move, or a new one."""
     queues = [queue for queue in peer.home.merge_queues.list_all() if not queue.submitter]
     path = os.path.realpath(repository.git_directory)
@@ -154,9 +157,7 @@ def _assign_repository_id(peer: LocalPeer, repository: UserRepository) -> str:
     while any(queue.state.repository == unused_id for queue in queues):
         unused_id = _hash_names(unused_id)  # Another repository may have had this path.
     known_ids = (queue.state.repository for queue in queues if belongs_to(peer, queue, repository))
-    repository_id = next(known_ids, unused_id)
-    record_location(peer, repository_id, repository)
-    return repository_id
+    return next(known_ids, unused_id)
 
 
 def open_mirror(peer: LocalPeer, queue: MergeQueue) -> TaskMirror:
