@@ -19,9 +19,9 @@ if TYPE_CHECKING:
     from peer.storage.tasks.rows import Task
     from peer.tasks.merging.results import FetchResult
     from peer.tasks.policy.acceptance import Finding
+    from peer.tasks.progress.start import StartStatus
     from peer.tasks.submission.plan_file import Plan
     from peer.tasks.submission.prepare import PreparedTasks
-    from peer.tasks.submission.readiness import StartStatus
     from peer.views.models import TaskSummary
 
 _POLL_INTERVAL_MS = 250
@@ -236,7 +236,7 @@ class TasksApi(RuntimeApi):
             on_progress: Called several times a second, with the status and the elapsed seconds.
         """
         from peer.tasks.dispatch.launcher import start_worker
-        from peer.tasks.submission.readiness import assess_start
+        from peer.tasks.progress.start import assess_start
 
         clock = self.local.clock
         started_ms = clock.monotonic_ms()

@@ -17,7 +17,7 @@ from peer.formatting import output
 from peer.platform.terminal import is_foreground, is_terminal, poll_enter_key
 from peer.tasks.dispatch.launcher import start_worker
 from peer.tasks.lifecycle.baselines import MISSING_FILE_HINT, can_repair
-from peer.tasks.submission.readiness import StartStatus, assess_start, has_passed_baseline
+from peer.tasks.progress.start import StartStatus, assess_start, has_passed_baseline
 from peer.tasks.tool_servers.approvals import list_task_requests
 from peer.tasks.workspace.network_access import decide_access, list_access_requests
 from peer.tasks.workspace.repository_data import name_repository
@@ -232,6 +232,8 @@ def _describe(status: StartStatus) -> str:
 
 
 def _print_status(peer: Peer, status: StartStatus) -> None:
+    if status.standby_summary and not status.is_stopped:
+        output.print_note(status.standby_summary)
     if status.is_pending or status.is_stopped:
         remedy = status.remedy if status.is_pending else ""
         output.print_note(f"{status.summary}; {remedy or _STATUS_HINT}")

@@ -15,6 +15,7 @@ from peer.core.clock import ClockReading, read_clock
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery import announced_tasks, remote_epochs, spending
+from peer.delivery.heartbeat_age import date_heartbeat
 from peer.delivery.store_pages import freeze_stream, record_fork
 from peer.governance import quotas, refresh, withheld
 from peer.governance.authorization import Authorization
@@ -238,6 +239,7 @@ def _build_neighbour(
         has_mail,
         state,
         _encode_capacity(heartbeat),
+        *date_heartbeat(peer, heartbeat, previous, now),
     )
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import textwrap
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from textwrap import wrap
@@ -35,7 +34,6 @@ if TYPE_CHECKING:
 
 _RUNNER_CHARS = 24
 _COLUMNS = 80
-STALE_HEARTBEAT_S = 1_800  # A worker's last heartbeat is shown once it is older than this.
 # The commands to suggest in each state, with a placeholder for the ID.
 _ACTIONS_BY_STATE = {
     "submitted": ("peer task log --follow {}", "peer task cancel {}"),
@@ -60,6 +58,13 @@ _ACTIONS_BY_STATE = {
 def describe_task_state(task: TaskSummary) -> str:
     """Describe a task's state as a phrase to print after its ID, such as "is done"."""
     description = _describe_confirmed_state(task)
+    progress = task.progress
+    # The description of a waiting task already has the reason that its coordinator has recorded.
+    is_described = progress.detail and progress.detail in (task.reason or "")
+    if progress.is_troubled and (progress.predecessor or not is_described):
+        verb = "is" if progress.state == "stalled" else "may be"
+        earlier = f" behind {progress.predecessor[:ID_CHARS]}" if progress.predecessor else ""
+        description = f"{verb} stalled{earlier}: {sanitize_line(progress.reason)}"
     if task.pending_action in (None, "merged"):
         return description
     coordinator = sanitize_line(task.coordinator)
@@ -184,6 +189,13 @@ def format_task_table(tasks: Sequence[TaskSummary]) -> list[str]:
     return [truncate_line(line, _COLUMNS) for line in format_table(header, cells)]
 
 
+def format_obstacles(tasks: Sequence[TaskSummary]) -> Iterator[str]:
+    """Yield each distinct reason why tasks are stalled or their progress is unknown."""
+    obstacles = [task.progress for task in tasks if task.progress.is_troubled]
+    for text in dict.fromkeys(f"{obstacle.state}: {obstacle.reason}" for obstacle in obstacles):
+        yield from wrap(sanitize_line(text), _COLUMNS, subsequent_indent="  ")
+
+
 def format_weak_evidence(tasks: Sequence[TaskSummary]) -> Iterator[str]:
     """Yield a line with the IDs of the tasks for each kind of evidence other than `checked`."""
     for evidence in dict.fromkeys(task.evidence for task in tasks):
@@ -195,17 +207,12 @@ def format_weak_evidence(tasks: Sequence[TaskSummary]) -> Iterator[str]:
 
 
 def _format_assignee(task: TaskSummary) -> str:
-    """Format the agent or peer that runs a task, noting a problem or a stale heartbeat."""
+    """Format the agent or peer that runs a task, noting a problem of a local agent."""
     if task.attached:
         return f"{task.runner}, attached"
     if task.lifecycle in (*_LIFECYCLE_TEXTS, "paused"):
         return f"{task.runner}, {task.lifecycle}"
-    age_s = _seconds_since(task.lease_renewed_at) if task.lease_renewed_at else 0
-    return (
-        f"{task.runner}, last seen {format_age(age_s)}"
-        if age_s > STALE_HEARTBEAT_S
-        else _format_runner(task)
-    )
+    return _format_runner(task)
 
 
 def _format_runner(task: TaskSummary) -> str:
@@ -233,6 +240,17 @@ def format_task_details(task: TaskSummary) -> Iterator[str]:
         yield from _format_facts(task)
 
 
+def _wrap_fact(label: str, text: str) -> list[str]:
+    return wrap(
+        sanitize_line(text),
+        _COLUMNS,
+        initial_indent=f"  {label:11}",
+        subsequent_indent=" " * 13,
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
+
+
 def _format_facts(task: TaskSummary) -> Iterator[str]:
     details = task.details
     options = details["options"]
@@ -245,18 +263,17 @@ def _format_facts(task: TaskSummary) -> Iterator[str]:
         ),
     ]
     settings += [f"priority {task.priority}"] if task.priority != 2 else []
+    if task.progress.is_troubled:
+        detail = "" if task.progress.detail in (task.reason or "") else task.progress.detail
+        yield from _wrap_fact("cause", detail)
+        for step in task.progress.remedy.splitlines():
+            if f"peer task show {task.id[:ID_CHARS]}" not in step:
+                yield f"  → {sanitize_line(step)}"
     yield f"  method     {sanitize_line(', '.join(settings))}"
     if task.model or task.worker_models:
         yield f"  model      {describe_model(task)}"
     for line in describe_lacks([task]):
-        yield from textwrap.wrap(
-            line,
-            80,
-            initial_indent="  lacks      ",
-            subsequent_indent=" " * 13,
-            break_long_words=False,
-            break_on_hyphens=False,
-        )
+        yield from _wrap_fact("lacks", line)
     yield f"  added      {format_minute(task.added_at)} UTC"
     if not task.is_own or task.submitted_by != task.submitter:
         yield f"  for        {sanitize_line(task.submitted_by)}"
@@ -275,6 +292,8 @@ def _format_facts(task: TaskSummary) -> Iterator[str]:
         yield _format_attempt(attempt)
         if attempt["choice"]:
             yield f"             {sanitize_line(attempt['choice'])}"
+    for incident in details["incidents"]:
+        yield from _wrap_fact("incident", f"{format_minute(incident['at'])} {incident['text']}")
     for note in details["notes"]:
         delivery = " (not delivered yet)" if note["delivered"] is False else ""
         sender = f"from {sanitize_line(note['from'])}: " if note["from"] else ""

@@ -11,7 +11,7 @@ from peer.core.clock import read_clock
 from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import call_with_timeout
 from peer.core.text import Row, format_timestamp
-from peer.delivery.read_heartbeats import measure_heartbeat_age_ms
+from peer.delivery.heartbeat_age import estimate_silence_ms
 from peer.governance.authorization import Authorization, get_authorization
 from peer.health.liveness import build_liveness_table
 from peer.storage import state_keys
@@ -79,9 +79,7 @@ def _describe_remote_heartbeat(peer: LocalPeer, auth: Authorization, name: str) 
     heartbeat, error = _read_remote_heartbeat(peer, auth, name)
     # Use the local clock, because the remote one may be wrong.
     last_ms = (
-        None
-        if cached is None
-        else now_ms - measure_heartbeat_age_ms(cached, read_clock(peer.clock))
+        None if cached is None else now_ms - estimate_silence_ms(cached, read_clock(peer.clock))
     )
     if heartbeat is not None and (
         cached is None or (heartbeat.epoch, heartbeat.seq) != (cached.epoch, cached.seq)

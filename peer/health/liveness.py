@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from peer.core.clock import ClockReading, read_clock
 from peer.core.local_peer import LocalPeer
+from peer.delivery.heartbeat_age import estimate_silence_ms
 from peer.delivery.read_heartbeats import measure_heartbeat_age_ms
 from peer.governance.authorization import Authorization
 from peer.governance.refresh import verify_marker
@@ -275,11 +276,14 @@ def _liveness_row(
             "mentoring": None,
         }
     has_left = row.lifecycle == "left"
+    silence_ms = estimate_silence_ms(row, now)
+    estimate = classify_liveness(silence_ms, row.next_tick_ms, row.mean_interval_ms)
+    is_unconfirmed = row.state in ("alive", "late") and (row.delay_ms is None or estimate == "dead")
     return {
         "name": name,
-        "state": row.state if is_complete else "unknown",
+        "state": row.state if is_complete and not is_unconfirmed else "unknown",
         "phi": round(phi, 3),
-        "last_seen_s": measure_heartbeat_age_ms(row, now) // 1000,
+        "last_seen_s": silence_ms // 1000,
         "lifecycle": "paused" if has_left else row.lifecycle,
         "left": has_left,
         "reputation": None,

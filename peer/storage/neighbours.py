@@ -31,6 +31,8 @@ class Neighbour(NamedTuple):
         has_mail: 1 if its outbox has messages for the local peer.
         state: Its liveness, such as `alive`, `suspect` or `dead`.
         work: Its advertised task capacity as JSON, or "".
+        delay_ms: The estimated age of the heartbeat when it was first seen, or None if unknown.
+        clock_offset_ms: The estimated lead of its clock over the local one.
     """
 
     name: str
@@ -48,6 +50,8 @@ class Neighbour(NamedTuple):
     has_mail: int
     state: str
     work: str = ""
+    delay_ms: int | None = 0
+    clock_offset_ms: int = 0
 
 
 # Unlike REPLACE, which deletes and reinserts, an upsert updates the row in place.

@@ -309,7 +309,9 @@ CREATE TABLE neighbour (
     has_mail          INTEGER NOT NULL,
     state             TEXT NOT NULL,
     -- Its advertised `Capacity` as JSON, or ''.
-    work              TEXT NOT NULL DEFAULT ''
+    work              TEXT NOT NULL DEFAULT '',
+    delay_ms          INTEGER,
+    clock_offset_ms   INTEGER NOT NULL DEFAULT 0
 ) WITHOUT ROWID;
 
 -- Liveness history. `symbols` has one symbol per six hours (see `peer.storage.neighbours`), and

@@ -215,6 +215,7 @@ RECORDS_SENT_AT = KeyFamily(IntKey, "records_sent_at")  # By address.
 TASKS_AWAITING_ENCRYPTION = TextKey("tasks_awaiting_encryption")
 TASK_SIGNER = KeyFamily(IntKey, "task_signer")  # By address and key: a flag.
 COMMIT_REQUEST_AGE_MS = KeyFamily(IntKey, "commit_request_age_ms")  # By channel.
+COMMITS_MISSING = KeyFamily(IntKey, "commits_missing")  # By the subject of claims: a flag.
 COMMIT_RESENDS = KeyFamily(TextKey, "commit_resends")  # By channel: a day and a count.
 ACCESS_APPROVAL = KeyFamily(BytesKey, "access_approval")  # By repository key.
 TOOL_APPROVAL = KeyFamily(TextKey, "tool_approval")  # By `NAME:HASH`: a `ToolRequest`.

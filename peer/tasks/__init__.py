@@ -10,6 +10,7 @@ Each subpackage imports only those below it:
 - `merging` shows results to the submitter, and replays them onto the user's branch.
 - `replication` applies other peers' task messages, and replaces coordinators.
 - `submission` adds tasks and plans, and carries out the user's commands on them.
+- `progress` decides whether a task can progress, and why not.
 - `dispatch` assigns tasks to peers and engines, and starts workers.
 - `transfer` sends records, commits and files, and verifies those that arrive.
 - `workspace` prepares checkouts, and runs their setup and checks.

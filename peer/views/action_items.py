@@ -43,6 +43,7 @@ from peer.views.models import (
     ActionKind,
     make_action_item,
 )
+from peer.views.progress import list_pending_tasks, list_progress_items
 from peer.views.questions import list_agent_messages, list_direct_questions
 from peer.views.results import (
     list_result_items,
@@ -80,6 +81,7 @@ def list_action_items(
     elif outage := peer.home.problems.get_outage():
         items.append(_convert_problem(peer, outage))
     items += _list_own_items(peer, summarize=summarize)
+    items[:0] = list(list_progress_items(peer, list_pending_tasks(peer), items))
     items = [_redact_untrusted(peer, item) for item in items]
     if peer.caller.session_id is not None:
         items = list(_restrict_to_agent(peer, items))
@@ -129,10 +131,7 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Acti
     yield from _list_approvals(peer)
     yield from list_direct_questions(peer, summarize=summarize)
     yield from list_agent_messages(peer)
-    escalations = list(_list_escalations(peer))
-    for item in list_task_items(peer, summarize=summarize):
-        if not _is_escalated_approval(peer, item, escalations):
-            yield item
+    yield from list_task_items(peer, summarize=summarize)
     yield from list_result_items(peer, summarize=summarize)
     for vote in list_proposals(peer):
         if vote.state == "open" and peer.name in vote.missing:
@@ -144,22 +143,9 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Acti
         for problem in peer.home.problems.list_open()
         if problem.kind != "outage"
     ]
-    problems += escalations
+    problems += _list_escalations(peer)
     yield from sorted(problems, key=lambda item: (item.sender != peer.name, item.since))
     yield from list_skill_items(peer)
-
-
-def _is_escalated_approval(
-    peer: LocalPeer, item: ActionItem, escalations: Sequence[ActionItem]
-) -> bool:
-    """Return whether a check waits for an approval that its coordinator has also escalated."""
-    if item.kind != "blocked_check" or peer.caller.is_agent:  # Agents cannot read escalations.
-        return False
-    command = item.text.partition("`")[2].partition("`")[0]
-    return any(
-        f"`{command}`" in report.remedy and item.text.endswith(f"` on {report.sender}")
-        for report in escalations
-    )
 
 
 def _convert_problem(peer: LocalPeer, problem: Problem) -> ActionItem:

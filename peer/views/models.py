@@ -7,12 +7,15 @@ from typing import TYPE_CHECKING, Literal, get_args
 from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.storage.problems import ProblemKind
+from peer.tasks.progress.model import Progress
 from soma_protocol.messages import Severity
 from soma_protocol.records import record
 
 if TYPE_CHECKING:
     from peer.knowledge.mentoring.relations import MentoringStatus
     from peer.tasks.lifecycle.evidence import Evidence
+
+_UNASSESSED = Progress("unknown")
 
 
 @record
@@ -122,6 +125,7 @@ class TaskSummary(JsonModel):
     Attributes:
         state: One of submitted, scheduled, waiting, open, running, needs_input, merging,
             reviewing, review, done, failed or cancelled.
+        progress: Whether it continues without the user, and otherwise why not.
         name: Its name in its plan.
         plan: The id of the batch in which it was submitted.
         question: Its agent's question, in the state `needs_input`. The text is untrusted. It is
@@ -222,6 +226,7 @@ class TaskSummary(JsonModel):
     needs_acceptance: bool = False
     held_by: tuple[str, ...] = ()
     pending_answer: str | None = None
+    progress: Progress = _UNASSESSED
 
     @property
     def runner_with_engine(self) -> str:
@@ -232,6 +237,8 @@ class TaskSummary(JsonModel):
     @property
     def state_label(self) -> str:
         """The state for a table. A done task has the user's next step instead, if there is one."""
+        if self.progress.is_troubled:
+            return self.progress.state
         if self.reverted or self.stranded:
             return "reverted" if self.reverted else "stranded"
         if self.needs_acceptance:
@@ -258,7 +265,6 @@ class TaskSummary(JsonModel):
 
 
 TaskActionKind = Literal[
-    "blocked_check",
     "draft",
     "expired_lease",
     "failed_baseline",
@@ -281,7 +287,9 @@ ActionKind = Literal[
     "more_tasks",
     "question",
     "signature",
+    "stalled",
     "stopped",
+    "unknown_progress",
     "vote",
 ]
 
@@ -299,7 +307,7 @@ class ActionItem(JsonModel):
         sender: The peer that it comes from, which may be the local one.
         id: The id of the message behind it, if any.
         report_count: The number of times that the sender has escalated it.
-        tasks: For the kind `unaccepted`, the ids of its tasks.
+        tasks: For the kinds `unaccepted`, `stalled` and `unknown_progress`, the ids of its tasks.
     """
 
     kind: ActionKind
@@ -318,6 +326,7 @@ class ActionItem(JsonModel):
         """Whether the user has to act, as opposed to only being informed."""
         return self.severity == "critical" or self.kind in (
             "merge",
+            "stalled",
             "stranded_tasks",
             "question",
             "unaccepted",

@@ -39,9 +39,11 @@ from peer.tasks.merging.gate import list_findings
 from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.merging.unmerged import UserBranch, open_task_branch
 from peer.tasks.policy import permissions
+from peer.tasks.progress.assess import assess_tasks, lacks_commits
 from peer.views.action_items import list_action_items, summarize_action_items
 from peer.views.activity import ROUTINE_METHODS, ActivityEntry, summarize_activity
 from peer.views.models import ActionItem
+from peer.views.progress import summarize_incidents
 from peer.views.questions import is_awaiting_user
 from peer.views.results import (
     find_holders,
@@ -57,6 +59,7 @@ from soma_protocol.records import record
 
 MAX_SECTION_ENTRIES = 8
 MAX_READY_ENTRIES = 30
+_MAX_INCIDENT_ENTRIES = 12
 _MAX_QUOTE_CHARS = 220
 _MAX_REMEDY_CHARS = 1_000
 _INDENTS = ("  ", "    ")  # For entries and for their detail lines.
@@ -80,6 +83,9 @@ class WorkReport(JsonModel):
             `evidence` is as in a task.
             `pending_action` is the user's last command that the coordinator has not confirmed.
         open: The other tasks in the same format, with the reason for their state as `result`.
+            `progress` is as in a task.
+        incidents: The failovers, adoptions, restarts, faults and limits, oldest first. Each has a
+            `kind`, a `machine`, an untrusted `text`, its first time `at` and the ids of its `tasks`.
         events: Other recent events.
         cost: The agents' cost in US dollars.
         budgets: The state of the budgets of the whole cluster, as in `Peer.spending`.
@@ -97,20 +103,21 @@ class WorkReport(JsonModel):
     tokens: int
     cost: float
     budgets: tuple[Row, ...]
+    incidents: tuple[Row, ...] = ()
 
     def lines(self) -> Iterator[str]:
         """Yield the report as lines of text."""
         yield from (self._format_summary(), *map(_describe_budget, self.budgets))
-        urgent = [item for item in self.action_items if item.needs_user]
+        urgent = [item for item in self.action_items if _is_prominent(item)]
         title = summarize_action_items(self.action_items)
         unlisted = [item for item in urgent if not self._is_listed_below(item)]
         yield from _make_item_section(title, unlisted, "! ").format_lines(*_INDENTS)
 
-        for section in self._list_task_sections():
+        for section in (*self._list_incident_sections(), *self._list_task_sections()):
             yield ""
             yield from section.format_lines(*_INDENTS)
 
-        warnings = [item for item in self.action_items if not item.needs_user]
+        warnings = [item for item in self.action_items if not _is_prominent(item)]
         events = [event.to_entry() for event in self.events]
         if self.unread:
             events.append(Entry(f"{format_count(self.unread, 'unread message')}: `peer inbox`"))
@@ -142,6 +149,16 @@ class WorkReport(JsonModel):
     def _list_shown_result_ids(self) -> set[str]:
         unchanged = [task for task in self.done if task["evidence"] == "no_change"]
         return {task["id"] for task in (*self.not_ready, *unchanged[-MAX_SECTION_ENTRIES:])}
+
+    def _list_incident_sections(self) -> Iterator[Section]:
+        entries = []
+        for incident in self.incidents[:_MAX_INCIDENT_ENTRIES]:
+            ids = incident["tasks"]
+            tasks = f"{len(ids)} tasks" if len(ids) > 1 else ids[0][:8]
+            entries.append(Entry(f"{incident['at'][11:16]} {incident['text']} ({tasks})"))
+        if entries:
+            omitted_count = len(self.incidents) - len(entries)
+            yield Section("What happened (UTC)", entries, omitted_count, "peer report --json")
 
     def _list_task_sections(self) -> Iterator[Section]:
         unaccepted = [task for task in self.not_ready if task["needs_acceptance"]]
@@ -185,11 +202,15 @@ class WorkReport(JsonModel):
             labels.append(task["id"][:8])
             if task["agent"]:
                 labels.append(task["agent"])
-            if task["state"] != "done":
+            if task["progress"]["state"] in ("stalled", "unknown"):
+                labels.append(task["progress"]["state"])
+            elif task["state"] != "done":
                 labels.append(task["state"])
             if task["evidence"]:
                 labels.append(describe_evidence(task["evidence"]))
-            if any(task["id"] in item.tasks for item in self.action_items):
+            if any(
+                item.kind == "unaccepted" and task["id"] in item.tasks for item in self.action_items
+            ):
                 labels.append(f"needs `peer task accept {task['id'][:8]}`")
             labels += [name for name in ("reverted", "stranded") if task.get(name)]
             if task["pending_action"] not in (None, "merged"):
@@ -199,6 +220,10 @@ class WorkReport(JsonModel):
         earlier = tasks[:-MAX_SECTION_ENTRIES]
         command = "peer task list --all" if earlier else ""
         return Section(title, entries, len(earlier), command)
+
+
+def _is_prominent(item: ActionItem) -> bool:
+    return item.needs_user or item.kind == "unknown_progress"
 
 
 def _describe_ready_task(task: Row) -> Entry:
@@ -248,6 +273,8 @@ def _list_unmerged_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
                 if key not in branches:
                     branches[key] = open_task_branch(peer, task)
                 row["conflicts"] = branches[key].find_conflicts(task)
+        if lacks_commits(peer, task):  # It has an action item too.
+            continue
         yield row | {
             "id": task.id,
             "text": one_line(task.text, 100),
@@ -313,7 +340,11 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
     # Sort before formatting, which drops the milliseconds.
     tasks.sort(key=lambda row: row["since"])
     tasks = [row | {"since": format_timestamp(row["since"])} for row in tasks]
+    affected = [
+        task for task in peer.home.tasks.list_with_incidents() if not is_hidden_task(peer, task)
+    ]
     return WorkReport(
+        incidents=tuple(summarize_incidents(peer, affected, since_ms)),
         peer=peer.name,
         since=format_timestamp(since_ms),
         action_items=tuple(action_items),
@@ -352,7 +383,9 @@ def _list_task_rows(peer: LocalPeer, since_ms: int) -> Iterator[Row]:
     blocked = [
         task for task in peer.home.tasks.list_by_state(("failed",)) if task.open_dependencies
     ]
-    for task in reversed([*peer.home.tasks.list_recent(since_ms), *blocked]):
+    tasks = [*peer.home.tasks.list_recent(since_ms), *blocked]
+    progress = assess_tasks(peer, tasks)
+    for task in reversed(tasks):
         if (
             task.method not in ROUTINE_METHODS
             # An approval that this peer has requested is listed as an action item.
@@ -365,6 +398,7 @@ def _list_task_rows(peer: LocalPeer, since_ms: int) -> Iterator[Row]:
                 "id": task.id,
                 "peer": peer.name,
                 "state": state,
+                "progress": progress[task.id].to_json(),
                 "evidence": derive_evidence(task),
                 "since": task.since_ms,
                 "text": one_line(task.text or task.method, 100),

@@ -24,6 +24,7 @@ from peer.tasks.lifecycle.merge_records import is_reverted, is_stranded
 from peer.tasks.lifecycle.merge_state import is_left_behind
 from peer.tasks.merging.self_running import classify_name
 from peer.tasks.policy.acceptance import has_unaccepted_evidence, list_unaccepted_paths
+from peer.tasks.progress.assess import lacks_commits
 from peer.views.models import ActionItem, make_action_item
 from peer.views.questions import is_awaiting_user
 from soma_protocol.messages import Severity
@@ -117,7 +118,7 @@ def list_result_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Ac
     tasks = [
         task
         for task in list_open_results(peer)
-        if is_awaiting_user(task) and not is_stranded(peer, task)
+        if is_awaiting_user(task) and not (is_stranded(peer, task) or lacks_commits(peer, task))
     ]
     weak = [task for task in tasks if has_unaccepted_evidence(peer, task)]
     for evidence in get_args(Evidence):

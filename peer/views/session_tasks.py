@@ -12,6 +12,7 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.evidence import (
     qualify_state,
 )
+from peer.tasks.progress.assess import assess_progress
 from peer.views.results import (
     is_unmerged,
     needs_acceptance,
@@ -48,7 +49,9 @@ def list_session_tasks(peer: LocalPeer) -> list[tuple[Task, str]]:
             continue
         task = peer.home.tasks.get(task_id)
         state: str = get_displayed_state(peer, task)[0]
-        if needs_acceptance(peer, task):
+        if (progress := assess_progress(peer, task)).is_troubled:
+            state = f"{progress.state}: {progress.reason}"
+        elif needs_acceptance(peer, task):
             state = "done, not accepted"
         elif is_unmerged(task):
             state = "done, not merged"

@@ -39,7 +39,7 @@ from peer.storage.paths import Identity, diagnose_unwritable_disk
 from peer.tasks.budgets.cluster import list_cluster_budgets
 from peer.tasks.dispatch.engine_offers import list_peer_engines
 from peer.tasks.dispatch.team_work import AnnouncedWork
-from peer.tasks.submission.readiness import assess_start
+from peer.tasks.progress.start import assess_start
 from peer.views import tasks
 from peer.views.action_items import find_outage, list_action_items
 from peer.views.models import (

@@ -27,10 +27,12 @@ from peer.tasks.lifecycle.merge_records import is_reverted, is_stranded
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.policy.permissions import is_approved
+from peer.tasks.progress.assess import assess_progress
 from peer.tasks.workspace.hints import list_task_hints, prepend_hints
 from peer.terminal.state import is_attached
 from peer.views import models
 from peer.views.models import ActionItem, ActionKind, make_action_item
+from peer.views.progress import summarize_incidents
 from peer.views.questions import is_awaiting_user, list_task_questions
 from peer.views.results import find_holders, is_on_peer_branch, list_open_results, needs_acceptance
 from soma_protocol import DAY_MS, wire
@@ -74,6 +76,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         text=task.text,
         method=task.method,
         state=state,
+        progress=assess_progress(peer, task),
         name=task.name,
         plan=task.plan,
         question=task.question if is_asking else None,
@@ -250,7 +253,7 @@ def _get_last_renewal(peer: LocalPeer, task: Task) -> str | None:
         return None
     neighbour = peer.home.neighbours.all().get(peer.short_name(task.assignee or ""))
     return (
-        format_timestamp(neighbour.seen_wall_ms)
+        format_timestamp(neighbour.seen_wall_ms - (neighbour.delay_ms or 0))
         if neighbour and task.lease_id in neighbour.work
         else None
     )
@@ -281,6 +284,7 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
         "failed_attempts": task.failed_attempts,
         "key": task.key,
         "attempts": _summarize_attempts(peer, task),
+        "incidents": summarize_incidents(peer, [task]),
         "check": get_check_result(task),
         "can_repair": baselines.can_repair(peer, task),
         "notes": [
@@ -420,7 +424,6 @@ def list_task_items(peer: LocalPeer, *, summarize: bool = True) -> list[ActionIt
     return [
         *list_task_questions(peer),
         *_list_failed_baselines(peer),
-        *_list_blocked_checks(peer),
         *items,
         *_list_expired_leases(peer),
     ]
@@ -440,24 +443,6 @@ def _list_failed_baselines(peer: LocalPeer) -> Iterator[ActionItem]:
         remedy = "; ".join([f"read the output with `peer task show {short_id}`", *steps])
         remedy = prepend_hints(peer, first, remedy)
         yield make_action_item(peer, "failed_baseline", short_id, text, remedy, first.since_ms)
-
-
-def _list_blocked_checks(peer: LocalPeer) -> Iterator[ActionItem]:
-    """Yield one item for each reason why another coordinator cannot check the user's tasks."""
-    tasks_by_reason = {
-        task.reason: task
-        for task in peer.home.tasks.list_by_state(("waiting", "merging"))
-        if task.is_replica and task.is_blocked and is_awaiting_user(task)
-    }
-    for reason, task in tasks_by_reason.items():
-        short_id = task.id[:8]
-        name = peer.short_name(task.coordinator)
-        text = f"task {short_id} is {one_line(reason, 140)}"
-        remedy = (
-            f"{name} keeps trying; fix the cause there, or run `peer task move --from {name} --to "
-            "NAME`"
-        )
-        yield make_action_item(peer, "blocked_check", short_id, text, remedy, task.since_ms)
 
 
 def _list_expired_leases(peer: LocalPeer) -> Iterator[ActionItem]:

@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 
 from peer.api.peer import Peer
 from peer.core.text import Row, format_count
+from peer.tasks.progress.start import assess_start
 from peer.tasks.submission.drafts import edit_draft
-from peer.tasks.submission.readiness import assess_start
 from peer.web import filters
 from peer.web.models import Form, FormResult, Page, PageRequest, require_form_text
 from peer.web.task_list import build_task_row

@@ -15,8 +15,8 @@ from peer.storage.paths import expand_user_path
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.dispatch.assignee import holds_attempt
 from peer.tasks.lifecycle.methods import uses_agent
+from peer.tasks.progress.start import assess_start
 from peer.tasks.submission.prepare import PreparedTasks, prepare_tasks
-from peer.tasks.submission.readiness import assess_start
 from peer.tasks.submission.request import NewTask
 from peer.tasks.transfer.attempt_logs import read_log_tail
 from peer.tick.overlap import find_overlaps_before_submission

@@ -326,4 +326,4 @@ def test_approval_that_blocks_a_remote_check_is_listed_once() -> None:
     homes.open_problem(core, "network_access", "critical", "hosts", advice, network.clock.wall_ms())
     network.run_rounds(2)
     assert list_kinds(f"blocked: {advice} on core") == ["escalation"]
-    assert "blocked_check" in list_kinds("blocked: run `peer task allow other` on core")
+    assert "stalled" in list_kinds("blocked: run `peer task allow other` on core")

@@ -23,7 +23,7 @@ from peer.integrations.mcp.gateway_client import query_gateway
 from peer.platform.processes import find_processes_by_variable
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.tasks.submission.readiness import assess_start
+from peer.tasks.progress.start import assess_start
 from peer.tasks.tool_servers.approvals import list_tool_requests
 from peer.worker import tool_servers
 from peer.worker.attempt import Attempt

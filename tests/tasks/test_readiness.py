@@ -10,9 +10,9 @@ from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.lifecycle.baselines import classify_failure
+from peer.tasks.progress.start import assess_start
 from peer.tasks.submission.commands import submit_command
 from peer.tasks.submission.prepare import prepare_tasks
-from peer.tasks.submission.readiness import assess_start
 from peer.tasks.submission.repair import submit_repair
 from peer.tasks.submission.request import NewTask
 from peer.tasks.submission.submit import add_task, submit_tasks

@@ -6,7 +6,7 @@ import pytest
 
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.baselines import classify_failure
-from peer.tasks.submission.readiness import assess_start
+from peer.tasks.progress.start import assess_start
 from peer.tasks.submission.repair import submit_repair
 from peer.views.tasks import list_task_items
 from soma_protocol.errors import UsageError

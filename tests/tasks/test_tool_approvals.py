@@ -8,7 +8,7 @@ import pytest
 
 from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.rows import Task
-from peer.tasks.submission.readiness import assess_start
+from peer.tasks.progress.start import assess_start
 from peer.tasks.submission.tool_notes import find_unoffered_server, list_server_lacks
 from peer.tasks.tool_servers.approvals import list_task_requests, list_tool_requests
 from peer.tasks.workspace.network_access import find_attempt_blocker, withdraw_obsolete_requests

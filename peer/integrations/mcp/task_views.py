@@ -26,7 +26,7 @@ from peer.integrations.mcp.task_access import TaskAccess, is_woken
 from peer.storage.tasks.rows import Task
 from peer.tasks.merging.diff import TaskDiff, read_unmerged_diff
 from peer.tasks.merging.merge import select_tasks
-from peer.tasks.submission.readiness import assess_start
+from peer.tasks.progress.start import assess_start
 from peer.tasks.transfer.attempt_logs import read_log_tail
 from peer.views.report import build_report
 from peer.views.results import list_open_results
@@ -98,7 +98,7 @@ class TaskViewer:
         items = tuple(
             item
             if item.task_id in ids
-            or item.kind in ("merge", "more_tasks")
+            or item.kind in ("merge", "more_tasks", "stalled", "unknown_progress")
             or (item.kind == "unaccepted" and may_read_results)
             else replace(
                 item, text=f"a notice for your user ({item.kind})", remedy="see `peer status`"
@@ -113,6 +113,11 @@ class TaskViewer:
             done=done,
             open=unfinished,
             events=(),
+            incidents=tuple(
+                row | {"tasks": readable}
+                for row in report.incidents
+                if (readable := [task_id for task_id in row["tasks"] if task_id[:ID_CHARS] in ids])
+            ),
         )
         yield from format_page(report.lines(), start)
         yield "The commands are for your user. You have read_result and the other views."

@@ -30,11 +30,12 @@ from peer.integrations.mcp.task_access import NO_REPOSITORY, TaskAccess
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.tasks.policy import confinement
 from peer.tasks.policy.permissions import list_shared_squads
+from peer.tasks.progress.assess import has_unsent_messages_for
+from peer.tasks.progress.start import assess_start
 from peer.tasks.submission.agent_plan import parse_agent_plan
 from peer.tasks.submission.checkout_warnings import list_config_warnings, list_missing_file_warnings
 from peer.tasks.submission.plan_file import Plan
 from peer.tasks.submission.prepare import prepare_tasks
-from peer.tasks.submission.readiness import assess_start, has_unsent_messages_for
 from peer.tasks.submission.request import NewTask
 from peer.views.models import TaskSummary
 from soma_protocol.errors import HumanNeededError, UsageError

@@ -61,6 +61,7 @@ class PendingCommand:
     action: str
     text: str
     data: dict[str, Any] = field(compare=False)  # This keeps a task hashable.
+    at: int = 0  # The Unix time in milliseconds at which the user gave it.
 
 
 class Task(NamedTuple):

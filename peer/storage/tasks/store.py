@@ -217,6 +217,10 @@ class TaskStore(TaskHistory):
         where += " ('submitted', 'waiting', 'open', 'running', 'merging', 'reviewing')"
         return self._select(f"{where} ORDER BY row_id DESC", since_ms)
 
+    def list_with_incidents(self) -> list[Task]:
+        """Return the tasks that have any incident, oldest first."""
+        return self._select("incidents <> '[]' ORDER BY row_id")
+
     def list_announceable(self, since_ms: int) -> list[Task]:
         """Return candidates for announcements: started tasks, then queued, then completed ones.
 

@@ -10,27 +10,22 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
-from peer.core.clock import read_clock
-from peer.core.labels import accepts_labels
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.delivery.between_ticks import refresh_heartbeats
-from peer.governance.authorization import get_authorization
 from peer.governance.squads import find_owner_squad, list_own_machines
-from peer.health.liveness import evaluate_liveness
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.tasks.dispatch.assign import select_coordinator, validate_remote_task
-from peer.tasks.dispatch.engine_offers import offers_engine, split_engine_option
-from peer.tasks.lifecycle.leases import get_advertised_capacity
+from peer.tasks.dispatch.engine_offers import split_engine_option
 from peer.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.policy.succession import find_acting_coordinator
 from peer.tasks.policy.workers import is_worker
+from peer.tasks.progress.machines import describe_unsuitability, find_absence, is_overdue
 from peer.tasks.submission.checkout_warnings import list_local_only_paths
 from peer.tasks.submission.request import NewTask
 from peer.tasks.submission.tool_notes import find_unoffered_server
 from soma_protocol.errors import SomaError
-from soma_protocol.failure_detector import classify_liveness
 from soma_protocol.records import replace
 from soma_protocol.tasks import LOCAL_ONLY_METHODS, PLAN
 
@@ -80,12 +75,7 @@ def choose_destinations(
 
 def list_ready_machines(peer: LocalPeer, task: NewTask, origin: TaskOrigin) -> list[str]:
     """Return the user's other machines that could run a task, by their last heartbeats."""
-    return [
-        name
-        for name in list_own_machines(peer)
-        if not (describe_absence(peer, name) or describe_unsuitability(peer, name, task, origin))
-        if not _describe_missing_server(peer, name, task)
-    ]
+    return [name for name in list_own_machines(peer) if not _describe_obstacle(peer, name, task)]
 
 
 def _lacks_destination(peer: LocalPeer, task: NewTask) -> bool:
@@ -113,7 +103,7 @@ def _send_group(
     """Address linked tasks to the user's machines, or else return the reason why they stay."""
     squad = find_owner_squad(peer)
     coordinator = peer.short_name(find_acting_coordinator(peer, squad))
-    has_coordinator = coordinator in machines and not describe_absence(peer, coordinator)
+    has_coordinator = coordinator in machines and not _describe_obstacle(peer, coordinator)
     addressed = {}
     for name, task in group.items():
         options = task.options
@@ -121,12 +111,7 @@ def _send_group(
             if reason := _describe_local_option(options):
                 return reason
             if not (ready := list_ready_machines(peer, task, origin)):
-                return "; ".join(
-                    describe_absence(peer, other)
-                    or describe_unsuitability(peer, other, task, origin)
-                    or _describe_missing_server(peer, other, task)
-                    for other in machines
-                )
+                return "; ".join(_describe_obstacle(peer, other, task) for other in machines)
             # The peer of `on` coordinates its own task.
             options = options if has_coordinator else replace(options, on=ready[0])
         elif options.squad or peer.short_name(options.on) not in machines:
@@ -165,35 +150,20 @@ def _describe_local_option(options: TaskOptions) -> str:
     return ""
 
 
-def describe_absence(peer: LocalPeer, name: str) -> str:
-    """Explain why a machine takes no tasks at all now, or return ""."""
-    neighbour = peer.home.neighbours.all().get(name)
-    if neighbour is None:
-        return f"{name} has not joined yet"
+def _describe_obstacle(peer: LocalPeer, name: str, task: NewTask | None = None) -> str:
+    """Explain why a machine should not get a new task, or any task, or return ""."""
+    absence = find_absence(peer, name)
+    if absence and absence.code != "outdated":
+        return absence.reason
+    # Heartbeats were just read. A wrong clock alone does not keep work from a machine.
+    if is_overdue(peer, name):
+        return f"{name} is offline"
     if not is_worker(peer, name):
         return f"{name} is not a worker"
-    state = evaluate_liveness(peer, get_authorization(peer), neighbour, read_clock(peer.clock))
-    if state == "halted":
-        return f"{name} is halted"
-    # A heartbeat that is new here may have been written long ago, while this machine slept.
-    age_ms = max(peer.clock.wall_ms() - neighbour.at, 0)
-    is_old = classify_liveness(age_ms, neighbour.next_tick_ms, neighbour.mean_interval_ms) == "dead"
-    return f"{name} is offline" if is_old or state not in ("alive", "late") else ""
-
-
-def describe_unsuitability(peer: LocalPeer, name: str, task: NewTask, origin: TaskOrigin) -> str:
-    """Explain which engine, method or label of a task a machine lacks, or return ""."""
-    capacity = get_advertised_capacity(peer.home.neighbours.all().get(name))
-    options = split_engine_option(task.options)
-    if not capacity.engines:
-        return f"{name} has no agent available"
-    if not offers_engine(peer, name, options, ""):
-        return f"{name} does not offer {options.engine or options.model}"
-    if task.method not in capacity.methods:
-        return f"{name} does not have the method {task.method}"
-    if not accepts_labels(capacity.labels, options.labels):
-        return f"{name} does not accept its labels"
-    return ""
+    if task is None:
+        return ""
+    lack = describe_unsuitability(peer, name, task.method, task.options)
+    return lack or _describe_missing_server(peer, name, task)
 
 
 def _describe_missing_server(peer: LocalPeer, name: str, task: NewTask) -> str:

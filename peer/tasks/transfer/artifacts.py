@@ -42,6 +42,7 @@ from peer.mail.encryption import find_encryption_key
 from peer.mail.save_attachments import sanitize_filename
 from peer.platform.deletion import delete_tree
 from peer.platform.encoding import decode_losslessly, encode_losslessly
+from peer.storage import state_keys
 from peer.storage.paths import make_private_folder, open_atomic_private
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
@@ -480,6 +481,22 @@ def unpack_queue(peer: LocalPeer, queue: MergeQueue) -> MergeQueue:
 
 
 def _verify_commits(
+    peer: LocalPeer, queue: MergeQueue, subject: str, claims: list[CommitClaim], commits: _Commits
+) -> None:
+    """Run `_require_commits`, and record for the views whether commits are missing."""
+    key = state_keys.COMMITS_MISSING[subject]
+    try:
+        _require_commits(peer, queue, subject, claims, commits)
+    except commit_transfer.CommitsMissingError:
+        with peer.home.transaction(durable=False):
+            peer.home.state.put(key, 1)
+        raise
+    if peer.home.state.has(key):
+        with peer.home.transaction(durable=False):
+            peer.home.state.delete(key)
+
+
+def _require_commits(
     peer: LocalPeer, queue: MergeQueue, subject: str, claims: list[CommitClaim], commits: _Commits
 ) -> None:
     """Verify new claims, and check that the mirror still has the commits of earlier ones."""

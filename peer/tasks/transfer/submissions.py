@@ -219,6 +219,7 @@ def queue_command(
         action=action,
         text=updates.truncate_for_message(text),
         data=data,
+        at=peer.clock.wall_ms(),
     )
     was_open = allowances.is_open(peer, task.allowance_holder)
     peer.home.task_sync.set_standbys(task.row_id, task.standbys)

@@ -1,6 +1,6 @@
 """Decide how far submitted work has progressed, and whether this machine may sleep.
 
-Every interface takes both from `assess_start`. It reads only the home, so the caller ticks first.
+`assess_start` takes every obstacle from `assess_progress`, and adds the steps of a start.
 A coordinator verifies a queue's commits before the baseline, which therefore also confirms them.
 """
 
@@ -9,29 +9,32 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Literal, get_args
 
+from peer.core.clock import read_clock
 from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel, format_duration
+from peer.delivery.heartbeat_age import estimate_silence_ms
 from peer.governance.authorization import get_authorization
 from peer.governance.home_peers import find_home_peers, open_home_peer
 from peer.storage.tasks.rows import Task
-from peer.tasks.budgets.cluster import find_exhausted_reason
-from peer.tasks.dispatch.engine_offers import list_possible_workers
 from peer.tasks.lifecycle import baselines
 from peer.tasks.lifecycle.merge_state import is_baseline_due, is_paused_by_baseline
-from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.lifecycle.transitions import OPEN_STATES
-from peer.tasks.policy.workers import accepts_tasks
-from peer.tasks.submission.destination import describe_absence, describe_unsuitability
-from peer.tasks.submission.request import NewTask
+from peer.tasks.progress.assess import (
+    assess_tasks,
+    has_unconfirmed_command,
+    has_unsent_messages_for,
+)
+from peer.tasks.progress.machines import is_overdue, list_live_standbys, list_workers
+from peer.tasks.progress.model import AbsenceCode, Progress
 from peer.tasks.tool_servers import offers
 from peer.tasks.transfer.allowances import lacks_allowance
 from peer.tasks.transfer.submissions import is_unaccepted
 from peer.tasks.workspace.hints import list_task_hints
 from soma_protocol.records import record, replace
-from soma_protocol.tasks import PLAN, ReasonCode
+from soma_protocol.tasks import PLAN
 
 StoppedStage = Literal["baseline_failed", "failed", "blocked", "offline"]
-PendingStage = Literal["sending", "accepting", "baseline", "assigning"]
+PendingStage = Literal["sending", "unknown", "accepting", "baseline", "assigning"]
 # Several tasks are at the first of these stages that applies to any of them.
 Stage = Literal[
     StoppedStage, PendingStage, "local", "needs_user", "repairing", "untried", "ready", "idle"
@@ -43,6 +46,7 @@ _SUMMARIES: dict[Stage, str] = {
     "blocked": "the work cannot start yet",
     "offline": "{} is not available",
     "sending": "the work has not been sent to {} yet",
+    "unknown": "the progress is unknown: {}",
     "accepting": "{} has not accepted the work yet",
     "baseline": "the baseline on {} has not passed yet",
     "assigning": "{} has not confirmed the start yet",
@@ -53,17 +57,6 @@ _SUMMARIES: dict[Stage, str] = {
     "ready": "{} has the work, so this machine may sleep",
     "idle": "no task is pending",
 }
-_BLOCKING_CODES: tuple[ReasonCode, ...] = (
-    "access_needed",
-    "check_access_needed",
-    "check_blocked",
-    "engines_paused",
-    "login_missing",
-    "engine_missing",
-    "tools_missing",
-    "cluster_budget",
-    "daily_budget",
-)
 
 
 @record
@@ -78,6 +71,8 @@ class StartStatus(JsonModel):
         task: The id of a task at that stage, or "".
         may_sleep: Whether other machines have all pending work, its baselines have passed, and
             none of it is known to wait for an approval or for this machine.
+        standbys: The machines that can take over if the coordinator fails, in their order.
+        standby_summary: The same as a clause, or "" if no other machine coordinates the work.
     """
 
     stage: Stage
@@ -86,6 +81,8 @@ class StartStatus(JsonModel):
     remedy: str = ""
     task: str = ""
     may_sleep: bool = False
+    standbys: tuple[str, ...] = ()
+    standby_summary: str = ""
 
     @property
     def is_pending(self) -> bool:
@@ -106,7 +103,7 @@ def assess_start(peer: LocalPeer, task_ids: Sequence[str] | None = None) -> Star
     if task_ids is None:
         status = overall = _assess_home(peer)
     else:
-        status = _assess_tasks(peer, [*map(peer.home.tasks.get, task_ids)])
+        status = _combine_stages(peer, [*map(peer.home.tasks.get, task_ids)])
         overall = _assess_home(peer) if status.stage == "ready" else status
     if status.stage == "ready" and overall.is_pending:
         return overall  # A wait continues until earlier work is confirmed too.
@@ -124,16 +121,6 @@ def has_passed_baseline(peer: LocalPeer, task: Task) -> bool:
     if queue is None or queue.state.baseline != "passed":
         return False
     return bool(queue.state.config.setup or queue.state.config.check)
-
-
-def has_unsent_messages_for(peer: LocalPeer, name: str) -> bool:
-    """Return whether a submission or another message for a peer is not in the shared folder yet."""
-    address = peer.full_address(name)
-    return bool(
-        any(recipient == address for _, recipient in peer.home.task_sync.list_unsent_submissions())
-        or peer.home.sent.list_waiting(address, 1)
-        or any(page.delivered_at is None for page in peer.home.sent.list_open_pages(address))
-    )
 
 
 def _make_status(
@@ -155,9 +142,9 @@ def _assess_home(peer: LocalPeer) -> StartStatus:
     tasks += [
         task
         for task in peer.home.tasks.list_own_replicas()
-        if _has_unconfirmed_command(task) or (is_unaccepted(task) and task.state == "failed")
+        if has_unconfirmed_command(task) or (is_unaccepted(task) and task.state == "failed")
     ]
-    status = _assess_tasks(peer, tasks)
+    status = _combine_stages(peer, tasks)
     for name in find_home_peers(peer.home) if status.stage == "ready" else ():
         with open_home_peer(peer, peer.full_address(name)) as other:
             if other is not None and other.home.tasks.has_active_task():
@@ -165,31 +152,36 @@ def _assess_home(peer: LocalPeer) -> StartStatus:
     return status
 
 
-def _assess_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> StartStatus:
+def _combine_stages(peer: LocalPeer, tasks: Sequence[Task]) -> StartStatus:
     # A retry, a rebase or a repair names one task, but it also resumes others.
     changing = {
         task.code.queue or task.plan
         for task in peer.home.tasks.list_own_replicas()
-        if task.state == "submitted" or _has_unconfirmed_command(task)
+        if task.state == "submitted" or has_unconfirmed_command(task)
     } - {None}
     local_names = {peer.name, *find_home_peers(peer.home)}
     statuses = []
-    for task in _add_awaited_tasks(peer, tasks):
+    tasks = _add_awaited_tasks(peer, tasks)
+    results = assess_tasks(peer, tasks)
+    for task in tasks:
+        obstacle = _convert_obstacle(peer, task, results[task.id])
         is_outdated = (task.code.queue or task.plan) in changing and not is_unaccepted(task)
-        if is_outdated or task.state == "submitted" or _has_unconfirmed_command(task):
-            status = _assess_delivery(peer, task, local_names)
+        if is_outdated or task.state == "submitted" or has_unconfirmed_command(task):
+            status = _assess_delivery(peer, task, local_names, obstacle)
         elif task.state == "done" or (task.state == "cancelled" and task.origin.is_repair):
             continue
         else:
-            status = _find_obstacle(peer, task) or _assess_progress(peer, task, local_names)
+            status = obstacle or _find_stage(peer, task, local_names)
         if status.is_stopped:
             remedy = "\n".join([*list_task_hints(peer, task), status.remedy])
             status = replace(status, remedy=remedy)
         statuses.append(replace(status, task=task.id))
     stages = get_args(Stage)
-    return min(
+    status = min(
         statuses, key=lambda status: stages.index(status.stage), default=_make_status("idle")
     )
+    standbys, summary = _describe_standbys(peer, tasks)
+    return replace(status, standbys=standbys, standby_summary=summary)
 
 
 def _add_awaited_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> list[Task]:
@@ -212,11 +204,9 @@ def _add_awaited_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> list[Task]:
     return [task for _, task in sorted(visited.items())]
 
 
-def _has_unconfirmed_command(task: Task) -> bool:
-    return any(command.action != "merged" for command in task.pending_commands)
-
-
-def _assess_delivery(peer: LocalPeer, task: Task, local_names: set[str]) -> StartStatus:
+def _assess_delivery(
+    peer: LocalPeer, task: Task, local_names: set[str], obstacle: StartStatus | None
+) -> StartStatus:
     """Explain why a coordinator has not confirmed a task or a command."""
     name = peer.short_name(task.coordinator or peer.address)
     if not get_authorization(peer).may_act:
@@ -227,81 +217,49 @@ def _assess_delivery(peer: LocalPeer, task: Task, local_names: set[str]) -> Star
         return _make_status("accepting", name, remedy=f"next: `peer tick --as {name}`")
     detail = ""
     if neighbour := peer.home.neighbours.all().get(name):
-        age_s = max(peer.clock.wall_ms() - neighbour.at, 0) / 1000
+        age_s = estimate_silence_ms(neighbour, read_clock(peer.clock)) / 1000
         detail = f"last seen {format_duration(age_s)} ago"
-    return _find_absence(peer, name) or _make_status("accepting", name, detail)
+    # Other obstacles come from a record that the pending change replaces.
+    if obstacle and obstacle.stage in ("offline", "unknown"):
+        return obstacle
+    return _make_status("accepting", name, detail)
 
 
-def _find_absence(peer: LocalPeer, name: str) -> StartStatus | None:
-    # The heartbeats of another cluster are unknown here.
-    if name == peer.name or "@" in name or not (reason := describe_absence(peer, name)):
-        return None
-    remedy = f"run `peer doctor` on {name}, or `peer task move --from {name} --to {peer.name}` here"
-    return _make_status("offline", name, reason, remedy)
-
-
-def _find_obstacle(peer: LocalPeer, task: Task) -> StartStatus | None:
-    """Return the status of a task that has failed or cannot start, and otherwise None."""
-    name = peer.short_name(task.coordinator or peer.address)
-    short_id = task.id[:8]
-    if task.is_finished:
-        remedy = f"fix the cause, then run `peer task retry {short_id}`"
+def _convert_obstacle(peer: LocalPeer, task: Task, progress: Progress) -> StartStatus | None:
+    """Return the status of a task that has failed or is not known to progress, or else None."""
+    name = progress.machine
+    if progress.state == "finished":
+        remedy = f"fix the cause, then run `peer task retry {task.id[:8]}`"
         return _make_status("failed", name, task.reason or task.state, remedy)
-    if is_paused_by_baseline(task):
-        remedy = baselines.describe_remedy(peer, task)
-        return _make_status("baseline_failed", name, task.reason, remedy)
-    is_held = task.awaiting_approval or peer.home.tasks.is_held_by_assignee(task)
-    if is_held and not task.is_awaiting_access:
-        reason = task.reason or "it needs a steward's approval"
-        return _make_status("blocked", name, reason, "see `peer steward approvals`")
-    is_postponed = task.state == "waiting" and task.reason and not task.open_dependencies
-    # The merge queue keeps trying, as it does while commits are on their way.
-    is_postponed = is_postponed and not (task.code.needs_baseline and not task.interruptions)
-    is_blocked = task.state != "running" and task.reason_code in _BLOCKING_CODES
-    if is_held or is_blocked or (is_postponed and task.reason_code != "result_sent"):
-        remedy = f"the task stays queued; see `peer task show {short_id}`"
-        return _make_status("blocked", name, task.reason, remedy)
-    if task.is_coordinated_here and get_authorization(peer).halts:
-        return _make_status("blocked", name, f"{name} is halted", "a steward can run `peer resume`")
-    return _find_absence(peer, name) or _find_missing_worker(peer, task)
-
-
-def _list_workers(peer: LocalPeer, task: Task) -> list[str]:
-    """Return the short names of the peers to which a remote task may be assigned."""
-    options = task.options
-    return [
-        name
-        for name in list_possible_workers(peer, options)
-        if options.on or accepts_tasks(peer, name)
-        if options.on or options.on_submitter or name != peer.name or task.is_coordinated_here
-    ]
-
-
-def _find_missing_worker(peer: LocalPeer, task: Task) -> StartStatus | None:
-    """Return the status of a remote task that no peer can run, by their last heartbeats."""
-    if not task.options.is_remote or task.state not in ("waiting", "open", "running"):
+    # A predecessor has its own status, and another cluster confirms work only with its records.
+    if progress.predecessor or progress.code in ("allowance", "other_cluster", "unconfirmed"):
         return None
-    names = _list_workers(peer, task)
-    if peer.name in names or any("@" in name for name in names):
-        return None
-    present = [name for name in names if not describe_absence(peer, name)]
-    if not present:
-        reason = "; ".join(describe_absence(peer, name) for name in names)
-        return _make_status("offline", "a worker", reason, "see `peer member list`")
-    if not uses_agent(peer, task.method):
-        return None
-    if task.state != "running" and (reason := find_exhausted_reason(peer)):
-        return _make_status("blocked", "", reason, "see `peer status spend`")
-    # A peer that is named gets the task whatever its labels are.
-    options = replace(task.options, labels=()) if task.options.on else task.options
-    request = NewTask(task.text, task.method, options)
-    reasons = [describe_unsuitability(peer, name, request, task.origin) for name in present]
-    if not all(reasons):
-        return None
-    return _make_status("blocked", "", "; ".join(reasons), f"run `peer agent list` on {present[0]}")
+    if progress.code == "baseline_failed":
+        return _make_status("baseline_failed", name, progress.detail, progress.remedy)
+    if progress.state == "unknown":
+        return _make_status("unknown", progress.reason, progress.detail, progress.remedy)
+    if progress.code in get_args(AbsenceCode) and name != peer.name:
+        return _make_status("offline", name, progress.explanation, progress.remedy)
+    if progress.state == "stalled" or progress.code == "postponed":
+        return _make_status("blocked", name, progress.detail or progress.reason, progress.remedy)
+    return None
 
 
-def _assess_progress(peer: LocalPeer, task: Task, local_names: set[str]) -> StartStatus:
+def _describe_standbys(peer: LocalPeer, tasks: Sequence[Task]) -> tuple[tuple[str, ...], str]:
+    """Return the machines that could take over all delegated tasks, and a clause about them."""
+    delegated = [task for task in tasks if task.is_replica and not task.is_finished]
+    if not delegated:
+        return (), ""
+    first, *others = [list_live_standbys(peer, task) for task in delegated]
+    names = tuple(name for name in first if all(name in other for other in others))
+    coordinators = " or ".join(sorted({peer.short_name(task.coordinator) for task in delegated}))
+    if names:
+        return names, f"standby if {coordinators} fails: {', then '.join(names)}"
+    scope = " for all of it" if first or any(others) else ""
+    return (), f"no standby{scope}: if {coordinators} fails, the work waits for you"
+
+
+def _find_stage(peer: LocalPeer, task: Task, local_names: set[str]) -> StartStatus:
     """Return the status of an accepted task that has no obstacle."""
     name = peer.short_name(task.coordinator or peer.address)
     queue = None if task.discards_changes else peer.home.merge_queues.find(task.code.queue)
@@ -320,6 +278,8 @@ def _assess_progress(peer: LocalPeer, task: Task, local_names: set[str]) -> Star
         return _make_status("assigning", name, "its MCP servers have not started")
     if role := _describe_local_role(peer, task, local_names):
         return _make_status("local", role)
+    if is_overdue(peer, name):
+        return _make_status("unknown", f"the heartbeat of {name} is overdue")
     if task.state in ("needs_input", "review") or task.method == PLAN:
         return _make_status("needs_user", name)
     stages: dict[str, Stage] = {"repairing": "repairing", "skipped": "untried"}
@@ -337,7 +297,7 @@ def _has_untried_servers(peer: LocalPeer, task: Task) -> bool:
         is_alike = offers.list_needed_keys(peer, other) == keys
         if is_alike and other.options.on == task.options.on and not other.reason_code:
             return False
-    workers = _list_workers(peer, task) if task.options.is_remote else [peer.name]
+    workers = list_workers(peer, task) if task.options.is_remote else [peer.name]
     is_delayed = task.state == "waiting" and (task.open_dependencies or task.not_before_ms)
     is_next = not (is_delayed or running)
     return is_next or not offers.select_equipped_members(peer, task, workers)
@@ -349,7 +309,7 @@ def _describe_local_role(peer: LocalPeer, task: Task, local_names: set[str]) -> 
         return "the work runs here"
     if peer.short_name(task.coordinator or peer.address) in local_names:
         return "it is the coordinator, which assigns the work"
-    if local_names.intersection([*_list_workers(peer, task), peer.short_name(task.assignee or "")]):
+    if local_names.intersection([*list_workers(peer, task), peer.short_name(task.assignee or "")]):
         return "it is one of the workers"
     if peer.short_name(task.options.reviewer) in local_names:
         return "it is the reviewer"

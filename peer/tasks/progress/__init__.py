@@ -1,0 +1,1 @@
+"""Decide whether tasks can progress, and why not."""

@@ -1,0 +1,126 @@
+"""Summarize the tasks that cannot progress, and the incidents that tasks have been through."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from peer.core.local_peer import LocalPeer
+from peer.core.text import Row, format_timestamp, one_line
+from peer.storage.tasks.rows import Task
+from peer.tasks.progress.assess import assess_tasks, has_unconfirmed_command, lacks_commits
+from peer.tasks.progress.model import Progress
+from peer.views.models import ActionItem, ActionKind, make_action_item
+from soma_protocol.messages import Severity
+from soma_protocol.records import replace
+
+# By progress code, the kinds of action items that already tell the user about the cause.
+_EXPLAINING_KINDS: dict[str, tuple[ActionKind, ...]] = {
+    "approval": ("approval", "awaiting_approval"),
+    "cluster_budget": ("cluster_budget",),
+    "stopped_here": ("stopped", "paused"),
+}
+# The same, if the cause is on this machine.
+_LOCAL_KINDS: dict[str, tuple[ActionKind, ...]] = {
+    "access_needed": ("network_access", "tool_approval"),
+    "check_access_needed": ("network_access",),
+    "check_blocked": ("no_sandbox",),
+    "engines_paused": ("engine_cooldown", "missing_login"),
+    "halted": ("stopped",),
+    "login_missing": ("missing_login",),
+    "tools_missing": ("tool_approval", "tool_server"),
+}
+# A person has chosen these limits, so they are not worth a notification.
+_INTENDED_CODES = ("halted", "daily_budget")
+
+
+def list_pending_tasks(peer: LocalPeer) -> list[Task]:
+    """Return the tasks that this peer has submitted or coordinates, and that could be stalled."""
+    store = peer.home.tasks
+    active = store.list_by_state(
+        ("submitted", "waiting", "open", "running", "merging", "reviewing")
+    )
+    tasks = [task for task in reversed(active) if task.is_own or task.is_coordinated_here]
+    tasks += [
+        task
+        for task in store.list_own_replicas()
+        if has_unconfirmed_command(task) or lacks_commits(peer, task)
+    ]
+    return list({task.id: task for task in tasks}.values())
+
+
+def list_progress_items(
+    peer: LocalPeer, tasks: Sequence[Task], others: Sequence[ActionItem] = ()
+) -> Iterator[ActionItem]:
+    """Yield one item for each cause that stalls tasks or hides their progress.
+
+    Args:
+        peer: The local peer.
+        tasks: The tasks to assess.
+        others: Action items that the user also sees. Their causes are not repeated.
+    """
+    results = assess_tasks(peer, tasks)
+    groups: dict[tuple[str, str, str], list[Task]] = {}
+    for task in tasks:
+        progress = results[task.id]
+        if progress.is_troubled and not _is_explained(peer, progress, others):
+            groups.setdefault((progress.state, progress.code, progress.machine), []).append(task)
+    for _, group in sorted(groups.items()):
+        yield _make_item(peer, group, results[group[0].id])
+
+
+def _is_explained(peer: LocalPeer, progress: Progress, items: Sequence[ActionItem]) -> bool:
+    kinds = _EXPLAINING_KINDS.get(progress.code, ())
+    if progress.machine == peer.name:
+        kinds += _LOCAL_KINDS.get(progress.code, ())
+    # Another machine may have escalated the same approval. Agents cannot read escalations.
+    command = "" if peer.caller.is_agent else progress.detail.partition("`")[2].partition("`")[0]
+    return any(
+        item.kind in kinds
+        or (
+            (item.kind, item.sender) == ("escalation", progress.machine)
+            and f"`{command}`" in item.remedy
+        )
+        for item in items
+    )
+
+
+def _make_item(peer: LocalPeer, tasks: Sequence[Task], progress: Progress) -> ActionItem:
+    is_stalled = progress.state == "stalled"
+    names, verb = f"task {tasks[0].id[:8]}", "is"
+    if len(tasks) > 1:
+        names, verb = f"{len(tasks)} tasks", "are"
+    cause = progress.reason if peer.caller.is_agent else one_line(progress.explanation, 300)
+    is_urgent = is_stalled and progress.code not in _INTENDED_CODES
+    # The owner of a coordinator is not woken for another peer's tasks.
+    severity: Severity = "critical" if is_urgent and any(task.is_own for task in tasks) else "warn"
+    item = make_action_item(
+        peer,
+        "stalled" if is_stalled else "unknown_progress",
+        f"{progress.code}:{progress.machine}",
+        f"{names} {verb if is_stalled else 'may be'} stalled: {cause}",
+        "; ".join(progress.remedy.splitlines()),
+        min(task.since_ms for task in tasks),
+        severity,
+    )
+    return replace(item, tasks=tuple(task.id for task in tasks))
+
+
+def summarize_incidents(peer: LocalPeer, tasks: Iterable[Task], since_ms: int = 0) -> list[Row]:
+    """Combine the equal incidents of tasks since a Unix time, oldest first.
+
+    Returns:
+        Rows with the `kind`, the `machine`, an untrusted `text` that begins with the machine's
+        name, the first time `at`, and the ids of the `tasks`.
+    """
+    entries = [(entry, task) for task in tasks for entry in task.incidents if entry.at >= since_ms]
+    rows: dict[tuple[str, str], Row] = {}
+    for incident, task in sorted(entries, key=lambda entry: entry[0].at):
+        machine = peer.short_name(incident.machine)
+        text = f"{machine} {incident.text}"
+        facts = {"kind": incident.kind, "machine": machine, "text": text}
+        row = rows.setdefault(
+            (incident.kind, text), {**facts, "at": format_timestamp(incident.at), "tasks": []}
+        )
+        if task.id not in row["tasks"]:
+            row["tasks"].append(task.id)
+    return list(rows.values())
