@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from peer.api.runtime import RuntimeApi
 from peer.core.caller import Caller, get_agent_name, require_user
 from peer.core.clock import sleep_ms
+from peer.storage import state_keys
 from soma_protocol.errors import ShareError, SomaError, TimedOutError
 from soma_protocol.records import replace
 from soma_protocol.tasks import PLAN, SETTLED_STATES
@@ -27,11 +28,15 @@ if TYPE_CHECKING:
 _POLL_INTERVAL_MS = 250
 _RUNNING_TICK_WAIT_MS = 8_000
 _MAIL_CHECK_INTERVAL_MS = 2_000
+_SILENCE_CHECK_INTERVAL_MS = 30_000
 _WORKER_CHECK_INTERVAL_MS = 10_000
 
 
 class TasksApi(RuntimeApi):
     """`Peer` methods that submit, inspect and control background tasks."""
+
+    on_stall: Callable[[str], object] | None = None  # Gets a message while a wait is stalled.
+    _announced_stall: tuple[str, str] | None = None
 
     def do(
         self,
@@ -159,7 +164,10 @@ class TasksApi(RuntimeApi):
                 return [self._as_task(self._mark_seen(store.get(task.id))) for task in tasks]
             remaining_ms = deadline_ms - clock.monotonic_ms()
             if remaining_ms <= 0:
-                raise TimedOutError("the plan has not finished yet; see `peer task list`")
+                raise TimedOutError(
+                    self._describe_obstacle(active)
+                    or "the plan has not finished yet; see `peer task list`"
+                )
             # Waiting for a remote task also fetches the results of the other remote tasks.
             row = next((row for row in active if row.options.is_remote), active[0])
             with suppress(TimedOutError):
@@ -285,11 +293,13 @@ class TasksApi(RuntimeApi):
             if now_ms - started_ms >= seconds * 1000:
                 short_id = task.id[:8]
                 raise TimedOutError(
-                    f"task {short_id} has not finished yet; follow it with `peer task log --follow "
-                    f"{short_id}`"
+                    self._describe_obstacle([row])
+                    or f"task {short_id} has not finished yet; follow it with `peer task log "
+                    f"--follow {short_id}`"
                 )
             if now_ms - worker_checked_ms >= _WORKER_CHECK_INTERVAL_MS:
                 start_worker(self.local)
+                self._announce_stall(row)
                 worker_checked_ms = now_ms
             if (
                 row.options.is_remote or row.state == "reviewing"
@@ -321,12 +331,12 @@ class TasksApi(RuntimeApi):
 
         with suppress(ShareError):
             changes = poll_for_changes(self.home, self.identity).changes
-            if changes != last_changes and self.tick().state != "busy":
+            if (changes != last_changes or self._is_check_due()) and self.tick().state != "busy":
                 return changes
         return last_changes
 
     def sync_tasks(self) -> None:
-        """Tick if other peers have this peer's tasks and something has arrived since the last tick.
+        """Tick if other peers have this peer's tasks and their stored state may be out of date.
 
         If that fails, `self.warning` says that the tasks may be out of date.
         """
@@ -338,10 +348,36 @@ class TasksApi(RuntimeApi):
         try:
             poll = poll_for_changes(self.home, self.identity)
             self.warning = poll.warning
-            if not poll.warning and (poll.changes or self.home.received.count_ready_items()):
+            has_input = poll.changes or self.home.received.count_ready_items()
+            if not poll.warning and (has_input or self._is_check_due()):
                 self._complete_tick()
         except SomaError as error:
             self.warning = f"tasks on other machines may be out of date: {error}"
+
+    def _is_check_due(self) -> bool:
+        """Return whether to tick without new input, because a silent coordinator sends none."""
+        elapsed_ms = self.local.clock.wall_ms() - self.home.state.get(state_keys.LAST_WALL_MS)
+        return abs(elapsed_ms) > _SILENCE_CHECK_INTERVAL_MS and any(
+            task.state not in SETTLED_STATES or task.pending_action not in (None, "merged")
+            for task in self.home.tasks.list_own_replicas()
+        )
+
+    def _describe_obstacle(self, tasks: Sequence[Task]) -> str:
+        """Explain why the first troubled task of several is not known to progress, or return ""."""
+        from peer.views.progress import list_progress_items
+
+        item = next(list_progress_items(self.local, tasks), None)
+        return f"{item.text}; {item.remedy}" if item else ""
+
+    def _announce_stall(self, task: Task) -> None:
+        """Call `on_stall` once for each new cause that stalls an awaited task."""
+        from peer.tasks.progress.assess import assess_progress
+
+        progress = assess_progress(self.local, task)
+        cause = (progress.code, progress.machine) if progress.state == "stalled" else None
+        if cause and cause != self._announced_stall and self.on_stall:
+            self.on_stall(f"task {task.id[:8]} is stalled: {progress.reason}; still waiting")
+        self._announced_stall = cause
 
     def _complete_tick(self) -> None:
         """Tick after any running tick, which is likely on a machine that has just woken.

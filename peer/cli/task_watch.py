@@ -109,6 +109,8 @@ class TaskWatch:
         return describe_squad(self.peer.local, options.squad) if options.squad else self.peer.name
 
     def _find_activity(self, task: TaskSummary) -> str:
+        if task.progress.is_troubled:
+            return describe_task_state(task)
         if task.state == "running" and not task.pending_action and not task.is_claimed_by_user:
             # Another peer sends its log only when the attempt ends.
             is_local = task.worker == self.peer.name

@@ -240,6 +240,17 @@ def format_task_details(task: TaskSummary) -> Iterator[str]:
         yield from _format_facts(task)
 
 
+def _format_obstacle(task: TaskSummary) -> Iterator[str]:
+    progress = task.progress
+    if not progress.is_troubled:
+        return
+    if progress.detail not in (task.reason or ""):
+        yield from _wrap_fact("cause", progress.detail)
+    for step in progress.remedy.splitlines():
+        if f"peer task show {task.id[:ID_CHARS]}" not in step:
+            yield from wrap_advice(f"  → {sanitize_line(step)}", _COLUMNS)
+
+
 def _wrap_fact(label: str, text: str) -> list[str]:
     return wrap(
         sanitize_line(text),
@@ -263,12 +274,7 @@ def _format_facts(task: TaskSummary) -> Iterator[str]:
         ),
     ]
     settings += [f"priority {task.priority}"] if task.priority != 2 else []
-    if task.progress.is_troubled:
-        detail = "" if task.progress.detail in (task.reason or "") else task.progress.detail
-        yield from _wrap_fact("cause", detail)
-        for step in task.progress.remedy.splitlines():
-            if f"peer task show {task.id[:ID_CHARS]}" not in step:
-                yield f"  → {sanitize_line(step)}"
+    yield from _format_obstacle(task)
     yield f"  method     {sanitize_line(', '.join(settings))}"
     if task.model or task.worker_models:
         yield f"  model      {describe_model(task)}"

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing
 
-from peer.core.local_peer import LocalPeer
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.text import Row, format_timestamp, one_line
+from peer.health.doctor.findings import Findings, finding_warn
+from peer.storage.paths import Identity
 from peer.storage.tasks.rows import Task
 from peer.tasks.progress.assess import assess_tasks, has_unconfirmed_command, lacks_commits
 from peer.tasks.progress.model import Progress
 from peer.views.models import ActionItem, ActionKind, make_action_item
+from soma_protocol.errors import SomaError
 from soma_protocol.messages import Severity
 from soma_protocol.records import replace
 
@@ -25,6 +29,7 @@ _LOCAL_KINDS: dict[str, tuple[ActionKind, ...]] = {
     "check_access_needed": ("network_access",),
     "check_blocked": ("no_sandbox",),
     "engines_paused": ("engine_cooldown", "missing_login"),
+    "fault": ("machine_fault",),
     "halted": ("stopped",),
     "login_missing": ("missing_login",),
     "tools_missing": ("tool_approval", "tool_server"),
@@ -103,6 +108,19 @@ def _make_item(peer: LocalPeer, tasks: Sequence[Task], progress: Progress) -> Ac
         severity,
     )
     return replace(item, tasks=tuple(task.id for task in tasks))
+
+
+def check_progress(identities: Iterable[tuple[str, Identity]]) -> Findings:
+    """Report the stalled tasks of the given peer directories and identities."""
+    for folder, identity in identities:
+        try:
+            peer = open_peer(folder, identity, defer_key=True)
+            with closing(peer.home):
+                items = list(list_progress_items(peer, list_pending_tasks(peer)))
+        except SomaError:
+            continue  # The checks of the home and the settings report this.
+        for item in items:
+            yield finding_warn(f"{identity.name}: tasks", item.text, item.remedy)
 
 
 def summarize_incidents(peer: LocalPeer, tasks: Iterable[Task], since_ms: int = 0) -> list[Row]:

@@ -85,7 +85,7 @@ class WorkReport(JsonModel):
         open: The other tasks in the same format, with the reason for their state as `result`.
             `progress` is as in a task.
         incidents: The failovers, adoptions, restarts, faults and limits, oldest first. Each has a
-            `kind`, a `machine`, an untrusted `text`, its first time `at` and the ids of its `tasks`.
+            `kind`, a `machine`, an untrusted `text`, its first time `at` and its `tasks`.
         events: Other recent events.
         cost: The agents' cost in US dollars.
         budgets: The state of the budgets of the whole cluster, as in `Peer.spending`.

@@ -109,6 +109,8 @@ def classify_task(task: TaskSummary) -> str:
 
 def describe_state(task: TaskSummary) -> str:
     """Describe a task's state in a few words, such as "waiting for your review"."""
+    if task.progress.is_troubled and not task.awaiting_approval:
+        return "stalled" if task.progress.state == "stalled" else "progress unknown"
     phase = "stranded" if task.stranded else classify_task(task)
     if phase == "pending":
         return f"“{task.pending_action}” sent"

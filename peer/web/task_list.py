@@ -25,6 +25,8 @@ MAX_SEARCHED_TASKS = 1_000
 _MAX_FILTER_CHARS = 1_000
 # Each value of the filter `state` has a title and phases, which are those of `classify_task`.
 _SECTIONS = {
+    "stalled": ("Stalled", ("stalled",)),
+    "unknown": ("Progress unknown", ("unknown",)),
     "question": ("Needs an answer", ("needs_input",)),
     "baseline": ("Cannot start", ("baseline",)),
     "review": ("Needs review", ("review",)),
@@ -106,6 +108,8 @@ def build_task_row(peer: Peer, task: Task) -> TaskRow:
 
 
 def _classify_row(task: TaskSummary) -> str:
+    if task.progress.is_troubled:
+        return task.progress.state
     phase = "stranded" if task.stranded else filters.classify_task(task)
     if phase == "unmerged" and (task.needs_acceptance or task.held_by):
         return "unaccepted" if task.needs_acceptance else "held"
@@ -134,16 +138,19 @@ def _filter_tasks(peer: Peer, tasks: Sequence[Task], query: TaskFilter) -> Itera
 def _summarize_tasks(peer: Peer, tasks: Sequence[TaskSummary]) -> str:
     """Count the active tasks, and those of the listed tasks that need the user."""
     states = Counter(peer.home.tasks.count_by_state())
+    states -= Counter(task.state for task in tasks if task.progress.is_troubled)
     phases = Counter(map(_classify_row, tasks))
     running = states["running"] + states["merging"] + states["reviewing"]
     waiting = states["submitted"] + states["open"] + states["waiting"]
     waiting += phases["foreign"] + sum(
-        filters.classify_task(task) == "pending" and task.state in SETTLED_STATES for task in tasks
+        _classify_row(task) == "pending" and task.state in SETTLED_STATES for task in tasks
     )
     sentences = [f"{running} running, {waiting} waiting."] if running or waiting else []
     sentences += [
         f"{format_count(phases[phase], noun)} {need}."
         for phase, noun, need in (
+            ("stalled", "task", "stalled"),
+            ("unknown", "task", "with unknown progress"),
             ("needs_input", "question", "to answer"),
             ("baseline", "task", "cannot start"),
             ("review", "result", "to review"),

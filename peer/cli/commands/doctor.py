@@ -18,6 +18,7 @@ from peer.installation.agents import check_agents
 from peer.integrations.agents.doctor import check_connections, check_sessions
 from peer.integrations.notifications.doctor import check_notifications
 from peer.knowledge.doctor import check_shared_indexes
+from peer.views.progress import check_progress
 from peer.views.skills import check_skills
 from soma_protocol.errors import HomeError, NotFoundError, UsageError
 
@@ -71,6 +72,7 @@ def _run_checks(invocation: Invocation) -> list[Finding]:
         *check_agents(identities),
         *check_sessions(identities),
         *check_notifications(identities),
+        *check_progress(identities),
         *check_skills(identities),
         *check_shared_indexes(identities),
     ]

@@ -27,6 +27,7 @@ from peer.integrations.a2a.ledger import Entry
 from peer.sandbox.files import open_untrusted_file
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.evidence import derive_evidence, qualify_state
+from peer.tasks.progress.assess import assess_progress
 from peer.tasks.transfer.artifacts import unpack_pending
 from peer.views.tasks import get_displayed_state
 from soma_protocol.errors import UsageError
@@ -93,6 +94,8 @@ def _map_task_state(peer: Peer, task: Task) -> tuple[str, str]:
         return "INPUT_REQUIRED", task.question or reason
     if state == "waiting" and (task.awaiting_approval or task.state == "running"):
         return "AUTH_REQUIRED", _APPROVAL_TEXT
+    if (progress := assess_progress(peer.local, task)).is_troubled:
+        reason = f"Its progress is {progress.state}: {progress.explanation}"
     return "WORKING" if task.attempt else "SUBMITTED", reason
 
 

@@ -202,7 +202,7 @@ class TaskController:
             return
         self._access.added_ids.update(task.id for task in tasks)
         status = assess_start(local, [task.id for task in tasks])
-        notes.append(status.summary)
+        notes += filter(None, [status.summary, status.standby_summary])
         if status.is_pending or status.is_stopped:
             notes.append("keep this machine awake until read_tasks says otherwise")
         yield "Tell your user:"

@@ -16,6 +16,7 @@ from peer.storage import state_keys
 from peer.storage.neighbours import Neighbour
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import transitions
+from peer.tasks.lifecycle.incidents import record_incident
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.peer_documents import Capacity
 from soma_protocol.succession import Rank
@@ -183,6 +184,8 @@ def expire_leases(peer: LocalPeer) -> list[str]:
             if transitions.interrupt_attempt(peer, task, reason):
                 store.end_run(store.list_runs(task)[-1].row_id, reason, peer.clock.wall_ms())
                 store.mark_lease_expired(task)
+                text = "stopped reporting on its work, which was requeued"
+                record_incident(peer, task, "silence", text, name)
                 reports.append(f"task {task.id[:8]} will be reassigned: {reason}")
     return reports
 

@@ -11,6 +11,7 @@ from peer.delivery.read_heartbeats import measure_heartbeat_age_ms
 from peer.governance.authorization import get_authorization
 from peer.storage import state_keys
 from peer.storage.neighbours import Neighbour
+from peer.storage.paths import is_url
 from peer.storage.problems import OUTAGE_REMEDY
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
@@ -78,7 +79,9 @@ def _convert_fault(name: str, fault: str | None) -> Progress | None:
     if not fault:
         return None
     remedy = f"repair {name}; the work then resumes"
-    return Progress("stalled", "fault", name, f"{name} cannot work", remedy, one_line(fault, 140))
+    return Progress(
+        "stalled", "fault", name, f"{name} cannot work", remedy, f"it {one_line(fault, 140)}"
+    )
 
 
 def _find_silence(peer: LocalPeer, neighbour: Neighbour) -> Progress | None:

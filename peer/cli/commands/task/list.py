@@ -14,7 +14,12 @@ from peer.core.labels import parse_label
 from peer.core.text import one_line
 from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
-from peer.formatting.tasks import describe_task_state, format_task_table, format_weak_evidence
+from peer.formatting.tasks import (
+    describe_task_state,
+    format_obstacles,
+    format_task_table,
+    format_weak_evidence,
+)
 from peer.views.models import TaskSummary
 from peer.views.results import list_open_results
 from peer.views.tasks import HIDDEN_STATES
@@ -76,6 +81,7 @@ def _format_tasks(tasks: list[TaskSummary], total: int, *, include_finished: boo
         yield "No tasks; `peer do TEXT` adds one" if include_finished else "No unfinished tasks"
         return
     yield from format_task_table(tasks)
+    yield from format_obstacles(tasks)
     yield from format_weak_evidence(tasks)
     for task in tasks:
         is_stuck = task.state == "needs_input" and task.question is None
