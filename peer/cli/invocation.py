@@ -51,8 +51,11 @@ class Invocation(Locator):
     def open_peer(self) -> Peer:
         """Open the selected peer. The process exits if the shared folder hangs."""
         from peer.api.peer import Peer
+        from peer.formatting.output import print_warning
 
-        return self._bind_caller(Peer(*self.identity(), exit_on_hang=True))
+        peer = Peer(*self.identity(), exit_on_hang=True)
+        peer.on_stall = print_warning
+        return self._bind_caller(peer)
 
     def open_outbox(self) -> OutboxApi:
         """Open only the sending API of the selected peer, which loads faster than `Peer`."""

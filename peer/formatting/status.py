@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
@@ -163,13 +164,15 @@ def _format_tasks(status: Status, max_columns: int | None) -> Iterator[str]:
 def _format_task_counts(status: Status) -> str:
     """Format the numbers of unfinished tasks, and the tasks and cost of the last day."""
     recent = status.recent_tasks
-    current = status.tasks
+    troubled = status.troubled_tasks
+    current = Counter(status.tasks) - Counter(troubled["stalled"]) - Counter(troubled["unknown"])
     cost = f", for {format_usd(recent['cost'])}" if recent["cost"] else ""
     failed = f", {recent['failed']} failed" if recent["failed"] else ""
     # A question or a review of another peer's task is not this user's to deal with.
     waiting = sum(current.get(state, 0) for state in ("open", "waiting", "needs_input", "review"))
     waiting -= recent["to_answer"] + recent["to_review"]
     unfinished = {
+        **{label: sum(counts.values()) for label, counts in troubled.items()},
         "running": current.get("running", 0),
         "being checked": current.get("merging", 0),
         "with a reviewer": current.get("reviewing", 0),

@@ -376,6 +376,7 @@ class Status(JsonModel):
         pending_votes: The number of open proposals waiting for this peer's vote.
         steward_summary: Informational lines about unconfirmed halts and escalation digests.
         tasks: The number of tasks in each state.
+        troubled_tasks: Under `stalled` and `unknown`, the numbers of such tasks by state.
         may_sleep: Whether work is pending, and all of it is confirmed to run on other machines.
         start_summary: A sentence that explains this, or None without pending work.
         recent_tasks: The task outcomes, tokens and dollars of the last day.
@@ -421,8 +422,15 @@ class Status(JsonModel):
     steward_summary: tuple[str, ...]
     mentoring: MentoringStatus
     tasks: dict[str, int]
+    troubled_tasks: dict[str, dict[str, int]]
     may_sleep: bool
     start_summary: str | None
     recent_tasks: Row
     budgets: tuple[Row, ...]
     action_items: tuple[ActionItem, ...]
+
+    @property
+    def running_count(self) -> int:
+        """The number of tasks that are known to be running."""
+        troubled_count = sum(counts.get("running", 0) for counts in self.troubled_tasks.values())
+        return self.tasks.get("running", 0) - troubled_count

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 
@@ -51,6 +52,20 @@ def list_pending_tasks(peer: LocalPeer) -> list[Task]:
         if has_unconfirmed_command(task) or lacks_commits(peer, task)
     ]
     return list({task.id: task for task in tasks}.values())
+
+
+def count_troubled_tasks(peer: LocalPeer) -> dict[str, dict[str, int]]:
+    """Count the pending tasks whose progress is `stalled` or `unknown`, each by displayed state."""
+    tasks = list_pending_tasks(peer)
+    results = assess_tasks(peer, tasks)
+    return {
+        label: Counter(
+            "waiting" if peer.home.tasks.is_held_by_assignee(task) else task.state
+            for task in tasks
+            if results[task.id].state == label
+        )
+        for label in ("stalled", "unknown")
+    }
 
 
 def list_progress_items(

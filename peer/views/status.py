@@ -49,6 +49,7 @@ from peer.views.models import (
     Session,
     Status,
 )
+from peer.views.progress import count_troubled_tasks
 from peer.voting import tally
 from peer.voting.proposals import list_proposals
 from soma_protocol import canonical
@@ -123,6 +124,7 @@ def build_status(peer: LocalPeer) -> Status:
         steward_summary=(*_describe_unconfirmed_halts(peer), *format_digest_lines(peer)),
         mentoring=get_mentoring_status(peer),
         tasks=home.tasks.count_by_state(),
+        troubled_tasks=count_troubled_tasks(peer),
         may_sleep=start.may_sleep,
         start_summary=None if start.stage == "idle" else start.summary,
         recent_tasks=tasks.summarize_last_day(peer),

@@ -44,7 +44,8 @@ def task(network: Network) -> Task:
     scout = network.peers["scout"]
     with scout.home.transaction():
         assert homes.claim_task(scout, 0, scout.clock.wall_ms())
-    network.run_rounds(2)
+    network.tick("scout")
+    network.tick("core")
     return task
 
 
@@ -108,7 +109,9 @@ def test_old_heartbeat_that_a_folder_delivers_late_is_not_new(network: Network, 
 
 def test_outage_stalls_a_coordinator_and_blinds_a_submitter(network: Network, task: Task) -> None:
     for name, state in (("core", "unknown"), ("scout", "stalled")):
-        homes.open_problem(network.peers[name], "outage", "warn", "gone", "", 1)
+        home = network.peers[name].home
+        with home.transaction():
+            home.problems.record_outage(network.clock.wall_ms(), "gone", is_logged=True)
         assert assess(network, task, name) == (state, "outage", name)
 
 

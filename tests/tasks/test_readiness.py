@@ -175,4 +175,6 @@ def test_refused_task_has_failed(network: Network) -> None:
 def test_silent_coordinator_is_offline(network: Network) -> None:
     task = submit(network)
     network.clock.advance(DAY_MS)
+    assert assess(network, task) == ("unknown", False)
+    network.tick("core")
     assert assess(network, task) == ("offline", False)
