@@ -43,7 +43,7 @@ from peer.views.models import (
     ActionKind,
     make_action_item,
 )
-from peer.views.progress import list_pending_tasks, list_progress_items
+from peer.views.progress import list_pending_tasks, list_progress_items, list_standby_items
 from peer.views.questions import list_agent_messages, list_direct_questions
 from peer.views.results import (
     list_result_items,
@@ -82,6 +82,7 @@ def list_action_items(
         items.append(_convert_problem(peer, outage))
     items += _list_own_items(peer, summarize=summarize)
     items[:0] = list(list_progress_items(peer, list_pending_tasks(peer), items))
+    items += list_standby_items(peer, peer.home.standby.list_active())
     items = [_redact_untrusted(peer, item) for item in items]
     if peer.caller.session_id is not None:
         items = list(_restrict_to_agent(peer, items))

@@ -11,11 +11,16 @@ from peer.core.text import Row, format_timestamp, one_line
 from peer.health.doctor.findings import Findings, finding_warn
 from peer.storage.paths import Identity
 from peer.storage.tasks.rows import Task
-from peer.tasks.progress.assess import assess_tasks, has_unconfirmed_command, lacks_commits
+from peer.storage.tasks.standby import StandbyEntry
+from peer.tasks.progress.assess import (
+    assess_standby_entry,
+    assess_tasks,
+    has_unconfirmed_command,
+    lacks_commits,
+)
 from peer.tasks.progress.model import Progress
 from peer.views.models import ActionItem, ActionKind, make_action_item
 from soma_protocol.errors import SomaError
-from soma_protocol.messages import Severity
 from soma_protocol.records import replace
 
 # By progress code, the kinds of action items that already tell the user about the cause.
@@ -85,7 +90,23 @@ def list_progress_items(
         if progress.is_troubled and not _is_explained(peer, progress, others):
             groups.setdefault((progress.state, progress.code, progress.machine), []).append(task)
     for _, group in sorted(groups.items()):
-        yield _make_item(peer, group, results[group[0].id])
+        ids = [task.id for task in group]
+        item = _make_item(peer, ids, results[ids[0]], min(task.since_ms for task in group))
+        # The owner of a coordinator is not woken for another peer's tasks.
+        is_urgent = item.kind == "stalled" and any(task.is_own for task in group)
+        is_urgent = is_urgent and results[ids[0]].code not in _INTENDED_CODES
+        yield replace(item, severity="critical") if is_urgent else item
+
+
+def list_standby_items(peer: LocalPeer, entries: Sequence[StandbyEntry]) -> Iterator[ActionItem]:
+    """Yield a warning for each absent coordinator of tasks for which this peer is a standby."""
+    groups: dict[tuple[str, str], tuple[Progress, list[str]]] = {}
+    for entry in entries:
+        if progress := assess_standby_entry(peer, entry):
+            _, ids = groups.setdefault((progress.code, progress.machine), (progress, []))
+            ids.append(entry.task_id)
+    for progress, ids in groups.values():
+        yield _make_item(peer, ids, progress)
 
 
 def _is_explained(peer: LocalPeer, progress: Progress, items: Sequence[ActionItem]) -> bool:
@@ -104,25 +125,24 @@ def _is_explained(peer: LocalPeer, progress: Progress, items: Sequence[ActionIte
     )
 
 
-def _make_item(peer: LocalPeer, tasks: Sequence[Task], progress: Progress) -> ActionItem:
+def _make_item(
+    peer: LocalPeer, ids: Sequence[str], progress: Progress, since_ms: int = 0
+) -> ActionItem:
     is_stalled = progress.state == "stalled"
-    names, verb = f"task {tasks[0].id[:8]}", "is"
-    if len(tasks) > 1:
-        names, verb = f"{len(tasks)} tasks", "are"
+    names, verb = f"task {ids[0][:8]}", "is"
+    if len(ids) > 1:
+        names, verb = f"{len(ids)} tasks", "are"
     cause = progress.reason if peer.caller.is_agent else one_line(progress.explanation, 300)
-    is_urgent = is_stalled and progress.code not in _INTENDED_CODES
-    # The owner of a coordinator is not woken for another peer's tasks.
-    severity: Severity = "critical" if is_urgent and any(task.is_own for task in tasks) else "warn"
     item = make_action_item(
         peer,
         "stalled" if is_stalled else "unknown_progress",
         f"{progress.code}:{progress.machine}",
         f"{names} {verb if is_stalled else 'may be'} stalled: {cause}",
         "; ".join(progress.remedy.splitlines()),
-        min(task.since_ms for task in tasks),
-        severity,
+        since_ms,
+        "warn",
     )
-    return replace(item, tasks=tuple(task.id for task in tasks))
+    return replace(item, tasks=tuple(ids))
 
 
 def check_progress(identities: Iterable[tuple[str, Identity]]) -> Findings:

@@ -18,6 +18,7 @@ from peer.core.text import format_duration
 from peer.delivery.heartbeat_age import estimate_silence_ms
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
+from peer.storage.tasks.standby import StandbyEntry
 from peer.storage.tasks.transfers import name_queue_subject
 from peer.tasks.budgets.cluster import find_exhausted_reason
 from peer.tasks.budgets.limits import find_exhausted_budget
@@ -73,6 +74,18 @@ def assess_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> dict[str, Progress]:
             awaited[task.id] = _list_awaited_tasks(peer, task)
             stack += [(task, True), *((other, False) for other in awaited[task.id])]
     return results
+
+
+def assess_standby_entry(peer: LocalPeer, entry: StandbyEntry) -> Progress | None:
+    """Return why the coordinator that this standby watches is not known to work, or None."""
+    owner = entry.succession.find_owner(entry.term)
+    if owner is None or owner.address == peer.address:
+        return None
+    if peer.home.problems.get_outage():
+        return machines.describe_outage(peer, "unknown")
+    absence = machines.find_absence(peer, peer.short_name(owner.address), entry.submitter)
+    ranks = entry.succession.list_later_ranks(entry.term)
+    return absence and _expect_failover(peer, absence, [rank.address for rank in ranks])
 
 
 def has_unconfirmed_command(task: Task) -> bool:
@@ -175,17 +188,25 @@ def _find_coordinator_obstacle(peer: LocalPeer, task: Task) -> Progress | None:
         return absence
     if absence.code == "not_worker" and task.state != "submitted":
         return None  # It still coordinates the tasks that it has accepted.
-    if absence.code == "silent" and (standbys := machines.list_live_standbys(peer, task)):
-        lease_ms = leases.coordinator_lease_ms(peer, task.coordinator)
-        if _measure_silence_ms(peer, name) <= lease_ms * len(task.standbys) + _MIN_REPLY_MS:
-            remedy = f"{standbys[0]} should take over shortly; check with `peer status`"
-            return replace(absence, state="unknown", code="failover", remedy=remedy)
-    if task.is_foreign:
+    absence = _expect_failover(peer, absence, task.standbys)
+    if task.is_foreign or absence.code == "failover":
         return absence
     others = (other for other in machines.list_workers(peer, task) if other != name)
     target = next((other for other in others if not machines.find_absence(peer, other)), peer.name)
     move = f"or move the work: `peer task move --from {name} --to {target}`"
     return replace(absence, remedy=f"{absence.remedy}\n{move}")
+
+
+def _expect_failover(peer: LocalPeer, absence: Progress, standbys: Sequence[str]) -> Progress:
+    """Soften a coordinator's absence for as long as a running standby may need to take over."""
+    names = machines.list_present(peer, standbys)
+    if not names or absence.state != "stalled" or absence.code not in ("silent", "removed"):
+        return absence
+    lease_ms = leases.coordinator_lease_ms(peer, peer.full_address(absence.machine))
+    if _measure_silence_ms(peer, absence.machine) > lease_ms * len(standbys) + _MIN_REPLY_MS:
+        return absence
+    remedy = f"{names[0]} should take over shortly; check with `peer status`"
+    return replace(absence, state="unknown", code="failover", remedy=remedy)
 
 
 def _is_reply_overdue(peer: LocalPeer, task: Task, since_ms: int) -> bool:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from peer.core.clock import read_clock
 from peer.core.labels import accepts_labels
 from peer.core.local_peer import LocalPeer
@@ -107,13 +109,18 @@ def _find_silence(peer: LocalPeer, neighbour: Neighbour) -> Progress | None:
     return silence
 
 
+def describe_outage(peer: LocalPeer, state: ProgressState) -> Progress:
+    """Return the obstacle that this machine cannot use the shared folder."""
+    reason = f"{peer.name} cannot reach the shared folder"
+    return Progress(state, "outage", peer.name, reason, OUTAGE_REMEDY)
+
+
 def find_lost_contact(peer: LocalPeer, task: Task) -> Progress | None:
     """Return why this machine cannot exchange messages about a remote task, or None."""
     # Another coordinator continues without this machine.
     state: ProgressState = "stalled" if task.is_coordinated_here else "unknown"
     if peer.home.problems.get_outage():
-        reason = f"{peer.name} cannot reach the shared folder"
-        return Progress(state, "outage", peer.name, reason, OUTAGE_REMEDY)
+        return describe_outage(peer, state)
     is_stopped = peer.home.state.has(state_keys.PAUSE_REASON, state_keys.EXPORTED_AT)
     if (
         is_stopped
@@ -141,10 +148,9 @@ def list_workers(peer: LocalPeer, task: Task) -> list[str]:
     ]
 
 
-def list_live_standbys(peer: LocalPeer, task: Task) -> list[str]:
-    """Return the short names of the machines that could replace a task's coordinator now."""
-    names = map(peer.short_name, task.standbys)
-    return [name for name in names if not find_absence(peer, name, task.submitter)]
+def list_present(peer: LocalPeer, addresses: Sequence[str]) -> list[str]:
+    """Return the short names of those of some peers that are known to be able to work."""
+    return [name for name in map(peer.short_name, addresses) if not find_absence(peer, name)]
 
 
 def describe_unsuitability(

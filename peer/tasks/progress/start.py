@@ -24,7 +24,7 @@ from peer.tasks.progress.assess import (
     has_unconfirmed_command,
     has_unsent_messages_for,
 )
-from peer.tasks.progress.machines import is_overdue, list_live_standbys, list_workers
+from peer.tasks.progress.machines import is_overdue, list_present, list_workers
 from peer.tasks.progress.model import AbsenceCode, Progress
 from peer.tasks.tool_servers import offers
 from peer.tasks.transfer.allowances import lacks_allowance
@@ -250,7 +250,7 @@ def _describe_standbys(peer: LocalPeer, tasks: Sequence[Task]) -> tuple[tuple[st
     delegated = [task for task in tasks if task.is_replica and not task.is_finished]
     if not delegated:
         return (), ""
-    first, *others = [list_live_standbys(peer, task) for task in delegated]
+    first, *others = [list_present(peer, task.standbys) for task in delegated]
     names = tuple(name for name in first if all(name in other for other in others))
     coordinators = " or ".join(sorted({peer.short_name(task.coordinator) for task in delegated}))
     if names:

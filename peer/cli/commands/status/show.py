@@ -56,6 +56,7 @@ def _watch_status(invocation: Invocation, peer: Peer) -> None:
     unscheduled = _is_unscheduled(invocation)
     with suppress(KeyboardInterrupt), open_screen() as screen:
         while True:
+            peer.sync_tasks()
             if peer.home.presence.list_remote_peers():
                 peer.sessions()  # Other machines' sessions would otherwise time out between ticks.
             lines = format_status(peer.status(), unscheduled=unscheduled)
