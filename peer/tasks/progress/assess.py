@@ -79,11 +79,11 @@ def assess_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> dict[str, Progress]:
 def assess_standby_entry(peer: LocalPeer, entry: StandbyEntry) -> Progress | None:
     """Return why the coordinator that this standby watches is not known to work, or None."""
     owner = entry.succession.find_owner(entry.term)
-    if owner is None or owner.address == peer.address:
+    if owner is None or owner == peer.address:
         return None
     if peer.home.problems.get_outage():
         return machines.describe_outage(peer, "unknown")
-    absence = machines.find_absence(peer, peer.short_name(owner.address), entry.submitter)
+    absence = machines.find_absence(peer, peer.short_name(owner), entry.submitter)
     ranks = entry.succession.list_later_ranks(entry.term)
     return absence and _expect_failover(peer, absence, [rank.address for rank in ranks])
 
