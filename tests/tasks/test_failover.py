@@ -15,9 +15,12 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.limits import find_exhausted_budget, remaining_micro_usd
 from peer.tasks.dispatch import assignee
 from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.progress.start import assess_start
 from peer.tasks.replication import takeover
 from peer.tasks.submission import commands, submit
 from peer.tasks.transfer import checkpoints, records
+from peer.views.action_items import list_action_items
+from peer.views.report import build_report
 from peer.worker.loop import run_slot
 from soma_protocol import canonical
 from soma_protocol.governance.documents import Budget
@@ -95,6 +98,25 @@ STATES: Any = ("waiting", "open", "running", "done", "failed", "cancelled")
 @pytest.fixture
 def squad() -> Squad:
     return Squad()
+
+
+def test_views_name_the_standbys_the_pending_failover_and_the_incident(squad: Squad) -> None:
+    """PROGRESS-1."""
+
+    def list_obstacles(name: str) -> list[str]:
+        return [item.subject for item in list_action_items(squad[name]) if item.tasks]
+
+    squad.start()
+    squad.tick(*WORKERS, "core", minutes=2)
+    assert assess_start(squad["core"]).standbys == STANDBYS
+    assert list_obstacles("core") == list_obstacles("second") == []
+    squad.tick("second", "core", minutes=4)
+    assert list_obstacles("core") == list_obstacles("second") == ["failover:scout"]
+    squad.work("second", minutes=12)
+    squad.tick("core")
+    assert list_obstacles("core") == []
+    incidents = build_report(squad["core"], 24).incidents
+    assert ("failover", "second") in [(row["kind"], row["machine"]) for row in incidents]
 
 
 def test_standby_finishes_a_chain_and_the_returning_coordinator_steps_down(squad: Squad) -> None:

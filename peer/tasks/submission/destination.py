@@ -153,10 +153,10 @@ def _describe_local_option(options: TaskOptions) -> str:
 def _describe_obstacle(peer: LocalPeer, name: str, task: NewTask | None = None) -> str:
     """Explain why a machine should not get a new task, or any task, or return ""."""
     absence = find_absence(peer, name)
-    if absence and absence.code != "outdated":
+    if absence and absence.code not in ("outdated", "silent"):
         return absence.reason
     # Heartbeats were just read. A wrong clock alone does not keep work from a machine.
-    if is_overdue(peer, name):
+    if is_overdue(peer, name) or (absence and absence.code == "silent"):
         return f"{name} is offline"
     if not is_worker(peer, name):
         return f"{name} is not a worker"
