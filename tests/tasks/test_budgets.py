@@ -114,6 +114,11 @@ def run_agents(peer: LocalPeer, amount: int | None = None) -> None:
     run_slot(peer, 0, run_agent)
 
 
+def get_first_portion(coordinator: str) -> int:
+    """Return the usual portion of an attempt. A standby holds half of an allowance."""
+    return SHARE if coordinator == "core" else SHARE // 2
+
+
 def get_unreserved(peer: LocalPeer) -> int:
     return min(budget.remaining for budget in list_charter_budgets(peer))
 
@@ -228,7 +233,7 @@ def test_portion_of_a_cancelled_task_is_freed_by_its_report_or_after_a_day(
     core = network.peers["core"]
     commands.cancel_task(core, send_task(network).id)
     exchange(network, "core", "librarian")
-    assert get_unreserved(core) == CHARTER_AMOUNT - SHARE
+    assert get_unreserved(core) == CHARTER_AMOUNT - get_first_portion(coordinator)
     if is_reported:
         exchange(network)
     else:
@@ -274,7 +279,7 @@ def test_task_fails_when_the_allowance_is_used_up_and_retry_sends_a_new_one(
     network = make_team(coordinator)
     core, scout = network.peers["core"], network.peers["scout"]
     task = add_task(network)
-    for _ in range(5):
+    for _ in range(7):
         exchange(network, *OTHERS)
         run_agents(scout)
     exchange(network)
@@ -338,7 +343,7 @@ def test_cost_of_subtasks_reaches_the_submitter(coordinator: str) -> None:
     task = send_task(network)
     subtask = submit.add_task(scout, "help", parent=homes.get_task(scout, task.id))
     spend(scout, subtask, 300)
-    assert get_limit(scout, subtask) == SHARE - 300
+    assert get_limit(scout, subtask) == get_first_portion(coordinator) - 300
     commands.cancel_task(scout, subtask.id)
     run_agents(scout, 200)
     exchange(network)

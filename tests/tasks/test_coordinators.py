@@ -82,6 +82,11 @@ def night() -> Night:
     return Night()
 
 
+@pytest.fixture
+def _no_standbys(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("peer.tasks.policy.succession._list_candidates", lambda *_: [])
+
+
 def test_chain_continues_under_the_same_ids_while_the_submitter_sleeps(night: Night) -> None:
     """TEAM-70, TEAM-71."""
     first = night.submit("first")
@@ -230,6 +235,7 @@ def test_dependency_on_another_coordinators_task_is_coordinated_by_the_submitter
 
 
 @pytest.mark.integration
+@pytest.mark.usefixtures("_no_standbys")
 def test_submitter_takes_over_after_a_lease_of_its_waking_time(night: Night) -> None:
     """TEAM-75, TEAM-76: the attempt continues, but events of the old term do not count."""
     task, stale = night.start("paint it")
@@ -428,6 +434,7 @@ def test_tasks_continue_when_invitation_keys_are_replaced_while_the_submitter_sl
 
 
 @pytest.mark.parametrize("is_restored_first", [False, True])
+@pytest.mark.usefixtures("_no_standbys")
 def test_restored_invitee_refuses_tasks_of_its_first_epoch(
     night: Night, is_restored_first: bool
 ) -> None:

@@ -303,3 +303,16 @@ def test_coordinators_together_use_a_budget_without_exceeding_it(
         for name in names:
             run_slot(squad[name], 0, spend)
     assert total * (0.6 if is_split else 0.85) < sum(costs) <= total
+
+
+def test_restored_standby_forfeits_its_rank(squad: Squad) -> None:
+    """FAILOVER-3."""
+    task = squad.start()
+    backup, saved_settings = squad.network.backup("first"), squad["first"].settings
+    squad.tick(*WORKERS)
+    squad.network.restart("first", backup).settings = saved_settings
+    squad.network.repair("first")
+    for _ in range(7):
+        squad.tick(*STANDBYS)
+        assert "first" not in squad.list_coordinators(task)
+    assert "second" in squad.list_coordinators(task)

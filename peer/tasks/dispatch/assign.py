@@ -393,6 +393,7 @@ def _select_pinned_worker(peer: LocalPeer, task: Task) -> str | None:
         and not _supports_method(get_advertised_capacity(neighbour), task.method)
     )
     is_unavailable = lacks_method or (neighbour and neighbour.state in ("dead", "halted"))
+    is_unavailable = is_unavailable or leases.is_presumed_silent(peer, name)
     if is_unavailable or _is_halted(peer, name) or not can_assign_to(peer, name):
         return None
     has_engine = engine_offers.offers_engine(peer, name, task.options, task.submitter)

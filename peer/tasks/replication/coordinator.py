@@ -209,6 +209,7 @@ def resume_task(peer: LocalPeer, task: Task, state: State) -> None:
         state = "review"
     if state == "waiting":
         store.set_outcome(task, "moved")
+    store.set_replica_state(task, state, now_ms)  # Its dependents may be here already.
     peer.home.tasks.update(
         task.row_id, state=state, since_ms=now_ms, assignee=UNASSIGNED, awaiting_approval=False
     )

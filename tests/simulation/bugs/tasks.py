@@ -11,8 +11,8 @@ BUGS = (
         (
             Edit(
                 "peer.tasks.lifecycle.leases:update_ages",
-                "0 if is_renewed else age_ms + elapsed_ms",
-                "age_ms + elapsed_ms",
+                "0 if is_renewed else age_ms + step_ms",
+                "age_ms + step_ms",
             ),
         ),
         scenario="squads",
@@ -23,7 +23,7 @@ BUGS = (
         (
             Edit(
                 "peer.tasks.lifecycle.leases:expire_leases",
-                "if age_ms <= lease_duration_ms(peer, neighbours.get(name), name):",
+                "if age_ms <= lease_ms:",
                 "if age_ms >= 0:",
             ),
         ),
@@ -135,7 +135,7 @@ BUGS = (
         "Leaves a done task's commits behind when the task moves.",
         (
             Edit(
-                "peer.tasks.replication.takeover:_get_checkpoint_state",
+                "peer.tasks.replication.takeover:derive_resume_state",
                 'task.state == "done" and task.code.landed and not task.code.merged',
                 "False",
             ),
