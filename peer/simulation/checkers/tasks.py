@@ -129,6 +129,8 @@ class TaskChecker(Checker):
                 f"task {short_id} wrongly changed to {after.state} after it was {before.state}",
             )
         if after.result is not None and after.result != before.result:
+            if before.state != "running":  # A worker delivers adopted work in one operation.
+                lease_id = f"{before.id}:{before.term}:{after.attempt}"
             if after.result != format_result(
                 lease_id, before.assignee or instance.identity.address
             ):

@@ -10,7 +10,7 @@ from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import leases
 from peer.tasks.policy.succession import is_genuine, may_coordinate
-from peer.tasks.replication import replica, takeover
+from peer.tasks.replication import adoption, replica, takeover
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Item
 from soma_protocol.records import replace
@@ -78,6 +78,9 @@ def receive_record(peer: LocalPeer, item: Item, message: TaskState) -> str | Non
     except UsageError as error:
         peer.home.attachments.release([item.id])
         return str(error)
+    if task.options.on_submitter or task.options.on == peer.name:  # The poll preceded this record.
+        poll = TaskEvent(task=task.id, term=record.term, action="poll")
+        adoption.answer_poll(peer, store.get(task.id), author, poll)
     return None
 
 
