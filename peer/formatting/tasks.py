@@ -453,6 +453,8 @@ def _format_metadata(name: str, value: Any) -> str:
         outcome = f"only the setup ran; {outcome}"
     if value.get("base_status"):
         outcome += f", but {value['base_status']} with the original tests"
+    if value.get("batch_size"):
+        outcome += f" (in a batch of {value['batch_size']} results)"
     if value.get("sandbox", "on") != "on":
         outcome += " (ran unconfined)"
     return outcome

@@ -28,6 +28,7 @@ from peer.storage import Home, state_keys
 from peer.storage.database import ChangeStamp
 from peer.storage.mail.blobs import MemoryBlobStore
 from peer.storage.paths import Identity
+from peer.tasks.lifecycle.batching import BatchPlanner
 from peer.tick.routing import HANDLERS, Handler, HandlerView, Received, combine_handlers
 from soma_protocol.effect import Effect
 from soma_protocol.messages import BODY_TYPES_BY_KIND, Item
@@ -131,6 +132,7 @@ class Instance:
         power_cut_scheduled: Whether the power will fail at a later time.
         agents: The scripted agents that its worker is running.
         merge_step: Records the result of the baseline or landing that its worker is running.
+        batch_planners: That worker's planner for each merge queue.
     """
 
     name: str
@@ -174,6 +176,7 @@ class Instance:
     power_cut_scheduled: bool = False
     agents: list[ScriptedAgent] = field(default_factory=list)
     merge_step: Callable[[], object] | None = None
+    batch_planners: dict[str, BatchPlanner] = field(default_factory=dict)
     _process: LocalPeer | None = None
     _pending: list[str] = field(default_factory=list)
     _handlers: dict[str, Handler] = field(default_factory=dict)
@@ -249,6 +252,7 @@ class Instance:
         self._process = None
         self.agents.clear()
         self.merge_step = None
+        self.batch_planners.clear()
 
     def get_local(self) -> LocalPeer:
         """Return the runtime state for the next operation; only a daemon reuses its old one."""
@@ -356,6 +360,7 @@ class Instance:
         self._process = None
         self.agents.clear()
         self.merge_step = None
+        self.batch_planners.clear()
         self._pending.clear()
 
     def lose_power(self) -> None:

@@ -1,8 +1,8 @@
 """The work that needs git, done on the repository model: agents' edits, baselines and landings.
 
-The steps mirror `peer.worker.merge_queue`, and the real `peer.tasks.lifecycle.merge_state` makes
-every decision. A step can take until the worker's next poll, so its task or branch may change
-meanwhile.
+The steps mirror `peer.worker.merge_queue`, and the real `peer.tasks.lifecycle.merge_state` and
+`BatchPlanner` make every decision. A step can take until the worker's next poll, so its tasks or
+its branch may change meanwhile.
 
 Simulated peers exchange no bundles. A worker names its commit in the result's metadata instead.
 """
@@ -20,6 +20,8 @@ from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle import merge_state, updates
+from peer.tasks.lifecycle.batching import BatchPlanner, Placement
+from peer.tasks.lifecycle.merge_batches import PassedResult, list_candidates, record_batch
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.transfer import publish
 from soma_protocol.records import replace
@@ -119,13 +121,15 @@ def run_merge_queues(world: World, instance: Instance, peer: LocalPeer) -> None:
         ready = merge_state.list_ready_tasks(peer)
         if not ready:
             return
-        instance.merge_step = _start_step(world, peer, ready[0])
+        instance.merge_step = _start_step(world, peer, ready[0], instance.batch_planners)
         rng = world.make_rng("slow step", ready[0].id, ready[0].revision, world.now_ms)
         if not world.quiet and rng.roll_permille(SLOW_STEP_PERMILLE):
             return
 
 
-def _start_step(world: World, peer: LocalPeer, task: Task) -> Verdict:
+def _start_step(
+    world: World, peer: LocalPeer, task: Task, planners: dict[str, BatchPlanner]
+) -> Verdict:
     queue = peer.home.merge_queues.get(task.code.queue)
     if merge_state.is_baseline_due(queue, task):
         is_broken = has_defect(world.repository.get_tree(queue.state.root))
@@ -133,34 +137,64 @@ def _start_step(world: World, peer: LocalPeer, task: Task) -> Verdict:
         return partial(merge_state.record_baseline, peer, queue, failure, _FAILED_CHECK)
     if task.state == "waiting":
         return partial(merge_state.record_task_baseline, peer, queue, task)
-    with peer.home.transaction():
-        if merge_state.fail_without_predecessor(peer, task):
-            return lambda: None
-        task = merge_state.update_authors(peer, task)
-    return _start_landing(world, peer, queue, task)
+    return _start_batch(world, peer, queue, planners.setdefault(queue.id, BatchPlanner()))
 
 
-def _start_landing(world: World, peer: LocalPeer, queue: MergeQueue, task: Task) -> Verdict:
+def _start_batch(
+    world: World, peer: LocalPeer, queue: MergeQueue, planner: BatchPlanner
+) -> Verdict:
+    stack: list[PassedResult] = []
+    stack_result = partial(_stack_result, world, peer, queue, stack)
+    ids = planner.fill_batch(list_candidates(peer, queue), stack_result)
+
+    def fails_at(position: int) -> bool:
+        return has_defect(world.repository.get_tree(_find_head(queue, stack[: position + 1])))
+
+    if not ids:
+        return lambda: None
+    has_passed = not fails_at(len(ids) - 1)
+    if not has_passed and len(ids) > 1:
+        planner.bisect_failure(ids, fails_at)
+        return lambda: None
+    planner.record_verdict(ids, has_passed=has_passed)
+    if has_passed:
+        return partial(record_batch, peer, queue, stack)
+    world.totals["failed_checks"] += 1
+    task, _, metadata = stack[0]
+    metadata = replace(metadata, check=_FAILED_CHECK)
+    return partial(merge_state.record_failed_check, peer, queue, task, "the check failed", metadata)
+
+
+def _find_head(queue: MergeQueue, stack: list[PassedResult]) -> str:
+    return next((result.commit for result in reversed(stack) if result.commit), queue.state.tip)
+
+
+def _stack_result(
+    world: World, peer: LocalPeer, queue: MergeQueue, stack: list[PassedResult], task_id: str
+) -> Placement:
     repository = world.repository
-    tip = queue.state.tip
-    saved = task.code.saved
-    tree = repository.get_tree(tip)
-    metadata = replace(task.result_metadata, check=None)
-    if saved is not None:
-        if _is_merged_by_user(peer, repository, task, queue.state.root):
-            return partial(merge_state.record_manual_merge, peer, queue, task)
-        tree, conflicts = repository.apply_saved_work(task.id, saved, tip)
-        if conflicts:
-            world.totals["conflicts"] += 1
-            return partial(merge_state.record_conflict, peer, queue, task, f"file {conflicts[0]}")
-    if has_defect(tree):
-        world.totals["failed_checks"] += 1
-        metadata = replace(metadata, check=_FAILED_CHECK)
-        reason = "the check failed"
-        return partial(merge_state.record_failed_check, peer, queue, task, reason, metadata)
-    is_empty = tree == repository.get_tree(tip)
-    commit = None if is_empty else repository.create_commit(tip, tree, task.id)
-    return partial(merge_state.record_landing, peer, queue, task, commit, metadata)
+    head = _find_head(queue, stack)
+    tree = repository.get_tree(head)
+    with peer.home.transaction():
+        task = peer.home.tasks.get(task_id)
+        if task.state != "merging" or merge_state.fail_without_predecessor(peer, task):
+            return "removed"
+        task = merge_state.update_authors(peer, task)
+        if task.code.saved is not None:
+            if _is_merged_by_user(peer, repository, task, queue.state.root):
+                merge_state.record_manual_merge(peer, queue, task)
+                return "removed"
+            tree, conflicts = repository.apply_saved_work(task.id, task.code.saved, head)
+            if conflicts and stack:
+                return "deferred"
+            if conflicts:
+                world.totals["conflicts"] += 1
+                merge_state.record_conflict(peer, queue, task, f"file {conflicts[0]}")
+                return "removed"
+    is_empty = tree == repository.get_tree(head)
+    commit = None if is_empty else repository.create_commit(head, tree, task.id)
+    stack.append(PassedResult(task, commit, replace(task.result_metadata, check=None)))
+    return "stacked"
 
 
 def _is_merged_by_user(peer: LocalPeer, repository: RepositoryModel, task: Task, root: str) -> bool:

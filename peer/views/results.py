@@ -101,10 +101,11 @@ def is_on_peer_branch(peer: LocalPeer, task: Task) -> bool:
     """Return whether no unaccepted file ends the user's `peer/` branch before a task's commits."""
     if task.is_foreign or task.is_merged or is_left_behind(task):
         return False
+    revision = task.code.last_revision if len(task.code.landed) > 1 else task.code.first_revision
     return not any(
         list_unaccepted_paths(peer, other)
         for other in peer.home.tasks.list_by_queue(task.code.queue or "")
-        if other.id == task.id or 0 < other.code.first_revision <= task.code.last_revision
+        if other.id == task.id or 0 < other.code.first_revision <= revision
     )
 
 

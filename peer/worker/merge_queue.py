@@ -1,10 +1,9 @@
 """Run the merge queues that this peer coordinates: baselines, checks and landings.
 
-A queue does one step at a time under its own lock, and needs no agent slot. To land a result, it
-merges the task's saved work onto the tip of the integration branch, checks that commit in a fresh
-checkout, and records it. `peer.tasks.lifecycle.merge_state` makes the decisions, and ignores a step
-whose task or branch has changed in the meantime. A step that is killed is therefore simply
-repeated.
+A queue does one step at a time under its own lock, and needs no agent slot. To land results, it
+stacks their saved work on the tip of the integration branch, and `batch_check` checks and records
+them. `peer.tasks.lifecycle.merge_state` makes the decisions, and ignores a step whose tasks or
+branch have changed in the meantime. A step that is killed is therefore simply repeated.
 
 Only the database and the mirror are needed, so a coordinator need not have the user's repository.
 The check of a task without a repository also runs here.
@@ -14,8 +13,8 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 
 from peer.core import lock
@@ -26,14 +25,14 @@ from peer.git.command import infer_object_format
 from peer.git.merge_trees import list_leftover_markers
 from peer.git.mirror import TaskMirror, open_staging_repository
 from peer.git.read_only import ChangeRefusedError, check_read_only_paths, format_paths
-from peer.git.user_repository import name_integration_branch
 from peer.platform.deletion import delete_tree
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks.merge_queues import MergeQueue
-from peer.storage.tasks.rows import ResultMetadata, Task
+from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.launcher import list_free_merge_queues, name_merge_lock
 from peer.tasks.lifecycle import baselines, merge_state
-from peer.tasks.lifecycle.baselines import TIMEOUT_STATUS
+from peer.tasks.lifecycle.batching import BatchPlanner, Placement
+from peer.tasks.lifecycle.merge_batches import list_candidates
 from peer.tasks.merging.peer_branch import update_user_branch
 from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.policy import permissions
@@ -41,12 +40,8 @@ from peer.tasks.submission.checkout_warnings import list_missing_dependencies
 from peer.tasks.transfer import artifacts
 from peer.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.tasks.transfer.result_files import locate_working_directory
-from peer.tasks.verification.base_run import BaseRunner, Landing, Log, remove_commits
 from peer.tasks.verification.fingerprints import (
-    COMMIT_PREFIX,
-    fingerprint_change,
     fingerprint_directory,
-    list_failed_commits,
 )
 from peer.tasks.workspace import checks
 from peer.tasks.workspace.cleanup import release_workspaces
@@ -65,8 +60,9 @@ from peer.tasks.workspace.runner import (
 )
 from peer.tasks.workspace.worktree import delete_workspace, has_state
 from peer.worker.attempt import find_work_blocker, open_task_log
+from peer.worker.batch_check import BatchCheck, KnownFailures, StackedResult, track_failures
 from peer.worker.methods import reload_settings
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import MachineFaultError, SomaError, UsageError
 from soma_protocol.records import project, replace
 from soma_protocol.task_messages import CheckSummary
 from soma_protocol.tasks import ReasonCode
@@ -87,6 +83,7 @@ def run_merge_queues(
         after_step: Called after each step, which may have let other tasks start.
         should_stop: Polled regularly. An unfinished step is abandoned once it returns True.
     """
+    planners: dict[str, BatchPlanner] = {}
     # The list is read again after each lock is released, so no task that arrives late is missed.
     while queue_ids := list_free_merge_queues(peer):
         for queue_id in queue_ids:
@@ -95,9 +92,16 @@ def run_merge_queues(
             with lock.try_acquire(peer.folder, name_merge_lock(queue_id)) as is_locked:
                 if not is_locked:
                     continue
-                _run_next_step(peer, queue_id, should_stop)
-                _publish_changes(peer, queue_id)
-                after_step()
+                planner = planners.setdefault(queue_id, BatchPlanner())
+                failures: KnownFailures = {}
+                while True:
+                    has_run = _run_next_step(peer, queue_id, planner, failures, should_stop)
+                    _publish_changes(peer, queue_id)
+                    after_step()
+                    # Another worker would have to bisect again, so the lock is kept.
+                    is_searching = has_run and planner.is_searching
+                    if not is_searching or should_stop() or find_work_blocker(peer):
+                        break
                 release_workspaces(peer)
                 if peer.folder and peer.home.tasks.exists(queue_id):
                     _delete_task_lock(peer, queue_id)
@@ -111,29 +115,49 @@ def _delete_task_lock(peer: LocalPeer, task_id: str) -> None:
             os.unlink(os.path.join(peer.folder or "", name_merge_lock(task_id)))
 
 
-def _run_next_step(peer: LocalPeer, queue_id: str, should_stop: Callable[[], bool]) -> None:
+def _run_next_step(
+    peer: LocalPeer,
+    queue_id: str,
+    planner: BatchPlanner,
+    failures: KnownFailures,
+    should_stop: Callable[[], bool],
+) -> bool:
+    """Run a queue's next baseline or batch, and return whether any task was ready."""
     ready = merge_state.list_ready_tasks(peer)
     task = next((task for task in ready if (task.code.queue or task.id) == queue_id), None)
     if task is None:
-        return
+        return False
     reload_settings(peer)
+    queue = peer.home.merge_queues.find(task.code.queue)
     step = _Step(peer, task, should_stop)
+    with _postpone_on_error(peer, [step]), ExitStack() as logs:
+        if queue and task.state == "merging" and not merge_state.is_baseline_due(queue, task):
+            queue = artifacts.unpack_queue(peer, queue)
+            _Batch(peer, queue, logs, should_stop).run(planner, failures)
+        elif step.prepare(logs):
+            step.run()
+    return True
+
+
+@contextmanager
+def _postpone_on_error(peer: LocalPeer, steps: Sequence[_Step]) -> Iterator[None]:
     try:
-        folder = get_task_dir(peer, task.id)
-        make_private_folder(folder)
-        with open_task_log(folder) as log:
-            step.run(log)
+        yield
     except CheckStoppedError:
         pass
     except CheckBlockedError as error:
         needs_access = isinstance(error, AccessNeededError)
         code: ReasonCode = "check_access_needed" if needs_access else "check_blocked"
         with peer.home.transaction():
-            merge_state.postpone_task(peer, step.task, f"blocked: {error}", code, is_error=False)
+            for step in steps:
+                merge_state.postpone_task(
+                    peer, step.task, f"blocked: {error}", code, is_error=False
+                )
     except (OSError, SomaError) as error:
         is_error = not isinstance(error, CommitsMissingError)
         with peer.home.transaction():
-            merge_state.postpone_task(peer, step.task, str(error), is_error=is_error)
+            for step in steps:
+                merge_state.postpone_task(peer, step.task, str(error), is_error=is_error)
 
 
 def _publish_changes(peer: LocalPeer, queue_id: str) -> None:
@@ -164,8 +188,62 @@ def _delete_merged_workspaces(peer: LocalPeer, queue: MergeQueue) -> None:
         release_unused_commits(peer, open_mirror(peer, queue))
 
 
+class _Batch:
+    """Stacks the results that a planner chooses, and has them checked."""
+
+    def __init__(
+        self, peer: LocalPeer, queue: MergeQueue, logs: ExitStack, should_stop: Callable[[], bool]
+    ) -> None:
+        self._peer = peer
+        self._queue = queue
+        self._logs = logs
+        self._should_stop = should_stop
+        self._steps: list[_Step] = []
+        self._stack: list[StackedResult] = []
+
+    def run(self, planner: BatchPlanner, failures: KnownFailures) -> None:
+        """Fill the batch, and record the outcome of its checks."""
+        peer = self._peer
+        queue = self._queue
+        candidates = list_candidates(peer, queue, partial(checks.identify_permissions, peer, queue))
+        ids = planner.fill_batch(candidates, self._stack_result)
+        if not ids:
+            return
+        should_stop = partial(self._steps[0].should_stop, [step.task for step in self._steps[1:]])
+        with _postpone_on_error(peer, self._steps):
+            if commits := [member.head for member in self._stack if member.commit]:
+                open_mirror(peer, queue).keep_commits(queue.id, *commits)
+            check = BatchCheck(peer, queue, self._stack, self._log, should_stop)
+            try:
+                check.settle(planner, failures)
+            except (CheckStoppedError, CheckBlockedError, MachineFaultError):
+                raise
+            except (OSError, SomaError):
+                if len(ids) == 1:
+                    raise
+                planner.record_error(ids)
+
+    def _log(self, line: str) -> None:
+        for step in self._steps:
+            step.log(line)
+
+    def _stack_result(self, task_id: str) -> Placement:
+        step = _Step(self._peer, self._peer.home.tasks.get(task_id), self._should_stop)
+        with _postpone_on_error(self._peer, [step]), ExitStack() as log:
+            if step.task.state != "merging" or not step.prepare(log):
+                return "removed"
+            if member := step.stack_result(self._queue, self._stack):
+                self._logs.enter_context(log.pop_all())
+                self._steps.append(step)
+                self._stack.append(member)
+                return "stacked"
+            if self._stack and merge_state.is_current(self._peer, self._queue, step.task):
+                return "deferred"
+        return "removed"
+
+
 class _Step:
-    """One baseline, check or landing, with the task and the queue as they were at its start."""
+    """One task's part in a step, with the task and the queue as they were at its start."""
 
     def __init__(self, peer: LocalPeer, task: Task, should_stop: Callable[[], bool]) -> None:
         self.task = task
@@ -174,14 +252,17 @@ class _Step:
         self._is_worker_stopping = should_stop
         self._polled_ms = peer.clock.monotonic_ms()
         self._halt_checked_ms = self._polled_ms
-        self._log: Callable[[str], None] = lambda line: None
+        self.log: Callable[[str], None] = lambda line: None
 
-    def run(self, log: Callable[[str], None]) -> None:
-        """Do the next thing that the task needs, and record the result."""
-        peer = self._peer
-        self._log = log
-        if not self._receive_commits() or not self._authorize_commands():
-            return
+    def prepare(self, logs: ExitStack) -> bool:
+        """Open the task's log, and return whether its commits are here and its commands may run."""
+        folder = get_task_dir(self._peer, self.task.id)
+        make_private_folder(folder)
+        self.log = logs.enter_context(open_task_log(folder))
+        return self._receive_commits() and self._authorize_commands()
+
+    def run(self) -> None:
+        """Run a baseline, or the check of a task without a repository, and record the result."""
         queue = self._queue
         if queue is None:
             self._check_directory()
@@ -189,14 +270,6 @@ class _Step:
             self._run_baseline(queue)
         elif self.task.state == "waiting":
             self._try_task_check(queue)
-        else:
-            with peer.home.transaction():
-                if not merge_state.is_current(peer, queue, self.task):
-                    return
-                if merge_state.fail_without_predecessor(peer, self.task):
-                    return
-                self.task = merge_state.update_authors(peer, peer.home.tasks.get(self.task.id))
-            self._land(queue, require_mirror(peer, queue))
 
     def _receive_commits(self) -> bool:
         """Import what other peers have sent for the task, and return whether it can continue."""
@@ -243,7 +316,8 @@ class _Step:
                 permissions.request_run_approval(peer, task, decision)
         return False
 
-    def _should_stop(self) -> bool:
+    def should_stop(self, others: Sequence[Task] = ()) -> bool:
+        """Return whether to abandon a check of the task, which `others` may share."""
         if self._is_worker_stopping():
             return True
         now_ms = self._peer.clock.monotonic_ms()
@@ -254,15 +328,17 @@ class _Step:
             self._halt_checked_ms = now_ms
             if find_work_blocker(self._peer):
                 return True
-        return not merge_state.is_current(self._peer, self._queue, self.task)
+        return not merge_state.is_current(self._peer, self._queue, self.task) or not all(
+            merge_state.is_current(self._peer, None, task) for task in others
+        )
 
     def _run_checks(self, queue: MergeQueue, commit: str, task: Task | None) -> checks.CheckResult:
         return checks.run_checks(
-            self._peer, queue, commit, task, log=self._log, should_stop=self._should_stop
+            self._peer, queue, commit, task, log=self.log, should_stop=self.should_stop
         )
 
     def _run_baseline(self, queue: MergeQueue) -> None:
-        self._log("--- baseline")
+        self.log("--- baseline")
         result = self._run_checks(queue, queue.state.root, None)
         failure = result.describe() if result.status else ""
         with self._peer.home.transaction():
@@ -279,7 +355,7 @@ class _Step:
             and not (other.code.needs_baseline or other.code.merged)
             for other in peer.home.tasks.list_by_queue(queue.id)
         ):
-            self._log("--- baseline of the task's check")
+            self.log("--- baseline of the task's check")
             # The tip has the task's predecessors, which may have added the program.
             result = self._run_checks(queue, queue.state.tip, self.task)
         failure = ""
@@ -296,93 +372,41 @@ class _Step:
                 peer, queue, self.task, failure, project(CheckSummary, result)
             )
 
-    def _land(self, queue: MergeQueue, mirror: TaskMirror) -> None:
+    def stack_result(
+        self, queue: MergeQueue, stack: Sequence[StackedResult]
+    ) -> StackedResult | None:
+        """Commit the task's work on top of a stack, or return None if it cannot go there."""
         peer = self._peer
-        task = self.task
-        tip = queue.state.tip
-        tree = self._merge_result(queue, mirror)
+        with peer.home.transaction(durable=False):
+            if not merge_state.is_current(peer, queue, self.task):
+                return None
+            if merge_state.fail_without_predecessor(peer, self.task):
+                return None
+            task = self.task = merge_state.update_authors(peer, peer.home.tasks.get(self.task.id))
+        mirror = require_mirror(peer, queue)
+        parent = stack[-1].head if stack else queue.state.tip
+        tree = self._merge_result(queue, mirror, parent)
         if tree is None:
-            return
-        commit = None
-        if tree != mirror.git.resolve_tree(tip):
-            attempts = peer.home.tasks.list_attempts(task)
-            author = (attempts[-1].worker if attempts else "") or peer.address
-            message = saved_work.propose_message(peer, mirror, task, tip).format(task.id)
-            commit = mirror.git.create_commit(tree, [tip], author, message)
-            mirror.keep_commits(queue.id, commit)
-        if queue.state.snapshot and commit is None:
-            # A task that changes nothing, such as a review, is not to blame for unfinished work.
-            setup = queue.state.config.setup if task.options.check else ""
-            config = replace(queue.state.config, setup=setup, check="")
-            queue = queue._replace(state=replace(queue.state, config=config))
-        result = self._run_checks(queue, commit or tip, task)
-        commits = [*task.code.landed, commit] if commit else task.code.landed
-        summary = saved_work.summarize_changes(mirror, commits)
-        check = project(CheckSummary, result, tree=tree) if result.command else None
-        if check and commits and not result.is_setup:
-            config = queue.state.config
-            commands = (config.setup, config.check, task.options.check)
-            base = remove_commits(mirror, tip, task.code.landed)
-            fingerprint = fingerprint_change(mirror.git, base, tree, commands)
-            failed = list_failed_commits(mirror.git, task.code.failed_work)
-            # Repeating a timeout would hold up the queue.
-            is_repeatable = commit and result.status not in (0, TIMEOUT_STATUS)
-            marker = f"{COMMIT_PREFIX}{commit}" if is_repeatable else ""
-            if failed and task.code.failed_checks and not (result.status or result.is_flaky):
-                result = replace(result, is_flaky=self._passes_on_repeat(queue, mirror, failed[-1]))
-            check = replace(check, is_flaky=self._track_failures(result, fingerprint, marker))
-            if not result.status:
-                runner = BaseRunner(mirror, commands, partial(self._run_variant, queue), self._log)
-                check = runner.verify(
-                    check, base, commit or tip, self._list_landings(queue, mirror)
-                )
-                for attempt in failed:
-                    check = runner.verify_dropped_tests(check, attempt, commits[-1])
-        branch = name_integration_branch(peer.name, queue.state.target)
-        metadata = replace(
-            saved_work.add_changes(task.result_metadata, summary), branch=branch, check=check
-        )
-        self._record_verdict(result, commit, metadata)
+            return None
+        if tree == (stack[-1].tree if stack else mirror.git.resolve_tree(parent)):
+            # The results below may have the same changes, and do not land if they go to review.
+            is_uncertain = parent != queue.state.tip and merge_state.is_review_due(task)
+            return None if is_uncertain else StackedResult(task, parent, parent, tree)
+        attempts = peer.home.tasks.list_attempts(task)
+        author = (attempts[-1].worker if attempts else "") or peer.address
+        message = saved_work.propose_message(peer, mirror, task, parent).format(task.id)
+        commit = mirror.git.create_commit(tree, [parent], author, message)
+        return StackedResult(task, parent, commit, tree)
 
-    def _passes_on_repeat(self, queue: MergeQueue, mirror: TaskMirror, failed: str) -> bool:
-        """Return whether a failed commit passes now, so that the later edits were not a fix."""
-        # The check's confinement does not account for tasks that have left the branch.
-        if mirror.git.run("rev-list", "-1", f"{queue.state.tip}..{failed}^"):
-            return False
-        self._log("--- the failed attempt again, to see whether it needed the fix")
-        return self._run_checks(queue, failed, self.task).is_flaky
+    def _merge_result(self, queue: MergeQueue, mirror: TaskMirror, tip: str) -> str | None:
+        """Return the tree of a stack's tip with the task's work, or None if there is none.
 
-    def _run_variant(self, queue: MergeQueue, commit: str, log: Log) -> checks.CheckResult:
-        return checks.run_checks(
-            self._peer, queue, commit, self.task, log=log, should_stop=self._should_stop
-        )
-
-    def _list_landings(self, queue: MergeQueue, mirror: TaskMirror) -> list[Landing]:
-        """Return the other tasks' commits on the integration branch, oldest first."""
-        owners = {
-            commit: other
-            for other in self._peer.home.tasks.list_by_queue(queue.id)
-            if other.id != self.task.id
-            for commit in other.code.landed
-        }
-        history = mirror.git.run("rev-list", "--reverse", f"{queue.state.root}..{queue.state.tip}")
-        return [Landing(owners[commit], commit) for commit in history.split() if commit in owners]
-
-    def _track_failures(self, result: checks.CheckResult, *fingerprints: str) -> bool:
-        """Remember work that has failed, and return whether it has passed only on repeat."""
-        if result.has_failed_check or result.is_flaky:
-            with self._peer.home.transaction():
-                merge_state.record_failed_work(self._peer, self.task, fingerprints)
-        has_failed = result.is_flaky or fingerprints[0] in self.task.code.failed_work
-        return has_failed and not result.status
-
-    def _merge_result(self, queue: MergeQueue, mirror: TaskMirror) -> str | None:
-        """Return the tip's tree with the task's work, or None after recording why there is none."""
+        A conflict or a refusal is recorded only if `tip` has landed, since it otherwise may not.
+        """
         peer = self._peer
         task = self.task
         saved = task.code.saved
         root = queue.state.root
-        tip = queue.state.tip
         if saved is None:
             return mirror.git.resolve_tree(tip)
         merged_commits = []
@@ -401,7 +425,9 @@ class _Step:
         if paths := result.conflicts or list_leftover_markers(
             mirror, tip, result.tree, known_conflicts
         ):
-            self._log(f"--- conflict in {format_paths(paths)}")
+            if tip != queue.state.tip:
+                return None
+            self.log(f"--- conflict in {format_paths(paths)}")
             with peer.home.transaction():
                 merge_state.record_conflict(
                     peer, queue, task, format_paths(paths), has_leftovers=not result.conflicts
@@ -409,21 +435,24 @@ class _Step:
             return None
         try:
             if task.code.is_withdrawn or task.code.base != tip:
-                self._check_read_only_paths(queue, mirror, result.tree)
+                self._check_read_only_paths(queue, mirror, tip, result.tree)
         except ChangeRefusedError as error:
-            self._log(f"--- {error}")
-            with peer.home.transaction():
-                merge_state.record_failed_check(peer, queue, task, str(error), None)
+            if tip == queue.state.tip:
+                self.log(f"--- {error}")
+                with peer.home.transaction():
+                    merge_state.record_failed_check(peer, queue, task, str(error), None)
             return None
         return result.tree
 
-    def _check_read_only_paths(self, queue: MergeQueue, mirror: TaskMirror, tree: str) -> None:
+    def _check_read_only_paths(
+        self, queue: MergeQueue, mirror: TaskMirror, tip: str, tree: str
+    ) -> None:
         """Check a merged tree again, because a newer commit can have added a git filter."""
         folder = get_task_dir(self._peer, self.task.id)
         rules = mirror.read_rules()
         with open_staging_repository(folder, infer_object_format(tree), rules, mirror) as staging:
             repository = find_user_repository(queue)
-            check_read_only_paths(staging, queue.state.tip, tree, [queue.state.root], repository)
+            check_read_only_paths(staging, tip, tree, [queue.state.root], repository)
 
     def _check_directory(self) -> None:
         """Run the check of a task without a repository in its working directory."""
@@ -442,20 +471,17 @@ class _Step:
         if self.task.options.check:
             fingerprint = fingerprint_directory(directory)
             result = checks.run_directory_check(
-                self._peer, self.task, directory, log=self._log, should_stop=self._should_stop
+                self._peer, self.task, directory, log=self.log, should_stop=self.should_stop
             )
             # The next attempt starts with any files that the check has left behind.
-            is_flaky = self._track_failures(result, fingerprint, fingerprint_directory(directory))
+            is_flaky = track_failures(
+                self._peer, self.task, result, fingerprint, fingerprint_directory(directory)
+            )
             metadata = replace(metadata, check=project(CheckSummary, result, is_flaky=is_flaky))
-        self._record_verdict(result, None, metadata)
-
-    def _record_verdict(
-        self, result: checks.CheckResult, commit: str | None, metadata: ResultMetadata
-    ) -> None:
         peer = self._peer
         with peer.home.transaction():
             if result.status:
                 reason = result.describe()
                 merge_state.record_failed_check(peer, self._queue, self.task, reason, metadata)
             else:
-                merge_state.record_landing(peer, self._queue, self.task, commit, metadata)
+                merge_state.record_landing(peer, self._queue, self.task, None, metadata)

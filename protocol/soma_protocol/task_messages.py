@@ -132,12 +132,14 @@ class CheckSummary:
             have only gained tests are omitted unless `base_status` is a failure.
         command: The command that decided the result.
         sandbox: How the command was confined.
-        tree: The git tree that was checked.
+        tree: The git tree on which `command` ran.
         is_setup: Whether `command` is the setup command, so that no check has run.
         is_flaky: Whether the same files failed before they passed.
         base_status: The exit code with the base's versions of `check_inputs`, if those were run.
         base_output: The end of that run's output, if it failed.
         refusals: The resources that a failed `command` could not use.
+        batch_size: The number of results that were checked together, if there were several.
+        batch_tree: The tree with all of them. The repository's check ran only there.
     """
 
     status: int = 0
@@ -151,6 +153,8 @@ class CheckSummary:
     base_status: int | None = None
     base_output: Text = ""
     refusals: Refusals = ()
+    batch_size: Count | None = None
+    batch_tree: Line | None = None
 
 
 @record(kw_only=True)

@@ -147,7 +147,7 @@ class TaskCode:
         parent: The tip of the branch before its first commit landed.
         first_revision: The queue's `revision` when its first commit landed, or 0 if the branch was
             started again without it. This orders the commits of different tasks.
-        last_revision: The same for its last commit.
+        last_revision: The same for the last commit that was checked together with its own.
         conflicts: The number of conflicts since it last landed or was retried.
         failed_checks: The same for failed checks.
         failed_work: The fingerprints of the latest versions of its work that have failed a check.

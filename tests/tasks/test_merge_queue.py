@@ -1,4 +1,4 @@
-"""Results land on an integration branch one at a time, and only after their checks have passed."""
+"""Results land on an integration branch only after their checks have passed."""
 
 from __future__ import annotations
 

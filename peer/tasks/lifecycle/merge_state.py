@@ -288,13 +288,21 @@ def list_ready_tasks(peer: LocalPeer) -> list[Task]:
 
     Withdrawn tasks land first, in their former order. No task lands before its predecessors.
     """
+    return [
+        task
+        for task in list_due_tasks(peer)
+        if all(other.is_finished for other in list_missing_predecessors(peer, task))
+    ]
+
+
+def list_due_tasks(peer: LocalPeer) -> list[Task]:
+    """Return the ready tasks in their order, with those that wait for a predecessor to land."""
     now_ms = peer.clock.wall_ms()
-    ready = [
+    due = [
         task
         for task in _list_queued_tasks(peer)
         # A delay that is longer than any that is set here means that the clock was set back.
         if not now_ms < task.not_before_ms <= now_ms + tasks.RETRY_BACKOFF_MS[-1] + RETRY_DELAY_MS
-        and all(other.is_finished for other in _list_missing_predecessors(peer, task))
     ]
 
     def rank_task(task: Task) -> tuple[int, int]:
@@ -302,7 +310,7 @@ def list_ready_tasks(peer: LocalPeer) -> list[Task]:
             return 0, task.code.first_revision
         return 1 if task.state == "waiting" else 2, task.priority
 
-    return sorted(ready, key=rank_task)
+    return sorted(due, key=rank_task)
 
 
 def _list_queued_tasks(peer: LocalPeer) -> list[Task]:
@@ -323,7 +331,7 @@ def _list_queued_tasks(peer: LocalPeer) -> list[Task]:
 
 def fail_without_predecessor(peer: LocalPeer, task: Task) -> bool:
     """Fail a `merging` task whose predecessor can no longer land, and return whether it did."""
-    for other in _list_missing_predecessors(peer, task):
+    for other in list_missing_predecessors(peer, task):
         if other.is_finished:
             outcome = "failed" if other.state == "failed" else "was cancelled"
             reason = f"its dependency {other.id[:8]} {outcome}"
@@ -438,7 +446,7 @@ def record_landing(
     }
     changes: dict[str, Any] = {"conflicts": 0, "failed_checks": 0, "needs_baseline": False}
     review_event = task.options.review_event
-    if review_event and not metadata.accepted and not code.is_withdrawn:
+    if review_event and is_review_due(task):
         return _apply_event(peer, _update_code(peer, current, **changes), review_event, **columns)
     if commit is not None and len(code.landed) >= MAX_LANDED_COMMITS:
         reason = f"a task can have at most {MAX_LANDED_COMMITS} commits; submit a new one"
@@ -460,6 +468,12 @@ def record_landing(
     is_done = _apply_event(peer, current, "done" if commit is None else "landed", **columns)
     credit_verified_result(peer, current)
     return is_done
+
+
+def is_review_due(task: Task) -> bool:
+    """Return whether a result that passes its checks goes to review instead of landing."""
+    is_accepted = task.result_metadata.accepted or task.code.is_withdrawn
+    return bool(task.options.review_event) and not is_accepted
 
 
 def may_have_landed_elsewhere(peer: LocalPeer, task: Task) -> bool:
@@ -628,7 +642,7 @@ def _identify_step(task: Task) -> Sequence[object]:
     return task.term, task.attempt, task.state, task.code.queue, task.code.saved, task.code.landed
 
 
-def _list_missing_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
+def list_missing_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
     """Return the predecessors of a `merging` task whose code is not on its integration branch."""
     if task.state != "merging" or task.code.queue is None or task.code.merged:
         return []

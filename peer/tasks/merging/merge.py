@@ -488,8 +488,10 @@ def _check_undone_changes(
     selected_ids = {step.task.id for step in originals}
     replays = {branch.originals[step.commit]: (step.parent, step.commit) for step in commits}
     for task, parent, commit in originals:
+        code = task.code
+        revision = code.first_revision if commit == code.landed[0] else code.last_revision
         for other in list_unmerged_tasks(peer, peer.home.merge_queues.get(task.code.queue)):
-            is_earlier = other.code.landed and other.code.first_revision < task.code.last_revision
+            is_earlier = other.code.landed and other.code.first_revision < revision
             if other.id in selected_ids or not is_earlier or get_target(peer, other) != branch.name:
                 continue
             applied = list_paths(*replays[commit]) if commit in replays else ()

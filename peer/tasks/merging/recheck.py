@@ -114,7 +114,7 @@ def _check_results(
     """Run the repository's check on the last commit, and each task's own check on that task's.
 
     A check that several tasks share runs once, for the last of them. A tree that has passed the
-    same commands in a merge queue, as one of the `checked` commits, is not checked again. A
+    same commands in a merge queue, for one of the `checked` commits, is not checked again. A
     working tree that the user has edited further may fail a check that it fails without the tasks.
 
     Returns:
@@ -184,9 +184,11 @@ def _collect_passes(
         source = git.resolve_commit(f"{state.root}^") if state.snapshot else state.root
         former = read_repository_config(git, source) if task.is_replica else state.config
         has_same_commands = (former.setup, former.check) == (config.setup, config.check)
-        if has_same_commands and _has_same_clone(branch, state.clone):
-            tree = git.resolve_tree(commit)
-            passes[tree, ""] = passes[tree, task.options.check] = task.coordinator
+        check = task.result_metadata.check
+        if check and check.tree and has_same_commands and _has_same_clone(branch, state.clone):
+            # Within a batch, the tree of the task's own commit may never have been checked.
+            passes[check.batch_tree or check.tree, ""] = task.coordinator
+            passes[check.tree, task.options.check] = task.coordinator
     return passes
 
 

@@ -6,6 +6,7 @@
 3. Do the same with the inputs from before each earlier task that may have weakened them. Such a
    failure counts only if the code without this task passes.
 4. If an earlier attempt failed, run the tests of its own that the result has dropped.
+5. In a batch, run the results' new tests without the other results' changes that may weaken them.
 
 A restored file that may be the product would hide its own regression, so a further run keeps it.
 
@@ -128,6 +129,44 @@ class BaseRunner:
             check = replace(check, is_flaky=check.is_flaky or result.is_flaky)
         return check
 
+    def verify_stack(self, check: CheckSummary, commits: Sequence[str]) -> CheckSummary:
+        """Add a failure if one of a batch's commits hides that the tests of an earlier one fail.
+
+        The base lacks those tests. A commit that rewrites a runner or its configuration is undone
+        in a run of its own. Commits that only rewrite tests share a run.
+        """
+        if check.base_status or len(commits) <= 1:
+            return check
+        steps = [self._compare(self._git.resolve_commit(f"{name}^"), name) for name in commits]
+        steps = [step for step in steps if step.originals]
+        weakening = [step for step in steps if step.may_weaken_tests()]
+        groups = [
+            [later for later in steps[position:] if later.rewrites_shared_inputs]
+            for position, step in enumerate(steps)
+            if step.rewrites_shared_inputs
+            and any(earlier.changes_test_cases() for earlier in steps[:position])
+        ]
+        if len(weakening) < len(steps) and any(
+            step in weakening and not step.rewrites_shared_inputs for step in steps[1:]
+        ):
+            groups.append(weakening)
+        for group in groups:
+            undone = {path: old for step in reversed(group) for path, old in step.originals.items()}
+            base = self._read_tree(commits[-1]).replace_entries(undone)
+            check = self.verify(check, base, commits[-1])
+            if check.base_status:
+                break
+        return check
+
+    def attribute_pass(self, check: CheckSummary, parent: str, commit: str) -> CheckSummary:
+        """Limit the summary of a batch that has passed the base's tests to one commit's changes."""
+        changes = self._compare(parent, commit)
+        return replace(
+            check,
+            check_inputs=limit_file_list(changes.list_rewritten_paths()),
+            base_status=0 if changes.influential_paths else None,
+        )
+
     def verify_dropped_tests(self, check: CheckSummary, failed: str, commit: str) -> CheckSummary:
         """Add the outcome of the tests that a task's `failed` commit wrote and `commit` dropped."""
         # Other tasks may have landed since then, and their tests must not offset a loss.
@@ -165,9 +204,19 @@ class BaseRunner:
                 reported = {path: entries.get(path) for path in changes.originals}
                 bases = [self._read_tree(base).replace_entries(reported) for base in bases]
             elif changes.may_weaken_tests():
+                is_batched = not check or check.batch_size
+                if is_batched and bases and self._has_originals(bases[-1], changes):
+                    continue
                 bases.append(parent)
                 del bases[1 : 1 - MAX_EARLIER_BASES]
         return bases
+
+    def _has_originals(self, base: str, changes: InputChanges) -> bool:
+        """Return whether a run with an older base's inputs covers all that a change may weaken."""
+        entries = self._read_tree(base).entries
+        return not changes.rewrites_shared_inputs and all(
+            entries.get(path) == entry for path, entry in changes.originals.items()
+        )
 
     def _run_originals(
         self, changes: InputChanges, commit: str, product: Sequence[str] = ()

@@ -33,6 +33,7 @@ _MAX_INSPECTED_FILES = 200  # With more new tests, running the check is cheaper 
 _MANIFESTS = "package.json pyproject.toml Cargo.toml go.mod"
 _MODULES = f"*.{{py,{SCRIPT_SUFFIX}}}"
 _CERTAIN_TESTS = "/test/** {tests,__tests__}/** conftest.py *.{test,spec}.*"
+_TEST_SUPPORT = "{conftest,__init__,run,runner,setup,helper,helpers,utils,common,lib}.*"
 _DEFINES_TESTS = r"""^(def test_|class .*TestCase\):|(describe|it|test)\(['"`])"""
 
 
@@ -169,6 +170,23 @@ class InputChanges:
             for path in paths
             if path not in self._base.entries and (text := self._result.read_text(path))
         )
+
+    def changes_test_cases(self) -> bool:
+        """Return whether the result adds or edits tests, and not only the way in which they run."""
+        return any(map(self._holds_test_cases, self.originals))
+
+    @cached_property
+    def rewrites_shared_inputs(self) -> bool:
+        """Whether a runner, a helper or a setting is changed in a way that can affect any test."""
+        return bool(self._escapes) or not all(
+            self._holds_test_cases(path) or self.is_extended(path)
+            for path in self.influential_paths
+        )
+
+    def _holds_test_cases(self, path: str) -> bool:
+        if path in self._commands or match_path(path, _TEST_SUPPORT):
+            return False
+        return self.classify(path) == "test" or path.endswith(".rs")
 
     def list_rewritten_paths(self) -> list[str]:
         """Return the influential inputs, except for those that have only gained tests."""

@@ -32,7 +32,7 @@ from peer.tasks.lifecycle.baselines import CANNOT_RUN_STATUSES, TIMEOUT_STATUS
 from peer.tasks.policy import confinement
 from peer.tasks.workspace.check_slots import open_check_slot
 from peer.tasks.workspace.checkout import create_checkout, locate_checkout
-from peer.tasks.workspace.copies import CopiedFile, install_copies, load_copies
+from peer.tasks.workspace.copies import CopiedFile, install_copies, load_copies, withholds_copies
 from peer.tasks.workspace.environments.prepare import Reuse, SetupTarget, run_in_environment
 from peer.tasks.workspace.environments.store import discard_environment
 from peer.tasks.workspace.network_access import find_access_blocker
@@ -102,6 +102,7 @@ def run_checks(
     included: Sequence[Task] = (),
     log: Callable[[str], None] = lambda line: None,
     should_stop: Callable[[], bool] = lambda: False,
+    repeat: bool = True,
 ) -> CheckResult:
     """Run setup and the checks on a commit. Must not be called inside a transaction.
 
@@ -113,6 +114,7 @@ def run_checks(
         included: Further tasks whose code the commit has, such as those of other merge queues.
         log: Receives each line of output.
         should_stop: Polled several times a second.
+        repeat: Whether to repeat a failure.
 
     Raises:
         CheckBlockedError: This machine's owner must provide a sandbox or approve access first.
@@ -154,7 +156,7 @@ def run_checks(
 
     result = run_once()
     # A task's own check usually fails before the task is done.
-    if not (is_baseline and result.is_task_check):
+    if repeat and not (is_baseline and result.is_task_check):
         result = _repeat_with_fresh_setup(result, run_once, log)
     if result.status == 0:
         is_flaky = not is_baseline and (result.is_flaky or any(map(Path.exists, failures)))
@@ -202,6 +204,11 @@ def run_directory_check(
         )
 
     return _repeat_failure(run_once(), run_once, log)
+
+
+def identify_permissions(peer: LocalPeer, queue: MergeQueue, task: Task) -> tuple[str, bool]:
+    """Return the sandbox mode that a task allows its checks, and whether they lack the copies."""
+    return _select_confinement(peer, task, [task])[0], withholds_copies(peer, queue, task)
 
 
 def require_access(runner: CommandRunner, queue: MergeQueue) -> None:

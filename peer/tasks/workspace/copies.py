@@ -121,9 +121,7 @@ def load_copies(peer: LocalPeer, queue: MergeQueue, *tasks: Task | None) -> list
     if queue.submitter:
         top = locate_repository_data(peer, queue, COPIES)
         names = _list_files(top, config.copy)
-    elif any(
-        list_involved_peers(peer, task) and not task.options.send_copies for task in tasks if task
-    ):
+    elif any(withholds_copies(peer, queue, task) for task in tasks if task):
         return []
     else:
         top = _find_top(locate_repository(peer, queue).path)
@@ -134,6 +132,12 @@ def load_copies(peer: LocalPeer, queue: MergeQueue, *tasks: Task | None) -> list
             mode = os.fstat(file.fileno()).st_mode & stat.S_IXUSR | 0o600
             copies.append(CopiedFile(name, file.read(MAX_COPIED_BYTES), mode))
     return copies
+
+
+def withholds_copies(peer: LocalPeer, queue: MergeQueue, task: Task) -> bool:
+    """Return whether a checkout with a task's work must lack the local user's copied files."""
+    is_private = queue.state.config.copy and not (queue.submitter or task.options.send_copies)
+    return bool(is_private and list_involved_peers(peer, task))
 
 
 def install_copies(copies: Sequence[CopiedFile], directory: str) -> None:

@@ -51,7 +51,7 @@ def land(
         assert running is not None
         assert running.id == task.id
         homes.apply_task_event(shop.peer, running, "enqueued", now_ms, result="ok")
-        metadata = ResultMetadata(check=CheckSummary(command="true"))
+        metadata = ResultMetadata(check=CheckSummary(command="true", tree=git.resolve_tree(commit)))
         assert merge_state.record_landing(shop.peer, queue, shop.reload(task), commit, metadata)
     return shop.reload(task)
 
