@@ -70,7 +70,7 @@ def save_work(world: World, peer: LocalPeer, task: Task, author: str) -> Attempt
 def _store_commit(peer: LocalPeer, task: Task, saved: str) -> ResultMetadata:
     with peer.home.transaction():
         current = peer.home.tasks.get_by_row_id(task.row_id)
-        if current.term == task.term:
+        if not current.carried_term:
             peer.home.tasks.set_code(current, replace(current.code, saved=saved))
     # A worker may report a command, and an agent's result has none.
     return ResultMetadata(command=saved if task.is_replica else None, saved_commit=saved)

@@ -18,6 +18,7 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch import assign
 from peer.tasks.dispatch.select_engine import select_engine
 from peer.tasks.lifecycle import merge_state, updates
+from peer.tasks.lifecycle.kept_work import get_attempt_code
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy import permissions
 from peer.tasks.submission import commands, submit
@@ -137,6 +138,7 @@ def _poll_worker(world: World, instance: Instance) -> None:
 
 
 def _start_agent(world: World, instance: Instance, peer: LocalPeer, task: Task) -> None:
+    task = task._replace(code=get_attempt_code(peer, task))
     if adopted := find_adopted_outcome(peer, task):
         world.totals["attempts_adopted"] += 1
         if adopted.result:  # The checkers identify the delivering attempt by its result.

@@ -18,6 +18,7 @@ from peer.git.saved_work import add_changes, limit_file_list, summarize_changes
 from peer.governance.own_secrets import mask_own_secrets
 from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks.rows import NO_METADATA, ResultMetadata, TaskAttempt
+from peer.tasks.lifecycle.kept_work import get_attempt_code
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.lifecycle.updates import truncate_for_message
@@ -63,8 +64,7 @@ def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
         )
         if lacks_merge_queue(task):
             task = join_merge_queue(peer, task)
-        if task.term == attempt.task.term:
-            attempt.task = attempt.task._replace(code=task.code)
+        attempt.task = attempt.task._replace(code=get_attempt_code(peer, task))
         if (interruption := attempt.check_interrupt()) is not None:
             return interruption
         adopted = deliver_adopted_work(attempt)
@@ -258,7 +258,7 @@ def _save_work(attempt: Attempt, outcome: AttemptOutcome, *, was_refused: bool) 
         with peer.home.transaction():
             current = peer.home.tasks.get_by_row_id(task.row_id)
             is_same_attempt = (current.term, current.attempt) == (task.term, task.attempt)
-            if is_same_attempt and current.state == "running":
+            if is_same_attempt and current.state == "running" and not current.carried_term:
                 peer.home.tasks.set_code(current, replace(current.code, saved=saved))
         # After a crash in a further turn, the checkout must be recognised as the latest work.
         attempt.task = task._replace(code=replace(task.code, saved=saved))

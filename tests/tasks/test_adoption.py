@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
 from peer.storage.tasks.options import TaskOptions
@@ -10,9 +12,10 @@ from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.replication import takeover
 from peer.tasks.submission import commands, submit
+from peer.tasks.workspace import worktree
 from peer.tick.phases import run_tick
 from peer.worker.attempt import Attempt
-from peer.worker.loop import commit_outcome
+from peer.worker.loop import commit_outcome, recover_task
 from soma_protocol.task_messages import TaskEvent, WorkOffer
 from tests.support import homes
 from tests.support.links import queue_forged_item
@@ -38,7 +41,7 @@ class Scene:
         for peer in self.peers.values():
             peer.next_tick_ms = 60_000
         self.tick(rounds=2)
-        options = TaskOptions(squad="dev", review=True)
+        options = TaskOptions(squad="dev", review=True, on_submitter=worker == "core")
         self.task = submit.add_task(self.peers["core"], "paint", options=options)
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(assign, "_choose_worker", lambda *_: (worker, ""))
@@ -102,6 +105,7 @@ def test_attempt_is_adopted(destination: str, is_running: bool, is_stale: bool) 
     assert scene.get().attempt == 1
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("first", SURVIVORS[1:])
 @pytest.mark.parametrize("rounds", [0, 1, 3])
 def test_attempt_survives_two_terms(first: str, rounds: int) -> None:
@@ -113,6 +117,42 @@ def test_attempt_survives_two_terms(first: str, rounds: int) -> None:
     scene.finish()
     assert scene.count_runs(*SURVIVORS) == 0
     scene.assert_adopted()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("worker", SURVIVORS)
+@pytest.mark.parametrize("is_running", [False, True])
+def test_standby_adopts_an_attempt(worker: str, is_running: bool) -> None:
+    scene = Scene(worker)
+    if not is_running:
+        scene.finish()
+    assert scene.count_runs(*SURVIVORS, rounds=9) == 0
+    if is_running:
+        scene.finish()
+    assert scene.count_runs(*SURVIVORS) == 0
+    scene.assert_adopted()
+    assert {incident.kind for incident in scene.get().incidents} == {"failover", "adoption"}
+
+
+def test_attempt_that_a_reboot_has_interrupted_is_resumed_in_the_new_term() -> None:
+    scene = Scene()
+    scene.move("scout", "kay")
+    assert scene.count_runs("core", "kay", rounds=3) == 0
+    recover_task(scene.worker, scene.get("librarian"))
+    assert scene.count_runs(*SURVIVORS, rounds=7) == 1
+    assert (scene.get().state, scene.get().attempt) == ("review", 1)
+
+
+def test_rejection_applies_to_a_result_that_the_new_coordinator_has_not_seen() -> None:
+    """ADOPT-3."""
+    scene = Scene()
+    scene.finish()
+    scene.move("scout", "kay")
+    scene.tick("kay")
+    event = TaskEvent(task=scene.task.id, term=scene.get().term, attempt=1, action="reject", seq=1)
+    queue_forged_item(scene.peers["core"], "kay", event)
+    assert scene.count_runs(*SURVIVORS, rounds=7) == 1
+    assert scene.get().result == "done"
 
 
 def test_former_coordinator_continues_as_a_worker() -> None:
@@ -137,12 +177,12 @@ def test_question_of_a_rebooting_worker_is_awaited() -> None:
 def test_task_starts_again_if_its_worker_never_answers() -> None:
     scene = Scene()
     scene.move("scout", "kay")
-    assert scene.count_runs("core", "kay", rounds=35) == 1
+    assert scene.count_runs("core", "kay", rounds=10) == 1
 
 
 def test_late_result_replaces_its_repetition() -> None:
     scene = Scene()
-    scene.tick("scout", "kay", rounds=35)
+    scene.tick("scout", "kay", rounds=7)
     assert scene.peers["scout"].home.tasks.list_attempts(scene.get("scout"))[0].outcome == (
         "lease_expired"
     )
@@ -221,3 +261,35 @@ def test_commits_land_without_a_second_run(
     for task, path in ((first, "first"), (second, "second")):
         current = homes.get_task(squad.submitter, task.id)
         assert (current.state, current.result_metadata.changed) == ("done", (path,))
+
+
+@pytest.mark.integration
+def test_rebooted_worker_keeps_its_directory_when_it_becomes_the_coordinator(
+    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    task = squad.submit("test -e before && touch after; touch before")
+    squad.step(squad.coordinator)
+    with monkeypatch.context() as patch:
+        patch.setattr(worktree, "save_workspace", Mock(side_effect=SystemExit))
+        with pytest.raises(SystemExit):
+            squad.step(squad.worker)
+    takeover.move_tasks(squad.submitter, "scout", "librarian")
+    run_tick(squad.worker)
+    recover_task(squad.worker, homes.get_task(squad.worker, task.id))
+    squad.step(squad.worker, squad.worker, squad.submitter)
+    assert homes.get_task(squad.submitter, task.id).result_metadata.changed == ("after", "before")
+
+
+@pytest.mark.integration
+def test_agent_resolves_a_conflict_of_adopted_work(squad: RemoteSquad) -> None:
+    first = squad.submit("echo 1 >price")
+    second = squad.submit("grep -q '<<<' price && touch resolved; echo 2 >price")
+    squad.step(squad.coordinator, squad.worker)
+    takeover.move_tasks(squad.submitter, "scout", "librarian")
+    run_tick(squad.worker)
+    with squad.worker.home.transaction():  # The second result is then delivered on the first.
+        rows = [homes.get_task(squad.worker, task.id) for task in (first, second)]
+        squad.worker.home.tasks.add_dependencies(rows[1], rows[:1])
+    squad.step(*[squad.worker] * 3)
+    current = homes.get_task(squad.worker, second.id)
+    assert (current.attempt, current.result_metadata.changed) == (1, ("price", "resolved"))

@@ -21,6 +21,7 @@ from peer.tasks.lifecycle import offers, updates
 from soma_protocol import wire
 from soma_protocol.records import record, replace
 from soma_protocol.task_messages import AttemptRecord, TaskEvent, TaskRecord, WorkOffer
+from soma_protocol.task_records import TaskCode
 
 _DELIVERED_OUTCOMES = ("landed", "done", "question")
 
@@ -32,6 +33,7 @@ class KeptWork:
     Attributes:
         offer: The description that a coordinator gets.
         text: The result or the question, once the attempt has finished.
+        code: The merge queue and the base with which a carried attempt began.
         is_requested: Whether the current attempt delivers this work instead of running an agent.
     """
 
@@ -39,6 +41,7 @@ class KeptWork:
     text: str = ""
     is_question: bool = False
     metadata: ResultMetadata = ResultMetadata()
+    code: TaskCode = TaskCode()
     is_requested: bool = False
 
 
@@ -47,6 +50,12 @@ def load_kept_work(peer: LocalPeer, task: Task) -> KeptWork | None:
     stored = peer.home.state.get(state_keys.KEPT_WORK[task.id])
     work = wire.trusted(KeptWork, json.loads(stored)) if stored else None
     return work if work and (work.offer.stage == "finished" or task.carried_term) else None
+
+
+def get_attempt_code(peer: LocalPeer, task: Task) -> TaskCode:
+    """Return the commits of a task's local attempt. A new term does not change its checkout."""
+    work = load_kept_work(peer, task) if task.carried_term else None
+    return work.code if work else task.code
 
 
 def _store_work(peer: LocalPeer, task: Task, work: KeptWork) -> None:
@@ -69,7 +78,7 @@ def list_kept_queues(peer: LocalPeer) -> set[str]:
     store = peer.home.tasks
     task_ids = filter(store.exists, peer.home.state.list_suffixes(state_keys.KEPT_WORK))
     kept = [load_kept_work(peer, store.get(task_id)) for task_id in task_ids]
-    return {work.metadata.saved_queue or "" for work in kept if work}
+    return {work.metadata.saved_queue or work.code.queue or "" for work in kept if work}
 
 
 def _describe_attempt(peer: LocalPeer, task: Task) -> WorkOffer:
@@ -110,6 +119,14 @@ def keep_outcome(
         offers.store_offer(peer, current, peer.address, offer)
         offers.requeue_for_offer(peer, current)
         return True
+    end_carried_attempt(peer, current)
+    send_offer(peer, store.get_by_row_id(task.row_id))
+    return True
+
+
+def end_carried_attempt(peer: LocalPeer, task: Task) -> None:
+    """Let a replica with a carried attempt wait for its coordinator's next record."""
+    store = peer.home.tasks
     store.update(
         task.row_id,
         assignee=UNASSIGNED,
@@ -117,11 +134,9 @@ def keep_outcome(
         result=None,
         question=None,
         carried_term=0,
-        reason=f"the attempt has ended; waiting for {peer.short_name(current.coordinator)}",
+        reason=f"the attempt has ended; waiting for {peer.short_name(task.coordinator)}",
     )
-    store.set_replica_state(current, "waiting", peer.clock.wall_ms())
-    send_offer(peer, store.get_by_row_id(task.row_id))
-    return True
+    store.set_replica_state(task, "waiting", peer.clock.wall_ms())
 
 
 def prepare_for_term(peer: LocalPeer, task: Task) -> Task:
@@ -136,14 +151,10 @@ def prepare_for_term(peer: LocalPeer, task: Task) -> Task:
     work = load_kept_work(peer, task)
     if work and work.offer.stage == "finished":
         return task
-    # After a reboot, an attempt is open until a worker resumes it.
-    has_run = task.is_replica and any(run.attempt == task.attempt for run in store.list_runs(task))
-    has_started = task.state == "running" or (task.state == "open" and has_run)
-    if not (has_started and task.runs_here) or task.origin.review_of:
+    if task.state != "running" or not task.runs_here or task.origin.review_of:
         return task
     offer = _describe_attempt(peer, task)
-    metadata = work.metadata if work else ResultMetadata(saved_queue=task.code.queue)
-    _store_work(peer, task, KeptWork(offer=offer, metadata=metadata))
+    _store_work(peer, task, work or KeptWork(offer=offer, code=task.code))
     return task._replace(carried_term=offer.term)
 
 
@@ -175,6 +186,14 @@ def discard_if_obsolete(
     is_over = latest.state == "cancelled" or latest.code.merged
     if is_over or not offers.is_unjudged(verdicts, number):
         discard_work(peer, task)
+
+
+def offer_in_new_term(peer: LocalPeer, before: Task) -> None:
+    """Tell a new coordinator what has become of the work in a task's previous row, if any."""
+    task = peer.home.tasks.get_by_row_id(before.row_id)
+    if not send_offer(peer, task) and before.runs_here:
+        event = TaskEvent(task=task.id, term=task.term, action="offer")
+        updates.send_update(peer, task.coordinator, event)
 
 
 def send_offer(peer: LocalPeer, task: Task) -> bool:

@@ -55,7 +55,7 @@ def begin_adoption(peer: LocalPeer, before: Task, limit: Amounts) -> None:
         return
     if work.offer.stage == "finished":
         offers.store_offer(peer, task, peer.address, work.offer)
-    elif before.state == "running" and before.attempt >= task.attempt:
+    elif before.attempt >= task.attempt:
         _continue_local_attempt(peer, before, work.offer, limit)
 
 

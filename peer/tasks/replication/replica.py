@@ -62,9 +62,7 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
     if task is None:
         task = _add_replica(peer, record, author)
     elif _keeps_local_work(peer, task, message):
-        peer.home.attachments.release([item.id])
-        if task.carried_term and message.assignment is not None:
-            records.import_history(peer, task, record)  # The agent gets any new notes.
+        _store_beside_local_work(peer, task, item, message)
         return None
     elif task.is_foreign and task.revision < 0:
         records.adopt_definition(peer, task, record, author)
@@ -119,6 +117,17 @@ def _keeps_local_work(peer: LocalPeer, task: Task, message: TaskState) -> bool:
     return record.attempt < task.attempt or (
         is_open and offers.is_unjudged(record.attempts, task.attempt)
     )
+
+
+def _store_beside_local_work(peer: LocalPeer, task: Task, item: Item, message: TaskState) -> None:
+    """Take from a record only what does not disturb an attempt from an earlier term."""
+    if task.is_own:  # Later records leave out the commits that this one brings.
+        _confirm_commands(peer, task, message)
+        artifacts.record_received(peer, task, item, "replica", keeps_code=True)
+    else:
+        peer.home.attachments.release([item.id])
+    if task.carried_term and message.assignment is not None:
+        records.import_history(peer, task, message.task)  # The agent gets any new notes.
 
 
 def _is_new_attempt(peer: LocalPeer, task: Task, message: TaskState) -> bool:
@@ -307,8 +316,7 @@ def _follow_coordinator(
     else:
         assignee.report_stopped_attempt(peer, task)
         abandon_task(peer, task, coordinator, term, reason)
-    if not kept_work.send_offer(peer, store.get_by_row_id(task.row_id)) and task.runs_here:
-        updates.send_update(peer, coordinator, TaskEvent(task=task.id, term=term, action="offer"))
+    kept_work.offer_in_new_term(peer, task)
 
 
 def abandon_task(peer: LocalPeer, task: Task, coordinator: str, term: int, reason: str) -> None:
@@ -356,6 +364,10 @@ def handle_denial(peer: LocalPeer, task: Task, event: TaskEvent) -> None:
     name = peer.short_name(task.coordinator)
     if event.seq:
         commands.report_denied_command(peer, task, one_line(event.text, 300))
+    elif task.carried_term and task.is_own:
+        kept_work.end_carried_attempt(peer, task)
+        request = TaskEvent(task=task.id, term=task.term, action="sync")
+        updates.send_update(peer, task.coordinator, request)
     elif task.carried_term:
         usage.send_late_usage(peer, task, task.carried_term)
         abandon_task(peer, task, task.coordinator, task.term, f"{name} did not adopt the attempt")

@@ -289,6 +289,7 @@ def follow_standby(
 ) -> None:
     """Prepare one of the user's tasks for the first record of a standby, inside a transaction."""
     store = peer.home.tasks
+    carried_term = kept_work.prepare_for_term(peer, task).carried_term
     if task.is_coordinated_here:  # This home was restored from a backup.
         merge_state.withdraw_commits(peer, task)
     if task.code.queue is not None:
@@ -297,7 +298,9 @@ def follow_standby(
         peer.home.state.delete(state_keys.COORDINATOR_EPOCH[new])
     origin = replace(task.origin, succession=succession)
     store.update(task.row_id, coordinator=new, term=term, revision=-1, origin=origin)
+    store.update(task.row_id, carried_term=carried_term)
     peer.home.task_sync.subscribe(task.row_id, new, 0)
+    kept_work.offer_in_new_term(peer, task)
 
 
 def record_resignation(peer: LocalPeer, task: Task, known_term: int) -> None:
