@@ -84,6 +84,7 @@ class ScriptedAgent:
         finish_ms: The simulated time at which the agent will finish.
         run_id: The row id of its run in the home.
         tokens: The tokens consumed so far.
+        micro_usd: The cost so far, in millionths of a dollar.
     """
 
     attempt: Attempt
@@ -92,6 +93,7 @@ class ScriptedAgent:
     finish_ms: int
     run_id: int
     tokens: int = 0
+    micro_usd: int = 0
 
 
 @dataclass(slots=True, eq=False)

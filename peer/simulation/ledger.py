@@ -7,6 +7,7 @@ backup. Processing is counted per home, because effects are stored there.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
@@ -52,6 +53,10 @@ class Ledger:
         latencies: The rounds from sending to processing, for each delivery.
         predecessors: The dependencies that the user gave each repository task, by task ID.
         cancelled_tasks: The IDs of those that the user has tried to cancel.
+        unwanted_tasks: The IDs of those whose cancellation succeeded, and was not undone.
+        costs: What the agents of each task have really spent, in millionths of a dollar.
+        plan_budget: The budget that the user gives each plan, in the same unit, or 0 for none.
+        charter_budget: The same for all of the user's tasks together.
     """
 
     messages: dict[str, Message] = field(default_factory=dict)
@@ -63,6 +68,10 @@ class Ledger:
     latencies: list[int] = field(default_factory=list)
     predecessors: dict[str, tuple[str, ...]] = field(default_factory=dict)
     cancelled_tasks: set[str] = field(default_factory=set)
+    unwanted_tasks: set[str] = field(default_factory=set)
+    costs: Counter[str] = field(default_factory=Counter)
+    plan_budget: int = 0
+    charter_budget: int = 0
 
     def collect_new_items(
         self, instance: Instance, active: Callable[[], list[Instance]], round_number: int

@@ -23,6 +23,7 @@ OPT_IN_FAULTS = (
     "lost-machine",
     "lost-home",
     "sleep",
+    "tight-budget",
     *BRIDGE_FAULTS,
     *BATCH_FAULTS,
 )

@@ -26,12 +26,15 @@ from peer.tasks.lifecycle import merge_state
 from peer.tasks.merging import merge, unmerged
 from peer.tasks.replication import takeover
 from peer.tasks.submission import commands, submit
+from peer.tasks.submission.plan_file import Plan
 from peer.tasks.submission.prepare import PreparedTasks
 from peer.tasks.submission.request import NewTask
 from peer.tasks.workspace.repositories import name_queue
 from peer.worker.attempt import find_work_blocker
 from soma_protocol import wire
 from soma_protocol.errors import UsageError
+from soma_protocol.messages import item_id
+from soma_protocol.records import replace
 from soma_protocol.task_records import MergeQueueState, RepositoryConfig
 from soma_protocol.tasks import AGENT
 
@@ -110,6 +113,7 @@ def _submit_plan(world: World, peer: LocalPeer, rng: SeededRng) -> None:
             on=rng.choice(workers) if rng.roll_permille(PINNED_PERMILLE) else "",
             repo=_PATH,
             review=rng.roll_permille(REVIEW_PERMILLE),
+            plan_budget=world.ledger.plan_budget,
         )
         candidates = [*(task.id for task in earlier), *requests]
         after = rng.sample(candidates, min(len(candidates), rng.randrange(2 if is_large else 3)))
@@ -123,9 +127,13 @@ def _submit_plan(world: World, peer: LocalPeer, rng: SeededRng) -> None:
         world.ledger.predecessors[task.id] = tuple(ids.get(name, name) for name in names)
         world.totals["tasks"] += 1
 
+    prepared = PreparedTasks(requests, "internal")
+    if world.ledger.plan_budget:
+        plan_id = item_id(rng.random_bytes(16))
+        prepared = replace(prepared, plan=Plan("plan.toml", "", requests), key=plan_id)
     submit.submit_tasks(
         peer,
-        PreparedTasks(requests, "internal"),
+        prepared,
         in_transaction=record_task,
         prepare_queue=lambda path, coordinator, snapshot: _describe_head(world, peer, coordinator),
     )
@@ -153,7 +161,12 @@ def _list_needed_commands(peer: LocalPeer) -> list[tuple[Task, str]]:
 def _attend_to_tasks(world: World, peer: LocalPeer, rng: SeededRng) -> None:
     for task, action in _list_needed_commands(peer):
         with suppress(UsageError):
-            commands.submit_command(peer, task, action, "continue")
+            if world.quiet and action == "retry" and task.options.plan_budget:
+                plan = {other.id for other in _list_tasks(peer) if other.plan == task.plan}
+                world.ledger.unwanted_tasks -= plan
+                commands.retry_plan(peer, task.id, budget=0)
+            else:
+                commands.submit_command(peer, task, action, "continue")
 
 
 def _give_command(
@@ -163,7 +176,11 @@ def _give_command(
         task = rng.choice(tasks)
         if action == "cancel":
             world.ledger.cancelled_tasks.add(task.id)
+        elif action == "retry":
+            world.ledger.unwanted_tasks.discard(task.id)
         commands.submit_command(peer, task, action, f"{action} in round {world.round}")
+        if action == "cancel":
+            world.ledger.unwanted_tasks.add(task.id)
 
 
 def _move_tasks(world: World, peer: LocalPeer, rng: SeededRng) -> None:
@@ -263,6 +280,11 @@ def _merge_tasks(world: World, peer: LocalPeer, tasks: Sequence[Task]) -> bool:
 def _finish_tasks(world: World, peer: LocalPeer, rng: SeededRng) -> None:
     """Do the morning's work: repair the branch, let all tasks continue, and merge the done ones."""
     _fix_branch(world)
+    for task in _list_tasks(peer):  # Only the user can untie a task from a lost machine.
+        worker = world.instances.get(task.options.on)
+        if worker and not (worker.is_member or task.is_finished or task.pending_action):
+            world.ledger.cancelled_tasks.add(task.id)
+            commands.submit_command(peer, task, "cancel")
     if any(map(merge_state.is_paused_by_baseline, _list_tasks(peer))):
         _rebase_queues(world, peer, rng)
     _attend_to_tasks(world, peer, rng)

@@ -15,6 +15,7 @@ from peer.simulation.instance import ENGINE, Instance, ScriptedAgent
 from peer.simulation.world import World
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
+from peer.tasks.budgets.limits import remaining_micro_usd
 from peer.tasks.dispatch import assign
 from peer.tasks.dispatch.select_engine import select_engine
 from peer.tasks.lifecycle import merge_state, updates
@@ -24,6 +25,7 @@ from peer.tasks.policy import permissions
 from peer.tasks.submission import commands, submit
 from peer.worker import loop
 from peer.worker.adopted_work import find_adopted_outcome
+from peer.worker.agent_run import check_budget
 from peer.worker.attempt import Attempt, find_work_blocker
 from soma_protocol.records import replace
 from soma_protocol.tasks import AGENT
@@ -36,6 +38,7 @@ FAILURE_PERMILLE = 80
 RATE_LIMIT_PERMILLE = 60
 CANCEL_PERMILLE = 150
 TOKENS_PER_POLL = 1_000
+MICRO_USD_PER_POLL = 100_000
 _MAX_POLL_STEPS = 20  # The approximate number of steps in a poll.
 
 
@@ -103,11 +106,7 @@ def poll_worker(world: World, instance: Instance, number: int, crash_permille: i
 def _poll_worker(world: World, instance: Instance) -> None:
     peer = instance.get_local()
     for agent in instance.agents[:]:
-        outcome = agent.attempt.check_interrupt()
-        if outcome is None:
-            agent.tokens += TOKENS_PER_POLL
-            with peer.home.transaction(durable=False):
-                peer.home.tasks.update_run(agent.run_id, None, agent.tokens, 0)
+        outcome = agent.attempt.check_interrupt() or _charge_agent(world, peer, agent)
         if outcome is None and world.now_ms >= agent.finish_ms:
             outcome = _draw_outcome(world, peer, agent.attempt.task)
         if outcome is not None:
@@ -135,6 +134,25 @@ def _poll_worker(world: World, instance: Instance) -> None:
             return
         if permissions.authorize_start(peer, task):
             _start_agent(world, instance, peer, task)
+
+
+def _charge_agent(world: World, peer: LocalPeer, agent: ScriptedAgent) -> AttemptOutcome | None:
+    """Record one poll's usage, or return an outcome if the budget is exhausted.
+
+    The scripted engine obeys its spending limit exactly, so any excess is the peers' fault.
+    """
+    task = agent.attempt.task
+    cost = 0
+    if world.ledger.plan_budget or world.ledger.charter_budget:
+        if outcome := check_budget(peer, task):
+            return outcome
+        cost = min(MICRO_USD_PER_POLL, remaining_micro_usd(peer, task) or MICRO_USD_PER_POLL)
+    agent.tokens += TOKENS_PER_POLL
+    agent.micro_usd += cost
+    with peer.home.transaction(durable=cost > 0):
+        peer.home.tasks.update_run(agent.run_id, None, agent.tokens, agent.micro_usd)
+    world.ledger.costs[task.id] += cost
+    return None
 
 
 def _start_agent(world: World, instance: Instance, peer: LocalPeer, task: Task) -> None:

@@ -437,6 +437,8 @@ class World:
         instance.kill_processes()
         instance.cloned_epochs.add(instance.home.state.epoch)
         instance.restore_backup(backup)
+        if instance.name == self.user_name:  # The backup may lack a cancellation.
+            self.ledger.unwanted_tasks.clear()
         instance.cloned_epochs.add(instance.home.state.epoch)
         self.ledger.waive_lost_messages(instance.name, self.list_own_item_ids(instance))
 

@@ -4,6 +4,7 @@ The invariants are in `peer.simulation.checkers.night` and `peer.simulation.chec
 sim` runs 100 seeds and `make test-slow` runs 10. For 300:
 
     python -m tests.simulation soak --scenario night --seeds 300 --from 1
+    python -m tests.simulation soak --scenario failover --seeds 300 --from 1
 """
 
 from __future__ import annotations
@@ -39,3 +40,15 @@ def test_no_task_is_lost_or_merged_twice_despite_takeovers_and_restores(first: i
     totals = sum((Counter(result.totals) for result in results), Counter[str]())
     events = ("conflicts", "failed_checks", "moves", "tasks_taken_over", "stale_messages")
     assert [event for event in events if not totals[event]] == []
+
+
+@pytest.mark.parametrize(
+    ("first", "count"), [(1, 1), pytest.param(2, BATCH, marks=pytest.mark.slow)]
+)
+@pytest.mark.integration
+def test_night_ends_within_its_budget_without_its_coordinator(first: int, count: int) -> None:
+    """PROGRESS-1."""
+    scenario = load_scenario("failover")
+    results = [run_simulation(Plan(scenario, seed)) for seed in range(first, first + count)]
+    assert not [(result.seed, result.violations) for result in results if result.violations]
+    assert any(result.totals.get("tasks_taken_over") for result in results)

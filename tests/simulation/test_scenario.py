@@ -199,6 +199,7 @@ def test_builtin_scenarios_have_expected_names_and_sizes() -> None:
     assert scenario.list_scenarios() == [
         "approvals",
         "cross-cluster-mail",
+        "failover",
         "five-at-home",
         "flaky-drive",
         "flash-crowd",

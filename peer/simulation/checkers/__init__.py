@@ -29,6 +29,7 @@ CHECKER_MODULES = (
     "signatures",
     "tasks",
     "night",
+    "status",
 )
 
 

@@ -171,6 +171,7 @@ class BranchChecker(Checker):
     """Check that each task's change reaches the user's branch once, on top of its predecessors.
 
     - No branch has two implementations of one task, and no commit is applied to it twice.
+    - A task that the user has cancelled is not merged.
     - An integration branch consists of the commits that its coordinator's tasks have landed.
     - An attempt starts on a commit that has the changes of all its predecessors.
     - After the quiet phase, the user's branch has every task, unless the user cancelled it or a
@@ -185,12 +186,18 @@ class BranchChecker(Checker):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._checked_commits = set[str]()
+        self._merged_tasks = set[str]()
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         """Check the user's branch, the peer's integration branches and its agents' checkouts."""
         if not self.world.user_name:
             return
         self._check_history(instance, self.world.repository.head, "the user's branch")
+        if operation == "command":
+            merged = set(self._count_features(self.world.repository.head))
+            for task_id in sorted((merged - self._merged_tasks) & self.world.ledger.unwanted_tasks):
+                self.fail(instance.name, f"wrongly merged the cancelled task {task_id[:8]}")
+            self._merged_tasks = merged
         for agent in instance.agents if operation == "work" else ():
             task = agent.attempt.task
             features = self._count_features(task.code.base or "")
@@ -255,11 +262,16 @@ class BranchChecker(Checker):
                 rows[other].state in ("failed", "cancelled")
                 for other in self.world.ledger.predecessors[task_id]
             )
-            if not is_dropped and (row.state != "done" or row.pending_commands != "[]"):
+            # A lost machine cannot confirm a merge.
+            is_lost = not self.world.instances[
+                strip_cluster(row.coordinator or user.name)
+            ].is_member
+            is_confirmed = row.pending_commands == "[]" or (is_lost and features[task_id])
+            if not is_dropped and not (row.state == "done" and is_confirmed):
                 self.fail(user.name, f"task {task_id[:8]} never settled: {_describe_row(row)}")
             if not is_dropped and not features[task_id]:
                 self.fail(user.name, f"data loss: task {task_id[:8]} is done but was never merged")
-            if row.coordinator:
+            if row.coordinator and not is_lost:
                 self._check_replica(user, row)
 
     def _check_replica(self, user: Instance, replica: TaskRow) -> None:
@@ -277,6 +289,33 @@ class BranchChecker(Checker):
                 f"the replica of task {row.id[:8]} never converged: it is "
                 f"{_describe_row(replica)}, but {coordinator.name} has {_describe_row(row)}",
             )
+
+
+class BudgetChecker(Checker):
+    """Check that the agents of all terms together stay within a plan's and the charter's budget.
+
+    The user lifts the budgets in the quiet phase.
+    """
+
+    name = "budgets"
+
+    def on_round_end(self) -> None:
+        """Compare the real costs with the budgets."""
+        world = self.world
+        ledger = world.ledger
+        budget = ledger.plan_budget or ledger.charter_budget
+        if world.quiet or not budget:
+            return
+        costs = Counter[str]()
+        for task in world.instances[world.user_name].home.tasks.list_own_remote():
+            costs[f"plan {task.plan}" if ledger.plan_budget else "the night"] += ledger.costs[
+                task.id
+            ]
+        for subject, cost in costs.items():
+            if cost > budget:
+                self.fail("", f"overspent: {subject} cost ${cost / 1e6} of ${budget / 1e6}")
+            if 2 * cost > budget:
+                world.totals["half_spent_budgets"] = 1
 
 
 def _describe_row(row: TaskRow) -> str:

@@ -13,8 +13,9 @@ from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
 from peer.voting import proposals
+from soma_protocol import DAY_MS
 from soma_protocol.errors import ShareError, SomaError
-from soma_protocol.governance.documents import Rule
+from soma_protocol.governance.documents import Budget, Rule
 
 
 @register_fault("halt")
@@ -266,3 +267,28 @@ def _run_user_command(
             world.record_reaction(f"may not {operation}")
 
     world.run_operation(instance, operation, run_command)
+
+
+@register_fault("tight-budget")
+def inject_tight_budget(world: World, instance: Instance, rng: SeededRng) -> str | None:
+    """Limit the cost of each plan, or of all tasks in the charter, until the quiet phase.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    ledger = world.ledger
+    if not world.user_name or ledger.predecessors or ledger.plan_budget or ledger.charter_budget:
+        return None
+    dollars = rng.choice((1, 2, 4, 8, 50))
+    budget = Budget(resource="money", amount=dollars * 1_000_000, window_ms=30 * DAY_MS)
+    if rng.roll_permille(500) or not world.steward.amend_charter(budgets=(budget,)):
+        ledger.plan_budget = budget.amount
+        return f"each plan may cost ${dollars}"
+    ledger.charter_budget = budget.amount
+    world.schedule_recovery(budget.window_ms, lambda: world.steward.amend_charter(budgets=()))
+    return f"the charter allows ${dollars}"
