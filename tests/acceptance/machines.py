@@ -108,14 +108,36 @@ class User:
                 with suppress(psutil.Error):
                     process.kill()
 
+    def power_off(self) -> None:
+        """Kill the user's processes, and lock the home so that cron cannot restart them."""
+        self.kill_processes()
+        self.home.chmod(0)
+        self.kill_processes()
+
     @contextmanager
     def switch_off(self) -> Iterator[None]:
-        """Kill the user's processes, and hide the home so that cron cannot restart them."""
-        self.kill_processes()
-        hidden = self.home.rename(self.home.with_suffix(".off"))
-        self.kill_processes()
+        """Keep the machine off during the `with` block."""
+        self.power_off()
         yield
-        hidden.rename(self.home)
+        self.home.chmod(0o700)
+
+    def mount_disk(self) -> None:
+        """Move the home to a file system of its own, with 3 GB."""
+        original = self.home.rename(self.home.with_suffix(".original"))
+        self.home.mkdir()
+        run_as_root("mount", "-t", "tmpfs", "-o", "size=3g", "tmpfs", self.home)
+        run_as_root("cp", "-a", f"{original}/.", self.home)
+
+    @contextmanager
+    def fill_disk(self) -> Iterator[None]:
+        """Take all free space of the disk from `mount_disk` during the `with` block."""
+        assert self.home.is_mount()
+        path = self.home / "download.iso"
+        with suppress(OSError), path.open("wb", buffering=0) as file:
+            while True:
+                file.write(bytes(1 << 20))
+        yield
+        path.unlink()
 
     def _build_login(self, script: str, *options: str) -> list[str]:
         script = f"cd {self.project.name}; {script}"
@@ -155,7 +177,7 @@ class Site:
         run_as_root("env", *locations, "pipx", "install", base / "source")
         run_as_root("cron")
         self._git_user = User(base, "teamgit")
-        self._git_user.run("git init --quiet --bare ~/team.git")
+        self.create_remote("team")
         self._port = find_free_port()
         Path("/run/sshd").mkdir()
         run_as_root("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", base / "host_key")
@@ -165,6 +187,11 @@ class Site:
             "AllowUsers teamgit\n"
         )
         run_as_root("/usr/sbin/sshd", "-f", base / "sshd_config")
+
+    def create_remote(self, name: str) -> str:
+        """Create an empty repository on the git host, and return its URL."""
+        self._git_user.run(f"git init --quiet --bare ~/{name}.git")
+        return f"teamgit@githost:{name}.git"
 
     def add_machine(self, name: str, model_url: str, *programs: str) -> User:
         """Create a user who can push to the git host, and whose programs use a scripted model."""
