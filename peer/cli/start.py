@@ -22,6 +22,7 @@ from peer.tasks.tool_servers.approvals import list_task_requests
 from peer.tasks.workspace.network_access import decide_access, list_access_requests
 from peer.tasks.workspace.repository_data import name_repository
 from peer.views.models import TaskSummary
+from peer.views.notifiers import summarize_notifiers
 from peer.views.tasks import summarize_task
 from peer.worker.tool_servers import decide_tool_request
 from soma_protocol.errors import HumanNeededError, SomaError, TimedOutError
@@ -97,9 +98,12 @@ def report_start(
         raise click.exceptions.Exit from None
     if waits:
         tasks = [summarize_task(peer.local, peer.home.tasks.get(task_id)) for task_id in ids]
+    is_confirmed = not (status.is_pending or status.is_stopped)
+    submitted = [*map(peer.home.tasks.get, ids)]
+    notifiers = summarize_notifiers(peer.local, submitted, is_confirmed=is_confirmed)
     if invocation.json:
         document = build_document([*tasks])
-        start = {"may_sleep": status.may_sleep, "start": status}
+        start = {"may_sleep": status.may_sleep, "start": status, "notifiers": notifiers}
         output.print_committed(invocation, document | start, list)
     if waits and status.is_pending:
         raise TimedOutError(_describe(status), f"the work stays submitted; {_STATUS_HINT}")
@@ -110,6 +114,8 @@ def report_start(
     rows = [row for row in map(peer.home.tasks.get, ids) if row.code.queue]
     if waits and rows and all(has_passed_baseline(peer.local, row) for row in rows):
         output.print_note("the baseline passed on your commit")
+    for line in notifiers.summary.splitlines() if is_remote else ():
+        output.print_note(line)
     if waits or is_remote:
         _print_status(peer, status)
     return [*tasks]

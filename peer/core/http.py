@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import http.client
 import json
-import os
 import re
 import urllib.error
 import urllib.request
@@ -14,7 +13,6 @@ from typing import Any
 
 from peer.core import version
 from peer.core.text import one_line
-from peer.platform.encoding import decode_text
 from soma_protocol.records import record
 
 _MAX_BODY_BYTES = 64 << 20
@@ -138,18 +136,3 @@ def send_request(
     secrets = re.findall(r"[\w-]{12,}", " ".join([url, *headers.values()]))
     text = content.decode("utf-8-sig", errors="replace")
     return HttpResponse(response.status, dict(response.headers), text, secrets)
-
-
-def read_secret(name: str) -> str:
-    """Return the secret in the environment variable or file `name`, or "" if neither exists.
-
-    Surrounding whitespace and a byte order mark are dropped.
-    """
-    if (value := os.environ.get(name)) is not None:
-        return value.removeprefix("\ufeff").strip()
-    try:
-        with open(os.path.expanduser(name), "rb") as file:
-            data = file.read()
-    except OSError:
-        return ""
-    return decode_text(data, "replace").strip()

@@ -8,12 +8,14 @@ that the summary misses, such as an applicant in the shared folder, are found by
 from __future__ import annotations
 
 import zlib
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from peer.core.local_peer import LocalPeer
 from peer.storage import state_keys, statistics
 
 SCAN_INTERVAL_MS = 15 * 60_000
+BUSY_SCAN_INTERVAL_MS = 50_000  # Stalls and replies change nothing in the home.
 
 
 class ScanMark(NamedTuple):
@@ -28,9 +30,20 @@ class ScanMark(NamedTuple):
     last_item: int
 
 
-def has_targets(peer: LocalPeer) -> bool:
+def has_own_targets(peer: LocalPeer) -> bool:
     """Return whether the settings name any recipient of notifications."""
     return any(_list_target_settings(peer))
+
+
+def has_targets(peer: LocalPeer) -> bool:
+    """Return whether this machine has targets, or may have received another machine's."""
+    return has_own_targets(peer) or bool(peer.home.state.get(state_keys.NOTIFIER_UPDATES))
+
+
+def awaits_chat_answer(peer: LocalPeer, state: str, delegates: Sequence[str]) -> bool:
+    """Return whether a task with this state and delegates can resume without its submitter."""
+    is_asking = state == "needs_input" and bool(delegates)
+    return is_asking and bool(peer.home.state.get(state_keys.HAS_SHARED_BOT))
 
 
 def is_scan_due(peer: LocalPeer) -> bool:
@@ -66,9 +79,10 @@ def record_scan(peer: LocalPeer, mark: ScanMark, due_ms: int) -> None:
 
 
 def _list_target_settings(peer: LocalPeer) -> tuple[str, ...]:
-    return (peer.settings.notify.urls, peer.settings.report.url, peer.settings.telegram.chat)
+    return (peer.settings.notify.urls, peer.settings.telegram.chat)
 
 
 def _summarize_home(peer: LocalPeer) -> str:
     targets = zlib.crc32(ascii(_list_target_settings(peer)).encode())
-    return f"{targets} {statistics.summarize_pending_actions(peer.home.db)}"
+    updates = peer.home.state.get(state_keys.NOTIFIER_UPDATES)
+    return f"{targets} {updates} {statistics.summarize_pending_actions(peer.home.db)}"

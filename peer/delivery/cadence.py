@@ -8,6 +8,7 @@ heartbeat is a push, so only coordinators make it there.
 from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
+from peer.storage import state_keys
 from peer.storage.statistics import list_task_roles
 from soma_registry.batch import get_batching
 
@@ -17,7 +18,9 @@ BUSY_TICK_INTERVAL_MS = 20_000  # Silence creates no file, so only a tick can no
 
 def is_ticking_often(peer: LocalPeer) -> bool:
     """Return whether this process ticks at least every `BUSY_TICK_INTERVAL_MS`."""
-    return peer.is_resident and bool(list_task_roles(peer.home.db))
+    return peer.is_resident and bool(
+        list_task_roles(peer.home.db) or peer.home.state.get(state_keys.IS_READING_REPLIES)
+    )
 
 
 def shorten_promised_interval(peer: LocalPeer) -> None:

@@ -664,6 +664,7 @@ CREATE TABLE task (
     revision           INTEGER NOT NULL DEFAULT 0,
     code               TEXT NOT NULL DEFAULT '{}',
     processed_commands INTEGER NOT NULL DEFAULT 0,
+    chat_messages TEXT NOT NULL DEFAULT '',
     pending_commands   TEXT NOT NULL DEFAULT '[]',
     lease_ms           INTEGER NOT NULL DEFAULT 0,
     carried_term       INTEGER NOT NULL DEFAULT 0,
@@ -702,7 +703,7 @@ END;
 
 CREATE TRIGGER task_changed
 AFTER UPDATE OF state, reason, result, result_metadata, code, assignee, open_dependencies,
-    awaiting_approval, processed_commands, options, incidents, origin ON task
+    awaiting_approval, processed_commands, chat_messages, options, incidents, origin ON task
 WHEN NEW.coordinator = ''
 BEGIN UPDATE task SET revision = revision + 1 WHERE row_id = NEW.row_id; END;
 

@@ -257,6 +257,15 @@ NOTIFICATION_STAMP = TextKey("notification_stamp")
 NOTIFICATION_CURSOR = IntKey("notification_cursor")  # An item's row id.
 NOTIFICATIONS_SENT = KeyFamily(BytesKey, "notifications_sent")  # By channel.
 NOTIFICATION_BACKOFF = KeyFamily(BytesKey, "notification_backoff")  # By channel.
+NOTIFICATION_AGES = BytesKey("notification_ages")
+NOTIFIER_STATE = KeyFamily(TextKey, "notifier_state")  # By author, encrypted.
+NOTIFIER_STAMP = KeyFamily(TextKey, "notifier_stamp")  # By recipient: digests of the sent state.
+NOTIFIER_THROTTLED = IntKey("notifier_throttled")  # A flag: a recipient lacks the latest state.
+NOTIFIER_UPDATES = IntKey("notifier_updates")  # The number of received states.
+HAS_SHARED_BOT = IntKey("has_shared_bot")  # A flag: delegates can get replies.
+IS_READING_REPLIES = IntKey("is_reading_replies")  # A flag.
+TELEGRAM_HELD_UPDATES = BytesKey("telegram_held_updates")  # Pairs of an update's ID and a time.
+TELEGRAM_SEEN_MESSAGES = KeyFamily(TextKey, "telegram_seen_messages")  # By bot.
 TELEGRAM_NEXT_UPDATE = IntKey("telegram_next_update")
 A2A_LEDGER = BytesKey("a2a_ledger")
 

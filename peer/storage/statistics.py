@@ -83,6 +83,10 @@ def summarize_pending_actions(db: Database) -> str:
         " WHERE resolved_at IS NULL AND severity = 'critical'"
         " UNION ALL SELECT count(*), total(since_ms) FROM task"
         " WHERE (state = 'review' OR state = 'needs_input' OR state = 'failed')"
+        " UNION ALL SELECT coalesce(max(row_id), 0), 0 FROM task"
+        " UNION ALL SELECT coalesce(max(rowid), 0), 0 FROM task_standby"
+        " UNION ALL SELECT count(*) > 0, 0 FROM task"
+        " WHERE (state = 'open' OR state = 'running' OR state = 'merging')"
         " UNION ALL SELECT count(*), total(requested_at) FROM approval_request WHERE state = 'open'"
     )
     return " ".join(f"{count}:{total:.0f}" for count, total in rows)

@@ -46,6 +46,7 @@ HANDLERS: dict[str, Handler] = {
     "task-submit": handle_task_message,
     "task-state": handle_task_message,
     "task-event": handle_task_message,
+    "task-notifier": handle_task_message,
     "task-commits": handle_task_message,
 }
 

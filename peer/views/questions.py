@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from peer.core.caller import format_author
 from peer.core.decryption import decrypt_for_peer
@@ -30,10 +30,12 @@ def is_awaiting_user(task: Task) -> bool:
     return task.is_own and actions <= {"tell"}
 
 
-def list_task_questions(peer: LocalPeer) -> Iterator[ActionItem]:
+def list_task_questions(
+    peer: LocalPeer, select: Callable[[Task], bool] = is_awaiting_user
+) -> Iterator[ActionItem]:
     """Yield an item for each task that is waiting for an answer, oldest task first."""
     for task in reversed(peer.home.tasks.list_by_state(("needs_input",))):
-        if is_paused_by_baseline(task) or not is_awaiting_user(task):
+        if is_paused_by_baseline(task) or not select(task):
             continue
         short_id = task.id[:8]
         text = _describe_question(f"task {short_id}", task.question or "")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import get_args
 
 from peer.agents.selection.ranking import Candidate, get_run_engine
@@ -376,17 +376,20 @@ def summarize_last_day(peer: LocalPeer) -> Row:
     }
 
 
-def list_task_items(peer: LocalPeer, *, summarize: bool = True) -> list[ActionItem]:
+def list_task_items(
+    peer: LocalPeer, *, summarize: bool = True, select: Callable[[Task], bool] = is_awaiting_user
+) -> list[ActionItem]:
     """Return the action items of tasks: questions, failures, reviews and unresponsive workers.
 
     A task that failed only because of a dependency is omitted, since it is retried with it.
+    `select` chooses among the stopped tasks; a delegate passes those of its submitters.
     """
     items = list[ActionItem]()
     since_ms = 0
     for task in peer.home.tasks.list_by_state(("failed",)) + peer.home.tasks.list_by_state(
         ("review",)
     ):
-        if not is_awaiting_user(task):
+        if not select(task):
             continue
         short_id = task.id[:8]
         title = one_line(task.text or task.method, 60)
@@ -422,18 +425,18 @@ def list_task_items(peer: LocalPeer, *, summarize: bool = True) -> list[ActionIt
             )
         ]
     return [
-        *list_task_questions(peer),
-        *_list_failed_baselines(peer),
+        *list_task_questions(peer, select),
+        *_list_failed_baselines(peer, select),
         *items,
         *_list_expired_leases(peer),
     ]
 
 
-def _list_failed_baselines(peer: LocalPeer) -> Iterator[ActionItem]:
+def _list_failed_baselines(peer: LocalPeer, select: Callable[[Task], bool]) -> Iterator[ActionItem]:
     """Yield one item for each merge queue whose tasks wait because its baseline failed."""
     tasks_by_queue: dict[str | None, list[Task]] = {}
     for task in reversed(peer.home.tasks.list_by_state(("needs_input",))):
-        if is_paused_by_baseline(task) and is_awaiting_user(task):
+        if is_paused_by_baseline(task) and select(task):
             tasks_by_queue.setdefault(task.code.queue, []).append(task)
     for first, *others in tasks_by_queue.values():
         short_id = first.id[:8]

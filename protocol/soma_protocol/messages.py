@@ -17,6 +17,7 @@ from typing import Annotated, Any, ClassVar, Literal
 from soma_protocol import canonical, limits, wire
 from soma_protocol.cache import memoized
 from soma_protocol.errors import RuleError
+from soma_protocol.notifiers import TaskNotifier
 from soma_protocol.records import record
 from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
 from soma_protocol.wire import (
@@ -408,6 +409,7 @@ Body = (
     | TaskState
     | TaskEvent
     | TaskCommits
+    | TaskNotifier
     | Encrypted
 )
 BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
@@ -437,6 +439,7 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         TaskState,
         TaskEvent,
         TaskCommits,
+        TaskNotifier,
         Encrypted,
     )
 }

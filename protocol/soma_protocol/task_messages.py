@@ -38,6 +38,8 @@ MAX_RECORD_ATTEMPTS = 50  # A record lists the latest ones.
 MAX_RECORD_NOTES = 50  # Likewise.
 MAX_RECORD_USAGE = 100  # Likewise.
 MAX_INCIDENTS = 12  # Likewise.
+MAX_DELEGATES = 16
+MAX_CHAT_MESSAGES = 100  # Telegram returns no more at once.
 MAX_LACKS = 12
 MAX_PREDECESSORS = 256
 MAX_BATCH_TASKS = 1_000
@@ -107,6 +109,7 @@ class SharedOrigin:
         review_of: The task whose result this one reviews. Only a coordinator sets it.
         review_cost: The cost of the reviews under earlier coordinators, in millionths of a dollar.
         succession: The peers that may coordinate the task without another word from the submitter.
+        delegates: The submitter's machines that may notify its user and pass on replies.
         moved_from: The coordinator of the previous term.
     """
 
@@ -118,6 +121,7 @@ class SharedOrigin:
     review_of: ItemId | Unset = ""
     review_cost: Counter = 0
     succession: Succession | None = None
+    delegates: Annotated[tuple[AddressText, ...], AtMost(MAX_DELEGATES)] = ()
     moved_from: AddressText | None = None
 
 
@@ -373,6 +377,7 @@ class TaskProgress:
         failed_attempts: The number of failed attempts since the last retry.
         interruptions: The number of declined or expired attempts since then.
         processed_commands: The number of the submitter's commands that have been processed.
+        chat_messages: The ids of the latest commands from the user's chat, separated by spaces.
         question: The agent's unanswered question.
     """
 
@@ -383,6 +388,7 @@ class TaskProgress:
     failed_attempts: Counter = 0
     interruptions: Counter = 0
     processed_commands: Counter = 0
+    chat_messages: Annotated[str, Matches(r"[0-9a-f ]+", 13 * MAX_CHAT_MESSAGES)] | Unset = ""
     question: Text | None = None
     result: Text | None = None
 

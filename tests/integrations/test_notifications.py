@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import sys
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -132,16 +131,13 @@ def test_unsent_notification_is_reported_and_retried_with_backoff(service: Servi
     assert (len(service.texts), len(other_requests), list_failures(core)) == (1, 1, [])
 
 
-def test_missing_extra_is_reported_until_the_target_is_removed(
-    service: Service, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setitem(sys.modules, "apprise", None)
+def test_invalid_target_is_reported_until_it_is_removed() -> None:
     core = make_governed_network().peers["core"]
-    set_targets(core, service.url)
+    set_targets(core, "unknown://target")
     submit.add_task(core, "echo a")
     fail_ready_tasks(core)
-    assert "[notify]" in list_failures(core)[0]
-    assert "[notify]" in str(send_test_notification(core))
+    assert len(list_failures(core)) == 1
+    assert all(send_test_notification(core).values())
     set_targets(core)
     assert is_scan_due(core)
     sync_notifications(core)

@@ -58,6 +58,7 @@ from soma_protocol.messages import (
     Vote,
     build_item,
 )
+from soma_protocol.notifiers import TaskNotifier
 from soma_protocol.page import PageHeader, SignedPage, build_page
 from soma_protocol.peer_documents import (
     AnnouncedEdit,
@@ -164,6 +165,7 @@ BODIES: tuple[Body, ...] = (
         task=TASK_RECORD, epoch=SALT, assignment=Assignment(lease_ms=1, context_files={"a": "b"})
     ),
     TaskEvent(task=SALT, term=1, attempt=1, action="result", text="cleaned"),
+    TaskNotifier(ciphertext="AAAA"),
     TaskCommits(coordinator="core@lab.eu", submitter="scout@lab.eu", repository=SALT),
     Encrypted(ephemeral_key=CORE.key, ciphertext="c2VhbGVk"),
 )

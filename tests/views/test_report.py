@@ -83,7 +83,7 @@ def test_report_is_posted_again_after_url_was_unavailable() -> None:
     status_codes = [503, 200]
     core = network.peers["core"]
     with serve_json(lambda body: (status_codes.pop(0), {})) as (url, requests):
-        core.settings = settings.build_settings({"report.url": url})
+        core.settings = settings.build_settings({"notify.urls": url})
         submit.add_task(core, "echo copper")
         submit.add_task(core, "", method="report", options=TaskOptions(report_hours=100))
         for _ in range(3):

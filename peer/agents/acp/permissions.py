@@ -143,6 +143,11 @@ def build_question(call: ToolCall, request: Json) -> str:
     return f"May the agent {action} once? Answer yes or no.\n{details}\n(request {digest})"
 
 
+def is_permission_question(question: str) -> bool:
+    """Return whether an answer to a question could count as the consent to a request."""
+    return bool(re.search(r"\(request [0-9a-f]{32}\)", quote_untrusted(question)))
+
+
 def _describe_request(call: ToolCall, request: Json) -> str:
     kind = _resolve_kind(call, request)
     parts = [get_text(request, "title"), *list_paths(request)]

@@ -18,7 +18,7 @@ from peer.agents.api.tools import Tool, ToolProcess, ToolResult
 from peer.agents.base.driver import print_event
 from peer.agents.base.engine import EngineEvent
 from peer.core.config.providers import Provider
-from peer.core.http import read_secret
+from peer.core.secret_files import read_secret
 from peer.core.task_environment import TASK_VARIABLE
 from peer.sandbox.launch import Launch
 

@@ -36,6 +36,8 @@ def check_url(value: str) -> None:
     parts = urlsplit(value)
     if value and (parts.scheme not in ("http", "https") or not parts.hostname):
         raise ValueError("use a URL that starts with http:// or https://")
+    if "@" in parts.netloc:  # These settings are shown, and their requests send no login.
+        raise ValueError("remove the user name and password from the URL")
 
 
 def check_postgres_url(value: str) -> None:

@@ -96,6 +96,7 @@ _KEY_ALIASES = {
     _PROVIDERS: {"shape": "format"},
     "work": {"full": "trusted_squads"},
 }
+_MOVED_SETTINGS = {"report.url": "notify.urls"}
 SETTINGS_FILE = "settings.toml"
 SETTINGS_LOCK = "settings.lock"
 # Their values are never shown or passed to a task.
@@ -456,16 +457,7 @@ class NotifySettings:
     """The `[notify]` settings, which determine where the user is notified."""
 
     urls: str = define_setting(
-        "", "Apprise URLs, separated by spaces, that are notified when something needs you"
-    )
-
-
-@record(kw_only=True)
-class ReportSettings:
-    """The `[report]` settings, which determine where scheduled reports are sent."""
-
-    url: str = define_setting(
-        "", "URL that receives each scheduled report as JSON with a `text` field", check_url
+        "", "Apprise or webhook URLs, separated by spaces, that get notifications and reports"
     )
 
 
@@ -541,7 +533,6 @@ class Settings:
     memory: MemorySettings = MemorySettings()
     brain: BrainSettings = BrainSettings()
     notify: NotifySettings = NotifySettings()
-    report: ReportSettings = ReportSettings()
     telegram: TelegramSettings = TelegramSettings()
     methods: Mapping[str, str] = field(default_factory=dict)
     engines: Mapping[str, str] = field(default_factory=dict)
@@ -576,14 +567,15 @@ def resolve_alias(name: str) -> str:
     """Return a setting's current dotted name, given that name or a former one."""
     table, _, key = name.rpartition(".")
     aliases = _KEY_ALIASES.get(name.partition(".")[0], {})
-    return f"{table}.{aliases[key]}" if key in aliases else name
+    return f"{table}.{aliases[key]}" if key in aliases else _MOVED_SETTINGS.get(name, name)
 
 
 def list_aliases(name: str) -> list[str]:
     """Return the former dotted names of a setting."""
     table, _, key = name.rpartition(".")
     aliases = _KEY_ALIASES.get(name.partition(".")[0], {})
-    return [f"{table}.{alias}" for alias, current in aliases.items() if current == key]
+    moved = [alias for alias, current in _MOVED_SETTINGS.items() if current == name]
+    return moved + [f"{table}.{alias}" for alias, current in aliases.items() if current == key]
 
 
 def environment_name(name: str) -> str:
@@ -774,7 +766,9 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
             location = f"{path}{describe_line(text, table, key)}"
             if name not in definitions and not _is_custom_setting(name):
                 raise UsageError(f"{location}: unknown setting {name}", _suggest_setting(name))
-            parsed[name] = validate_setting(name, value, f"{location}: {name}")
+            valid = validate_setting(name, value, f"{location}: {name}")
+            is_extended = name in parsed and name in _MOVED_SETTINGS.values()
+            parsed[name] = f"{parsed[name]} {valid}".strip() if is_extended else valid
     return parsed
 
 

@@ -1,10 +1,13 @@
 """Notify the user, outside the terminal, of things that need them.
 
 Modules:
-    content      The notifications that currently apply.
+    content      The text of a notification.
+    task_events  The notifications that currently apply.
+    turns        The choice of the one machine that sends a notification.
     delivery     Sending each notification once per channel, with retries.
-    targets      The Apprise services in the setting `notify.urls`.
+    targets      The services and webhooks in the setting `notify.urls`.
     telegram     The Telegram bot, which also receives commands.
+    replies      The commands on tasks that a delegate also accepts.
     sync         The scan that a worker runs, and the test notification.
     doctor       The checks of `peer doctor`.
 

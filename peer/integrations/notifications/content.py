@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import NamedTuple
 
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line, truncate
 from peer.storage.tasks.rows import Task
-from peer.views.action_items import list_action_items
+from peer.views.models import ActionItem
 from peer.views.report import build_report
 from soma_protocol import DAY_MS
 
@@ -26,30 +25,28 @@ class Notification(NamedTuple):
         key: Identifies the event. A channel receives each key once.
         text: The plain text, which may quote agents and other peers.
         asking_task: The short ID of the task whose question this is, if any.
+        senders: For a task that several machines see, their addresses in the order of their turns.
+        can_return: Whether the same key stands for a new event after it has been absent.
     """
 
     key: str
     text: str
     asking_task: str = ""
+    senders: tuple[str, ...] = ()
+    can_return: bool = False
 
 
-def list_action_notifications(peer: LocalPeer) -> Iterator[Notification]:
-    """Yield a notification for each open item that only the user can resolve."""
-    # In a summarized list, items would disappear and return, and so be notified twice.
-    for item in list_action_items(peer, summarize=False):
-        # Another peer in the same home sends the notifications about its own tasks.
-        if item.severity != "critical" or (item.task_id and item.sender != peer.name):
-            continue
-        key = f"{item.kind}:{item.subject}"
-        if item.kind == "task_question":
-            task = peer.home.tasks.get(item.task_id)
-            yield _build_question_notification(f"{key}:{task.attempt}", task)
-        else:
-            text = one_line(item.text, _MAX_LINE_CHARS)
-            remedy = one_line(item.remedy, _MAX_LINE_CHARS)
-            # A task that is retried can fail again with the same words.
-            suffix = f" {item.since}" if item.task_id else ""
-            yield Notification(f"{key} {text}{suffix}", f"! {text}\n→ {remedy}")
+def build_item_notification(peer: LocalPeer, item: ActionItem) -> Notification:
+    """Return the notification for an action item."""
+    key = f"{item.kind}:{item.subject}"
+    if item.kind == "task_question":
+        task = peer.home.tasks.get(item.task_id)
+        return _build_question_notification(f"{key}:{task.attempt}", task)
+    text = one_line(item.text, _MAX_LINE_CHARS)
+    remedy = one_line(item.remedy, _MAX_LINE_CHARS)
+    # A task that is retried can fail again with the same words.
+    suffix = f" {item.since}" if item.task_id else ""
+    return Notification(f"{key} {text}{suffix}", f"! {text}\n→ {remedy}")
 
 
 def _build_question_notification(key: str, task: Task) -> Notification:

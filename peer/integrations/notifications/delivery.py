@@ -32,7 +32,7 @@ class Channel(NamedTuple):
 
     Attributes:
         name: The name to show to the user. It is not secret.
-        state_key: The prefix of the keys under which the home stores the channel's progress.
+        state_key: The target's fingerprint, under which the home stores the channel's progress.
         send: Sends one notification, or raises `SendError`.
         remedy: The advice to show if sending fails.
     """
@@ -48,6 +48,12 @@ class _Backoff(NamedTuple):
     retry_at_ms: int = 0
     error: str = ""
     failed_key: str = ""
+
+
+def list_sent_keys(peer: LocalPeer, channel: Channel) -> list[str]:
+    """Return the keys of the current notifications that this machine has sent to a channel."""
+    stored = peer.home.state.get(state_keys.NOTIFICATIONS_SENT[channel.state_key])
+    return list(canonical.decode(stored or b"[]"))
 
 
 def deliver_notifications(
@@ -69,7 +75,7 @@ def deliver_notifications(
     backoff_key = state_keys.NOTIFICATION_BACKOFF[channel.state_key]
     by_key = {notification.key: notification for notification in notifications}
     # Forgetting a resolved problem lets it be notified again if it returns.
-    sent = [key for key in canonical.decode(state.get(sent_key) or b"[]") if key in by_key]
+    sent = [key for key in list_sent_keys(peer, channel) if key in by_key]
     unsent = [key for key in by_key if key not in sent]
     backoff = _Backoff(*canonical.decode(state.get(backoff_key) or b"[]"))
     if backoff.failed_key in unsent:  # The service may reject that one text forever.

@@ -2,26 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from functools import partial
+from collections.abc import Mapping
 
 from peer.core import lock, notification_scan
-from peer.core.http import HttpRequestError, post_json
 from peer.core.local_peer import LocalPeer
-from peer.integrations.notifications import telegram
+from peer.integrations.notifications import task_events, telegram
 from peer.integrations.notifications.content import (
     Notification,
-    list_action_notifications,
     list_report_notifications,
 )
 from peer.integrations.notifications.delivery import (
     Channel,
     SendError,
     deliver_notifications,
+    list_sent_keys,
 )
-from peer.integrations.notifications.targets import list_apprise_channels
+from peer.integrations.notifications.targets import list_url_channels
+from peer.integrations.notifications.turns import Turns
 from peer.storage import state_keys
+from peer.tasks.lifecycle.updates import flush_outbox
+from peer.tasks.policy.delegates import is_steward
+from peer.tasks.submission.chat_commands import is_acting_delegate
+from peer.tasks.transfer import notifiers
 from soma_protocol.errors import UsageError
+from soma_protocol.notifiers import NotifierState, TelegramBot
 
 _LOCK = "notify.lock"
 _MAX_CONSECUTIVE_SCANS = 3
@@ -47,7 +51,7 @@ def sync_notifications(peer: LocalPeer, *, retry_now: bool = False) -> None:
 
 
 def send_test_notification(peer: LocalPeer) -> dict[str, str | None]:
-    """Send a test to every target in `notify.urls` and to Telegram.
+    """Send a test to the targets of this machine and of the user's other machines.
 
     If any target works, the notifications that are waiting for a retry are sent too.
 
@@ -57,9 +61,7 @@ def send_test_notification(peer: LocalPeer) -> dict[str, str | None]:
     Raises:
         UsageError: No target is configured.
     """
-    channels = list_apprise_channels(peer)
-    if peer.settings.telegram.chat:
-        channels.append(telegram.build_channel(peer))
+    channels = [channel for channel, _ in _list_deliveries(peer, notifiers.load_states(peer), [])]
     if not channels:
         raise UsageError(
             "no notification target is configured",
@@ -81,38 +83,75 @@ def _try_send(channel: Channel, notification: Notification) -> str | None:
 
 
 def _run_scan(peer: LocalPeer, retry_now: bool) -> None:
-    channel_names = set()
-    if peer.settings.telegram.chat:
-        telegram.process_chat(peer)
-        channel_names.add(telegram.CHAT_CHANNEL)
+    notifiers.share_targets(peer)
+    open_tasks = task_events.list_open_tasks(peer)
+    is_delegate = any(is_acting_delegate(peer, task) for task in open_tasks)
+    has_chat = _read_chats(peer, is_delegate=is_delegate)
     mark = notification_scan.mark_scan_start(peer)
-    due_ms = peer.clock.wall_ms() + notification_scan.SCAN_INTERVAL_MS
-    for channel, notifications in _list_deliveries(peer):
-        retry_at_ms = deliver_notifications(peer, channel, notifications, retry_now=retry_now)
+    states = notifiers.load_states(peer)
+    events = [*task_events.list_notifications(peer), *list_report_notifications(peer)]
+    turns = Turns(peer, states, events)
+    now_ms = peer.clock.wall_ms()
+    due_ms = now_ms + notification_scan.SCAN_INTERVAL_MS
+    channel_names = {telegram.CHAT_CHANNEL} if has_chat else set()
+    for channel, notifications in _list_deliveries(peer, states, events):
+        due = turns.select_due(channel.state_key, notifications, list_sent_keys(peer, channel))
+        retry_at_ms = deliver_notifications(peer, channel, due, retry_now=retry_now)
+        turns.record_sent(channel.state_key, due, list_sent_keys(peer, channel))
         due_ms = min(due_ms, retry_at_ms or due_ms)
         channel_names.add(channel.name)
+    flush_outbox(peer, notifiers.publish_state(peer, turns.sent, turns.ongoing))
+    is_busy = (
+        turns.is_waiting
+        or (has_chat and is_delegate)
+        or any(task.state not in ("needs_input", "review") for task in open_tasks)
+        or peer.home.standby.list_active()
+        or peer.home.state.get(state_keys.NOTIFIER_THROTTLED)
+    )
+    if channel_names and is_busy:
+        due_ms = min(due_ms, now_ms + notification_scan.BUSY_SCAN_INTERVAL_MS)
     with peer.home.transaction(durable=False):
+        peer.home.state.put(state_keys.IS_READING_REPLIES, int(has_chat and is_delegate))
         peer.home.problems.resolve_all("notification", peer.clock.wall_ms(), keep=channel_names)
         notification_scan.record_scan(peer, mark, due_ms)
 
 
-def _list_deliveries(peer: LocalPeer) -> Iterator[tuple[Channel, list[Notification]]]:
-    """Yield each configured channel with the notifications that apply to it."""
-    settings = peer.settings
-    reports = list_report_notifications(peer)
-    if settings.notify.urls or settings.telegram.chat:
-        notifications = [*list_action_notifications(peer), *reports]
-        for channel in list_apprise_channels(peer):
-            yield channel, notifications
-        if settings.telegram.chat:
-            yield telegram.build_channel(peer), telegram.add_chat_notifications(peer, notifications)
-    if settings.report.url:
-        send = partial(_post_report, settings.report.url)
-        yield Channel("report.url", "report_url", send, "check the setting report.url"), reports
+def _read_chats(peer: LocalPeer, *, is_delegate: bool) -> bool:
+    """Read the bots that this machine needs, and return whether there are any.
+
+    Of the machines that have a bot in their settings, a steward's or else the first consumes its
+    updates. Any other machine only looks at them.
+    """
+    own_bot = notifiers.read_bot(peer.settings)
+    bots = {address: state.bot for address, state in notifiers.load_states(peer).items()}
+    bots[peer.address] = own_bot
+    has_tasks = is_delegate or own_bot or peer.home.tasks.list_by_state(("needs_input",))
+    readers: dict[str, tuple[TelegramBot, bool]] = {}
+    for address in sorted(bots, key=lambda address: (not is_steward(peer, address), address)):
+        if has_tasks and (bot := bots[address]):
+            readers.setdefault(notifiers.identify_target(bot), (bot, address == peer.address))
+    if readers:
+        telegram.process_chats(peer, readers.values())
+    return bool(readers)
 
 
-def _post_report(url: str, report: Notification) -> None:
-    try:
-        post_json(url, {"text": report.text}, {})
-    except HttpRequestError as error:
-        raise SendError(str(error)) from error
+def _list_deliveries(
+    peer: LocalPeer, states: Mapping[str, NotifierState], events: list[Notification]
+) -> list[tuple[Channel, list[Notification]]]:
+    """Return each distinct channel with its notifications. Other machines' get only shared ones."""
+    deliveries = {
+        channel.state_key: (channel, events)
+        for channel in list_url_channels(peer, peer.settings.notify.urls)
+    }
+    if bot := notifiers.read_bot(peer.settings):
+        channel = telegram.build_channel(bot)
+        deliveries[channel.state_key] = channel, telegram.add_chat_notifications(peer, events)
+    shared_events = [event for event in events if event.senders]
+    for address in sorted(states.keys() - {peer.address}):
+        state = states[address]
+        channels = list_url_channels(peer, " ".join(state.urls), peer.short_name(address))
+        if state.bot:
+            channels.append(telegram.build_channel(state.bot, peer.short_name(address)))
+        for channel in channels:
+            deliveries.setdefault(channel.state_key, (channel, shared_events))
+    return [*deliveries.values()]

@@ -1,4 +1,4 @@
-"""Send notifications through Apprise to the services in the setting `notify.urls`.
+"""Send notifications to the Apprise services and webhooks in the setting `notify.urls`.
 
 The URLs contain credentials. A target is therefore named by its position and scheme, and nothing
 that Apprise logs or raises is passed on, except an HTTP status code.
@@ -6,22 +6,23 @@ that Apprise logs or raises is passed on, except an HTTP status code.
 
 from __future__ import annotations
 
-import hashlib
+import base64
 import logging
 import re
 from functools import partial
+from http import HTTPStatus
 from typing import Any
+from urllib.parse import unquote_to_bytes, urlsplit
 
+from peer.core.http import HttpRequestError, send_request
 from peer.core.local_peer import LocalPeer
 from peer.core.safe_call import call_safely
 from peer.core.text import truncate
 from peer.integrations.notifications.content import Notification
 from peer.integrations.notifications.delivery import Channel, SendError
+from peer.tasks.transfer.notifiers import identify_target
 
 TIMEOUT_S = 15
-MISSING_EXTRA = (
-    "Apprise is not installed; install the extra with `pip install 'soma-network[notify]'`"
-)
 # Services disagree on how to escape markup, so its characters are replaced with look-alikes.
 _LOOK_ALIKES = str.maketrans("@<>[]*~#`", "＠‹›［］∗∼＃'")
 _MARKUP_SEQUENCES = (
@@ -34,17 +35,18 @@ _MARKUP_SEQUENCES = (
 )
 
 
-def list_apprise_channels(peer: LocalPeer) -> list[Channel]:
-    """Return a channel for each distinct URL in `notify.urls`."""
-    title = f"peer {peer.name}"
+def list_url_channels(peer: LocalPeer, urls: str, source: str = "") -> list[Channel]:
+    """Return a channel for each distinct URL in the `notify.urls` of this peer, or of `source`."""
+    suffix = f" of {source}" if source else ""
+    test = f"peer config test-notification --as {peer.name}"
     return [
         Channel(
-            name=name,
-            state_key=f"notify_{hashlib.sha256(ascii(url).encode()).hexdigest()[:16]}",
-            send=partial(_send_to_url, url, title),
-            remedy=f"check notify.urls, then run `peer config test-notification --as {peer.name}`",
+            name=name + suffix,
+            state_key=identify_target(url),
+            send=partial(_send_to_url, url, f"peer {peer.name}"),
+            remedy=f"check notify.urls{suffix}, then run `{test}`",
         )
-        for url, name in name_targets(peer.settings.notify.urls).items()
+        for url, name in name_targets(urls).items()
     ]
 
 
@@ -66,15 +68,13 @@ def neutralize_markup(text: str) -> str:
 
 
 def load_target(url: str) -> Any:
-    """Return an `Apprise` object whose only service is the given URL. Nothing is sent.
+    """Return an `Apprise` object for one URL, or None for a plain webhook. Nothing is sent.
 
     Raises:
-        SendError: Apprise is not installed, or does not accept the URL.
+        SendError: Apprise does not accept the URL.
     """
-    try:
-        import apprise
-    except ImportError:
-        raise SendError(MISSING_EXTRA) from None
+    import apprise
+
     logger = logging.getLogger("apprise")
     logger.propagate = False
     logger.handlers = [logging.NullHandler()]
@@ -82,12 +82,17 @@ def load_target(url: str) -> Any:
     # A list keeps Apprise from splitting the URL at commas. A plugin's error may quote the URL.
     is_valid = call_safely(target.add, [url])
     if isinstance(is_valid, Exception) or not is_valid:
+        if re.match(r"https?://[^/]", url):
+            return None
         raise SendError("Apprise does not accept the URL")
     return target
 
 
 def _send_to_url(url: str, title: str, notification: Notification) -> None:
     target = load_target(url)
+    if target is None:
+        _post_to_webhook(url, neutralize_markup(notification.text))
+        return
     # A service rejects a longer text at every retry, which would block all later notifications.
     max_chars = max(target[0].body_maxlen - len(title) - 2, 20)
     body = truncate(neutralize_markup(notification.text), max_chars)
@@ -100,3 +105,21 @@ def _send_to_url(url: str, title: str, notification: Notification) -> None:
     if status := re.search(r"\berror=([45]\d\d)\b", log):
         raise SendError(f"the service returned HTTP {status[1]}")
     raise SendError("the service could not be reached or refused the notification")
+
+
+def _post_to_webhook(url: str, text: str) -> None:
+    """Post a text as JSON. A user name and password in the URL are sent as HTTP Basic."""
+    try:
+        parts = urlsplit(url)
+    except ValueError:
+        raise SendError("the URL is invalid") from None
+    login, _, host = parts.netloc.rpartition("@")
+    credentials = base64.b64encode(unquote_to_bytes(login if ":" in login else f"{login}:"))
+    headers = {"Authorization": f"Basic {credentials.decode()}"} if login else {}
+    bare_url = parts._replace(netloc=host).geturl()
+    try:
+        status = send_request(bare_url, {"text": text}, headers, TIMEOUT_S).status
+    except HttpRequestError as error:
+        raise SendError(str(error)) from None
+    if status >= HTTPStatus.MULTIPLE_CHOICES:
+        raise SendError(f"the service returned HTTP {status}")

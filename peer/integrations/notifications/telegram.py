@@ -5,20 +5,25 @@ Only the private chat in the setting `telegram.chat` is accepted. Plain text is 
 such as a forwarded one, gets a reply that says so. Nothing can be approved here, because that needs
 a steward's key.
 
-Telegram is polled whenever a worker starts, and therefore at every tick.
+Telegram is polled whenever a worker starts, and therefore at every tick. Only one machine consumes
+the updates of a bot. A delegate reads them without confirming any, and applies only the commands on
+its tasks. All other messages wait at Telegram, so no machine can forge one for another.
 """
 
 from __future__ import annotations
 
+import hashlib
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
 from peer.core.clock import sleep_ms
-from peer.core.http import HttpRequestError, post_json, read_secret
+from peer.core.http import HttpRequestError, post_json
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
+from peer.governance.squads import list_own_machines
+from peer.integrations.notifications import replies
 from peer.integrations.notifications.content import (
     RESULT_AGE_LIMIT_MS,
     Notification,
@@ -35,11 +40,14 @@ from peer.tasks.lifecycle.evidence import (
     qualify_state,
 )
 from peer.tasks.submission import submit
-from peer.tasks.submission.commands import submit_command
 from peer.tasks.submission.prepare import prepare_tasks
 from peer.tasks.submission.request import NewTask
+from peer.tasks.transfer.notifiers import identify_target, is_valid_token
 from peer.views.tasks import describe_agent
+from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
+from soma_protocol.notifiers import TelegramBot
+from soma_protocol.task_messages import MAX_CHAT_MESSAGES
 
 LABEL = "telegram"
 CHAT_CHANNEL = "telegram-chat"  # The subject of a problem with reading the chat.
@@ -48,6 +56,7 @@ _MAX_MESSAGE_CHARS = 2_000  # Telegram allows 4,096, but counts some characters 
 _SPLIT_UNITS = 4_096
 _MAX_PART_GAP_S = 5
 _PART_WAIT_MS = 2_000
+_HOLD_MS = HOUR_MS  # The time for which a command is left for another of the user's machines.
 _REMEDY = "check telegram.token and telegram.chat with `peer config show`"
 # The command that a reply to the bot stands for. Only a tag at the very start of a message counts,
 # because untrusted text may follow it.
@@ -56,6 +65,8 @@ _HELP = """Send any text to run it as a task.
 /report summarizes the last 24 hours
 /show ID shows a task
 /answer ID TEXT answers a task's question
+/tell ID TEXT sends a note to a task's agent
+/cancel ID cancels a task
 /reply ID TEXT replies to a message
 Approvals must be signed on the machine that has your steward key."""
 
@@ -87,13 +98,19 @@ class _Input(NamedTuple):
         return self.last_part_units >= _SPLIT_UNITS // 2
 
 
-def process_chat(peer: LocalPeer) -> None:
-    """Handle the user's new messages, and report a failure as a problem."""
+def process_chats(peer: LocalPeer, readers: Iterable[tuple[TelegramBot, bool]]) -> None:
+    """Handle the user's new messages, and report a failure as a problem.
+
+    Args:
+        peer: The local peer.
+        readers: Each bot, and whether this machine consumes its updates.
+    """
     problem = ""
-    try:
-        _process_updates(peer)
-    except SendError as error:
-        problem = f"cannot use Telegram: {error}"
+    for bot, is_consumer in readers:
+        try:
+            (_consume_updates if is_consumer else _inspect_updates)(peer, bot)
+        except SendError as error:
+            problem = f"cannot use Telegram: {error}"
     now_ms = peer.clock.wall_ms()
     with peer.home.transaction(durable=False):
         if problem:
@@ -104,35 +121,85 @@ def process_chat(peer: LocalPeer) -> None:
             peer.home.problems.resolve("notification", now_ms, CHAT_CHANNEL)
 
 
-def _process_updates(peer: LocalPeer) -> None:
+def _consume_updates(peer: LocalPeer, bot: TelegramBot) -> None:
+    state = peer.home.state
+    now_ms = peer.clock.wall_ms()
+    next_id = state.get(state_keys.TELEGRAM_NEXT_UPDATE)
+    held = canonical.decode(state.get(state_keys.TELEGRAM_HELD_UPDATES) or b"[]")
+    held = [[update_id, at_ms] for update_id, at_ms in held if abs(now_ms - at_ms) < _HOLD_MS]
+    offset = held[0][0] if held else next_id
+    if held:  # This machine may have taken the task over since.
+        _inspect_updates(peer, bot, offset, {update_id for update_id, _ in held})
+    for entry in _fetch_whole_inputs(bot, offset):
+        if held and offset <= entry.last_id < next_id:
+            continue
+        command = replies.parse_command(entry.command + entry.text)
+        if command is None:
+            answer = entry.refusal or (entry.text and _handle_text(peer, entry))
+        elif replies.find_task(peer, command) or not list_own_machines(peer):
+            answer = replies.run_command(peer, command, _identify_message(bot, entry))
+        else:
+            held.append([entry.first_id, now_ms])
+            answer = f"{peer.name} does not coordinate that task; the machine that does will reply"
+        with peer.home.transaction():
+            state.put(state_keys.TELEGRAM_NEXT_UPDATE, entry.last_id + 1)
+            state.put(state_keys.TELEGRAM_HELD_UPDATES, canonical.encode(held))
+        _send_text(bot, answer)
+    if not held and (offset := state.get(state_keys.TELEGRAM_NEXT_UPDATE)) != next_id:
+        # Otherwise a delegate could apply a command that was refused here to a later question.
+        _call_bot_api(bot, "getUpdates", offset=offset, limit=1)
+
+
+def _inspect_updates(
+    peer: LocalPeer, bot: TelegramBot, offset: int = 0, update_ids: set[int] | None = None
+) -> None:
+    """Apply the commands on the tasks that are coordinated here, and leave all updates in place."""
+    key = state_keys.TELEGRAM_SEEN_MESSAGES[identify_target(bot)]
+    seen_ids = (peer.home.state.get(key) or "").split()
+    for entry in _fetch_whole_inputs(bot, offset):
+        message_id = _identify_message(bot, entry)
+        command = replies.parse_command(entry.command + entry.text)
+        if (
+            not command
+            or message_id in seen_ids
+            or (update_ids and entry.first_id not in update_ids)
+        ):
+            continue
+        task = replies.find_task(peer, command)
+        if task is None or task.coordinator in task.origin.delegates:
+            continue
+        answer = replies.run_command(peer, command, message_id)
+        seen_ids.append(message_id)
+        with peer.home.transaction():
+            peer.home.state.put(key, " ".join(seen_ids[-MAX_CHAT_MESSAGES:]))
+        _send_text(bot, answer)
+
+
+def _identify_message(bot: TelegramBot, entry: _Input) -> str:
+    return hashlib.sha256(f"{identify_target(bot)} {entry.first_id}".encode()).hexdigest()[:12]
+
+
+def _fetch_whole_inputs(bot: TelegramBot, offset: int) -> list[_Input]:
+    """Fetch inputs until the last one is complete; the rest of a long text may be on its way."""
     awaited_text = ""
     while True:
-        inputs = _fetch_inputs(peer)
-        # The rest of a long text may still be on its way, so fetch it again after a pause.
-        is_incomplete = bool(inputs) and inputs[-1].may_continue and inputs[-1].text != awaited_text
-        if is_incomplete:
-            awaited_text = inputs.pop().text
-        for entry in inputs:
-            answer = entry.refusal or (entry.text and _handle_text(peer, entry))
-            with peer.home.transaction():
-                peer.home.state.put(state_keys.TELEGRAM_NEXT_UPDATE, entry.last_id + 1)
-            _send_text(peer, answer)
-        if not is_incomplete:
-            return
+        inputs = _fetch_inputs(bot, offset)
+        if not inputs or not inputs[-1].may_continue or inputs[-1].text == awaited_text:
+            return inputs
+        awaited_text = inputs[-1].text
         sleep_ms(_PART_WAIT_MS)
 
 
-def _fetch_inputs(peer: LocalPeer) -> list[_Input]:
-    """Fetch the unhandled updates, and join the parts of each text that Telegram split."""
-    offset = peer.home.state.get(state_keys.TELEGRAM_NEXT_UPDATE)
-    updates = _call_bot_api(peer, "getUpdates", offset=offset).get("result")
+def _fetch_inputs(bot: TelegramBot, offset: int) -> list[_Input]:
+    """Fetch updates, and join the parts of each text. Telegram deletes those before `offset`."""
+    updates = _call_bot_api(bot, "getUpdates", offset=offset).get("result")
     if not isinstance(updates, list):
         raise SendError("the server at telegram.url did not answer like Telegram")
     inputs: list[_Input] = []
     for update in updates:
         if not isinstance(update, dict) or not isinstance(update.get("update_id"), int):
             continue
-        entry = _parse_update(peer, update)
+        entry = _parse_update(bot, update)
         if inputs and inputs[-1].may_continue and _is_continuation(inputs[-1], entry):
             inputs[-1] = _append_part(inputs[-1], entry)
         else:
@@ -156,12 +223,12 @@ def _append_part(previous: _Input, entry: _Input) -> _Input:
     return entry._replace(first_id=previous.first_id, text=text, command=previous.command)
 
 
-def _parse_update(peer: LocalPeer, update: dict[str, Any]) -> _Input:
+def _parse_update(bot: TelegramBot, update: dict[str, Any]) -> _Input:
     """Return the user's text or the reason to refuse it. A stranger's update has neither."""
     entry = _Input(update["update_id"], update["update_id"])
     message = update.get("message") or update.get("edited_message") or {}
     match message:
-        case {"chat": {"id": int(chat)}} if str(chat) == peer.settings.telegram.chat:
+        case {"chat": {"id": int(chat)}} if str(chat) == bot.chat:
             pass
         case _:
             return entry
@@ -189,7 +256,9 @@ def _get_reply_command(message: dict[str, Any], text: str) -> str:
     """Return the command to put before a reply to a question or a message, otherwise ""."""
     match message:
         case {"reply_to_message": {"from": {"is_bot": True}, "text": str(original)}}:
-            if (tag := _REPLY_TAG.match(original)) and not text.startswith(f"{tag[1]} "):
+            if (tag := _REPLY_TAG.match(original)) and not text.startswith(
+                (f"{tag[1]} ", "/tell ", "/cancel")
+            ):
                 return f"{tag[1]} {tag[2]} "
     return ""
 
@@ -212,12 +281,6 @@ def _handle_text(peer: LocalPeer, entry: _Input) -> str:
                     if sent.state == "held"
                     else "sent"
                 )
-            case ["/answer", task_id, answer]:
-                task = submit_command(peer, peer.home.tasks.get(task_id), "answer", answer)
-                if task.pending_action:
-                    coordinator = peer.short_name(task.coordinator)
-                    return f"task {task.id[:8]} continues when {coordinator} receives your answer"
-                return f"task {task.id[:8]} continues with your answer"
             case ["/report"]:
                 return format_outgoing_report(peer, 24)
             case ["/show", task_id]:
@@ -233,9 +296,11 @@ def _handle_text(peer: LocalPeer, entry: _Input) -> str:
     return "\n".join([f"task {task.id[:8]} {state}", *warnings])
 
 
-def build_channel(peer: LocalPeer) -> Channel:
-    """Return the channel that sends notifications to the chat."""
-    return Channel("Telegram", LABEL, partial(_send_notification, peer), _REMEDY)
+def build_channel(bot: TelegramBot, source: str = "") -> Channel:
+    """Return the channel for the bot in the settings of this peer, or of the one named `source`."""
+    name = f"Telegram of {source}" if source else "Telegram"
+    remedy = f"{_REMEDY} on {source}" if source else _REMEDY
+    return Channel(name, identify_target(bot), partial(_send_notification, bot), remedy)
 
 
 def add_chat_notifications(peer: LocalPeer, common: Sequence[Notification]) -> list[Notification]:
@@ -268,16 +333,15 @@ def _format_task(peer: LocalPeer, task: Task) -> str:
     return f"{task.id[:8]} {state}: {one_line(task.text, 80)}{quote_text(outcome or '')}"
 
 
-def _send_notification(peer: LocalPeer, notification: Notification) -> None:
+def _send_notification(bot: TelegramBot, notification: Notification) -> None:
     text = notification.text
     if notification.asking_task:
         text = f"[/answer {notification.asking_task} TEXT] {text}"
-    _send_text(peer, text)
+    _send_text(bot, text)
 
 
-def _send_text(peer: LocalPeer, text: str) -> None:
+def _send_text(bot: TelegramBot, text: str) -> None:
     """Send a text to the chat, split at line breaks into as many messages as necessary."""
-    chat = peer.settings.telegram.chat
     no_preview = {"is_disabled": True}  # Telegram must not fetch links.
     while text := text.strip():
         part = (
@@ -285,21 +349,22 @@ def _send_text(peer: LocalPeer, text: str) -> None:
             if len(text) <= _MAX_MESSAGE_CHARS
             else text[:_MAX_MESSAGE_CHARS].rsplit("\n", 1)[0]
         )
-        _call_bot_api(peer, "sendMessage", chat_id=chat, text=part, link_preview_options=no_preview)
+        _call_bot_api(
+            bot, "sendMessage", chat_id=bot.chat, text=part, link_preview_options=no_preview
+        )
         text = text[len(part) :]
 
 
-def _call_bot_api(peer: LocalPeer, method: str, **parameters: Any) -> dict[str, Any]:
+def _call_bot_api(bot: TelegramBot, method: str, **parameters: Any) -> dict[str, Any]:
     """Call a method of the Bot API. Raise `SendError` if the settings or the request fail."""
-    settings = peer.settings.telegram
-    if not re.fullmatch(r"[1-9][0-9]*", settings.chat):  # Groups have negative IDs.
+    if not re.fullmatch(r"[1-9][0-9]*", bot.chat):  # Groups have negative IDs.
         raise SendError("telegram.chat must be the numeric ID of a private chat")
-    token = read_secret(settings.token)
+    token = bot.token
     if not token:
         raise SendError("telegram.token names no variable or readable file with a token")
-    if not re.fullmatch(r"[0-9]+:[\w-]+", token, re.ASCII):
+    if not is_valid_token(token):
         raise SendError("the variable or file in telegram.token must hold only the bot's token")
     try:
-        return post_json(f"{settings.url.rstrip('/')}/bot{token}/{method}", parameters, {})
+        return post_json(f"{bot.url.rstrip('/')}/bot{token}/{method}", parameters, {})
     except HttpRequestError as error:
         raise SendError(str(error)) from error

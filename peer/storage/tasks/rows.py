@@ -102,6 +102,7 @@ class Task(NamedTuple):
         term: Raised whenever the task gets a new coordinator.
         revision: Raised by the coordinator with every change.
         code: Its merge queue and commits.
+        chat_messages: The ids of the latest commands from the user's chat, separated by spaces.
         processed_commands: The number of the submitter's commands that the coordinator has
             processed.
         pending_commands: On the submitter, the later commands, oldest first.
@@ -144,6 +145,7 @@ class Task(NamedTuple):
     revision: int
     code: TaskCode
     processed_commands: int
+    chat_messages: str
     pending_commands: tuple[PendingCommand, ...]
     lease_ms: int
     carried_term: int
@@ -304,6 +306,7 @@ class TaskChanges(TypedDict, total=False):
     revision: int
     code: TaskCode
     processed_commands: int
+    chat_messages: str
     pending_commands: tuple[PendingCommand, ...]
     lease_ms: int
     carried_term: int

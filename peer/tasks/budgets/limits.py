@@ -20,6 +20,7 @@ from math import ceil
 
 from peer.core.autonomy import get_daily_budget
 from peer.core.local_peer import LocalPeer
+from peer.core.notification_scan import awaits_chat_answer
 from peer.core.text import format_usd
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks.allowances import Amounts, StoredAllowance
@@ -202,6 +203,7 @@ def list_spending_tasks(peer: LocalPeer, coordinator: str, since_ms: int = 0) ->
         and (is_recent or task.pending_action != "cancel")
         and (
             task.state not in SETTLED_STATES
+            or awaits_chat_answer(peer, task.state, task.origin.delegates)
             or any(can_restart(task, command.action) for command in task.pending_commands)
         )
     ]

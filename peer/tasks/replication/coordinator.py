@@ -245,6 +245,8 @@ def apply_command_event(peer: LocalPeer, task: Task, event: TaskEvent, sender: s
     if event.seq <= task.processed_commands:
         return
     peer.home.tasks.update(task.row_id, processed_commands=event.seq)
+    if not commands.record_chat_message(peer, task, str(event.data.get("chat_message"))):
+        return
     if adoption.reject_earlier_work(peer, task, event, sender):
         return
     try:

@@ -17,8 +17,9 @@ from peer.tasks.replication import (
     takeover,
 )
 from peer.tasks.submission import commands
-from peer.tasks.transfer import allowances, artifacts, borrowing, commit_transfer, usage
+from peer.tasks.transfer import allowances, artifacts, borrowing, commit_transfer, notifiers, usage
 from soma_protocol.messages import Item, TaskCommits, TaskRequest
+from soma_protocol.notifiers import TaskNotifier
 from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
 
 # These actions are valid even if the task is unknown here.
@@ -50,6 +51,8 @@ def receive_task_message(peer: LocalPeer, item: Item) -> str | None:
         return None
     if isinstance(body, TaskState):
         return successors.receive_record(peer, item, body)
+    if isinstance(body, TaskNotifier):
+        return notifiers.receive_state(peer, item.head.author, body)
     if isinstance(body, TaskCommits):
         return commit_transfer.handle_commits_message(peer, item)
     if isinstance(body, TaskEvent):

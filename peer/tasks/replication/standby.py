@@ -8,6 +8,7 @@ function that writes must be called inside a transaction.
 from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
+from peer.core.notification_scan import awaits_chat_answer
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.standby import StandbyEntry
 from peer.storage.tasks.transfers import PendingTransfer
@@ -139,6 +140,9 @@ def _save_entry(peer: LocalPeer, entry: StandbyEntry) -> None:
         submission = combine_messages(peer, entry)
         actions = {command.action for command in submission.commands} - {"merged"}
         is_active = submission.task.state in ACTIVE_STATES or bool(actions)
+        is_active |= awaits_chat_answer(
+            peer, submission.task.state, submission.task.origin.delegates
+        )
         if submission.task.code.merged:
             entry = entry._replace(checkpoint="")
     peer.home.standby.put(entry._replace(is_active=is_active, day=peer.home.state.age_days))

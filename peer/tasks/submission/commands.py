@@ -7,6 +7,7 @@ sends it to the coordinator. Either way, `apply_command` makes the change.
 from __future__ import annotations
 
 import os
+import re
 from typing import Any
 
 from peer.core.caller import format_author, get_agent_name, require_user
@@ -26,6 +27,7 @@ from peer.tasks.transfer import artifacts, submissions
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HomeError, HumanNeededError, UsageError
 from soma_protocol.messages import Attachment
+from soma_protocol.task_messages import MAX_CHAT_MESSAGES
 from soma_protocol.task_records import MergeQueueState
 from soma_protocol.tasks import PLAN, Event
 
@@ -259,6 +261,17 @@ def _retry_task(peer: LocalPeer, task: Task, data: dict[str, Any]) -> None:
             not_before_ms=transitions.next_occurrence_ms(peer, cron, now_ms),
             since_ms=now_ms,
         )
+
+
+def record_chat_message(peer: LocalPeer, task: Task, message_id: str) -> bool:
+    """Note a command's chat message, if any, in a transaction. Return False for a repetition."""
+    message_ids = task.chat_messages.split()
+    if message_id in message_ids:
+        return False
+    if re.fullmatch(r"[0-9a-f]{12}", message_id):
+        latest = [*message_ids, message_id][-MAX_CHAT_MESSAGES:]
+        peer.home.tasks.update(task.row_id, chat_messages=" ".join(latest))
+    return True
 
 
 def report_denied_command(peer: LocalPeer, task: Task, reason: str) -> None:

@@ -18,8 +18,9 @@ from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import UNASSIGNED, PendingCommand, Task
 from peer.tasks.budgets import limits
 from peer.tasks.lifecycle import leases, updates
+from peer.tasks.policy.delegates import choose_delegates
 from peer.tasks.policy.succession import sign_succession
-from peer.tasks.transfer import allowances, artifacts, records
+from peer.tasks.transfer import allowances, artifacts, notifiers, records
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError
 from soma_protocol.messages import Attachment
@@ -40,8 +41,10 @@ def mark_submitted(peer: LocalPeer, task: Task, coordinator: str, state: State =
         coordinator: The coordinator's full address.
         state: The state in which the coordinator should continue.
     """
+    origin = peer.home.tasks.get_by_row_id(task.row_id).origin
     peer.home.tasks.update(
         task.row_id,
+        origin=replace(origin, delegates=choose_delegates(peer, coordinator)),
         coordinator=coordinator,
         state="submitted",
         resume_state=state,
@@ -100,6 +103,7 @@ def send_submissions(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
         ):
             continue
         try:
+            recipients += notifiers.publish_state(peer)
             if _send_batch(peer, coordinator, tasks):
                 recipients.append(coordinator)
         except (OSError, SomaError) as error:

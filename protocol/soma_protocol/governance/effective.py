@@ -64,6 +64,7 @@ _RULE_KINDS = {
     "task-state": "step",
     "task-event": "step",
     "task-commits": "step",
+    "task-notifier": "step",
 }
 
 

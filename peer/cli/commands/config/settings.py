@@ -18,6 +18,7 @@ from peer.core.config.settings import ResolvedSetting
 from peer.formatting import output
 from peer.formatting.terminal import wrap_line
 from peer.scheduling.install import find_installed_scheduler
+from peer.tasks.transfer.notifiers import share_targets
 from soma_protocol.errors import UsageError
 
 MAX_COLUMNS = 80
@@ -73,6 +74,8 @@ def set_setting(
     # Ticks will now start tasks, and a scheduler does not give them the user's PATH.
     if name in ("brain.every", "telegram.chat", "answer.engine"):
         record_user_environment(invocation.open_context())
+    if name.startswith(("notify.", "telegram.")):
+        share_targets(invocation.open_context())
     resolved = {setting.name: setting for setting in settings.resolve_settings(folder, os.environ)}
     # A setting whose name the user has chosen is no longer listed once it is removed.
     description = settings.get_definition(name).metadata["description"]

@@ -10,7 +10,7 @@ import click
 from peer.cli.arguments import number_option
 from peer.cli.commands.status import group
 from peer.cli.invocation import Invocation
-from peer.core.notification_scan import has_targets
+from peer.core.notification_scan import has_own_targets
 from peer.core.text import format_minute
 from peer.formatting import output
 from peer.formatting.terminal import wrap_line
@@ -33,7 +33,7 @@ def command(invocation: Invocation, hours: int, every: str) -> None:
     """Report questions, failures, the tasks that can be merged, and their cost.
 
     A steward's report covers every peer in this home. With --every, it is sent automatically to
-    notify.urls and telegram.chat, and to the URL in report.url as JSON with a `text` field.
+    notify.urls and telegram.chat.
     """
     peer = invocation.open_peer()
     if not every:
@@ -55,7 +55,7 @@ def command(invocation: Invocation, hours: int, every: str) -> None:
         f"the next report is due at {next_run} UTC",
         f"to stop the reports: `peer task cancel {task.id[:8]}`",
     ]
-    if not has_targets(peer.local):
+    if not has_own_targets(peer.local):
         lines.append("reports are not sent until you run `peer config set notify.urls URL`")
     output.print_committed(invocation, task, lambda: lines)
 
