@@ -98,9 +98,7 @@ def report_start(
         raise click.exceptions.Exit from None
     if waits:
         tasks = [summarize_task(peer.local, peer.home.tasks.get(task_id)) for task_id in ids]
-    is_confirmed = not (status.is_pending or status.is_stopped)
-    submitted = [*map(peer.home.tasks.get, ids)]
-    notifiers = summarize_notifiers(peer.local, submitted, is_confirmed=is_confirmed)
+    notifiers = summarize_notifiers(peer.local, [*map(peer.home.tasks.get, ids)], status)
     if invocation.json:
         document = build_document([*tasks])
         start = {"may_sleep": status.may_sleep, "start": status, "notifiers": notifiers}
@@ -111,14 +109,19 @@ def report_start(
         if not can_ask:
             _print_output(peer, status)
         _exit_with_remedy(status)
-    rows = [row for row in map(peer.home.tasks.get, ids) if row.code.queue]
-    if waits and rows and all(has_passed_baseline(peer.local, row) for row in rows):
-        output.print_note("the baseline passed on your commit")
-    for line in notifiers.summary.splitlines() if is_remote else ():
-        output.print_note(line)
+    _print_assurances(peer, ids if waits else [], notifiers.summary if is_remote else "")
     if waits or is_remote:
         _print_status(peer, status)
     return [*tasks]
+
+
+def _print_assurances(peer: Peer, ids: Sequence[str], notifier_summary: str) -> None:
+    """Say whether the baseline of the awaited tasks has passed, and which peer notifies."""
+    rows = [row for row in map(peer.home.tasks.get, ids) if row.code.queue]
+    if rows and all(has_passed_baseline(peer.local, row) for row in rows):
+        output.print_note("the baseline passed on your commit")
+    for line in notifier_summary.splitlines():
+        output.print_note(line)
 
 
 def require_baseline(peer: Peer, tasks: Sequence[TaskSummary]) -> None:

@@ -10,6 +10,7 @@ from peer.core.text import JsonModel
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
 from peer.tasks.policy import delegates
+from peer.tasks.progress.start import StartStatus
 from peer.tasks.transfer.notifiers import load_states
 from soma_protocol.records import record
 
@@ -28,14 +29,14 @@ class NotifierSummary(JsonModel):
 
 
 def summarize_notifiers(
-    peer: LocalPeer, tasks: Sequence[Task], *, is_confirmed: bool = True
+    peer: LocalPeer, tasks: Sequence[Task], status: StartStatus | None = None
 ) -> NotifierSummary:
     """Return the machines that notify about the user's tasks.
 
     Args:
         peer: The submitter.
         tasks: The tasks.
-        is_confirmed: Whether their coordinators are known to have them, and to be running.
+        status: The status of their start, if it may be unconfirmed.
     """
     states = load_states(peer)
     sources = {address for address, state in states.items() if state.urls or state.bot}
@@ -57,6 +58,7 @@ def summarize_notifiers(
             reason = _explain_absence(peer, address, has_shared_targets=bool(sources))
             return NotifierSummary((), f"no peer can notify you while this machine is off{reason}")
     names = tuple(map(peer.short_name, addresses))
+    is_confirmed = not (status and (status.is_pending or status.is_stopped))
     ending = event if is_confirmed else "once it is running and has the work"
     return NotifierSummary(names, f"{' and '.join(names)} will notify you {ending}")
 
@@ -70,5 +72,9 @@ def _explain_absence(peer: LocalPeer, coordinator: str, *, has_shared_targets: b
             return f"\n{name} has none of your targets; check them with `peer config show`"
         return "\nadd a target with `peer config set notify.urls URL`"
     if delegates.is_steward(peer, peer.address) and delegates.is_unowned(peer, coordinator):
+        if has_own_targets(peer):
+            return (
+                f"\nif {name} is yours, `peer member admit {name} --mine` fixes that for new work"
+            )
         return f"\nif {name} is your machine, run `peer config set notify.urls URL` there"
     return f"\n{name} is not one of your machines, so it does not get your targets"

@@ -12,6 +12,7 @@ from peer.health.doctor.findings import Findings, finding_warn
 from peer.storage.paths import Identity
 from peer.storage.tasks.rows import Task
 from peer.storage.tasks.standby import StandbyEntry
+from peer.tasks.policy.delegates import may_notify
 from peer.tasks.progress.assess import (
     assess_standby_entry,
     assess_tasks,
@@ -92,8 +93,8 @@ def list_progress_items(
     for _, group in sorted(groups.items()):
         ids = [task.id for task in group]
         item = _make_item(peer, ids, results[ids[0]], min(task.since_ms for task in group))
-        # The owner of a coordinator is not woken for another peer's tasks.
-        is_urgent = item.kind == "stalled" and any(task.is_own for task in group)
+        # The owner of a coordinator is not woken for another person's tasks.
+        is_urgent = item.kind == "stalled" and any(may_notify(peer, task) for task in group)
         is_urgent = is_urgent and results[ids[0]].code not in _INTENDED_CODES
         yield replace(item, severity="critical") if is_urgent else item
 
@@ -109,10 +110,14 @@ def list_standby_items(peer: LocalPeer, entries: Sequence[StandbyEntry]) -> Iter
         yield _make_item(peer, ids, progress)
 
 
+def list_explaining_kinds(peer: LocalPeer, code: str, machine: str) -> tuple[ActionKind, ...]:
+    """Return the kinds of local action items that have the same cause as a stall on a machine."""
+    local_kinds = _LOCAL_KINDS.get(code, ()) if machine == peer.name else ()
+    return _EXPLAINING_KINDS.get(code, ()) + local_kinds
+
+
 def _is_explained(peer: LocalPeer, progress: Progress, items: Sequence[ActionItem]) -> bool:
-    kinds = _EXPLAINING_KINDS.get(progress.code, ())
-    if progress.machine == peer.name:
-        kinds += _LOCAL_KINDS.get(progress.code, ())
+    kinds = list_explaining_kinds(peer, progress.code, progress.machine)
     # Another machine may have escalated the same approval. Agents cannot read escalations.
     command = "" if peer.caller.is_agent else progress.detail.partition("`")[2].partition("`")[0]
     return any(

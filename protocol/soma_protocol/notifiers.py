@@ -36,6 +36,7 @@ class NotifierState:
         targets: The fingerprints of those URLs and of the bot.
         sent: The fingerprints of recent pairs of a target and an event, oldest first.
         ongoing: The same for conditions that can return, as long as they last.
+        lacks_standby: Whether it coordinates unfinished tasks that no standby could take over.
     """
 
     epoch: Epoch
@@ -44,6 +45,7 @@ class NotifierState:
     targets: Annotated[tuple[Fingerprint, ...], AtMost(MAX_TARGETS + 1)] = ()
     sent: Annotated[tuple[Fingerprint, ...], AtMost(MAX_SENT)] = ()
     ongoing: Annotated[tuple[Fingerprint, ...], AtMost(MAX_SENT // 10)] = ()
+    lacks_standby: bool = False
 
 
 @record(kw_only=True)

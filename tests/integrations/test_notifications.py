@@ -24,6 +24,7 @@ from peer.tasks.submission import submit
 from peer.tick.runner import run_monitored_tick
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
+from soma_protocol.errors import UsageError
 from soma_protocol.messages import Escalation, Question
 from tests.support import homes
 from tests.support.peer_cli import make_network
@@ -271,3 +272,20 @@ def test_escalation_cannot_pass_for_the_question_of_a_task(service: Service) -> 
     set_targets(network.peers["kay"], service.url)
     sync_notifications(network.peers["kay"])
     assert ["core: help" in text for text in service.texts] == [True]
+
+
+@pytest.mark.parametrize("name", ["notify.urls", "report.url"])
+def test_webhook_gets_the_credentials_in_its_url(tmp_path: Path, name: str) -> None:
+    cli = make_network(tmp_path)
+    cli.env["PEER_NAME"] = "core"
+    with serve_json(lambda _: (200, "ok")) as (url, requests):
+        cli("config", "set", name, url.replace("//", "//kay:a%40b@"))
+        cli("config", "test-notification")
+    assert requests[0]["headers"]["Authorization"] == "Basic a2F5OmFAYg=="
+
+
+@pytest.mark.parametrize("name", ["ping.start", "api.url", "providers.local.url", "telegram.url"])
+def test_other_url_settings_reject_credentials_without_showing_them(name: str) -> None:
+    with pytest.raises(UsageError) as raised:
+        settings.parse_setting(name, f"http://kay:{SECRET}@127.0.0.1/")
+    assert SECRET not in str(raised.value)

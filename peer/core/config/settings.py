@@ -803,7 +803,8 @@ def validate_setting(name: str, value: Any, source: str) -> SettingValue:
         if definition.metadata["check"] is not None:
             definition.metadata["check"](value)
     except ValueError as error:
-        problem = "is invalid" if name in SECRET_SETTINGS else f"has the invalid value {value!r}"
+        is_secret = name in SECRET_SETTINGS or "@" in str(value).partition("://")[2]
+        problem = "is invalid" if is_secret else f"has the invalid value {value!r}"
         raise UsageError(f"{source} {problem}: {error}") from error
     validated: SettingValue = value
     return validated

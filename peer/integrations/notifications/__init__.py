@@ -3,6 +3,7 @@
 Modules:
     content      The text of a notification.
     task_events  The notifications that currently apply.
+    stalls       Those about tasks that cannot progress.
     turns        The choice of the one machine that sends a notification.
     delivery     Sending each notification once per channel, with retries.
     targets      The services and webhooks in the setting `notify.urls`.

@@ -27,6 +27,7 @@ class Notification(NamedTuple):
         asking_task: The short ID of the task whose question this is, if any.
         senders: For a task that several machines see, their addresses in the order of their turns.
         can_return: Whether the same key stands for a new event after it has been absent.
+        delay_ms: The time for which an event with senders must last before it is sent.
     """
 
     key: str
@@ -34,6 +35,7 @@ class Notification(NamedTuple):
     asking_task: str = ""
     senders: tuple[str, ...] = ()
     can_return: bool = False
+    delay_ms: int = 0
 
 
 def build_item_notification(peer: LocalPeer, item: ActionItem) -> Notification:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from peer.core import lock, notification_scan
 from peer.core.local_peer import LocalPeer
-from peer.integrations.notifications import task_events, telegram
+from peer.integrations.notifications import stalls, task_events, telegram
 from peer.integrations.notifications.content import (
     Notification,
     list_report_notifications,
@@ -100,11 +100,14 @@ def _run_scan(peer: LocalPeer, retry_now: bool) -> None:
         turns.record_sent(channel.state_key, due, list_sent_keys(peer, channel))
         due_ms = min(due_ms, retry_at_ms or due_ms)
         channel_names.add(channel.name)
-    flush_outbox(peer, notifiers.publish_state(peer, turns.sent, turns.ongoing))
+    is_alone = bool(channel_names) and stalls.lacks_standby(peer)
+    recipients = notifiers.publish_state(peer, turns.sent, turns.ongoing, lacks_standby=is_alone)
+    flush_outbox(peer, recipients)
     is_busy = (
         turns.is_waiting
         or (has_chat and is_delegate)
         or any(task.state not in ("needs_input", "review") for task in open_tasks)
+        or any(state.lacks_standby for state in states.values())
         or peer.home.standby.list_active()
         or peer.home.state.get(state_keys.NOTIFIER_THROTTLED)
     )

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
+from peer.integrations.notifications import stalls
 from peer.integrations.notifications.content import (
     Notification,
     build_item_notification,
@@ -23,6 +24,7 @@ from peer.tasks.transfer.records import derive_plan_id
 from peer.tasks.transfer.submissions import is_unaccepted
 from peer.views.action_items import list_action_items
 from peer.views.models import ActionItem
+from peer.views.progress import list_explaining_kinds
 from peer.views.tasks import list_task_items
 from soma_protocol import DAY_MS
 from soma_protocol.task_messages import TaskRecord
@@ -38,10 +40,15 @@ def list_notifications(peer: LocalPeer) -> Iterator[Notification]:
     items += list_task_items(
         peer, summarize=False, select=lambda task: task.is_foreign and _is_followed(peer, task)
     )
+    covered_kinds = {"stalled"}
+    for item in stalls.list_stall_items(peer, items):
+        code, _, machine = item.subject.partition(":")
+        covered_kinds |= set(list_explaining_kinds(peer, code, machine)) - {"approval"}
+        yield stalls.build_stall_notification(peer, item)
     for item in items:
         # Another peer in the same home sends the notifications about its own tasks.
         is_local = not item.task_id or item.sender == peer.name
-        if item.severity == "critical" and is_local and item.kind != "stalled":
+        if item.severity == "critical" and is_local and item.kind not in covered_kinds:
             yield _convert_item(peer, item)
     yield from _list_finished_work(peer)
 

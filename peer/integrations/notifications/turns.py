@@ -1,6 +1,6 @@
 """Let several machines that see the same event send it only once.
 
-The machines take turns: the coordinator, its standbys, the other delegates, and the submitter. Each
+The machines take turns: first the coordinator, then any other witnesses and the submitter. Each
 waits `TURN_MS` for every machine before it, and stays quiet if one of them reports that it has sent
 the notification. This also covers a machine that has died or cannot reach the service.
 """
@@ -79,7 +79,7 @@ class Turns:
         holders = {address for address, state in self._states.items() if target in state.targets}
         senders = [*entry.senders, peer.address]
         # A machine that ticks rarely needs longer to notice an event and to report it.
-        return sum(
+        return entry.delay_ms + sum(
             min(max(TURN_MS, coordinator_lease_ms(peer, address) // 2), HOUR_MS)
             for address in senders[: senders.index(peer.address)]
             if address in holders or (holders & self._own and is_own_machine(peer, address))

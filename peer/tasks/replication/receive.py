@@ -37,11 +37,15 @@ def receive_task_message(peer: LocalPeer, item: Item) -> str | None:
     Returns:
         The reason if the message was refused, otherwise None.
     """
-    body = item.body
     takeover.check_own_epoch(peer)
     if reason := _check_signer(peer, item):
         _refuse_message(peer, item, reason)
         return reason
+    return _route_message(peer, item)
+
+
+def _route_message(peer: LocalPeer, item: Item) -> str | None:
+    body = item.body
     if isinstance(body, TaskSubmission | TaskState) and standby.is_for_standby(peer, body):
         return standby.store_message(peer, item, body)
     if isinstance(body, TaskSubmission):

@@ -126,7 +126,11 @@ def _record_bot(peer: LocalPeer) -> None:
 
 
 def publish_state(
-    peer: LocalPeer, sent: Sequence[str] = (), ongoing: Sequence[str] | None = None
+    peer: LocalPeer,
+    sent: Sequence[str] = (),
+    ongoing: Sequence[str] | None = None,
+    *,
+    lacks_standby: bool | None = None,
 ) -> list[str]:
     """Queue the local state for the machines that lack it, and return their addresses.
 
@@ -134,6 +138,7 @@ def publish_state(
         peer: The local peer.
         sent: The fingerprints to add to `NotifierState.sent`.
         ongoing: The new value of `NotifierState.ongoing`, or None to keep it.
+        lacks_standby: The same for the field of that name.
     """
     recipients = _list_recipients(peer)
     own_key = find_encryption_key(peer, peer.address) if recipients else None
@@ -145,6 +150,7 @@ def publish_state(
         state = replace(
             _read_targets(peer, previous),
             epoch=empty.epoch,
+            lacks_standby=previous.lacks_standby if lacks_standby is None else lacks_standby,
             sent=tuple(dict.fromkeys([*previous.sent, *sent]))[-MAX_SENT:],
             ongoing=previous.ongoing if ongoing is None else tuple(ongoing[: MAX_SENT // 10]),
         )

@@ -71,11 +71,7 @@ def set_setting(
         path = settings_editor.extend_setting(folder, name, value)
     else:
         path = settings_editor.save_setting(folder, name, settings.parse_setting(name, value))
-    # Ticks will now start tasks, and a scheduler does not give them the user's PATH.
-    if name in ("brain.every", "telegram.chat", "answer.engine"):
-        record_user_environment(invocation.open_context())
-    if name.startswith(("notify.", "telegram.")):
-        share_targets(invocation.open_context())
+    _apply_setting(invocation, name)
     resolved = {setting.name: setting for setting in settings.resolve_settings(folder, os.environ)}
     # A setting whose name the user has chosen is no longer listed once it is removed.
     description = settings.get_definition(name).metadata["description"]
@@ -101,6 +97,15 @@ def set_setting(
     affects_schedule = name in ("schedule.cron", "schedule.zone", "schedule.active_hours")
     if affects_schedule and find_installed_scheduler(folder, identity) is not None:
         output.print_note("run `peer config schedule install` to apply the new schedule")
+
+
+def _apply_setting(invocation: Invocation, name: str) -> None:
+    """Do the part of a setting's change that cannot wait for a tick."""
+    # Ticks will now start tasks, and a scheduler does not give them the user's PATH.
+    if name in ("brain.every", "telegram.chat", "answer.engine"):
+        record_user_environment(invocation.open_context())
+    if name.startswith(("notify.", "telegram.")):
+        share_targets(invocation.open_context())
 
 
 def _check_engine_setting(invocation: Invocation, name: str, value: str) -> Iterator[str]:
