@@ -14,7 +14,7 @@ from peer.core import lock
 from peer.core.caller import PROGRAM_VARIABLE
 from peer.core.clock import sleep_ms
 from peer.core.departure import DEPARTURE_REASON, is_departing
-from peer.core.local_peer import LocalPeer
+from peer.core.local_peer import LocalPeer, load_announced_interval_ms
 from peer.core.secret_formats import mask_prefixed_secrets
 from peer.core.task_environment import AGENT_VARIABLE, ATTEMPT_LOCK, TASK_VARIABLE
 from peer.core.task_paths import FILES, INPUTS, LOG, get_task_dir
@@ -35,7 +35,7 @@ from peer.tasks.dispatch.launcher import start_requested_worker
 from peer.tasks.equipment.loader import Equipment
 from peer.tasks.equipment.selection import load_task_equipment
 from peer.tasks.lifecycle.context_files import collect_context_files
-from peer.tasks.lifecycle.leases import is_stale_coordinator
+from peer.tasks.lifecycle.leases import HEARTBEATS_PER_LEASE, is_stale_coordinator
 from peer.tasks.lifecycle.methods import Skill, UnusableSkillError, find_skill
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy import confinement, permissions
@@ -288,7 +288,9 @@ class Attempt:
         if heartbeat_seq not in (0, self._heartbeat_seq):
             self._heartbeat_seq = heartbeat_seq
             self._lease_age_ms = 0
-        lease_ms = self.task.lease_ms
+        # The lease grows if this peer has promised rarer heartbeats since the assignment.
+        promised_ms = HEARTBEATS_PER_LEASE * load_announced_interval_ms(self.peer.home)
+        lease_ms = self.task.lease_ms and max(self.task.lease_ms, promised_ms)
         return (
             "no heartbeat could be written to renew the task's lease, so the task may be reassigned"
             if 4 * self._lease_age_ms > 3 * lease_ms > 0

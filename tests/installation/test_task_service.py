@@ -39,7 +39,7 @@ class Team:
         (root / "agent").write_text(AGENT.format(root=root))
         (root / "agent").chmod(0o755)
         self.kay = self._add_machine("kay")
-        self.kay("init", root / "net", "--as", "kay", "--no-passphrase")
+        self.kay("init", str(root / "net"), "--as", "kay", "--no-passphrase")
 
     def _add_machine(self, name: str) -> PeerCli:
         variables = {
@@ -55,11 +55,11 @@ class Team:
     def join(self, name: str, *options: str) -> PeerCli:
         code = self.kay("invite", name, "--squad", "dev", "--json").json["code"]
         member = self._add_machine(name)
-        member("join", self.root / "net", "--code", code, *options)
+        member("join", str(self.root / "net"), "--code", code, *options)
         return member
 
     def add_agent(self, name: str) -> None:
-        self.machines[name]("config", "set", "engines.stub", self.root / "agent")
+        self.machines[name]("config", "set", "engines.stub", str(self.root / "agent"))
         wait_until(lambda: self.machines[name]("tick", "--json").json["state"] != "busy")
 
     def submit(self) -> str:
@@ -70,7 +70,9 @@ class Team:
         for arguments in (["init"], ["add", "."], ["commit", "-m", "Begin"]):
             subprocess.run([*git, *arguments], cwd=shop, check=True, capture_output=True)
         self.kay("tick")
-        return str(self.kay("do", "--squad", "dev", "--repo", shop, "Work.", "--json").json["id"])
+        return str(
+            self.kay("do", "--squad", "dev", "--repo", str(shop), "Work.", "--json").json["id"]
+        )
 
     def wait_for_agent(self) -> int:
         path = self.root / "pids"
@@ -137,6 +139,19 @@ def test_departing_worker_sends_its_work_to_another_member(team: Team, departure
         desk(*departure.split())
     team.wait_for_result("server", task_id)
     assert not is_process_running(pid)
+
+
+def test_standby_takes_over_at_once_from_a_coordinator_that_shuts_down(team: Team) -> None:
+    """SERVICE-7: the test would time out before a lease has passed."""
+    team.join("server")
+    desk = team.join("desk")
+    team.add_agent("server")
+    task_id = team.submit()
+    team.wait_for_agent()
+    psutil.Process(team.read_status("server").pid).terminate()
+    wait_until(lambda: not desk.run(["task", "show", task_id]).exit_code)
+    team.add_agent("desk")
+    team.wait_for_result("desk", task_id)
 
 
 def test_service_on_demand_runs_only_while_a_shared_task_is_unfinished(team: Team) -> None:

@@ -151,7 +151,7 @@ def _options_to_environment(
 @contextmanager
 def _handle_signals(supervisor: Supervisor | Service, jobs: list[DaemonSpec]) -> Iterator[None]:
     """Stop the supervisor on a termination signal. After SIGTERM, hand back the jobs' tasks."""
-    received = []
+    received: list[int] = []
 
     def stop(number: int, frame: object) -> None:
         received.append(number)
