@@ -37,6 +37,7 @@ BENCHMARKS = (
     "forwarding",
     "backends",
     "git_remote",
+    "pushes",
     "simulation",
     "spread",
 )

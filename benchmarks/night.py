@@ -168,15 +168,17 @@ def _run_in_sandbox(directory: Path, *commands: str) -> None:
 
 
 class Team:
-    """A laptop and its workers, each with its own home, that share a folder."""
+    """A laptop and its workers, each with its own home, that share a folder or a git remote."""
 
-    def __init__(self, repository: Path, workers: Sequence[str] = WORKERS) -> None:
+    def __init__(self, repository: Path, workers: Sequence[str] = WORKERS, url: str = "") -> None:
         self.repository = repository
         self.share = repository.parent / "drive"
-        self.call("laptop", "init", str(self.share), "--no-passphrase", "--every", "never")
+        self.names = (*workers, "laptop")
+        location = url or str(self.share)
+        self.call("laptop", "init", location, "--no-passphrase", "--every", "never")
         for name in workers:
             code = self.call("laptop", "member", "invite", name, "--squad", "dev")["code"]
-            self.call(name, "join", str(self.share), "--code", code, "--every", "never")
+            self.call(name, "join", location, "--code", code, "--every", "never")
             self.call(name, "config", "set", "engines.script", "sh agent.sh")
             self.call(name, "config", "set", "work.normal", "script")
         for name in [*workers, "laptop"] * 2:
@@ -220,7 +222,7 @@ class Team:
             time.sleep(_POLL_INTERVAL_S)
 
     def _list_workers(self) -> list[psutil.Process]:
-        homes = {str(self.repository.parent / name / "home") for name in (*WORKERS, "laptop")}
+        homes = {str(self.repository.parent / name / "home") for name in self.names}
         return [
             process
             for process in psutil.process_iter(["cmdline"])

@@ -73,6 +73,7 @@ class LocalPeer:
         next_signer: The key that awaits a steward's approval; see `peer.delivery.key_state`.
         next_tick_ms: The interval until the next tick, as announced in heartbeats.
         is_resident: Whether this process is the peer's daemon.
+        is_ticking: Whether a tick is running on this object, and will write all queued items.
         settings: The peer's settings.
         caller: The user or session on whose behalf messages are sent.
         cached_blobs: The attachment store, once `blobs` has opened it.
@@ -102,6 +103,7 @@ class LocalPeer:
     next_signer: Signer | None = None
     next_tick_ms: int = 6 * HOUR_MS
     is_resident: bool = False
+    is_ticking: bool = False
     settings: Settings = field(default_factory=Settings)
     caller: Caller = field(default_factory=Caller)
     cached_blobs: BlobStore | None = None

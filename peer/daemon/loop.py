@@ -21,6 +21,7 @@ from peer.core.tick_report import TickReport
 from peer.daemon.due_ticks import TickSchedule
 from peer.daemon.waiter import Waiter
 from peer.daemon.watcher import ChangeNotifier, FolderScanner
+from peer.delivery import pushes
 from peer.delivery.cadence import BUSY_TICK_INTERVAL_MS, is_ticking_often
 from peer.governance.squads import list_own_squads
 from peer.storage.mail.sent import UnsentMonitor
@@ -99,6 +100,7 @@ class DaemonLoop:
         self._send_backoff_ms = 0
         self._send_retry_at_ms = 0  # Zero if no retry is scheduled.
         self._required_action: str | None = None
+        self._last_tick_wall_ms = 0
         self._last_tick_ms = 0
         self._had_shared_tasks = False
         self._scans_for_tasks = False
@@ -222,6 +224,8 @@ class DaemonLoop:
                 self._send_retry_at_ms = min(self._send_retry_at_ms or due_ms, due_ms)
         if self._send_retry_at_ms and self._now_ms() >= self._send_retry_at_ms:
             return "retry"
+        if pushes.has_become_due(self._peer, self._last_tick_wall_ms):
+            return "schedule"
         return None
 
     def _slot_overrides_backoff(self) -> bool:
@@ -255,6 +259,7 @@ class DaemonLoop:
         started_ms = self._now_ms()
         wall_ms = peer.clock.wall_ms()
         peer.next_tick_ms = peer.settings.schedule.announced_interval_ms(peer.address, wall_ms)
+        peer.next_tick_ms += pushes.get_max_turn_wait_ms(peer.home)
         is_retry = bool(self._outage_backoff_ms)
         has_started = False
         try:
@@ -275,6 +280,7 @@ class DaemonLoop:
         if self._should_stop() and not report.seq:
             return
         self._schedule.record_tick(peer.next_tick_ms)
+        self._last_tick_wall_ms = wall_ms
         self._last_tick_ms = started_ms
         self._had_shared_tasks = is_ticking_often(peer)
         expects_tasks = self._had_shared_tasks or bool(list_own_squads(peer))

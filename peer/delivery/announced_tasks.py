@@ -11,6 +11,7 @@ from soma_protocol import canonical, wire
 from soma_protocol.messages import Announcement
 from soma_protocol.page import ALL
 from soma_protocol.peer_documents import AnnouncedTask, Heartbeat
+from soma_registry.batch import get_batching
 
 MAX_ANNOUNCED_BYTES = 8 * 1024
 
@@ -35,10 +36,15 @@ def list_announcers(peer: LocalPeer) -> list[str]:
 
 
 def store_own_tasks(peer: LocalPeer, tasks: Sequence[AnnouncedTask]) -> None:
-    """Set the tasks that the local peer's next heartbeat announces."""
-    if load_tasks(peer, peer.name) != list(tasks):
-        with peer.home.transaction(durable=False):
-            _store_tasks(peer, peer.name, tasks)
+    """Set the tasks for the next heartbeat. Only a new task of the user is worth a push."""
+    previous = load_tasks(peer, peer.name)
+    if previous == list(tasks):
+        return
+    own_ids = {task.id for task in tasks if task.submitter is None and task.state != "done"}
+    has_new_task = not own_ids <= {task.id for task in previous}
+    with peer.home.transaction(durable=False):
+        _store_tasks(peer, peer.name, tasks)
+        if has_new_task or not get_batching(peer.share).is_rate_limited:
             peer.home.state.put(state_keys.TASKS_UNPUBLISHED, 1)
 
 

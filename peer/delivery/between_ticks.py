@@ -9,15 +9,21 @@ from peer.core import lock
 from peer.core.clock import sleep_ms
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
-from peer.delivery import key_state
+from peer.delivery import key_state, pushes
+from peer.delivery.pending import send_messages
 from peer.delivery.read_heartbeats import read_member_heartbeats
 from peer.delivery.receive import receive_pages
+from peer.delivery.send import publish_feed
+from peer.delivery.write_heartbeat import publish_between_ticks
+from peer.delivery.write_receipts import write_due_receipts
 from peer.governance import refresh
 from peer.governance.authorization import get_authorization
 from soma_protocol.errors import HomeError, HumanNeededError, ShareError
+from soma_protocol.page import ALL
 from soma_registry.batch import get_batching
 
 SHARE_TIMEOUT_MS = 2_000
+_PUSH_LOCK_TIMEOUT_MS = 10_000
 _LOCK_RETRY_MS = 50
 
 
@@ -39,6 +45,41 @@ def fetch_orders(peer: LocalPeer) -> None:
             bounded_peer = peer.with_deadline(peer.clock.monotonic_ms() + SHARE_TIMEOUT_MS)
             with get_batching(peer.share).snapshot(allow_cached=True):
                 refresh.refresh_documents(bounded_peer)
+
+
+def push_urgent_items(peer: LocalPeer) -> None:
+    """Push all queued items if one is urgent, unless a running tick does so first.
+
+    Raises:
+        ShareError: The push failed, and the items stay queued.
+        HumanNeededError: The peer is paused.
+    """
+    for _ in range(_PUSH_LOCK_TIMEOUT_MS // _LOCK_RETRY_MS):
+        with lock.try_acquire_briefly(peer.folder) as acquired:
+            if not pushes.has_urgent_items(peer):
+                return
+            if acquired:
+                _push_items(peer, holds_tick_lock=True)
+                return
+        sleep_ms(_LOCK_RETRY_MS)
+    _push_items(peer, holds_tick_lock=False)
+
+
+def _push_items(peer: LocalPeer, *, holds_tick_lock: bool) -> None:
+    batching = get_batching(peer.share)
+    with batching.snapshot():  # A push on top of an older fetch would often be rejected.
+        refresh.refresh_documents(peer)
+        if not get_authorization(peer).may_act:
+            return
+        with batching.batch():
+            for audience in peer.home.sent.list_pending_audiences():
+                with suppress(ShareError):
+                    if audience != ALL:
+                        send_messages(peer, audience)
+                    elif holds_tick_lock:
+                        publish_feed(peer)
+            if holds_tick_lock and batching.has_deferred_writes() and publish_between_ticks(peer):
+                write_due_receipts(peer, TickReport(peer.name))
 
 
 def refresh_heartbeats(peer: LocalPeer) -> None:

@@ -6,10 +6,19 @@ from typing import TYPE_CHECKING
 
 from peer.core.local_peer import LocalPeer
 from peer.delivery.read_receipts import read_receipt, requeue_lost_messages
-from peer.delivery.send import clean_pull_outbox, publish_feed, repair_feed, send_to_member
+from peer.delivery.send import (
+    clean_pull_outbox,
+    publish_feed,
+    repair_feed,
+    select_missing_pages,
+    send_to_member,
+    sync_recipient_state,
+)
 from peer.storage import state_keys
+from peer.storage.statistics import has_any_task
 from soma_protocol.errors import ShareError
 from soma_protocol.page import ALL
+from soma_registry.batch import get_batching
 
 if TYPE_CHECKING:
     from peer.core.tick_report import TickReport
@@ -17,17 +26,27 @@ if TYPE_CHECKING:
 MAX_RECEIPT_CHECKS = 3
 
 
-def deliver_pending(peer: LocalPeer, report: TickReport) -> None:
-    """Send all waiting and unacknowledged items, then repair the outbox and its attachments."""
+def deliver_pending(peer: LocalPeer, report: TickReport, *, is_pushing: bool = True) -> None:
+    """Send all waiting and unacknowledged items, then repair the outbox and its attachments.
+
+    Args:
+        peer: The local peer.
+        report: Receives the counters and any problems.
+        is_pushing: If False, deferred writes are made only if an urgent page is written too.
+    """
+    batching = get_batching(peer.share)
     _recheck_receipts(peer, report)
     if peer.home.state.get(state_keys.RENEWAL_DUE):
         from peer.delivery import renewal
 
         renewal.renew_in_new_epoch(peer)
-    for audience in peer.home.sent.list_pending_audiences():
+    deferred = [] if is_pushing else peer.home.sent.list_deferred_audiences()
+    for audience in sorted(peer.home.sent.list_pending_audiences(), key=deferred.__contains__):
         if not peer.should_continue():
             return
         try:
+            if audience in deferred and not _must_send_deferred(peer, audience):
+                continue
             if audience == ALL:
                 report.published += publish_feed(peer)
             else:
@@ -45,11 +64,22 @@ def deliver_pending(peer: LocalPeer, report: TickReport) -> None:
     from peer.delivery import upload
 
     try:
-        upload.reconcile_attachments(peer, report)
+        may_remove = is_pushing or batching.has_deferred_writes() or not has_any_task(peer.home.db)
+        upload.reconcile_attachments(peer, report, may_remove=may_remove)
     except ShareError as error:
         report.problems.append(
             f"cannot update this peer's attachments in the shared folder: {error}"
         )
+
+
+def _must_send_deferred(peer: LocalPeer, audience: str) -> bool:
+    """Return whether a push is certain, or an earlier page to an audience needs one."""
+    if get_batching(peer.share).has_deferred_writes() or "@" in peer.short_name(audience):
+        return True
+    if audience == ALL:
+        return False
+    listing = sync_recipient_state(peer, audience)
+    return bool(select_missing_pages(peer, peer.home.sent.list_open_pages(audience), listing))
 
 
 def _recheck_receipts(peer: LocalPeer, report: TickReport) -> None:

@@ -196,7 +196,9 @@ def send_to_member(peer: LocalPeer, audience: str) -> int:
     recipient = peer.short_name(audience)
     listing = sync_recipient_state(peer, audience)
     with peer.home.transaction():
-        build_pages(peer, audience)
+        pages, _ = build_pages(peer, audience)
+        if get_batching(peer.share).is_rate_limited:  # They must never look sent before the push.
+            peer.home.sent.mark_unwritten([page.row_id for page in pages])
     open_pages = peer.home.sent.list_open_pages(audience)
     window = open_pages[: limits.stream_pages_unreceipted_max]
     return write_pages(peer, recipient, window, listing).pages
@@ -271,13 +273,7 @@ def write_pages(
         pages: The pages that should be available.
         listing: The result of `sync_recipient_state`.
     """
-    missing = [
-        page
-        for page in pages
-        if page.delivered_at is None  # A write that reported an error may still have left the file.
-        or not listing
-        or listing.get(get_page_name(peer, page)) != len(page.data)
-    ]
+    missing = select_missing_pages(peer, pages, listing)
     pulled_by_page: dict[int, bool] = {}
     try:
         missing = _upload_page_attachments(peer, missing)
@@ -288,6 +284,19 @@ def write_pages(
         _record_write_results(peer, missing, pulled_by_page)
         _queue_until_durable(peer, list(pulled_by_page))
     return WriteResult(len(missing), sum(pulled_by_page.values()))
+
+
+def select_missing_pages(
+    peer: LocalPeer, pages: list[SentPage], listing: InboxListing | None
+) -> list[SentPage]:
+    """Return the pages that must be written, given the result of `sync_recipient_state`."""
+    return [
+        page
+        for page in pages
+        if page.delivered_at is None  # A write that reported an error may still have left the file.
+        or not listing
+        or listing.get(get_page_name(peer, page)) != len(page.data)
+    ]
 
 
 def _queue_until_durable(peer: LocalPeer, row_ids: list[int]) -> None:

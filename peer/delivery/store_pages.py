@@ -101,7 +101,11 @@ def store_page(
     epoch_ended = header.epoch in remote_epochs.get_ended_epochs(peer, header.author)
     stream = received.ensure_stream(page.stream, epoch_ended=epoch_ended)
     if header.audience != ALL:
-        received.schedule_receipt(header.author)
+        # A task's sender waits for its record or result instead of a receipt.
+        is_about_tasks = all(
+            isinstance(item, Item) and item.head.kind.startswith("task-") for item in page.items
+        )
+        received.schedule_receipt(header.author, is_urgent=not is_about_tasks)
     adjacent = received.get_adjacent_pages(stream.row_id, header.seq)
     stored = adjacent.get(header.seq)
     if stored is not None:

@@ -49,8 +49,8 @@ def upload_attachments(peer: LocalPeer, page_ids: Collection[int]) -> None:
             peer.home.state.put(state_keys.HAS_PUBLISHED_BLOBS, 1)
 
 
-def reconcile_attachments(peer: LocalPeer, report: TickReport) -> None:
-    """Upload missing attachments, and remove those that no unacknowledged page needs.
+def reconcile_attachments(peer: LocalPeer, report: TickReport, *, may_remove: bool = True) -> None:
+    """Upload missing attachments. With `may_remove`, delete those that no open page needs.
 
     The shared folder is not accessed if the local peer has no attachments in it.
     """
@@ -66,7 +66,9 @@ def reconcile_attachments(peer: LocalPeer, report: TickReport) -> None:
     lost, problems = _upload_missing(peer, needed, remote_sizes, MAX_REUPLOAD_BYTES)
     report.problems += problems
     _track_lost_files(peer, lost)
-    has_leftovers = _remove_unneeded(peer, remote_sizes, {file.sha256 for file in needed}, report)
+    has_leftovers = not may_remove or _remove_unneeded(
+        peer, remote_sizes, {file.sha256 for file in needed}, report
+    )
     has_blobs = int(bool(needed) or has_leftovers)
 
     def record_outcome(is_durable: bool) -> None:

@@ -6,9 +6,10 @@ from hashlib import sha256
 from typing import Any
 
 from peer.core import version
-from peer.core.local_peer import LocalPeer
-from peer.delivery import announced_tasks, cadence, key_state, spending
-from peer.governance.authorization import get_heartbeat_heads
+from peer.core.local_peer import LocalPeer, load_announced_interval_ms
+from peer.delivery import announced_tasks, cadence, key_state, pushes, spending
+from peer.governance import refresh
+from peer.governance.authorization import get_authorization, get_heartbeat_heads
 from peer.sessions import announcements
 from peer.storage import state_keys, statistics
 from soma_protocol import canonical, limits, peer_documents, wire
@@ -21,18 +22,12 @@ from soma_registry.interface import content_digest
 
 # A header takes about 600 bytes for one item and 2,000 for twenty.
 MAX_WITNESSED_PAGE_BYTES = 2_048
-# Other peers wait for changes of these fields. The others can travel with the next push.
-_URGENT_FIELDS = (
-    "key",
-    "epoch",
-    "halted",
-    "software",
-    "feed",
-    "pending_recipients",
-    "heads",
-    "work",
-    "summaries",
-)
+# Other peers wait for changes of these fields.
+_URGENT_FIELDS = ("key", "epoch", "halted", "feed", "pending_recipients", "summaries")
+# These often change on all members at once, so an idle one waits for its turn.
+_TURN_FIELDS = ("software", "heads")
+# These fields of `work` change with every task, and travel with the next push.
+_LOAD_FIELDS = frozenset(("free_slots", "leases", "results"))
 _MAX_INTERVAL_RATIO = 1.25  # A peer counts as late after about 1.3 announced intervals.
 
 
@@ -46,20 +41,64 @@ def is_heartbeat_due(peer: LocalPeer, *, halted: bool) -> bool:
     data = peer.home.state.get(state_keys.HEARTBEAT)
     if data is None:
         return True
-    if peer_folder.fetch_heartbeats(peer.share, [peer.name], [content_digest(data)]) != [None]:
-        return True  # The last one was lost.
     last = canonical.decode(data)["signed"]
     current = canonical.decode(
         canonical.encode(wire.dump(build_heartbeat(peer, "idle", 1, halted)))
     )
-    return (
-        not _is_promise_valid(peer, abs(current["at"] - last["at"]), last["next_tick_ms"])
-        or last["lifecycle"] == "left"
+    last_work = last.get("work") or {}
+    work = current.get("work") or {}
+    if (
+        last["lifecycle"] == "left"
         or any(last.get(name) != current.get(name) for name in _URGENT_FIELDS)
-        or announcements.is_announcement_due(peer)
-        or announced_tasks.has_unpublished_tasks(peer)
-        or spending.has_unpublished_spending(peer)
+        or (work.get("fault") and not last_work.get("fault"))
+        or has_urgent_presence(peer)
+    ):
+        return True
+    roles = statistics.list_task_roles(peer.home.db)
+    # A coordinator counts the slots that it fills itself, and needs to hear only of freed ones.
+    if "coordinator" not in roles and _has_freed_slot(last_work, work):
+        return True
+    is_due = (
+        not _is_promise_valid(peer, abs(current["at"] - last["at"]), last["next_tick_ms"])
+        or any(last.get(name) != current.get(name) for name in _TURN_FIELDS)
+        or any(last_work.get(name) != work.get(name) for name in {*last_work, *work} - _LOAD_FIELDS)
+        or peer_folder.fetch_heartbeats(peer.share, [peer.name], [content_digest(data)]) != [None]
     )
+    return is_due and (bool(roles) or not peer.is_resident or pushes.take_turn(peer))
+
+
+def has_urgent_presence(peer: LocalPeer) -> bool:
+    """Return whether a change of the sessions, tasks or spending needs a heartbeat of its own."""
+    if announcements.is_announcement_due(peer) or announced_tasks.has_unpublished_tasks(peer):
+        return True
+    # The spending for a shared task travels with its result.
+    return spending.has_unpublished_spending(peer) and not (
+        get_batching(peer.share).is_rate_limited and statistics.list_task_roles(peer.home.db)
+    )
+
+
+def _has_freed_slot(last_work: dict[str, Any], work: dict[str, Any]) -> bool:
+    return bool(work.get("free_slots", 0) > last_work.get("free_slots", 0))
+
+
+def publish_between_ticks(peer: LocalPeer) -> bool:
+    """Publish a heartbeat under the tick lock, and return False if a tick would not do so either.
+
+    Raises:
+        HumanNeededError: The peer is paused, or a second copy of it is running.
+    """
+    key_state.require_not_paused(peer)
+    refresh.verify_marker(peer)
+    refresh.refresh_documents(peer)
+    authorization = get_authorization(peer)
+    if authorization.member is None or authorization.withheld_orders:
+        return False
+    # The new heartbeat would overwrite the evidence of a second copy of this peer.
+    key_state.detect_invitation_reuse(peer)
+    key_state.detect_clone_in_heartbeat(peer)
+    peer.next_tick_ms = load_announced_interval_ms(peer.home)
+    publish_current_heartbeat(peer, halted=authorization.halted)
+    return True
 
 
 def _is_promise_valid(peer: LocalPeer, age_ms: int, promised_ms: int) -> bool:

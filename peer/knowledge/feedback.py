@@ -17,12 +17,16 @@ from typing import Literal
 from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
+from peer.delivery import pushes
+from peer.governance.authorization import get_authorization
 from peer.knowledge.beliefs import ID_CHARS, RATED_KINDS
+from peer.mail.publication import queue_publication
 from peer.mail.send import Sent, send_items
 from peer.storage.knowledge.graph import KnowledgeNode, OpinionRecord
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.messages import Answer, Dispute, Endorsement, Retraction
 from soma_protocol.page import ALL
+from soma_registry.batch import get_batching
 
 MAX_REPORTED_IDS = 10  # Per verdict and call.
 MAX_REASON_CHARS = 300
@@ -50,7 +54,7 @@ def record_feedback(peer: LocalPeer, helped: Iterable[str], wrong: Iterable[str]
     for verdict, prefixes in reports:
         for prefix in split_ids(prefixes):
             with suppress(SomaError):
-                rated_ids += _rate_insights(peer, prefix, verdict, reason="")
+                rated_ids += _rate_insights(peer, prefix, verdict, reason="", may_wait=True)
     return rated_ids
 
 
@@ -78,7 +82,9 @@ def send_feedback(peer: LocalPeer, prefix: str, verdict: Verdict, reason: str = 
     return next(iter(_rate_insights(peer, prefix, verdict, reason).values()))
 
 
-def _rate_insights(peer: LocalPeer, prefix: str, verdict: Verdict, reason: str) -> dict[str, Sent]:
+def _rate_insights(
+    peer: LocalPeer, prefix: str, verdict: Verdict, reason: str, *, may_wait: bool = False
+) -> dict[str, Sent]:
     """Rate the insights with an id prefix and return the results by id. Raise if none was rated."""
     if peer.settings.memory.feedback == "no":
         raise UsageError(
@@ -89,14 +95,18 @@ def _rate_insights(peer: LocalPeer, prefix: str, verdict: Verdict, reason: str) 
     sent_by_id = {}
     for insight in insights:
         try:
-            sent_by_id[insight.id] = _rate_insight(peer, insight, verdict, reason)
+            sent_by_id[insight.id] = _rate_insight(
+                peer, insight, verdict, reason, may_wait=may_wait
+            )
         except UsageError:
             if insight is insights[-1] and not sent_by_id:
                 raise
     return sent_by_id
 
 
-def _rate_insight(peer: LocalPeer, insight: KnowledgeNode, verdict: Verdict, reason: str) -> Sent:
+def _rate_insight(
+    peer: LocalPeer, insight: KnowledgeNode, verdict: Verdict, reason: str, *, may_wait: bool
+) -> Sent:
     if insight.author == peer.address:
         raise UsageError(
             f"{insight.id[:8]} was written by this peer; if it is wrong, retract or supersede it"
@@ -114,6 +124,12 @@ def _rate_insight(peer: LocalPeer, insight: KnowledgeNode, verdict: Verdict, rea
         summary = one_line(mask_secrets(reason), MAX_REASON_CHARS)
         body = Dispute(reason=summary or DEFAULT_REASON)
     thread = insight.item.head.thread or insight.id
+    is_routine = may_wait and (audience, thread) == (ALL, insight.id) and not earlier
+    if is_routine and get_batching(peer.share).is_rate_limited and get_authorization(peer).may_act:
+        with peer.home.transaction():
+            item_id = queue_publication(peer, body, is_automatic=True, re=insight.id)
+            pushes.defer_item(peer, item_id)
+        return Sent((item_id,), (ALL,), "queued")
     # The insight's own depth is ignored, or its author could use it to become immune to feedback.
     sent = send_items(peer, [audience], [body], re=insight.id, thread=thread, depth=1)
     _retract_opinions(peer, audience, earlier)

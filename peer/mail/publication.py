@@ -18,13 +18,13 @@ from peer.governance import approval_requests, policy
 from peer.governance.secret_screening import screen_body
 from peer.mail.send import ItemOptions, compose_item
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError
-from soma_protocol.messages import Insight, Retraction, load_stored_item
+from soma_protocol.messages import Dispute, Endorsement, Insight, Retraction, load_stored_item
 from soma_protocol.page import ALL
 from soma_registry.batch import get_batching
 
 
 def queue_publication(
-    peer: LocalPeer, body: Insight | Retraction, *, is_automatic: bool, re: str | None = None
+    peer: LocalPeer, body: Insight | Retraction | Endorsement | Dispute, *, is_automatic: bool, re: str | None = None
 ) -> str:
     """Queue an item for all peers, or hold it for a steward's approval, and return its id.
 

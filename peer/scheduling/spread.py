@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable
+from contextlib import closing, suppress
 
+from peer.core.clock import SystemClock
 from peer.core.config.settings import load_settings
 from peer.core.schedule import Timetable
+from peer.delivery.pushes import get_turn_wait_ms
 from peer.scheduling.log import trim_log
-from peer.storage.paths import Identity
-from soma_protocol.errors import UsageError
+from peer.storage import open_home_in
+from peer.storage.paths import Identity, is_git_url
+from soma_protocol.errors import HomeError, UsageError
 
 
 def prepare_scheduled_ticks(
@@ -38,6 +42,10 @@ def compute_jitter_ms(folder: str, identity: Identity) -> int:
         schedule = load_settings(folder, os.environ).schedule
     except UsageError:
         return 0
+    if schedule.spread_s and is_git_url(identity.share):
+        with suppress(HomeError), closing(open_home_in(folder)) as home:
+            if (wait_ms := get_turn_wait_ms(home, SystemClock().wall_ms())) is not None:
+                return wait_ms
     timetable = Timetable(
         schedule.cron, schedule.zone, schedule.active_hours, schedule.spread_s, identity.address
     )

@@ -34,7 +34,8 @@ CREATE TABLE age_cutoff (
 -- `erased` by its author.
 --
 -- `due_ms`: the home's age at which it expires, or NULL for the default. `priority`: 0 is the most
--- urgent. `cancelled_at`: when it was cancelled, or dismissed after it expired.
+-- urgent. `cancelled_at`: when it was cancelled, or dismissed after it expired. `is_deferred`: it
+-- waits for a push that is made for another reason.
 CREATE TABLE item (
     row_id          INTEGER PRIMARY KEY,
     id              TEXT NOT NULL UNIQUE,
@@ -58,6 +59,7 @@ CREATE TABLE item (
     read_at         INTEGER,
     due_ms          INTEGER,
     priority        INTEGER NOT NULL DEFAULT 2,
+    is_deferred     INTEGER NOT NULL DEFAULT 0,
     expired_at      INTEGER,
     cancelled_at    INTEGER
 );
@@ -248,11 +250,12 @@ CREATE TABLE incoming_page (
 CREATE INDEX incoming_page_refused ON incoming_page (stream_row_id, seq) WHERE refused IS NOT NULL;
 
 -- The local peer's receipts, one per author. `published_digest`: the digest of the latest published
--- one.
+-- one. `is_urgent`: it is worth a push of its own.
 CREATE TABLE outgoing_receipt (
     author           TEXT PRIMARY KEY,
     seq              INTEGER NOT NULL DEFAULT 0,
     is_due           INTEGER NOT NULL DEFAULT 0,
+    is_urgent        INTEGER NOT NULL DEFAULT 0,
     published_digest BLOB
 ) WITHOUT ROWID;
 

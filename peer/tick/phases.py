@@ -20,7 +20,7 @@ from peer.core import lock
 from peer.core.autonomy import is_autonomous
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
-from peer.delivery import key_state
+from peer.delivery import key_state, pushes
 from peer.delivery.cadence import shorten_promised_interval
 from peer.delivery.history import truncate_history
 from peer.delivery.pending import deliver_pending
@@ -94,6 +94,7 @@ def run_locked_tick(peer: LocalPeer, report: TickReport, tick_linked: LinkedTick
 
     If an exception is raised, `report` still records the work done before it.
     """
+    peer.is_ticking = True
     try:
         with get_batching(peer.share).snapshot():
             _run_phases(peer, report, is_alone=tick_linked is None)
@@ -104,6 +105,8 @@ def run_locked_tick(peer: LocalPeer, report: TickReport, tick_linked: LinkedTick
     except HumanNeededError as error:
         report.state = "paused"
         report.required_action = str(error)
+    finally:
+        peer.is_ticking = False
     report.truncate_problems()
     _save_report(peer, report)
 
@@ -534,8 +537,10 @@ def _write_results(tick: _Tick) -> None:
                 "will restore it in its next tick"
             )
     must_truncate = authorization.may_act and peer.home.state.get(state_keys.TRUNCATION_DUE)
+    previous_seq = peer.home.state.get(state_keys.HEARTBEAT_SEQ)
     with get_batching(peer.share).batch():
         seq = _write_files(peer, authorization, report, tick.received_pages)
+    pushes.update_deadline(peer, has_pushed=seq != previous_seq)
     report.seq = seq
     if must_truncate and peer.should_continue():
         truncate_history(peer)
@@ -549,13 +554,17 @@ def _write_files(
 ) -> int:
     """Write pages, receipts and the heartbeat, and return the latest heartbeat's number."""
     batching = get_batching(peer.share)
+    is_due = (
+        is_heartbeat_due(peer, halted=authorization.halted)
+        or pushes.has_urgent_receipts(peer, len(received_pages))
+        or pushes.is_deadline_reached(peer)
+    )
     if authorization.may_act:
-        deliver_pending(peer, report)
-    is_due = is_heartbeat_due(peer, halted=authorization.halted)
-    if is_due or received_pages or batching.has_deferred_writes():
-        schedule_progress_receipts(peer)  # They are not worth a push of their own.
-    write_due_receipts(peer, report)
-    delete_inbox_pages(peer, received_pages, report)
+        deliver_pending(peer, report, is_pushing=is_due)
+    if is_due or batching.has_deferred_writes():
+        schedule_progress_receipts(peer)
+        write_due_receipts(peer, report)
+        delete_inbox_pages(peer, received_pages, report)
     if authorization.may_act:
         withdraw_compromised_pages(peer, report)
         apply_retention(peer, report)
@@ -584,6 +593,7 @@ _PHASES = (
     _Phase("start", lambda tick: _start_tick(tick.peer, tick.report), acts=False),
     _Phase("preflight", lambda tick: _run_preflight_checks(tick.peer, tick.report), acts=False),
     _Phase("receive", _receive, acts=False),
+    _Phase("turn", lambda tick: pushes.assign_turn(tick.peer), acts=False),
     _Phase("goals", lambda tick: unflag_announcements(tick.peer)),
     _Phase("handlers", _process, lambda tick: tick.peer.home.received.count_ready_items()),
     _Phase("votes", _count_votes, lambda tick: statistics.has_any_vote(tick.peer.home.db)),

@@ -9,15 +9,9 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from peer.core.local_peer import LocalPeer, load_announced_interval_ms
-from peer.delivery import key_state
-from peer.delivery.announced_tasks import has_unpublished_tasks
+from peer.core.local_peer import LocalPeer
 from peer.delivery.between_ticks import SHARE_TIMEOUT_MS, run_with_tick_lock
-from peer.delivery.spending import has_unpublished_spending
-from peer.delivery.write_heartbeat import (
-    publish_current_heartbeat,
-)
-from peer.governance import refresh
+from peer.delivery.write_heartbeat import has_urgent_presence, publish_between_ticks
 from peer.governance.authorization import get_authorization
 from peer.sessions.announcements import REFRESH_INTERVAL_MS, is_announcement_due
 from peer.sessions.registry import list_live_sessions
@@ -83,29 +77,12 @@ def publish_presence(peer: LocalPeer) -> bool:
         Whether the heartbeat is up to date. It is not if the peer is paused, the shared folder
         failed, or a running tick or the folder took longer than `SHARE_TIMEOUT_MS`.
     """
-    if not (
-        is_announcement_due(peer) or has_unpublished_tasks(peer) or has_unpublished_spending(peer)
-    ):
+    if not has_urgent_presence(peer):
         return True
     try:
-        return run_with_tick_lock(peer, _publish_if_permitted)
+        return run_with_tick_lock(peer, publish_between_ticks)
     except (HumanNeededError, ShareError):
         return False  # The next tick reports the error.
-
-
-def _publish_if_permitted(peer: LocalPeer) -> bool:
-    key_state.require_not_paused(peer)
-    refresh.verify_marker(peer)
-    refresh.refresh_documents(peer)
-    authorization = get_authorization(peer)
-    if authorization.member is None or authorization.withheld_orders:
-        return False
-    # The new heartbeat would overwrite the evidence of a second copy of this peer.
-    key_state.detect_invitation_reuse(peer)
-    key_state.detect_clone_in_heartbeat(peer)
-    peer.next_tick_ms = load_announced_interval_ms(peer.home)
-    publish_current_heartbeat(peer, halted=authorization.halted)
-    return True
 
 
 def fetch_presence(peer: LocalPeer) -> bool:

@@ -28,6 +28,7 @@ from peer.core.notification_scan import is_scan_due
 from peer.core.shared_folder import WatchdogShare
 from peer.core.task_environment import list_open_workspaces
 from peer.core.tick_report import TickReport
+from peer.delivery import pushes
 from peer.health.log import PeerLog
 from peer.health.self_checks import enable_builtin_checks
 from peer.storage import Home, open_home, open_home_in, state_keys, statistics
@@ -185,6 +186,7 @@ def announce_next_tick(peer: LocalPeer) -> None:
         schedule = peer.settings.schedule
         now_ms = peer.clock.wall_ms()
         peer.next_tick_ms = schedule.announced_interval_ms(peer.address, now_ms)
+        peer.next_tick_ms += pushes.get_max_turn_wait_ms(peer.home)
 
 
 @contextmanager

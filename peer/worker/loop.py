@@ -56,6 +56,7 @@ from peer.worker.open_attempts import clean_up_attempts
 from peer.worker.resumption import resume_attempt
 from peer.worker.tool_servers import check_approvals
 from soma_protocol.tasks import BUILTIN_METHODS
+from soma_registry.batch import get_batching
 
 TaskRunner = Callable[[LocalPeer, Task], AttemptOutcome]
 _CHECK_INTERVAL_MS = 1_000
@@ -100,7 +101,7 @@ def run_worker(
 
 
 def _dispatch_tasks(peer: LocalPeer) -> None:
-    updates.flush_outbox(peer, assign.dispatch_pending(peer))
+    updates.flush_outbox(peer, assign.dispatch_pending(peer), in_background=True)
     lessons.publish_lessons_now(peer)
 
 
@@ -192,7 +193,7 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") 
         if task.origin.question_id and not answers.admit_answer_task(peer, task):
             continue
         if not permissions.authorize_start(peer, task) or _wait_for_servers(peer, task):
-            assign.sync_tasks(peer, [task])
+            assign.sync_tasks(peer, [task], in_background=True)
             continue
         if task.is_autonomous and not switch.admit_autonomous_task(peer, task):
             continue
@@ -200,11 +201,12 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") 
         has_files = peer.folder is not None and task.method not in BUILTIN_METHODS
         adopted = None if has_files else find_adopted_outcome(peer, task)
         commit_outcome(peer, task, adopted or runner(peer, task))
-        if get_authorization(peer).policy.list_cluster_budgets():
+        is_pushed_with_result = task.options.is_remote and get_batching(peer.share).is_rate_limited
+        if get_authorization(peer).policy.list_cluster_budgets() and not is_pushed_with_result:
             publish_presence(peer)
         if task.origin.proposal_id:
             votes.advance_votes(peer)  # The next tick reports any problem.
-        assign.sync_tasks(peer, [task])
+        assign.sync_tasks(peer, [task], in_background=True)
         if task.leaves_lesson:
             lessons.publish_lessons_now(peer)
         _notify_user(peer, force=task.method == "report" or telegram.LABEL in task.options.labels)

@@ -43,7 +43,7 @@ _CAUSES: tuple[tuple[str, type[GitError], str, str], ...] = (
         REF_CONFLICT_ADVICE,
     ),
     (
-        r"(?:error:|HTTP) 429|too many requests|rate limit",
+        r"(?:error:|HTTP) 429|too many (?:requests|pushes)|rate.limit|throttled|abuse detection",
         RateLimitError,
         "the git host is limiting requests",
         "syncing resumes after a pause; if this persists, let the peers sync less often",

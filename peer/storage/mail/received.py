@@ -660,13 +660,18 @@ class ReceivedStore(Store):
             ],
         )
 
-    def schedule_receipt(self, author: str) -> None:
-        """Mark the receipt for an author as needing to be written."""
+    def schedule_receipt(self, author: str, *, is_urgent: bool = True) -> None:
+        """Mark the receipt for an author as due. Unless urgent, it may wait for another push."""
         self._db.write(
-            "INSERT INTO outgoing_receipt (author, is_due) VALUES (?, 1) ON CONFLICT (author)"
-            " DO UPDATE SET is_due = 1",
+            "INSERT INTO outgoing_receipt (author, is_due, is_urgent) VALUES (?1, 1, ?2)"
+            " ON CONFLICT (author) DO UPDATE SET is_due = 1, is_urgent = is_urgent OR ?2",
             author,
+            int(is_urgent),
         )
+
+    def has_urgent_receipt(self) -> bool:
+        """Return whether a due receipt is worth a push of its own."""
+        return bool(self._db.read_one("SELECT 1 FROM outgoing_receipt WHERE is_due AND is_urgent"))
 
     def list_due_receipts(self) -> list[str]:
         """Return the sorted addresses of the authors whose receipt needs to be written."""
@@ -696,8 +701,8 @@ class ReceivedStore(Store):
             digest: The digest of the published file.
         """
         self._db.write(
-            "UPDATE outgoing_receipt SET is_due = 0, published_digest = ? WHERE author = ?"
-            " AND seq = ?",
+            "UPDATE outgoing_receipt SET is_due = 0, is_urgent = 0, published_digest = ?"
+            " WHERE author = ? AND seq = ?",
             digest,
             author,
             number,

@@ -130,6 +130,21 @@ class SentStore(Store):
             ],
         )
 
+    def defer(self, item_id: str) -> None:
+        """Let a waiting item stay in the home until a push is made for another reason."""
+        self._db.write("UPDATE item SET is_deferred = 1 WHERE id = ?", item_id)
+
+    def expedite_all(self) -> None:
+        """Undo `defer` for all waiting items."""
+        self._db.write("UPDATE item SET is_deferred = 0 WHERE state = 'waiting' AND is_deferred")
+
+    def list_deferred_audiences(self) -> list[str]:
+        """Return the recipients (or `all`) whose waiting items are all deferred."""
+        rows = self._db.read(
+            "SELECT audience FROM item WHERE state = 'waiting' GROUP BY 1 HAVING min(is_deferred)"
+        )
+        return [row[0] for row in rows]
+
     def assign_to_page(self, page: SentPage, row_ids: list[int]) -> None:
         """Record that waiting items are now in a page, in the given order."""
         self._db.write_many(
@@ -472,10 +487,11 @@ class UnsentMonitor(Store):
         return previous is not None and previous != self._version
 
     def has_unsent(self) -> bool:
-        """Return whether any item awaits a page, or any page has not been written."""
+        """Return whether any urgent item awaits a page, or any page has not been written."""
         row = self._db.read_one(
-            "SELECT EXISTS (SELECT 1 FROM item WHERE state = 'waiting') OR EXISTS (SELECT 1"
-            " FROM outgoing_page WHERE delivered_at IS NULL AND acknowledged_at IS NULL)"
+            "SELECT EXISTS (SELECT 1 FROM item WHERE state = 'waiting' AND NOT is_deferred)"
+            " OR EXISTS (SELECT 1 FROM outgoing_page"
+            " WHERE delivered_at IS NULL AND acknowledged_at IS NULL)"
         )
         assert row is not None
         return bool(row[0])

@@ -56,6 +56,7 @@ from soma_protocol.tasks import (
     LOCAL_ONLY_METHODS,
     is_method_name,
 )
+from soma_registry.batch import get_batching
 
 # The rest of a message is for the task's notes, its context and its result.
 _MAX_TEXT_BYTES = limits.relayed_bytes_max // 3
@@ -259,11 +260,15 @@ def _explain_missing_workers(peer: LocalPeer) -> None:
                     peer.home.task_sync.raise_revision(task.row_id)
 
 
-def sync_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> None:
-    """Tell other peers about a change to some tasks now, without waiting for the next tick."""
+def sync_tasks(peer: LocalPeer, tasks: Sequence[Task], *, in_background: bool = False) -> None:
+    """Tell other peers about a change to some tasks now; see `updates.flush_outbox`."""
     if any(task.options.is_remote or task.options.reviewer for task in tasks):
         coordinators = [task.coordinator for task in tasks]
-        updates.flush_outbox(peer, [*coordinators, *dispatch_pending(peer)])
+        recipients = [*coordinators, *dispatch_pending(peer)]
+        if any(coordinators) and in_background and get_batching(peer.share).is_rate_limited:
+            # The push carries a heartbeat, which should show the freed slot.
+            assignee.record_capacity(peer, may_act=get_authorization(peer).may_act)
+        updates.flush_outbox(peer, recipients, in_background=in_background)
 
 
 def has_dispatchable_task(peer: LocalPeer) -> bool:
@@ -484,7 +489,9 @@ def assign_task(peer: LocalPeer, task: Task, worker: str) -> bool:
         return False
     task = merge_state.fix_base(peer, store.get_by_row_id(task.row_id))
     queue = peer.home.merge_queues.find(task.code.queue)
-    if queue and (queue.state.config.hosts or queue.state.config.ports or queue.state.config.tools):
+    config = queue.state.config if queue else None
+    needs_access = config and (config.hosts or config.ports or config.tools)
+    if needs_access and not updates.is_routine_start(peer, task, worker):
         store.update(task.row_id, reason_code="start_unconfirmed")
     if uses_agent(peer, task.method):
         portion = compute_portion(peer, task)

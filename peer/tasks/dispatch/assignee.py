@@ -186,7 +186,7 @@ def report_start(peer: LocalPeer, task: Task) -> None:
         code: ReasonCode = "start_unconfirmed" if list_needed_keys(peer, task) else ""
         with peer.home.transaction():
             report_to_coordinator(peer, task, "start", "", code)
-        flush_outbox(peer, [task.coordinator])
+        flush_outbox(peer, [task.coordinator], in_background=True)
 
 
 def cancel_unauthorized_tasks(peer: LocalPeer) -> None:

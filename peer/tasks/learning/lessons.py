@@ -17,6 +17,7 @@ from __future__ import annotations
 import hashlib
 
 from peer.core.local_peer import LocalPeer
+from peer.delivery import pushes
 from peer.governance.authorization import get_authorization
 from peer.governance.squads import is_owner_squad
 from peer.knowledge.trust import filter_trustworthy, list_writers
@@ -35,15 +36,17 @@ from soma_protocol.errors import HumanNeededError, SomaError
 from soma_protocol.messages import Insight
 from soma_protocol.relay import LOCAL_TOPIC
 from soma_protocol.tasks import THINK
+from soma_registry.batch import get_batching
 
 _RETRACTION_REASON = "the result of its task was not accepted"
 
 
 def publish_lessons_now(peer: LocalPeer) -> None:
-    """Settle the lessons that are due, and write them without waiting for the next tick."""
+    """Settle the lessons that are due, and write them at once unless that costs a push."""
     if peer.home.lessons.list_due() and get_authorization(peer).may_act:
         settle_lessons(peer)
-        flush_feed(peer)
+        if not get_batching(peer.share).is_rate_limited:
+            flush_feed(peer)
 
 
 def settle_lessons(peer: LocalPeer) -> list[str]:
@@ -99,6 +102,7 @@ def _publish_lesson(peer: LocalPeer, task: Task, lesson: Lesson) -> None:
     digest = hashlib.sha256(canonical.encode(content)).hexdigest()
     insight_id = peer.home.lessons.find_insight(digest)
     insight_id = insight_id or queue_publication(peer, body, is_automatic=True)
+    pushes.defer_item(peer, insight_id)
     peer.home.lessons.mark_published(lesson, insight_id, digest)
 
 

@@ -11,8 +11,11 @@ from contextlib import suppress
 from typing import Any
 
 from peer.agents.selection.ranking import format_shared_engine
+from peer.core import lock
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
+from peer.delivery import pushes
+from peer.delivery.between_ticks import push_urgent_items
 from peer.delivery.pending import send_messages
 from peer.git.message_text import limit_proposal
 from peer.governance import approval_requests, policy
@@ -83,7 +86,26 @@ def report_to_coordinator(
         incidents=tuple(entry for entry in current.incidents if entry.machine == peer.address),
         started_at=task.since_ms if task.state == "running" else None,
     )
-    send_update(peer, task.coordinator, event, files=metadata.packed)
+    may_wait = action == "start" and is_routine_start(peer, task, peer.address)
+    send_update(peer, task.coordinator, event, files=metadata.packed, may_wait=may_wait)
+
+
+def is_routine_start(peer: LocalPeer, task: Task, worker: str) -> bool:
+    """Return whether confirming a start is not worth a push.
+
+    That is so once the worker has completed a task of the same plan with the same hosts and ports.
+    """
+    if not (task.plan and get_batching(peer.share).is_rate_limited):
+        return False
+    queue = peer.home.merge_queues.find(task.code.queue)
+    if queue is None or queue.state.config.tools:
+        return False
+    return any(
+        (attempt.worker or peer.address) == worker and attempt.outcome in ("landed", "done")
+        for other in peer.home.tasks.list_by_plan(task.plan)
+        if other.code.queue == queue.id
+        for attempt in peer.home.tasks.list_attempts(other)
+    )
 
 
 def select_worker_metadata(metadata: SharedMetadata) -> SharedMetadata:
@@ -113,7 +135,13 @@ def truncate_for_message(text: str, max_bytes: int = _MAX_TEXT_BYTES) -> str:
 
 
 def send_update(
-    peer: LocalPeer, to: str, body: Body, priority: int = 1, files: tuple[Attachment, ...] = ()
+    peer: LocalPeer,
+    to: str,
+    body: Body,
+    priority: int = 1,
+    files: tuple[Attachment, ...] = (),
+    *,
+    may_wait: bool = False,
 ) -> None:
     """Queue a message about a task for another peer, or hold it if policy requires approval.
 
@@ -125,6 +153,7 @@ def send_update(
         body: The message.
         priority: From 0 (most urgent) to 4. Only messages of equal priority keep their order.
         files: Attachments that have already been stored.
+        may_wait: Whether the message is not worth a push of its own.
     """
     item = compose_automatic(peer, body, priority, files)
     # On a steward's peer, an agent's tasks were checked when it submitted them.
@@ -133,22 +162,34 @@ def send_update(
         if decision.verdict != "forbidden":
             peer.home.sent.add([item], to, peer.clock.wall_ms())
             register_attachments(peer, [item])
+            if may_wait:
+                pushes.defer_item(peer, item.id)
     elif approval_requests.find_refusal_reason(peer, [item]) is None:
         approval_requests.hold_for_approval(peer, item, to, decision)
         register_attachments(peer, [item])
 
 
-def flush_outbox(peer: LocalPeer, addresses: Sequence[str]) -> None:
+def flush_outbox(peer: LocalPeer, addresses: Sequence[str], *, in_background: bool = False) -> None:
     """Deliver the messages queued for these addresses without waiting for the next tick.
 
     If the shared folder is unavailable or the local peer is halted, the messages stay queued.
+
+    Args:
+        peer: The local peer.
+        addresses: The recipients. A push takes the messages for all other recipients along.
+        in_background: Whether a running daemon may make the push instead, within seconds. It
+            combines the messages of all workers.
     """
     recipients = dict.fromkeys(filter(None, addresses))
     if not recipients:
         return
     with suppress(ShareError, HumanNeededError):
-        refresh_documents(peer)
-        with get_batching(peer.share).batch():
+        if not get_batching(peer.share).is_rate_limited:
+            refresh_documents(peer)
             for address in recipients if get_authorization(peer).may_act else ():
                 with suppress(ShareError):
                     send_messages(peer, address)
+        elif not (
+            peer.is_ticking or (in_background and lock.is_held(peer.folder, lock.DAEMON_LOCK))
+        ):
+            push_urgent_items(peer)

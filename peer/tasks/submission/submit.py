@@ -30,7 +30,7 @@ from peer.storage.paths import make_private_folder
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import limits
-from peer.tasks.dispatch.announcements import may_announce_new_task
+from peer.tasks.dispatch.announcements import may_announce_new_task, record_announcements
 from peer.tasks.dispatch.assign import select_coordinator, validate_remote_task
 from peer.tasks.dispatch.engine_offers import split_engine_option
 from peer.tasks.lifecycle import merge_state
@@ -52,6 +52,7 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_records import MergeQueueState, TaskCode
 from soma_protocol.tasks import BUILTIN_METHODS, THINK
+from soma_registry.batch import get_batching
 
 PrepareQueue = Callable[[str, str, TreeSnapshot | None], MergeQueueState]
 
@@ -247,6 +248,8 @@ def _send_new_tasks(peer: LocalPeer, added: Sequence[Task]) -> list[Task]:
     """
     if not any(task.coordinator for task in added):
         return list(added)
+    if get_batching(peer.share).is_rate_limited:
+        record_announcements(peer)  # The heartbeat shares the push of the submissions.
     flush_outbox(peer, [*submissions.send_submissions(peer), *checkpoints.update_standbys(peer)])
     current = [peer.home.tasks.get_by_row_id(task.row_id) for task in added]
     # A draft is accepted only once, so its tasks must stay for a retry.

@@ -80,7 +80,7 @@ def _send_update(peer: LocalPeer, task: Task, address: str, *, has_files: bool) 
         is_unsent = (task.row_id, address) in peer.home.task_sync.list_outdated_standbys()
         if is_unsent and peer.home.tasks.get_by_row_id(task.row_id) == task:
             if message is not None:
-                updates.send_update(peer, address, message, files=files)
+                updates.send_update(peer, address, message, files=files, may_wait=not task.is_own)
                 peer.home.state.put(state_keys.RECORDS_SENT_AT[address], peer.clock.wall_ms())
             peer.home.task_sync.record_standby_update(task.row_id, address, max(task.revision, 0))
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
+from peer.delivery import pushes
 from peer.governance.authorization import get_authorization
 from peer.mail.encryption import find_encryption_key
 from peer.storage import state_keys
@@ -43,9 +44,18 @@ def publish_records(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
     """
     _revise_incomplete_records(peer)
     recipients = list[str]()
-    for task, address in list_due_records(peer):
+    due = list_due_records(peer)
+    # The submitter's records can travel with an assignment that a worker is about to pack.
+    is_push_coming = not may_pack and any(
+        _is_assigned(task, address) and _needs_packing(peer, task, address) for task, address in due
+    )
+    is_urgent = False
+    for task, address in due:
         if _send_record(peer, task, address, may_pack=may_pack):
             recipients.append(address)
+            is_urgent |= _is_awaited(task, address, is_push_coming=is_push_coming)
+    if is_urgent:  # All records were deferred until now, so that they share one push.
+        pushes.expedite_items(peer)
     return list(dict.fromkeys(recipients))
 
 
@@ -98,6 +108,14 @@ def _is_assigned(task: Task, address: str) -> bool:
     return (task.state, task.assignee) == ("running", address)
 
 
+def _is_awaited(task: Task, address: str, *, is_push_coming: bool) -> bool:
+    """Return whether a record's recipient has to act on it, or its user may be waiting for it."""
+    if address != task.submitter or _is_assigned(task, address):
+        return task.state not in ("merging", "reviewing", "review", "done")
+    is_routine = task.state in ("merging", "reviewing") and not task.reason_code
+    return not (is_routine or is_push_coming)
+
+
 def _needs_packing(peer: LocalPeer, task: Task, address: str) -> bool:
     if _is_assigned(task, address):
         is_running = offers.get_adopted_stage(peer, task) == "running"
@@ -134,7 +152,7 @@ def _send_record(peer: LocalPeer, task: Task, address: str, *, may_pack: bool) -
             and peer.home.merge_queues.find(task.code.queue) != merge_queue
         ):
             return False
-        updates.send_update(peer, address, message, files=files)
+        updates.send_update(peer, address, message, files=files, may_wait=True)
         peer.home.task_sync.subscribe(task.row_id, address, task.revision)
         peer.home.state.put(state_keys.RECORDS_SENT_AT[address], peer.clock.wall_ms())
         if message.assignment is not None:

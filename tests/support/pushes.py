@@ -1,0 +1,43 @@
+"""Count the pushes of in-memory peers whose shared folder behaves like a git remote."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from peer.simulation.batching import BatchingView
+from peer.simulation.drive import Drive
+from peer.simulation.rng import SeededRng
+from soma_protocol.errors import ShareUnavailableError
+from tests.support.network import Network
+
+
+class PushCounter:
+    """The remote of a network's peers, which must then tick with `tick_on_current_share`.
+
+    Attributes:
+        pushes: The peer's name and the wall-clock time of each attempted push.
+        is_refusing: Whether pushes fail.
+    """
+
+    def __init__(self, network: Network) -> None:
+        self.pushes: list[tuple[str, int]] = []
+        self.is_refusing = False
+        self._clock = network.clock
+        drive = Drive(lambda: 0, lambda ms: None)
+        drive.store = network.memory
+        for name, peer in network.peers.items():
+            view = drive.mount(name, SeededRng(name))
+            view.interceptors["counter"] = partial(self._count, name)
+            peer.share = BatchingView(view)
+
+    def _count(self, name: str, op: str, path: str) -> None:
+        if op == "flush":
+            self.pushes.append((name, self._clock.wall_ms()))
+            if self.is_refusing:
+                raise ShareUnavailableError("the host is limiting requests")
+
+
+def count_busiest_minute(times_ms: Sequence[int]) -> int:
+    """Return the largest number of the given times that lie within sixty seconds."""
+    return max(sum(0 <= other - start <= 60_000 for other in times_ms) for start in times_ms)
