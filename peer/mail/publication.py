@@ -24,7 +24,11 @@ from soma_registry.batch import get_batching
 
 
 def queue_publication(
-    peer: LocalPeer, body: Insight | Retraction | Endorsement | Dispute, *, is_automatic: bool, re: str | None = None
+    peer: LocalPeer,
+    body: Insight | Retraction | Endorsement | Dispute,
+    *,
+    is_automatic: bool,
+    re: str | None = None,
 ) -> str:
     """Queue an item for all peers, or hold it for a steward's approval, and return its id.
 

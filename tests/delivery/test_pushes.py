@@ -34,7 +34,9 @@ def tick_daemons(network: Network, after_ms: int = 2_000) -> None:
 
 
 def start_plan(directory: Path, *, is_chained: bool) -> tuple[Network, PushCounter]:
-    network = make_squad_network("core", "scout", "librarian")
+    network = make_squad_network("core", "scout", "librarian", "kay")
+    network.roles["core"] = ("squad/dev", "coordinator/dev")
+    network.sign_roster(network.members())
     remote = PushCounter(network)
     for _ in range(2):
         tick_daemons(network)
@@ -112,9 +114,10 @@ def test_daemon_pushes_a_deferred_receipt_at_its_deadline() -> None:
     """GIT-11."""
     network = make_network()
     remote = PushCounter(network)
+    harness = LoopHarness(network, "scout")
+    harness.run_for(1)
     queue_event(network, may_wait=False)
     remote.pushes.clear()
-    harness = LoopHarness(network, "scout")
     harness.run_for(pushes.MAX_DEFERRAL_MS + MINUTE_MS)
     [(_, pushed_ms)] = remote.pushes
     assert pushed_ms >= harness.started_ms + pushes.MAX_DEFERRAL_MS
