@@ -218,7 +218,7 @@ def _process_batch(
         for author in sorted(
             {pending.author for pending in done if pending.audience == peer.address}
         ):
-            peer.home.received.schedule_receipt(author)
+            peer.home.received.schedule_receipt(author, is_urgent=False)
     report.processed += len(done)
     return failed, batch[len(done) + len(failed) :]
 

@@ -12,7 +12,7 @@ from peer.delivery import pushes
 from peer.knowledge.feedback import record_feedback
 from peer.mail.send import send_items
 from peer.tasks.lifecycle import updates
-from peer.tasks.submission.readiness import has_unsent_messages_for
+from peer.tasks.progress.assess import has_unsent_messages_for
 from soma_protocol.errors import ShareError
 from soma_protocol.messages import Insight
 from soma_protocol.task_messages import TaskEvent

@@ -42,6 +42,9 @@ MAX_READ_AGE_MS = 8_000
 READ_AGE_STEP_MS = 250
 MAX_HISTORY_COMMITS = 1_000
 MAX_HISTORY_AGE_MS = DAY_MS
+# For a minute after the ref was seen to move, a push needs a recent fetch.
+CONTENTION_MS = 60_000
+MAX_PUSH_BASE_AGE_MS = 500
 MAX_PUSH_ATTEMPTS = 20
 MAX_PUSH_FAILURES = 3  # Counts only the attempts that no other writer's push explains.
 MAX_BACKOFF_MS = 5_000
@@ -74,6 +77,7 @@ class TreeSync:
         self._edits: list[Edit] = []
         self._blobs: dict[str, bytes] = {}  # The encoded blobs that the edits add, by id.
         self._callbacks: list[Callable[[bool], None]] = []
+        self._contended_until_ms = 0
         self._batch_depth = 0
         self._snapshot_depth = 0
         self._allow_cached = False
@@ -240,12 +244,19 @@ class TreeSync:
             tree = Tree(self._remote, objects.read_commit(self._remote, tip))
             for edit in self._edits:
                 edit(tree)
+            if self._tree is not None:
+                self._contended_until_ms = self._clock.monotonic_ms() + CONTENTION_MS
             self._tree = tree
         return self._tree
 
     def _push(self, *, must_truncate: bool = False) -> None:
         with self._lock, self._remote.lock():
             tip = self._remote.get_mirrored_tip()
+            # A rejected push counts against the host's limit, and a fetch costs much less.
+            age_ms = self._remote.get_mirror_age_ms(any_process=True)
+            is_contended = self._clock.monotonic_ms() < self._contended_until_ms
+            if is_contended and age_ms >= MAX_PUSH_BASE_AGE_MS and self.has_deferred_writes():
+                tip = None
             self._push_with_retries(self._rebase(tip) if tip else self._fetch(), must_truncate)
             self._drop_edits()
 

@@ -109,10 +109,8 @@ BUGS = (
             ),
             Edit(
                 "peer.delivery.store_pages:store_page",
-                "    if header.audience != ALL:\n"
-                "        received.schedule_receipt(header.author)\n"
-                "    adjacent",
-                "    adjacent",
+                "received.schedule_receipt(header.author, is_urgent=not is_about_tasks)",
+                "pass",
             ),
             Edit(
                 "peer.delivery.store_pages:store_page",

@@ -11,11 +11,6 @@ BUGS = (
         (
             Edit(
                 "peer.delivery.send:send_to_member",
-                "        build_pages(peer, audience)",
-                "        pages, _ = build_pages(peer, audience)",
-            ),
-            Edit(
-                "peer.delivery.send:send_to_member",
                 "window = open_pages[: limits.stream_pages_unreceipted_max]",
                 "window = pages",
             ),

@@ -172,8 +172,8 @@ BUGS = (
         (
             Edit(
                 "peer.tasks.transfer.publish:_send_record",
-                "updates.send_update(peer, address, message, files=files)",
-                'task.state == "done" or updates.send_update(peer, address, message, files=files)',
+                "updates.send_update(",
+                'task.state == "done" or updates.send_update(',
             ),
         ),
         scenario="nights",
