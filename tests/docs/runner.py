@@ -21,7 +21,7 @@ from functools import lru_cache
 from pathlib import Path
 
 from peer.core.lock import is_held
-from peer.scheduling.service import CONFIG_FILE, disable_service
+from peer.scheduling.service import CONFIG_FILE, ON_DEMAND_FILE, disable_service
 from tests.docs.pages import (
     ROOT,
     Step,
@@ -153,6 +153,10 @@ class PageShell:
         if is_interrupted := expected.endswith("^C"):
             command = f"INTERRUPTED=1 timeout --signal=INT 3 {command}"
         output, exit_code = self.run_command(command)
+        # The pages show each tick and its output, so no service may tick in between.
+        for directory, _, names in os.walk(self.home):
+            if ON_DEMAND_FILE in names:
+                os.unlink(os.path.join(directory, ON_DEMAND_FILE))
         output = output.rstrip("\n") + ("\n^C" if is_interrupted else "")
         may_fail = is_interrupted or any(line.startswith("peer: ") for line in step.expected_lines)
         if exit_code != 0 and not may_fail:
