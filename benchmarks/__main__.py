@@ -28,6 +28,7 @@ BENCHMARKS = (
     "night",
     "handover",
     "overhead",
+    "merge_queue",
     "sandbox",
     "authority",
     "roster",

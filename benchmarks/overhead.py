@@ -6,7 +6,7 @@ base and each commit. The tasks are measured twice: on the laptop alone, and on 
 which the laptop repeats setup and the check to merge. All processes count, also detached ones.
 
 `python -m benchmarks.overhead --help` lists variants, such as tasks that also edit the tests. Each
-of those is checked a second time, with the base's tests.
+batch of those is checked a second time, with the base's tests.
 """
 
 from __future__ import annotations

@@ -144,6 +144,7 @@ class TaskCode:
         has_agent_commits: Whether an agent created the task of one of those commits.
         needs_baseline: Whether it must wait until its commands have been tried without an agent.
         is_withdrawn: Whether `saved` had landed, and has to land again on a rebuilt branch.
+        formerly_landed: Its commits before that rebuild, which the user can merge meanwhile.
         parent: The tip of the branch before its first commit landed.
         first_revision: The queue's `revision` when its first commit landed, or 0 if the branch was
             started again without it. This orders the commits of different tasks.
@@ -162,6 +163,7 @@ class TaskCode:
     has_agent_commits: bool = False
     needs_baseline: bool = False
     is_withdrawn: bool = False
+    formerly_landed: Annotated[tuple[Commit, ...], AtMost(MAX_LANDED_COMMITS)] = ()
     parent: Commit | None = None
     first_revision: Count = 0
     last_revision: Count = 0

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from peer.core.local_peer import LocalPeer
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
+from soma_protocol.records import replace
 
 
 class MergeRecord(NamedTuple):
@@ -56,6 +57,19 @@ def get_target(peer: LocalPeer, task: Task) -> str:
     """Return the name of a repository task's branch, which may have been renamed or deleted."""
     moved_to = load_merge_record(peer, task).branch
     return moved_to or peer.home.merge_queues.get(task.code.queue).state.target
+
+
+def recall_landing(task: Task) -> Task:
+    """Return a task that only waits for a rebuild as it was when done, and any other as it is.
+
+    A merge replays and checks the commits itself, so it need not wait (MERGE-17). The copy keeps
+    `is_withdrawn`, and must not be stored.
+    """
+    code = task.code
+    is_rebuilding = task.state == "merging" and code.is_withdrawn and not code.landed
+    if not is_rebuilding or code.formerly_landed[-1:] != (code.saved,) or task.discards_changes:
+        return task
+    return task._replace(state="done", code=replace(code, landed=code.formerly_landed, saved=None))
 
 
 def is_reverted(peer: LocalPeer, task: Task) -> bool:

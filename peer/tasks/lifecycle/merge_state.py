@@ -8,7 +8,7 @@ A merge queue has one *integration branch*, which starts at the user's commit (`
   otherwise, the baseline runs again.
 - Every attempt starts at the tip, and its result waits in the state `merging`.
 - To remove a commit or to change the root, the tip is moved back and all later commits are
-  *withdrawn*: their tasks land again, in their former order.
+  *withdrawn*: their tasks land again, in their former order. So does the rest of its batch.
 
 `peer.worker.merge_queue` does the slow work and passes in the task and the queue as it read them
 beforehand. If either has changed since, the `record_` functions change nothing and return False.
@@ -141,7 +141,8 @@ def fix_base(peer: LocalPeer, task: Task) -> Task:
     if task.code.queue is None or task.origin.review_of:  # A review keeps the reviewed commit.
         return task
     tip = peer.home.merge_queues.get(task.code.queue).state.tip
-    return update_authors(peer, _update_code(peer, task, base=tip, is_withdrawn=False))
+    task = _update_code(peer, task, base=tip, is_withdrawn=False, formerly_landed=())
+    return update_authors(peer, task)
 
 
 def update_authors(peer: LocalPeer, task: Task) -> Task:
@@ -278,6 +279,7 @@ def mark_merged(peer: LocalPeer, task: Task, *, is_merged: bool = True) -> None:
 
 def detach_from_queue(code: TaskCode, queue_id: str) -> TaskCode:
     """Return a task's commits for a new coordinator's queue, where they have to land again."""
+    code = replace(code, formerly_landed=())
     if code.merged:
         return replace(code, queue=queue_id, first_revision=0, last_revision=0)
     return replace(_withdraw_code(code) if code.landed else code, queue=queue_id, base=None)
@@ -451,7 +453,7 @@ def record_landing(
     if commit is not None and len(code.landed) >= MAX_LANDED_COMMITS:
         reason = f"a task can have at most {MAX_LANDED_COMMITS} commits; submit a new one"
         return _apply_event(peer, current, "failed permanently", reason=reason)
-    changes |= {"saved": None, "is_withdrawn": False}
+    changes |= {"saved": None, "is_withdrawn": False, "formerly_landed": ()}
     if commit is not None:
         assert queue is not None
         revision = _update_queue(
@@ -723,7 +725,8 @@ def _resume_task(peer: LocalPeer, task: Task) -> None:
 
 def _withdraw_task(peer: LocalPeer, task: Task) -> None:
     """Make a task's landed commits its saved work, and queue it again if it is done."""
-    code = replace(_withdraw_code(task.code), is_withdrawn=task.state == "done")
+    former = task.code.landed if task.state == "done" else ()
+    code = replace(_withdraw_code(task.code), is_withdrawn=bool(former), formerly_landed=former)
     peer.home.tasks.set_code(task, code)
     if task.state == "done":
         _apply_event(peer, task, "enqueued", reason="the integration branch is being rebuilt")

@@ -18,6 +18,7 @@ from peer.git.message_text import MAX_MESSAGE_BYTES, TRAILER, Message, parse_mes
 from peer.git.user_repository import UserRepository
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.merge_records import recall_landing
 from peer.tasks.merging.errors import MergeError
 from peer.tasks.merging.message_hook import HookRejectedError, run_message_hook
 from peer.tasks.merging.unmerged import TaskCommit, UserBranch
@@ -71,7 +72,7 @@ def list_commit_messages(peer: LocalPeer, task: Task) -> list[CommitMessage]:
     """
     if task.code.queue is None or task.is_foreign or task.is_merged:
         return []
-    task = unpack_received(peer, task)
+    task = recall_landing(unpack_received(peer, task))
     has_result = task.state == "review" and task.result_metadata.changed
     commits = list_shown_commits(task) if has_result else task.code.landed
     return [_load_message(peer, task, index) for index in range(len(commits))]

@@ -29,6 +29,7 @@ from peer.git.patches import (
 from peer.git.trees import Tree
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.evidence import Evidence, derive_evidence
+from peer.tasks.lifecycle.merge_records import recall_landing
 from peer.tasks.merging.commit_message import CommitMessage
 from peer.tasks.merging.errors import QueueFailure, collect_failure
 from peer.tasks.merging.gate import list_findings
@@ -158,7 +159,7 @@ def _open_commits(peer: LocalPeer, task: Task) -> tuple[Task, TaskMirror, list[T
         raise NotFoundError(
             f"task {short_id} has no repository; see its result with `peer task show {short_id}`"
         )
-    task = unpack_received(peer, task)
+    task = recall_landing(unpack_received(peer, task))
     code = task.code
     hashes = list_shown_commits(task)
     if not hashes and not task.attempt:

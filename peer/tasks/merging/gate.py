@@ -27,6 +27,7 @@ from peer.git.read_only import format_paths
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.assign import sync_tasks
 from peer.tasks.lifecycle.evidence import derive_evidence, describe_evidence
+from peer.tasks.lifecycle.merge_records import recall_landing
 from peer.tasks.merging.hidden_content import classify_content, list_colliding_paths
 from peer.tasks.merging.ranges import Range, list_ranges
 from peer.tasks.merging.self_running import Triggers, classify_attachment
@@ -164,6 +165,7 @@ def accept_results(
         UsageError: A path has no finding, or a task has nothing to accept.
     """
     require_user(peer.caller, "accept a result")
+    tasks = [recall_landing(task) for task in tasks]
     findings = list_findings(peer, tasks)
     names = {spell(item.path): item.path for spell in (str, encode_path) for item in findings}
     if unknown := set(paths) - names.keys():

@@ -26,7 +26,7 @@ from peer.git.saved_work import count_landings
 from peer.git.user_repository import UserRepository
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle.merge_records import MergeRecord, load_merge_record
+from peer.tasks.lifecycle.merge_records import MergeRecord, load_merge_record, recall_landing
 from peer.tasks.transfer.artifacts import unpack_received
 from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol.errors import SomaError
@@ -94,7 +94,8 @@ class _History:
         self._owners: dict[str, Task] = {}
         for task in peer.home.tasks.list_by_queue(queue.id):
             with suppress(SomaError):
-                verified = unpack_received(peer, task) if task.code.landed else task
+                has_commits = recall_landing(task).code.landed
+                verified = recall_landing(unpack_received(peer, task)) if has_commits else task
                 self._owners |= dict.fromkeys(verified.code.landed, verified)
         self.changes = read_changes(mirror.git, self._owners)
         self._children = {change.old: change for change in self.changes.values()}

@@ -12,6 +12,7 @@ from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.evidence import derive_evidence
+from peer.tasks.lifecycle.merge_records import recall_landing
 from peer.tasks.merging.unmerged import TaskCommit, UserBranch
 from peer.tasks.policy.acceptance import record_local_check
 from peer.tasks.verification.base_run import BaseRunner, Landing, Log, remove_commits
@@ -55,7 +56,7 @@ def revise_evidence(
         with peer.home.transaction():
             if check := task.result_metadata.check:
                 record_local_check(peer, task, check)
-            current = peer.home.tasks.get(task.id)
+            current = recall_landing(peer.home.tasks.get(task.id))
             if (current.state, current.code.landed) == (task.state, task.code.landed):
                 metadata = replace(current.result_metadata, check=check)
                 peer.home.tasks.update(task.row_id, result_metadata=metadata)

@@ -33,7 +33,7 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.assign import sync_tasks
 from peer.tasks.lifecycle.baselines import list_merge_predecessors
 from peer.tasks.lifecycle.evidence import list_changed_tests
-from peer.tasks.lifecycle.merge_records import get_target, is_reverted, is_stranded
+from peer.tasks.lifecycle.merge_records import get_target, is_reverted, is_stranded, recall_landing
 from peer.tasks.merging.commit_message import (
     DEFAULT_MESSAGE_OPTIONS,
     MessageOptions,
@@ -363,7 +363,7 @@ def select_tasks(
     Raises:
         UsageError: A task that `ids` names, or one of its predecessors, cannot be merged yet.
     """
-    requested = [peer.home.tasks.get(prefix) for prefix in ids]
+    requested = [recall_landing(peer.home.tasks.get(prefix)) for prefix in ids]
     for task in requested:
         if task.is_foreign or task.code.queue is None:
             raise UsageError(
@@ -372,7 +372,10 @@ def select_tasks(
             )
     queues = select_queues(peer, requested, into)
     candidates = requested or [
-        task for queue in queues for task in list_unmerged_tasks(peer, queue) if is_ready(task)
+        task
+        for queue in queues
+        for task in map(recall_landing, list_unmerged_tasks(peer, queue))
+        if is_ready(task)
     ]
     selected: dict[str, Task] = {}
     skipped = []
@@ -422,7 +425,7 @@ def _list_unmerged_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
     while pending:
         for dependency in list_merge_predecessors(peer, pending.pop()):
             if dependency.id not in visited:
-                visited[dependency.id] = dependency
+                visited[dependency.id] = recall_landing(dependency)
                 pending.append(dependency)
     is_needed = not task.is_merged or is_reverted(peer, task)
     return [
@@ -490,7 +493,8 @@ def _check_undone_changes(
     for task, parent, commit in originals:
         code = task.code
         revision = code.first_revision if commit == code.landed[0] else code.last_revision
-        for other in list_unmerged_tasks(peer, peer.home.merge_queues.get(task.code.queue)):
+        unmerged = list_unmerged_tasks(peer, peer.home.merge_queues.get(code.queue))
+        for other in map(recall_landing, unmerged):
             is_earlier = other.code.landed and other.code.first_revision < revision
             if other.id in selected_ids or not is_earlier or get_target(peer, other) != branch.name:
                 continue

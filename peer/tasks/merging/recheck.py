@@ -175,11 +175,11 @@ def _collect_passes(
     passes: dict[tuple[str, str], str] = {}
     for task, _, commit in checked:
         state = peer.home.merge_queues.get(task.code.queue).state
-        if (
+        if task.code.is_withdrawn or (
             not task.code.first_revision
             and git.query("merge-base", state.root, f"{commit}^") != state.root
         ):
-            continue  # It was checked with the commands of an earlier root.
+            continue  # It may have been checked with the commands of an earlier root.
         # A replica has the user's latest commands, which its coordinator may not have run.
         source = git.resolve_commit(f"{state.root}^") if state.snapshot else state.root
         former = read_repository_config(git, source) if task.is_replica else state.config

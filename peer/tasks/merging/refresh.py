@@ -27,6 +27,7 @@ from peer.tasks.lifecycle.merge_records import (
     get_target,
     is_reverted,
     load_merge_record,
+    recall_landing,
     store_merge_record,
 )
 from peer.tasks.merging.errors import StrandedError
@@ -124,7 +125,7 @@ def stage_merged(
     data = {"queue": wire.dump(_describe_head(peer, queue, tasks)), "merged": is_merged}
     with peer.home.transaction():
         for task in tasks:
-            current = peer.home.tasks.get_by_row_id(task.row_id)
+            current = recall_landing(peer.home.tasks.get_by_row_id(task.row_id))
             if not current.code.landed and has_unaccepted_evidence(peer, current):
                 continue  # The user can still reject it.
             # If the task has gained a commit meanwhile, the next refresh decides.

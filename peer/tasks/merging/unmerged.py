@@ -31,6 +31,7 @@ from peer.tasks.lifecycle.merge_records import (
     get_target,
     is_reverted,
     load_merge_record,
+    recall_landing,
 )
 from peer.tasks.merging.errors import QueueFailure, StrandedError, collect_failure
 from peer.tasks.merging.history import compare_tasks
@@ -220,7 +221,7 @@ class UserBranch:
             SomaError: A commit has not been received or is invalid, or a task has just changed.
         """
         for task in tasks:
-            if unpack_received(self._peer, task).code.landed != task.code.landed:
+            if recall_landing(unpack_received(self._peer, task)).code.landed != task.code.landed:
                 raise SomaError(f"task {task.id[:8]} has just changed; run the command again")
         steps = {
             commit: read_commit(self.mirror, task, commit)
@@ -245,7 +246,9 @@ class UserBranch:
         revisions = "".join(f"{commit}\n" for commit in (*owners, *bases))
         order = git.run("rev-list", "--reverse", "--date-order", "--stdin", stdin=revisions)
         missing = [commits[commit] for commit in order.split() if commit in commits]
-        missing.sort(key=lambda step: bool(step.task.code.first_revision))
+        missing.sort(
+            key=lambda step: (bool(step.task.code.first_revision), step.task.code.is_withdrawn)
+        )
         for task in tasks:  # A task's own diff follows the order in its record.
             landed = task.code.landed
             ordered = tuple(step.commit for step in missing if step.commit in landed)

@@ -15,6 +15,7 @@ from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle.merge_records import recall_landing
 from peer.tasks.policy.permissions import list_involved_peers
 
 ReviewedCommits = Mapping[str, Sequence[str]]  # By task ID.
@@ -29,7 +30,7 @@ class _Review(NamedTuple):
 
 def list_shown_commits(task: Task) -> list[str]:
     """Return the commits in a task's diff. A done task has only those that a merge would take."""
-    code = task.code
+    code = recall_landing(task).code
     return [*code.landed, code.saved] if code.saved and task.state != "done" else [*code.landed]
 
 

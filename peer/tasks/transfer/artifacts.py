@@ -56,6 +56,7 @@ from peer.storage.tasks.transfers import (
 )
 from peer.tasks.equipment.selection import pack_personal_files, store_personal_files
 from peer.tasks.lifecycle import reviews
+from peer.tasks.lifecycle.merge_records import recall_landing
 from peer.tasks.transfer import attempt_logs, commit_transfer
 from peer.tasks.transfer.commit_verification import import_result, is_inherited, verify_claims
 from peer.tasks.transfer.private_attachments import (
@@ -269,7 +270,8 @@ def _list_task_commits(task: Task, purpose: Purpose) -> _Commits:
     code = task.code
     commits: list[tuple[str | None, CommitRole]] = [(code.base, "base"), (code.saved, "change")]
     if purpose != "assignment":
-        commits += [(code.parent, "base"), *((commit, "change") for commit in code.landed)]
+        landed = recall_landing(task).code.landed
+        commits += [(code.parent, "base"), *((commit, "change") for commit in landed)]
     return [(commit, role) for commit, role in commits if commit]
 
 
