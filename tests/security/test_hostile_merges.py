@@ -73,6 +73,9 @@ class Coordinator:
             peer, task, "scout@lab", queue, landed=landed, saved=saved or None
         )
         homes.set_replica_state(peer, task, state)
+        if landed and (task.options.check or self.shop.get_queue(task).state.config.check):
+            check = CheckSummary(tree=run_git(self.clone, "rev-parse", f"{landed[-1]}^{{tree}}"))
+            homes.update_task(peer, task, result_metadata=ResultMetadata(check=check))
         bundle = bundle_commits(self.clone, "--tags", "^origin/main")
         receive_attachments(peer, task, "replica", {"commits/a/0": bundle})
         accept_done_tasks(peer)  # These defences must hold although the gate is passed.

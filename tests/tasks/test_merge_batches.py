@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle import merge_state
+from peer.tasks.dispatch import assign
+from peer.tasks.lifecycle import merge_state, updates
 from peer.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.tasks.lifecycle.evidence import derive_evidence, list_changed_tests
 from peer.tasks.merging.errors import MergeError
@@ -193,8 +194,9 @@ def test_others_are_mergeable_while_another_coordinator_rebuilds(squad: RemoteSq
     first, second = (squad.submit(f"touch {name}") for name in "ab")
     squad.run_night(first, second)
     shop.command(first, "cancel")
-    for peer in (squad.submitter, squad.coordinator) * 2:
+    for peer in (squad.submitter, squad.coordinator) * 3:
         run_tick(peer)
+        updates.flush_outbox(peer, assign.dispatch_pending(peer))
     assert shop.reload(second).state == "merging"
     assert merge_tasks(shop.peer, ()).merged == (second.id,)
     assert [(shop.repo / name).exists() for name in "ab"] == [False, True]
