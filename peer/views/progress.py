@@ -9,6 +9,7 @@ from contextlib import closing
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.text import Row, format_timestamp, one_line
 from peer.health.doctor.findings import Findings, finding_warn
+from peer.stewards.decisions import list_approval_requests
 from peer.storage.paths import Identity
 from peer.storage.tasks.rows import Task
 from peer.storage.tasks.standby import StandbyEntry
@@ -117,6 +118,11 @@ def list_explaining_kinds(peer: LocalPeer, code: str, machine: str) -> tuple[Act
 
 
 def _is_explained(peer: LocalPeer, progress: Progress, items: Sequence[ActionItem]) -> bool:
+    if progress.code == "approval":  # A decision precedes the change of the task by a tick.
+        requests = [row for row in list_approval_requests(peer) if row["from"] == progress.machine]
+        latest = max(requests, key=lambda row: row["at"], default=None)
+        if latest and latest["state"] in ("approved", "denied"):
+            return True
     kinds = list_explaining_kinds(peer, progress.code, progress.machine)
     # Another machine may have escalated the same approval. Agents cannot read escalations.
     command = "" if peer.caller.is_agent else progress.detail.partition("`")[2].partition("`")[0]
