@@ -5,6 +5,7 @@ from __future__ import annotations
 from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.lifecycle.evidence import Evidence
+from soma_protocol.records import replace
 from soma_protocol.task_messages import ChangeStat, CheckSummary
 from soma_protocol.task_records import TaskCode
 from tests.support import homes
@@ -13,6 +14,7 @@ from tests.support.tasks.network import start_task
 CHANGED_TEST = "tests/test_price.py"
 _CHECKS = {
     "checked": CheckSummary(),
+    "recovered": CheckSummary(),
     "flaky": CheckSummary(is_flaky=True),
     "tests_changed": CheckSummary(base_status=1, check_inputs=(CHANGED_TEST,)),
 }
@@ -29,6 +31,13 @@ def add_result(
         stat = ChangeStat(files=1, insertions=7, deletions=3)
         metadata = ResultMetadata(changed=(path,), stat=stat, check=_CHECKS.get(evidence))
     task = start_task(peer, text)
+    origin = replace(task.origin, is_recovered=evidence == "recovered")
     return homes.update_task(
-        peer, task, state="done", result="All is well.", code=code, result_metadata=metadata
+        peer,
+        task,
+        state="done",
+        result="All is well.",
+        code=code,
+        result_metadata=metadata,
+        origin=origin,
     )
