@@ -26,11 +26,13 @@ from peer.daemon.upgrade import is_installation_replaced
 from peer.platform.process_trees import (
     get_process_group_options,
 )
+from peer.storage.reserve import make_room
 from soma_protocol.errors import SomaError
 
 EXIT_RESTART = 75  # Exit code with which a daemon requests an immediate restart.
 MIN_RESTART_BACKOFF_MS = 1_000
 MAX_RESTART_BACKOFF_MS = 300_000
+FAULT_RETRY_MS = 10_000  # Without backoff, so that work resumes soon after the repair.
 STABLE_UPTIME_MS = 60_000  # After this uptime, an exit resets the restart backoff.
 KILL_TIMEOUT_MS = 10_000
 _POLL_INTERVAL_MS = 5_000
@@ -225,7 +227,13 @@ class Supervisor:
             if self._stop_requests and daemon.exit_code is None:
                 daemon.exit_code = 0
             elif daemon.exit_code is None and now_ms >= daemon.start_at_ms:
-                self._start(daemon)
+                try:
+                    self._start(daemon)
+                except OSError as error:
+                    if not daemon.was_ready:
+                        raise
+                    self._report_once(daemon, "failure", error=str(error), code=1)
+                    daemon.start_at_ms = now_ms + FAULT_RETRY_MS
         elif self._stop_requests:
             self._stop_daemon(daemon, process)
         elif daemon.killed_ms is not None:
@@ -339,6 +347,9 @@ class Supervisor:
         if process.stdout is not None:  # The reader thread has reached the end of the output.
             process.stdout.close()
         daemon.process = None
+        if daemon.was_ready and not self._stop_requests and not make_room(daemon.spec.folder):
+            daemon.start_at_ms = self._clock.monotonic_ms() + FAULT_RETRY_MS
+            return
         if self._stop_requests or (not daemon.was_ready and daemon.killed_ms is None):
             daemon.exit_code = code if 0 <= code <= 255 else 1  # A signal, or a crash on Windows.
             return

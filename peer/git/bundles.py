@@ -11,18 +11,19 @@ from __future__ import annotations
 import glob
 import os
 import re
-import shutil
 from collections.abc import Collection, Iterable
 
+from peer.core.config.resource_limits import ResourceLimits
 from peer.git import pack_size
 from peer.git.command import Git, GitError, infer_object_format
 from peer.git.mirror import StagingRepository
-from soma_protocol.errors import SomaError
+from peer.platform import disks
+from soma_protocol.errors import MachineFaultError, SomaError
 from soma_protocol.records import record
 
 MAX_TREE_BYTES = 4 << 30  # The files of one commit, once they are checked out.
 MAX_LISTING_BYTES = 32 << 20  # Their listing, which has room for about 250,000 files.
-MIN_FREE_DISK_BYTES = 256 << 20  # Another peer's commits must leave this much free.
+MIN_FREE_DISK_BYTES = 256 << 20  # Another peer's commits leave this much of a large disk.
 _MAX_HEADER_LINES = 4_096
 _BLOCK_BYTES = 4_096
 _HEADER_LINE = re.compile(rb"^(-?)([0-9a-f]{40}|[0-9a-f]{64})(?: |$)", re.MULTILINE)
@@ -102,8 +103,7 @@ def unpack_bundle(
         SomaError: The bundle is damaged, incomplete or too large, or uses other objects.
     """
     # The pack is written twice: here, and into the mirror.
-    if shutil.disk_usage(staging.path).free < 2 * len(bundle.pack) + MIN_FREE_DISK_BYTES:
-        raise SomaError("the disk is too full for the received commits; free up some space")
+    require_space(staging.path, 2 * len(bundle.pack))
     git = staging.git
     try:
         store_pack(staging, bundle.pack, strict=strict)
@@ -121,6 +121,14 @@ def unpack_bundle(
             borrowed.difference_update(_list_objects(git, format_revisions(commits), *options))
     if borrowed or filter_commits(git, bundle.heads) != set(bundle.heads):
         raise SomaError(_INCOMPLETE)
+
+
+def require_space(directory: str, size_bytes: int) -> None:
+    """Raise MachineFaultError if writing this much would leave the disk nearly full."""
+    space = disks.read_disk_space(directory)
+    margin = min(MIN_FREE_DISK_BYTES, ResourceLimits().compute_floor_bytes(space.total_bytes))
+    if size_bytes and space.free_bytes < size_bytes + margin:
+        raise MachineFaultError("has a disk that is too full for the repository", "free up space")
 
 
 def check_checkout_size(git: Git, commit: str) -> int:

@@ -13,6 +13,7 @@ Never use this module with a git directory that an agent or a check has been abl
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import subprocess
@@ -200,7 +201,7 @@ class Git:
             is_reported = process.returncode in _FAILURE_STATUSES or _ERROR_LINE.search(messages)
             if process.returncode < 0 or not is_reported:
                 raise GitCrashError(f"git {arguments[0]} ended unexpectedly: {reason}")
-            raise GitError(f"git {arguments[0]}: {reason}")
+            raise GitError(f"git {arguments[0]}: {reason}") from _find_disk_error(messages)
         return process.stdout
 
     def query(self, *arguments: str) -> str:
@@ -289,6 +290,14 @@ class Git:
         )
 
 
+def _find_disk_error(messages: str) -> OSError | None:
+    """Return the error of a full disk that git has reported, whose clean-up may have hidden it."""
+    for code in (errno.ENOSPC, errno.EDQUOT):
+        if any(line.endswith(f": {os.strerror(code)}") for line in _ERROR_LINE.findall(messages)):
+            return OSError(code, os.strerror(code))
+    return None
+
+
 def find_git() -> str:
     """Return the absolute path of git.
 
@@ -299,6 +308,7 @@ def find_git() -> str:
     if path is None:
         raise UsageError("git is not installed; install it to run tasks in a repository")
     if _read_version(path) < _MIN_VERSION:
+        _read_version.cache_clear()  # A service must notice the repair.
         raise UsageError(f"{path} is too old; install git 2.38 or newer")
     return path
 

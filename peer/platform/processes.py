@@ -14,6 +14,7 @@ from peer.platform.programs import find_program
 TERMINATE = signal.SIGTERM
 INTERRUPT = signal.SIGINT if hasattr(signal, "SIGKILL") else signal.SIGTERM
 KILL = getattr(signal, "SIGKILL", signal.SIGTERM)
+_NICENESS = 5
 # Programs that only start another command. On Windows, a virtual environment's Python is one too.
 _LAUNCHERS = ("sh", "bash", "dash", "ash", "zsh", "ksh", "fish", "cmd", "powershell", "pwsh")
 _WINDOWS_LAUNCHERS = ("python", "peer")
@@ -174,3 +175,56 @@ def _read_process_file(pid: int, name: str) -> str:
             return os.fsdecode(file.read())
     else:  # On Windows, the path would be on the current drive, which may be shared.
         raise FileNotFoundError(name)
+
+
+def list_written_files(pid: int) -> list[str]:
+    """Return the files that a process has open for writing, or all if the system cannot tell."""
+    import psutil
+
+    with suppress(psutil.Error, OSError):
+        files = psutil.Process(pid).open_files()
+        return [file.path for file in files if getattr(file, "mode", "w") != "r"]
+    return []
+
+
+def measure_memory(pids: Collection[int], *, is_exact: bool) -> int:
+    """Return the resident bytes of processes. `is_exact` is slower, and divides shared pages."""
+    import psutil
+
+    total = 0
+    for pid in pids:
+        with suppress(psutil.Error, OSError):
+            process = psutil.Process(pid)
+            size = process.memory_info().rss
+            if is_exact:
+                with suppress(psutil.AccessDenied):
+                    details = process.memory_full_info()
+                    size = getattr(details, "pss", details.uss)
+            total += size
+    return total
+
+
+def read_machine_memory() -> tuple[int, int]:
+    """Return the total bytes of memory of this machine or container, and the available ones."""
+    import psutil
+
+    total = available = sys.maxsize
+    with suppress(OSError):
+        memory = psutil.virtual_memory()
+        total, available = memory.total, memory.available
+    if sys.platform == "linux":
+        with suppress(OSError, ValueError), open("/sys/fs/cgroup/memory.max", "rb") as file:
+            total = min(total, int(file.read()))
+    return total, available
+
+
+def lower_priority(pid: int) -> None:
+    """Let a new process tree yield the processor to the user's programs and to the service."""
+    if sys.platform == "win32":
+        import psutil
+
+        with suppress(psutil.Error, OSError):
+            psutil.Process(pid).nice(psutil.BELOW_NORMAL_PRIORITY_CLASS)
+    else:
+        with suppress(OSError):
+            os.setpriority(os.PRIO_PGRP, pid, os.getpriority(os.PRIO_PROCESS, 0) + _NICENESS)

@@ -38,6 +38,7 @@ from peer.platform.processes import (
     TERMINATE,
     find_processes_by_variable,
     is_process_running,
+    lower_priority,
     read_variable,
     signal_process,
 )
@@ -104,6 +105,8 @@ class TaskProcess:
             lock_fd=lock_fd,
             record_prefix=locate_group_records(peer_folder, self._attempt_id),
         )
+        self.pid = self._process.pid
+        lower_priority(self.pid)
         self._wrap = wrap
         self._on_stderr = on_stderr
         self._pipes = ProcessPipes(self._process)

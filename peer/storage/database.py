@@ -11,12 +11,13 @@ import os
 import re
 import sqlite3
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from functools import lru_cache
 from typing import Any, TypeVar
 
 from peer.storage.paths import OldHomeError, diagnose_unwritable_disk, make_private_file
+from peer.storage.reserve import make_room, release_reserve
 from soma_protocol.errors import DamagedHomeError, HomeError, SomaError
 
 BUSY_TIMEOUT_S = 30.0
@@ -71,6 +72,10 @@ class Database:
 
     If the database's directory is read-only, as in an agent's sandbox, an in-memory copy is used.
     That copy accepts only non-durable transactions.
+
+    Attributes:
+        wait_for_room: Called before a transaction while the disk is full. It returns False to let
+            the transaction proceed, and probably fail.
     """
 
     def __init__(
@@ -93,6 +98,9 @@ class Database:
             HomeError: The file cannot be opened for another reason.
         """
         self.path = path
+        self.wait_for_room: Callable[[], bool] = lambda: False
+        self._folder = "" if path == _MEMORY else os.path.dirname(path) or "."
+        self._make_room()  # Even a reader creates the index of the write-ahead log.
         self._version: int | None = None  # Cached by `get_data_version`.
         self._version_pinned = False
         self._commits = self._rollbacks = 0
@@ -106,8 +114,7 @@ class Database:
             make_private_file(path)  # SQLite gives the WAL and its index the same mode.
         self._inode = None if path == _MEMORY else _get_inode(path)
         try:
-            folder = os.path.dirname(path) or "."
-            self._read_only = path != _MEMORY and not os.access(folder, os.W_OK)
+            self._read_only = path != _MEMORY and not os.access(self._folder, os.W_OK)
             self._connection = sqlite3.connect(
                 _MEMORY if self._read_only else path,
                 timeout=BUSY_TIMEOUT_S,
@@ -137,6 +144,10 @@ class Database:
                 f"cannot read {_SCHEMA_PATH} ({error.strerror})",
                 "try again or reinstall soma-network; no data is lost",
             ) from error
+
+    def _make_room(self) -> None:
+        while self._folder and not make_room(self._folder) and self.wait_for_room():
+            pass
 
     def copy_to(self, path: str) -> None:
         """Write a consistent copy of all committed data to a new database file."""
@@ -261,6 +272,7 @@ class Database:
         execute = self._connection.execute
         if durable and self._read_only:
             raise _classify_error(self.path, "readonly", sqlite3.SQLITE_READONLY)
+        self._make_room()
         try:
             if durable != self._durable and self.path != _MEMORY:
                 execute(f"PRAGMA synchronous = {'FULL' if durable else 'NORMAL'}")
@@ -349,10 +361,12 @@ class Database:
             yield
         except BaseException:  # Also roll back on interrupts and simulated crashes.
             self._rollbacks += 1
-            self._connection.execute("ROLLBACK TO part")
+            if self._connection.in_transaction:  # A full disk ends the whole transaction.
+                self._connection.execute("ROLLBACK TO part")
             raise
         finally:
-            self._connection.execute("RELEASE part")
+            if self._connection.in_transaction:
+                self._connection.execute("RELEASE part")
 
     def check_integrity(self) -> None:
         """Run SQLite's quick check, and raise `HomeError` if the file is damaged."""
@@ -388,7 +402,10 @@ class Database:
             return error
         # Errors that Python detects in the data returned by SQLite have no error code.
         code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT)
-        return _classify_error(self.path, str(error), code)
+        translated = _classify_error(self.path, str(error), code)
+        if self._folder and code & 0xFF in (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR):
+            release_reserve(self._folder)  # The free space does not reveal an exhausted quota.
+        return translated
 
     def _ensure_schema(self, version: int) -> None:
         """Create the tables of a new database, and refuse one of another version."""

@@ -45,6 +45,7 @@ ProblemKind = Literal[
     "knowledge_limit",
     "lost_attachments",
     "lost_tasks",  # The name of their coordinator.
+    "machine_fault",  # The fault, as heartbeats state it.
     "message",  # The id of the alert, or other item, for which a handler opened the problem.
     "missing_login",  # The engine.
     "network_access",  # The repository's key.

@@ -101,6 +101,7 @@ def run_agent(attempt: Attempt) -> AttemptOutcome:
                 run = _RunSupervisor(attempt, choice, sandbox, scan_output, gateway)
                 outcome = run.run()
         except (OSError, EquipmentError) as error:
+            attempt.failure = error
             reason = f"cannot prepare the agent's files ({error})"
             return AttemptOutcome(error=reason, is_permanent=isinstance(error, EquipmentError))
         # A requeued task of this peer gets the next engine anyway; any other would be declined.

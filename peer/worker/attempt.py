@@ -43,6 +43,7 @@ from peer.tasks.transfer.result_files import locate_working_directory
 from peer.tasks.workspace import setup
 from peer.tasks.workspace.checkout import detach_git_directory
 from peer.tasks.workspace.home import prepare_additions
+from peer.tasks.workspace.resources import ResourceMonitor
 from peer.tasks.workspace.runner import (
     AccessNeededError,
     CheckBlockedError,
@@ -52,6 +53,7 @@ from peer.tasks.workspace.runner import (
     start_process,
 )
 from peer.tasks.workspace.worktree import load_state
+from peer.terminal.state import is_attached
 from peer.worker.open_attempts import record_attempt, record_directory
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
@@ -82,6 +84,7 @@ class Attempt:
         lacks: The customisations that the agent does not get. They are reported with the outcome.
         remarks: Sections for the agent's next prompt about the state of its working directory.
         refusals: The resources that its setup, command or agent could not use.
+        failure: The last exception that was turned into an outcome, if any.
     """
 
     def __init__(
@@ -94,6 +97,8 @@ class Attempt:
         self.lacks: list[Lack] = []
         self.remarks: list[str] = []
         self.refusals: list[Refusal] = []
+        self.failure: Exception | None = None
+        self._is_attended = False
         self.write_log = log
         self._last_check_ms = peer.clock.monotonic_ms()
         self._heartbeat_seq = self._lease_age_ms = 0
@@ -118,6 +123,11 @@ class Attempt:
     def inputs_directory(self) -> str:
         """The directory with copies of the task's inputs. It is never read back."""
         return os.path.join(self.folder, INPUTS)
+
+    @cached_property
+    def monitor(self) -> ResourceMonitor:
+        """The attempt's use of resources since the first access."""
+        return ResourceMonitor(self.peer, self.name, self.folder)
 
     @cached_property
     def equipment(self) -> Equipment:
@@ -228,6 +238,7 @@ class Attempt:
             timeout_minutes=queue.state.config.timeout,
             log=self.write_log,
             should_stop=should_stop,
+            monitor=self.monitor,
         )
         try:
             state = load_state(self.folder)
@@ -245,12 +256,14 @@ class Attempt:
                 retry_at_ms=self.peer.clock.wall_ms() + HOUR_MS,
             )
         except (OSError, SomaError) as error:
+            self.failure = error
             return AttemptOutcome(error=f"cannot set up the working directory: {error}")
         self.refusals += result.refusals
         if result.status == 0:
             return None
-        if queue.state.baseline != "skipped" and not setup.has_saved_changes(
-            self.peer, queue, self.task
+        if self.monitor.exceeded or (
+            queue.state.baseline != "skipped"
+            and not setup.has_saved_changes(self.peer, queue, self.task)
         ):
             return AttemptOutcome(error=result.describe())
         Path(self.inputs_directory, SETUP_OUTPUT).write_bytes(result.output.encode())
@@ -260,14 +273,17 @@ class Attempt:
         """Return an outcome if the attempt must stop early, or None if it may continue.
 
         It must stop if the task was cancelled, the peer was halted, or the lease (the time-limited
-        right to run another peer's task) is expiring.
+        right to run another peer's task) is expiring. It also stops at the limits of this machine.
         """
         current = self.peer.home.tasks.get_by_row_id(self.task.row_id)
         if current.state != "running" or not current.continues(self.task) or not current.runs_here:
             return AttemptOutcome(error="stopped", is_permanent=True)
+        if self.peer.folder and (limit := self.monitor.poll(is_timed=not self._is_attended)):
+            return AttemptOutcome(error=limit.message, is_permanent=True)
         elapsed_ms = self.peer.clock.monotonic_ms() - self._last_check_ms
         if elapsed_ms >= _HALT_CHECK_INTERVAL_MS or is_departing(self.peer.folder):
             self._last_check_ms += elapsed_ms
+            self._is_attended = bool(self.peer.folder) and is_attached(self.peer, current)
             start_requested_worker(self.peer)
             fetch_orders(self.peer)
             if reason := find_work_blocker(self.peer) or self._check_lease(elapsed_ms):
@@ -344,7 +360,9 @@ class Attempt:
             additions=additions,
         ) as sandbox:
             record_directory(self.peer, self.task.id, os.path.dirname(sandbox.control))
+            self.monitor.directories.append(sandbox.scratch)
             yield sandbox
+            self.monitor.inspect_disks()
 
     @contextmanager
     def place_git_directory(self, engine: Engine) -> Iterator[None]:
@@ -415,7 +433,13 @@ class Attempt:
         Raises:
             OSError: The program or the `work.wrap` command cannot be started.
         """
-        return start_process(self.peer, launch, self.name, self.lock_fd, on_stderr)
+        try:
+            process = start_process(self.peer, launch, self.name, self.lock_fd, on_stderr)
+        except OSError as error:
+            self.failure = error
+            raise
+        self.monitor.roots.add(process.pid)
+        return process
 
 
 def find_work_blocker(peer: LocalPeer) -> str:
@@ -475,13 +499,12 @@ def open_attempt(peer: LocalPeer, slot: int, task: Task) -> Iterator[Attempt]:
 def open_task_log(folder: str) -> Iterator[Callable[[str], None]]:
     """Yield a function that appends a line to the log in a task's folder."""
     path = os.path.join(folder, LOG)
-    with open(path, "a", encoding="utf-8", errors="replace", newline="") as file:
+    with open(path, "ab", buffering=0) as file:  # On a full disk, closing a buffer would fail.
 
         def write_line(text: str) -> None:
             with suppress(OSError):  # A full disk must not abort the task.
                 if file.tell() < MAX_LOG_BYTES:
-                    file.write(f"{mask_prefixed_secrets(text)}\n")
-                    file.flush()
+                    file.write(f"{mask_prefixed_secrets(text)}\n".encode(errors="replace"))
 
         yield write_line
 

@@ -9,6 +9,7 @@ a thread beside the slot.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from peer.autonomy import answers, switch, votes
 from peer.core import lock
@@ -27,6 +28,8 @@ from peer.tasks.budgets import limits
 from peer.tasks.dispatch import assign, assignee
 from peer.tasks.dispatch.launcher import (
     MAX_IDLE_WAIT_MS,
+    find_builtin_task,
+    has_startable_task,
     list_free_merge_queues,
     start_parallel_worker,
     start_worker,
@@ -34,7 +37,7 @@ from peer.tasks.dispatch.launcher import (
 )
 from peer.tasks.dispatch.shell_logins import wait_with_login
 from peer.tasks.learning import feedback, lessons
-from peer.tasks.lifecycle import merge_state, transitions, updates
+from peer.tasks.lifecycle import faults, merge_state, transitions, updates
 from peer.tasks.lifecycle.incidents import record_incident
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.lifecycle.outcome import AttemptOutcome
@@ -50,6 +53,7 @@ from peer.tick.overlap import publish_announcements
 from peer.tick.presence import fetch_spending, publish_presence
 from peer.worker.adopted_work import find_adopted_outcome
 from peer.worker.attempt import find_work_blocker, format_attempt_id
+from peer.worker.fault_handling import repeat_after_faults
 from peer.worker.merge_thread import MergeQueueThread
 from peer.worker.methods import reload_settings
 from peer.worker.open_attempts import clean_up_attempts
@@ -119,6 +123,7 @@ def _run_until_idle(
     total = 0
     _notify_user(peer, force=True)
     while True:
+        faults.review_fault(peer)
         recover_orphaned_tasks(peer)
         artifacts.unpack_all(peer)
         _dispatch_tasks(peer)
@@ -137,7 +142,7 @@ def _run_until_idle(
             continue
         if count is None:
             return total  # Other workers hold all slots.
-        has_work = peer.home.tasks.has_open_task() or assign.has_dispatchable_task(peer)
+        has_work = has_startable_task(peer) or assign.has_dispatchable_task(peer)
         if has_work and not find_work_blocker(peer):
             continue  # A task arrived during the exit, or was waiting for a free slot.
         if not _wait_for_due_task(peer, inhibitor, is_outdated):
@@ -200,7 +205,8 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") 
         assignee.report_start(peer, task)
         has_files = peer.folder is not None and task.method not in BUILTIN_METHODS
         adopted = None if has_files else find_adopted_outcome(peer, task)
-        commit_outcome(peer, task, adopted or runner(peer, task))
+        outcome = adopted or runner(peer, task)
+        repeat_after_faults(peer, task, partial(commit_outcome, peer, task, outcome))
         is_pushed_with_result = task.options.is_remote and get_batching(peer.share).is_rate_limited
         if get_authorization(peer).policy.list_cluster_budgets() and not is_pushed_with_result:
             publish_presence(peer)
@@ -215,6 +221,10 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") 
 
 def _claim_task(peer: LocalPeer, slot: int, task_id: str) -> Task | None:
     with peer.home.transaction(durable=False):
+        if not task_id and faults.get_fault(peer):
+            peer.home.tasks.promote_due(peer.clock.wall_ms())
+            if not (task_id := find_builtin_task(peer)):
+                return None
         task = peer.home.tasks.claim(slot, peer.clock.wall_ms(), task_id)
         if task is not None and task.is_coordinated_here:
             task = merge_state.fix_base(peer, task)
@@ -299,7 +309,10 @@ def commit_outcome(peer: LocalPeer, task: Task, outcome: AttemptOutcome) -> None
 
 def _apply_outcome(peer: LocalPeer, task: Task, outcome: AttemptOutcome) -> None:
     has_other_workers = task.options.squad and not task.options.on and task.is_coordinated_here
-    if outcome.retry_at_ms and has_other_workers:
+    is_local_fault = outcome.reason_code == "machine_fault" and task.is_coordinated_here
+    if outcome.reason_code == "limit_exceeded":
+        transitions.fail_at_limit(peer, task, outcome.error)
+    elif is_local_fault or (outcome.retry_at_ms and has_other_workers):
         transitions.requeue_declined_task(
             peer, task, peer.address, outcome.error, outcome.reason_code
         )
@@ -338,7 +351,7 @@ def _wait_for_due_task(
                     return False
             elif not is_due_soon:
                 return False
-            if (due_ms is not None and due_ms <= now_ms) or peer.home.tasks.has_open_task():
+            if (due_ms is not None and due_ms <= now_ms) or has_startable_task(peer):
                 return True
             if list_free_merge_queues(peer):
                 return True

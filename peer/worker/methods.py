@@ -36,9 +36,10 @@ from peer.tick.overlap import announce_start, describe_overlaps, publish_announc
 from peer.tick.presence import fetch_presence
 from peer.worker.agent_run import run_agent
 from peer.worker.attempt import Attempt, follow_output, open_attempt
+from peer.worker.fault_handling import pausing_on_full_disk, release_if_faulty
 from peer.worker.work import Work, run_and_save
 from soma_protocol import canonical
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import AGENT, SHELL, THINK, parse_sleep_seconds
 
@@ -69,7 +70,15 @@ def make_task_runner(
         if builtin_runner is not None:
             return builtin_runner(peer, task)
         reload_settings(peer)
-        with open_attempt(peer, slot, task) as attempt:
+        try:
+            return run_attempt(peer, task)
+        except (OSError, SomaError, RuntimeError) as error:  # The last is from starting a thread.
+            if released := release_if_faulty(peer, task, error):
+                return released
+            raise
+
+    def run_attempt(peer: LocalPeer, task: Task) -> AttemptOutcome:
+        with open_attempt(peer, slot, task) as attempt, pausing_on_full_disk(attempt):
             if attempt.lock_fd is None:
                 return AttemptOutcome(
                     error=_SLOT_BUSY, retry_at_ms=peer.clock.wall_ms() + _SLOT_BUSY_RETRY_MS
@@ -78,7 +87,9 @@ def make_task_runner(
             if uses_sandbox and attempt.sandbox_mode != "unavailable":
                 update_sandbox_problem(peer, is_restricting=attempt.sandbox_mode == "no-shell")
             if need := _find_unmet_need(attempt):
-                return reject_task(peer, task, describe_missing_sandbox(peer, need))
+                return release_if_faulty(peer, task, None) or reject_task(
+                    peer, task, describe_missing_sandbox(peer, need)
+                )
             return run_and_save(
                 attempt, run_agent_task if uses_agent(peer, task.method) else _run_command
             )

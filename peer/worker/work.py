@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from functools import partial
 
 from peer.core.task_paths import RESULT_DIR
 from peer.core.text import one_line
@@ -35,6 +36,11 @@ from peer.terminal.state import is_attached
 from peer.worker.adopted_work import deliver_adopted_work
 from peer.worker.attempt import Attempt
 from peer.worker.commit_proposal import select_proposal
+from peer.worker.fault_handling import (
+    attribute_outcome,
+    discard_oversized_work,
+    repeat_after_faults,
+)
 from peer.worker.prompt import REVIEWED_DIFF, UNCOMMITTED_DIFF, describe_refusal, describe_workspace
 from peer.worker.unfinished import (
     build_question,
@@ -67,21 +73,22 @@ def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
         attempt.task = attempt.task._replace(code=get_attempt_code(peer, task))
         if (interruption := attempt.check_interrupt()) is not None:
             return interruption
-        adopted = deliver_adopted_work(attempt)
+        adopted = repeat_after_faults(peer, attempt.task, partial(deliver_adopted_work, attempt))
     except CommitsMissingError as error:
         return AttemptOutcome(error=str(error), retry_at_ms=peer.clock.wall_ms() + HOUR_MS)
     except (OSError, SomaError) as error:
-        return _describe_error(error)
+        return attribute_outcome(attempt, _describe_error(attempt, error))
     outcome = adopted or _add_refusals(
-        attempt, _mask_secrets(attempt, _run_until_finished(attempt, work))
+        attempt,
+        _mask_secrets(attempt, attribute_outcome(attempt, _run_until_finished(attempt, work))),
     )
     if attempt.task.is_coordinated_here and attempt.task.is_own:
         return outcome
     try:
-        outcome = _attach_long_result(attempt, outcome)
-        return _pack_result(attempt, outcome) if attempt.task.is_replica else outcome
+        outcome = _preserve(attempt, outcome, _attach_long_result)
+        return _preserve(attempt, outcome, _pack_result) if attempt.task.is_replica else outcome
     except (OSError, SomaError) as error:
-        return outcome if outcome.error else _describe_error(error)
+        return outcome if outcome.error else _describe_error(attempt, error)
 
 
 def _add_refusals(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
@@ -96,7 +103,24 @@ def _add_refusals(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
     return replace(outcome, metadata=replace(outcome.metadata, refusals=refusals))
 
 
-def _describe_error(error: Exception) -> AttemptOutcome:
+def _preserve(
+    attempt: Attempt,
+    outcome: AttemptOutcome,
+    step: Callable[[Attempt, AttemptOutcome], AttemptOutcome],
+) -> AttemptOutcome:
+    """Run a step that saves or packs an outcome. A finished agent's outcome outlasts any fault."""
+    if outcome.error:
+        return step(attempt, outcome)
+    # If the repair includes a reboot, the next worker finds the result and only saves it.
+    result = None if outcome.question else outcome.result
+    store = partial(_store_result, attempt, result, outcome.metadata)
+    return repeat_after_faults(
+        attempt.peer, attempt.task, partial(step, attempt, outcome), on_fault=store
+    )
+
+
+def _describe_error(attempt: Attempt, error: Exception) -> AttemptOutcome:
+    attempt.failure = error
     is_permanent = isinstance(error, UsageError)
     return AttemptOutcome(error=one_line(str(error), 500), is_permanent=is_permanent)
 
@@ -175,10 +199,12 @@ def _run_until_saved(attempt: Attempt, work: Work, reminder: str = "") -> Attemp
                         worktree.save_setup_changes(attempt.peer, attempt.task, confine)
                 worktree.mark_unsaved(attempt.folder)
         except (OSError, SomaError) as error:
-            return _describe_error(error)
+            return _describe_error(attempt, error)
         outcome = outcome or _find_kept_submission(attempt) or work(attempt)
+        if discard_oversized_work(attempt):
+            return AttemptOutcome(error="the attempt filled the disk")
         try:
-            return _save_work(attempt, outcome, was_refused=bool(refusal))
+            return _preserve(attempt, outcome, partial(_save_work, was_refused=bool(refusal)))
         except ChangeRefusedError as error:
             attempt.write_log(f"--- {error}")
             if outcome.error:

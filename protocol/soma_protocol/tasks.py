@@ -72,6 +72,7 @@ ReasonCode = Literal[
     "engine_missing",  # No eligible peer offers the task's engine.
     "tools_missing",  # A requested MCP server is not defined on the worker, or cannot start.
     "machine_fault",  # The worker handed the attempt back because its machine cannot work.
+    "limit_exceeded",  # The attempt was stopped at a limit of its machine, and is not retried.
     "cluster_budget",  # A budget of the whole cluster is used up.
     "daily_budget",  # The daily budget of autonomy is spent or reserved.
     "start_unconfirmed",  # The worker has yet to report whether it needs an approval.

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 import zlib
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -18,6 +16,7 @@ from peer.git import bundles
 from peer.git.command import Git
 from peer.git.read_only import ChangeRefusedError
 from peer.mail.attachments import AttachmentSource
+from peer.platform import disks
 from peer.storage.paths import select_identity
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import ResultMetadata, Task
@@ -310,8 +309,8 @@ def test_git_bundle_bomb_is_rejected_and_leaves_no_files(
         limit = 10**6 * (1 + (bomb != "file"))
         monkeypatch.setattr(f"peer.git.pack_size.MAX_{bomb.upper()}_BYTES", limit)
     elif bomb == "disk":
-        usage = SimpleNamespace(free=bundles.MIN_FREE_DISK_BYTES)
-        monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
+        usage = disks.DiskSpace(free_bytes=bundles.MIN_FREE_DISK_BYTES)
+        monkeypatch.setattr(disks, "read_disk_space", lambda _: usage)
     else:
         monkeypatch.setattr(bundles, "MAX_LISTING_BYTES", 10**6)
         tree = run_git(clone, "rev-parse", "HEAD:")

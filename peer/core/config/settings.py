@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from peer.catalog import format_default_engines, list_built_in_engines
 from peer.core.caller import AGENT_MARKERS
+from peer.core.config.resource_limits import check_limits
 from peer.core.config.setting_checks import (
     check_absolute_paths,
     check_active_hours,
@@ -293,6 +294,11 @@ class WorkSettings:
         one_of("auto", "yes", "no"),
     )
     slots: int = define_setting(2, "maximum number of tasks that run at a time", in_range(1, 64))
+    limits: str = define_setting(
+        "",
+        "changed limits of tasks: minutes=N,memory_mb=N,processes=N,free_disk_mb=N",
+        check_limits,
+    )
     light: str = define_setting(
         format_default_engines("light"), "agents for light tasks, cheapest first", check_engine_list
     )

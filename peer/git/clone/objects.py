@@ -11,7 +11,6 @@ from __future__ import annotations
 import glob
 import hashlib
 import os
-import shutil
 import tempfile
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -19,7 +18,7 @@ from pathlib import Path
 from typing import IO
 
 from peer.git import pack_size
-from peer.git.bundles import MIN_FREE_DISK_BYTES, format_revisions
+from peer.git.bundles import format_revisions
 from peer.git.command import Git, quote_path
 from peer.git.mirror import TaskMirror, read_shallow_commits
 from peer.platform.cloning import copy_file
@@ -106,12 +105,6 @@ def extract_blob(stream: IO[bytes], path: Path) -> tuple[str, int]:
             file.write(chunk)
     stream.readline()
     return digest.hexdigest(), size
-
-
-def require_space(directory: str, size_bytes: int) -> None:
-    """Raise SomaError if writing this much would leave the disk nearly full."""
-    if size_bytes and shutil.disk_usage(directory).free < size_bytes + MIN_FREE_DISK_BYTES:
-        raise SomaError("the disk is too full for the repository's content; free up some space")
 
 
 def _is_recent_ancestor(git: Git, ancestor: str, commit: str) -> bool:

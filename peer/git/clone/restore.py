@@ -14,6 +14,7 @@ from pathlib import Path
 
 from peer.core.task_paths import GIT_PIN_FILE
 from peer.git import bundles
+from peer.git.bundles import require_space
 from peer.git.clone import objects
 from peer.git.clone.manifest import CloneManifest, RepositoryManifest, format_refs
 from peer.git.command import Git, infer_object_format, join_paths
@@ -183,7 +184,7 @@ class CloneBuilder:
                 f"the received submodules and Git LFS files exceed {MAX_RECEIVED_BYTES >> 30} GiB;"
                 " run the task on the machine that has the repository"
             )
-        objects.require_space(directory, size_bytes)
+        require_space(directory, size_bytes)
 
 
 def hide_lfs_files(git: Git, files: Sequence[LfsFile]) -> None:

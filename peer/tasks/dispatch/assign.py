@@ -35,7 +35,7 @@ from peer.tasks.budgets.limits import (
 )
 from peer.tasks.budgets.portions import reserve_portion, set_local_portion
 from peer.tasks.dispatch import assignee, engine_offers
-from peer.tasks.lifecycle import kept_work, leases, merge_state, offers, reviews, updates
+from peer.tasks.lifecycle import faults, kept_work, leases, merge_state, offers, reviews, updates
 from peer.tasks.lifecycle.leases import get_advertised_capacity
 from peer.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.tasks.policy import permissions
@@ -360,6 +360,8 @@ def _find_available_members(peer: LocalPeer, task: Task) -> dict[str, int]:
         is_alive = is_alive and not leases.is_presumed_silent(peer, name)
         if not is_alive or not is_eligible_worker(peer, task, peer.full_address(name)):
             continue
+        if _has_fault(peer, name):
+            continue
         if not engine_offers.offers_engine(peer, name, options, task.submitter):
             continue
         if past_workers[-1:] == [name] and attempts[-1].outcome in _CONTINUED_OUTCOMES:
@@ -402,7 +404,13 @@ def _select_pinned_worker(peer: LocalPeer, task: Task) -> str | None:
     if is_unavailable or _is_halted(peer, name) or not can_assign_to(peer, name):
         return None
     has_engine = engine_offers.offers_engine(peer, name, task.options, task.submitter)
-    return name if has_engine else None
+    return name if has_engine and not _has_fault(peer, name) else None
+
+
+def _has_fault(peer: LocalPeer, name: str) -> bool:
+    if name == peer.name:
+        return bool(faults.get_fault(peer))
+    return bool(get_advertised_capacity(peer.home.neighbours.all().get(name)).fault)
 
 
 def _is_alive(peer: LocalPeer, neighbour: Neighbour) -> bool:

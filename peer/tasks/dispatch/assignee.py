@@ -15,10 +15,10 @@ from peer.core.validation import validate_topics
 from peer.governance.answering import has_answering_agent
 from peer.governance.authorization import get_authorization
 from peer.storage import state_keys
-from peer.storage.tasks.rows import LOCAL_WORKERS, ResultMetadata, Task
+from peer.storage.tasks.rows import LOCAL_WORKERS, UNASSIGNED, ResultMetadata, Task
 from peer.tasks.budgets.portions import has_local_portion, set_local_portion
 from peer.tasks.dispatch.announcements import tally_results
-from peer.tasks.lifecycle import kept_work, transitions
+from peer.tasks.lifecycle import faults, kept_work, transitions
 from peer.tasks.lifecycle.leases import MIN_OFFLINE_WORK_MS, is_lost_epoch
 from peer.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.tasks.lifecycle.updates import flush_outbox, report_to_coordinator, send_update
@@ -250,6 +250,10 @@ def record_capacity(peer: LocalPeer, *, may_act: bool) -> None:
     for task in tasks.list_unreported_denials() if may_act else ():
         with peer.home.transaction():
             transitions.end_assignment(peer, task, "refuse", task.reason)
+    if (fault := faults.review_fault(peer)) and may_act:
+        _hand_back_unstarted(peer, fault)
+    if peer.is_resident or tasks.list_foreign(peer.address):
+        faults.keep_reserve(peer)
     capacity = Capacity(free_slots=0, version=WORK_VERSION)
     if may_act:
         capacity = get_local_capacity(peer)
@@ -262,6 +266,24 @@ def record_capacity(peer: LocalPeer, *, may_act: bool) -> None:
     if peer.home.state.get(state_keys.CAPACITY) != encoded:
         with peer.home.transaction(durable=False):
             peer.home.state.put(state_keys.CAPACITY, encoded)
+
+
+def _hand_back_unstarted(peer: LocalPeer, fault: str) -> None:
+    """Note a fault on the local tasks, and give up those that another member could start."""
+    store = peer.home.tasks
+    with peer.home.transaction():
+        for task in store.list_by_state(("open", "running", "merging")):
+            if not (task.is_coordinated_here if task.state == "merging" else task.runs_here):
+                continue
+            faults.record_fault_incident(peer, task, fault)
+            can_move = task.state == "open" and task.options.squad and not task.options.on
+            if not can_move or task.result is not None or kept_work.load_kept_work(peer, task):
+                continue
+            if task.is_replica:
+                reason = f"{peer.name} {fault}"
+                transitions.release_task(peer, task, reason, reason_code="machine_fault")
+            else:
+                store.set_assignee(task, UNASSIGNED)
 
 
 def get_local_capacity(peer: LocalPeer, *, is_own_task: bool = False) -> Capacity:
@@ -286,8 +308,10 @@ def get_local_capacity(peer: LocalPeer, *, is_own_task: bool = False) -> Capacit
     ]
     lease_ids = [task.lease_id for task in tasks.list_foreign(peer.address) if task.is_replica]
     slots = 0 if is_departing(peer.folder) else work.slots
+    fault = faults.get_fault(peer)
     return Capacity(
-        free_slots=max(slots - tasks.count_local_active(), 0),
+        fault=fault or None,
+        free_slots=0 if fault else max(slots - tasks.count_local_active(), 0),
         methods=tuple(methods[: limits.held_tasks_max]),
         labels=validate_topics(work.labels.split()),
         leases=tuple(lease_ids[: limits.held_tasks_max]),

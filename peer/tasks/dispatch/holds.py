@@ -88,10 +88,10 @@ def _retry_declined_tasks(peer: LocalPeer) -> None:
     tools: list[str] = []
     for name, neighbour in home.neighbours.all().items():
         work = get_advertised_capacity(neighbour)
-        current[name] = repr((work.revision, work.methods, work.engines))
+        current[name] = repr((work.revision, work.methods, work.engines, work.fault))
         tools += work.tools or ()
     capacity = json.loads(home.state.get(state_keys.CAPACITY) or b"{}")
-    current[peer.name] = repr((capacity.get("methods"), capacity.get("engines")))
+    current[peer.name] = repr([capacity.get(key) for key in ("methods", "engines", "fault")])
     current[_MEMBER_TOOLS] = hashlib.sha256(ascii(tools).encode()).hexdigest()
     previous = json.loads(home.state.get(state_keys.WORK_CONDITIONS) or "{}")
     changed = {name for name in current if current[name] != previous.get(name)}

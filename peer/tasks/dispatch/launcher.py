@@ -38,10 +38,12 @@ from peer.storage import state_keys
 from peer.storage.paths import get_home_root, write_private
 from peer.storage.statistics import list_task_roles
 from peer.tasks.dispatch.shell_logins import is_login_needed
+from peer.tasks.lifecycle import faults
 from peer.tasks.lifecycle.merge_state import list_ready_tasks
 from peer.tasks.workspace.in_use import list_tasks_with_workspace
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HomeError
+from soma_protocol.tasks import BUILTIN_METHODS
 
 MAX_IDLE_WAIT_MS = HOUR_MS  # A later tick starts a worker for tasks that are due after this.
 _WORKER_REQUEST = "worker.request"  # In the identity's directory.
@@ -122,7 +124,7 @@ def start_parallel_worker(peer: LocalPeer) -> None:
 
     A worker needs about a second to load and lock its slot. It then starts the next one itself.
     """
-    if not peer.home.tasks.has_open_task():
+    if not has_startable_task(peer):
         return
     now_ms = peer.clock.monotonic_ms()
     for slot in list_worker_slots(peer):
@@ -135,6 +137,21 @@ def start_parallel_worker(peer: LocalPeer) -> None:
         return
 
 
+def find_builtin_task(peer: LocalPeer) -> str:
+    """Return the ID of an open task that can run despite a fault, such as a report, or ""."""
+    tasks = peer.home.tasks.list_by_state(("open",))
+    return next(
+        (task.id for task in tasks if task.runs_here and task.method in BUILTIN_METHODS), ""
+    )
+
+
+def has_startable_task(peer: LocalPeer) -> bool:
+    """Return whether a local worker could start a task now."""
+    if not peer.home.tasks.has_open_task():
+        return False
+    return not faults.get_fault(peer) or bool(find_builtin_task(peer))
+
+
 def name_merge_lock(queue_id: str) -> str:
     """Return the name of the lock file that a worker holds while it runs a merge queue's step."""
     return f"merge-{queue_id}.lock"
@@ -143,8 +160,11 @@ def name_merge_lock(queue_id: str) -> str:
 def list_free_merge_queues(peer: LocalPeer) -> list[str]:
     """Return the ids of the merge queues that have a step to run, and no worker that runs one.
 
-    A task without a repository is a queue of its own, which has the task's id.
+    A task without a repository is a queue of its own, which has the task's id. No step runs
+    while the machine has a fault.
     """
+    if faults.get_fault(peer):
+        return []
     queue_ids = [task.code.queue or task.id for task in list_ready_tasks(peer)]
     return [
         queue_id
@@ -198,7 +218,7 @@ def _is_worker_needed(peer: LocalPeer) -> bool:
         and not lock.is_held(peer.folder, WAITING_LOCK)
     ):
         return True
-    candidate_slots = list_worker_slots(peer) if tasks.has_open_task() else occupied_slots
+    candidate_slots = list_worker_slots(peer) if has_startable_task(peer) else occupied_slots
     return any(not lock.is_held(peer.folder, slot_lock_name(slot)) for slot in candidate_slots)
 
 

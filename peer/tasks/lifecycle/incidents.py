@@ -1,7 +1,8 @@
 """Record the events of a task that concern a machine, so that the report can tell of them.
 
 A worker's incidents travel with its next event, and a coordinator's with the task's record. Unlike
-notes, they never reach the task's agent. They are claims for display, on which nothing depends.
+notes, they never reach the task's agent. They are claims for display. Only
+`peer.worker.fault_handling` acts on them, to fail a task, which any of its workers can do anyway.
 """
 
 from __future__ import annotations

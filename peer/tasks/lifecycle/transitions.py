@@ -245,6 +245,24 @@ def fail_attempt(peer: LocalPeer, task: Task, reason: str, *, is_permanent: bool
         return peer.home.tasks.apply_event(task, event, now_ms, **changes)
 
 
+def fail_at_limit(peer: LocalPeer, task: Task, reason: str) -> bool:
+    """Fail a task that has exceeded a limit, so that it does not exhaust one machine after another.
+
+    Returns:
+        False if the attempt is no longer current.
+    """
+    if task.is_replica:
+        return end_assignment(peer, task, "error", reason, reason_code="limit_exceeded")
+    return _commit_event(
+        peer,
+        task,
+        "failed permanently",
+        failed_attempts=task.failed_attempts + 1,
+        reason=reason,
+        reason_code="limit_exceeded",
+    )
+
+
 def fail_budgeted_attempt(peer: LocalPeer, task: Task, reason: str, *, is_spent: bool) -> bool:
     """Record the failure of an attempt to which the local peer gave a portion of the budgets.
 
@@ -378,6 +396,16 @@ def requeue_declined_task(
         False if the attempt is no longer current.
     """
     explanation = f"{peer.short_name(assignee)} declined: {reason}"
+    if reason_code == "machine_fault":
+        # A fault that ends with its attempt, such as too little room for a checkout, will recur.
+        earlier = peer.home.tasks.list_attempts(task)[:-1]
+        repeats = sum(
+            (attempt.worker or peer.address, attempt.outcome) == (assignee, "declined")
+            for attempt in earlier
+        )
+        delay_ms = min(repeats * _DECLINE_DELAY_STEP_MS, _MAX_DECLINE_DELAY_MS)
+        until_ms = peer.clock.wall_ms() + delay_ms
+        return release_task(peer, task, reason, until_ms, reason_code=reason_code)
     if reason_code not in _TEMPORARY_REASONS:
         needs_access = reason_code == "access_needed"
         return interrupt_attempt(peer, task, explanation, reason_code if needs_access else "")

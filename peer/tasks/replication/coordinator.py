@@ -341,6 +341,8 @@ def _end_attempt(
         transitions.requeue_declined_task(peer, task, worker, reason, event.reason_code)
     elif event.action == "give-up":
         transitions.give_up_attempt(peer, task, reason, metadata)
+    elif event.reason_code == "limit_exceeded":
+        transitions.fail_at_limit(peer, task, reason)
     elif event.action == "error":
         transitions.fail_budgeted_attempt(peer, task, reason, is_spent=is_spent)
     else:

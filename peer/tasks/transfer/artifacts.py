@@ -55,7 +55,7 @@ from peer.storage.tasks.transfers import (
     name_queue_subject,
 )
 from peer.tasks.equipment.selection import pack_personal_files, store_personal_files
-from peer.tasks.lifecycle import reviews
+from peer.tasks.lifecycle import faults, reviews
 from peer.tasks.lifecycle.merge_records import recall_landing
 from peer.tasks.transfer import attempt_logs, commit_transfer
 from peer.tasks.transfer.commit_verification import import_result, is_inherited, verify_claims
@@ -66,7 +66,7 @@ from peer.tasks.transfer.private_attachments import (
 from peer.tasks.workspace import copies
 from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol import limits
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import MachineFaultError, SomaError
 from soma_protocol.messages import Attachment, Item
 from soma_protocol.records import replace
 from soma_protocol.task_records import MergeQueueState, TaskCode
@@ -431,6 +431,7 @@ def unpack_received(peer: LocalPeer, task: Task) -> Task:
         try:
             _verify_commits(peer, queue, task.id, claims, commits)
         except SomaError as error:
+            faults.raise_if_faulty(peer, error, uses_git=True)
             coordinator = task.coordinator or peer.address
             is_former = bool(claims) and claims[0].channel.coordinator != coordinator
             is_former = is_former or any(is_inherited(queue, claim) for claim in claims)
@@ -545,7 +546,7 @@ def unpack_all(peer: LocalPeer) -> None:
         # After a failure, such as a full disk or a busy lock, the messages stay queued.
         with suppress(OSError, SomaError), commit_transfer.lock_transfers(peer):
             for transfer in peer.home.transfers.list_pending():
-                with suppress(OSError):
+                with suppress(OSError, MachineFaultError):
                     _unpack_transfer(peer, transfer)
 
 
@@ -581,6 +582,7 @@ def _unpack_transfer(peer: LocalPeer, transfer: PendingTransfer) -> None:
         elif queue is not None:
             _unpack_repository(peer, queue, transfer)
     except SomaError as error:
+        faults.raise_if_faulty(peer, error, uses_git=queue is not None)  # The message stays queued.
         reason = one_line(str(error), _MAX_REASON_CHARS)
         if transfer.purpose == "result":
             refusal = TransferError(transfer.attempt, reason, isinstance(error, ChangeRefusedError))
@@ -654,6 +656,7 @@ def _unpack_repository(peer: LocalPeer, queue: MergeQueue, transfer: PendingTran
     try:
         commit_transfer.import_bundles(peer, queue, channel, transfer.attachments)
     except SomaError as error:  # It is reported when one of the commits is needed.
+        faults.raise_if_faulty(peer, error, uses_git=True)
         refusal = TransferError(_EVERY_ATTEMPT, one_line(str(error), _MAX_REASON_CHARS))
     with peer.home.transaction():
         if commit_transfer.list_bundle_parts(transfer.attachments):

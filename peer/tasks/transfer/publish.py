@@ -20,7 +20,7 @@ from peer.mail.encryption import find_encryption_key
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.portions import get_reserved_portion
-from peer.tasks.lifecycle import leases, offers, transitions, updates
+from peer.tasks.lifecycle import faults, leases, offers, transitions, updates
 from peer.tasks.lifecycle.context_files import collect_context_files
 from peer.tasks.transfer import artifacts, records
 from peer.tasks.transfer.commit_transfer import CommitsMissingError
@@ -136,7 +136,8 @@ def _send_record(peer: LocalPeer, task: Task, address: str, *, may_pack: bool) -
     except CommitsMissingError:
         return False
     except (OSError, SomaError) as error:
-        if _is_assigned(task, address):
+        is_fault = faults.diagnose_failure(peer, error, uses_git=merge_queue is not None)
+        if _is_assigned(task, address) and not is_fault:
             reason = f"cannot send the task to {peer.short_name(address)}: {error}"
             is_permanent = isinstance(error, UsageError)
             transitions.fail_attempt(peer, task, one_line(reason, 300), is_permanent=is_permanent)
@@ -172,6 +173,7 @@ def _pack_attachments(
         task = artifacts.unpack_pending(peer, task)
         return task, artifacts.pack_artifacts(peer, task, address, "replica")
     except (OSError, SomaError) as error:
+        faults.raise_if_faulty(peer, error, uses_git=bool(task.code.queue))
         problem = f"{peer.name} could not send the task's files and commits: {error}"
     if not has_key:
         problem = f"the task's files and commits follow once {peer.name} knows your encryption key"

@@ -38,6 +38,7 @@ from peer.tasks.workspace.environments.store import discard_environment
 from peer.tasks.workspace.network_access import find_access_blocker
 from peer.tasks.workspace.repositories import load_clone, open_mirror, require_mirror
 from peer.tasks.workspace.repository_data import PASSES, locate_repository_data
+from peer.tasks.workspace.resources import ExceededLimit
 from peer.tasks.workspace.runner import (
     AccessNeededError,
     CheckBlockedError,
@@ -68,6 +69,7 @@ class CheckResult:
         is_flaky: Whether a check has failed on the same files before this pass.
         refusals: The resources that a failed run could not use; `hints` explains them.
         environment: The directory of the saved environment that a failed run reused, or "".
+        limit: The limit of this machine at which the run was stopped, if any.
     """
 
     status: int = 0
@@ -79,6 +81,7 @@ class CheckResult:
     is_flaky: bool = False
     refusals: tuple[Refusal, ...] = ()
     environment: str = ""
+    limit: ExceededLimit | None = None
 
     @property
     def has_failed_check(self) -> bool:
@@ -88,6 +91,8 @@ class CheckResult:
     def describe(self) -> str:
         """Return the reason for a failure as one line."""
         subject = f"{'setup' if self.is_setup else 'the check'} `{one_line(self.command, 120)}`"
+        if self.limit:
+            return f"{subject} {self.limit.message}"
         if self.status == TIMEOUT_STATUS:
             return f"{subject} timed out"
         return f"{subject} failed with exit code {self.status}"
@@ -119,6 +124,7 @@ def run_checks(
     Raises:
         CheckBlockedError: This machine's owner must provide a sandbox or approve access first.
         CheckStoppedError: `should_stop` returned True.
+        MachineFaultError: The run failed while this machine had a fault.
         OSError: The checkout or a process cannot be created.
         SomaError: Git failed.
     """
@@ -150,7 +156,7 @@ def run_checks(
             runner = replace(opened, is_for_user=not (tasks or queue.submitter))
             require_access(runner, queue)
             outcome = _run_in_checkout(runner, directory, queue, commit, commands, copies, reuse)
-        if outcome.has_failed_check and not (is_baseline or outcome.environment):
+        if outcome.has_failed_check and not (is_baseline or outcome.environment or outcome.limit):
             _store_result(failures[outcome.is_task_check], CheckResult())
         return outcome
 
@@ -200,7 +206,14 @@ def run_directory_check(
         with open_runner(peer, task, [task], RepositoryConfig(), log, should_stop) as (runner, _):
             end = runner.run_steps([Step(command)], directory, inputs=inputs)
         return CheckResult(
-            end.status, end.output, command, False, runner.sandbox_mode, True, refusals=end.refusals
+            end.status,
+            end.output,
+            command,
+            False,
+            runner.sandbox_mode,
+            True,
+            refusals=end.refusals,
+            limit=end.limit,
         )
 
     return _repeat_failure(run_once(), run_once, log)
@@ -223,7 +236,7 @@ def _repeat_failure(
     result: CheckResult, run_again: Callable[[], CheckResult], log: Callable[[str], None]
 ) -> CheckResult:
     # Repeating a timeout would hold up the whole queue for as long again.
-    if result.status in (0, TIMEOUT_STATUS):
+    if result.status in (0, TIMEOUT_STATUS) or result.limit:
         return result
     log(f"--- {result.describe()}; repeating it once")
     repeat = run_again()
@@ -320,7 +333,12 @@ def _run_in_checkout(
     result = _build_result(
         commands, positions[end.index], end.status, end.output, runner.sandbox_mode
     )
-    return replace(result, refusals=end.refusals, environment=environment if end.status else "")
+    return replace(
+        result,
+        refusals=end.refusals,
+        limit=end.limit,
+        environment=environment if end.status else "",
+    )
 
 
 def _build_result(

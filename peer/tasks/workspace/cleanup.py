@@ -21,6 +21,7 @@ from peer.platform.deletion import delete_tree, is_real_directory
 from peer.sandbox.files import open_untrusted_file, write_untrusted_file
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle import faults
 from peer.tasks.workspace.checkout import delete_checkout
 from peer.tasks.workspace.in_use import (
     expects_more_runs,
@@ -44,7 +45,7 @@ def release_workspaces(peer: LocalPeer) -> None:
     for task in list_tasks_with_workspace(peer):
         if task.is_finished:
             _release_workspace(peer, task)
-    if peer.folder is not None and not expects_more_runs(peer):
+    if peer.folder is not None and (faults.get_fault(peer) or not expects_more_runs(peer)):
         delete_spares(peer)
 
 

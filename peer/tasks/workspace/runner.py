@@ -28,14 +28,17 @@ from peer.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxAdditions, Sandbox
 from peer.sandbox.probe import update_sandbox_problem
 from peer.sandbox.process import TaskProcess, check_wrap_command
 from peer.sandbox.refusals import RefusalFinder
+from peer.tasks.lifecycle import faults
 from peer.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.tasks.policy.confinement import describe_missing_sandbox
-from soma_protocol.errors import HumanNeededError, SomaError
+from peer.tasks.workspace.resources import ExceededLimit, ResourceMonitor
+from soma_protocol.errors import HumanNeededError, MachineFaultError, SomaError
 from soma_protocol.records import record
 from soma_protocol.task_records import Refusal
 
 MAX_OUTPUT_LINES = 80
 MAX_OUTPUT_CHARS = 8_000
+_KILLED_STATUS = 137  # As a shell reports SIGKILL.
 _MINUTE_MS = 60_000
 _POLL_INTERVAL_S = 0.5
 _STOP_CHECK_INTERVAL_MS = 250
@@ -77,12 +80,14 @@ class StepResult:
         status: Its exit status.
         output: The end of its output.
         refusals: The resources that the steps could not use, if they failed.
+        limit: The limit of this machine at which they were stopped, if any.
     """
 
     index: int
     status: int
     output: str
     refusals: tuple[Refusal, ...] = ()
+    limit: ExceededLimit | None = None
 
 
 def build_unconfined_environment(peer: LocalPeer, *, is_trusted: bool) -> dict[str, str]:
@@ -160,6 +165,7 @@ class CommandRunner:
         log: Receives each line of output, and a heading for each step.
         should_stop: Polled several times a second.
         is_for_user: Whether the run belongs to no task, so that only the user sees its result.
+        monitor: The monitor of the attempt to which the run belongs, if any.
     """
 
     peer: LocalPeer
@@ -171,6 +177,7 @@ class CommandRunner:
     log: Callable[[str], None]
     should_stop: Callable[[], bool]
     is_for_user: bool = False
+    monitor: ResourceMonitor | None = None
 
     def require_shell(self, need: str) -> None:
         """Raise CheckBlockedError, which names the `need`, if no command may run here."""
@@ -199,10 +206,12 @@ class CommandRunner:
         Raises:
             CheckBlockedError: The commands need `sh` or a sandbox, and there is none.
             CheckStoppedError: `should_stop` returned True.
+            MachineFaultError: A step failed while the machine had a fault.
             OSError: The shell or the sandbox cannot be started.
         """
         self.require_shell("the command")
         sandbox: Sandbox | None = None
+        monitor = self.monitor or ResourceMonitor(self.peer, self.name, os.path.dirname(directory))
 
         def start(command: Sequence[str]) -> TaskProcess:
             if sandbox is not None:
@@ -224,10 +233,28 @@ class CommandRunner:
                         additions=additions,
                     )
                 )
+                monitor.directories.append(sandbox.scratch)
             finder = RefusalFinder(
                 self.peer, sandbox, may_probe=self.is_trusted or self.is_for_user
             )
-            result = _follow_steps(self, steps, start, finder, sandbox.scratch if sandbox else "")
+            scratch = sandbox.scratch if sandbox else ""
+            result = _follow_steps(self, steps, start, finder, scratch, monitor)
+            monitor.inspect_disks()
+        return self._attribute_failure(result, monitor)
+
+    def _attribute_failure(self, result: StepResult, monitor: ResourceMonitor) -> StepResult:
+        """Add an exceeded limit to a result, or raise an error if the steps are not to blame."""
+        if limit := monitor.exceeded:
+            self.log(limit.message)
+            output = f"{result.output}\n{limit.message}"[-MAX_OUTPUT_CHARS:]
+            return StepResult(max(result.index, 0), _KILLED_STATUS, output, limit=limit)
+        if result.status:
+            is_suspect = result.index < 0 and self.sandbox_mode == "on"
+            if (
+                fault := faults.diagnose_failure(self.peer, uses_sandbox=is_suspect)
+                or monitor.fault
+            ):
+                raise MachineFaultError(fault, faults.describe_remedy(fault))
         if result.index < 0:
             raise OSError(f"the command did not start: {one_line(result.output, 200)}")
         return result
@@ -239,6 +266,7 @@ def _follow_steps(
     start: Callable[[Sequence[str]], TaskProcess],
     finder: RefusalFinder,
     scratch: str,
+    monitor: ResourceMonitor,
 ) -> StepResult:
     marker = f"peer-step-{runner.peer.entropy.random_bytes(8).hex()}"
     last_lines = deque[str](maxlen=MAX_OUTPUT_LINES)
@@ -247,6 +275,7 @@ def _follow_steps(
     deadline_ms = checked_ms + runner.timeout_minutes * _MINUTE_MS
     has_timed_out = False
     process = start(build_shell_command("".join(_build_script(step, marker) for step in steps)))
+    monitor.roots.add(process.pid)
     try:
         process.write("", last=not any(step.on_start for step in steps))
         for line in process.read_lines(_POLL_INTERVAL_S):
@@ -269,7 +298,7 @@ def _follow_steps(
                 checked_ms = now_ms
                 if runner.should_stop():
                     raise CheckStoppedError("the check was stopped")
-            if has_timed_out := now_ms > deadline_ms:
+            if (has_timed_out := now_ms > deadline_ms) or monitor.poll():
                 break
     finally:
         process.write("", last=True)
