@@ -7,6 +7,7 @@ until a record confirms it, and is sent again to the next coordinator if the tas
 
 from __future__ import annotations
 
+from peer.tasks.lifecycle import faults
 from collections.abc import Container, Sequence
 from typing import Any
 
@@ -107,6 +108,8 @@ def send_submissions(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
             if _send_batch(peer, coordinator, tasks):
                 recipients.append(coordinator)
         except (OSError, SomaError) as error:
+            if faults.diagnose_failure(peer, error):
+                continue  # It is sent after the repair.
             with peer.home.transaction():
                 for task in tasks:
                     fail_submission(peer, task, str(error))

@@ -220,7 +220,9 @@ class CommandRunner:
                 environment = build_unconfined_environment(self.peer, is_trusted=self.is_trusted)
                 environment |= redirect_variables(environment, additions.clone, directory)
                 launch = Launch(command, directory, environment)
-            return start_process(self.peer, launch, self.name, self.lock_fd)
+            process = start_process(self.peer, launch, self.name, self.lock_fd)
+            monitor.roots.add(process.pid)
+            return process
 
         with ExitStack() as stack:
             if self.sandbox_mode == "on":
@@ -275,7 +277,6 @@ def _follow_steps(
     deadline_ms = checked_ms + runner.timeout_minutes * _MINUTE_MS
     has_timed_out = False
     process = start(build_shell_command("".join(_build_script(step, marker) for step in steps)))
-    monitor.roots.add(process.pid)
     try:
         process.write("", last=not any(step.on_start for step in steps))
         for line in process.read_lines(_POLL_INTERVAL_S):
