@@ -19,7 +19,9 @@ BUSY_TICK_INTERVAL_MS = 20_000  # Silence creates no file, so only a tick can no
 def is_ticking_often(peer: LocalPeer) -> bool:
     """Return whether this process ticks at least every `BUSY_TICK_INTERVAL_MS`."""
     return peer.is_resident and bool(
-        list_task_roles(peer.home.db) or peer.home.state.get(state_keys.IS_READING_REPLIES)
+        list_task_roles(peer.home.db)
+        or peer.home.state.get(state_keys.IS_READING_REPLIES)
+        or peer.home.problems.list_open("machine_fault")  # Only a tick notices the repair.
     )
 
 

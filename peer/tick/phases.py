@@ -413,7 +413,8 @@ def _sync_tasks(tick: _Tick) -> None:
         role.startswith(SQUAD_ROLE_PREFIX) for role in member.roles
     )
     has_offer = peer.settings.work.worker != "auto" or has_answering_agent(peer)
-    if in_squad or has_offer or statistics.has_any_task(peer.home.db):
+    has_fault = peer.home.problems.list_open("machine_fault")
+    if in_squad or has_offer or has_fault or statistics.has_any_task(peer.home.db):
         from peer.tasks.dispatch import announcements, assign, assignee, claims, holds
         from peer.tasks.lifecycle import leases
         from peer.tasks.replication import adoption, failover, lost_tasks, takeover

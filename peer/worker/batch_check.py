@@ -265,7 +265,7 @@ class BatchCheck:
         (member,) = self._stack
         if member.commits:
             # Repeating a timeout would hold up the queue.
-            is_repeatable = member.commit and result.status != TIMEOUT_STATUS
+            is_repeatable = member.commit and result.status != TIMEOUT_STATUS and not result.limit
             marker = f"{COMMIT_PREFIX}{member.commit}" if is_repeatable else ""
             track_failures(peer, member.task, result, self._fingerprint(member), marker)
         metadata = self._describe(member, project(CheckSummary, result, tree=member.tree))

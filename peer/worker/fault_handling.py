@@ -6,7 +6,7 @@ its lease, and saving is repeated until it works. An attempt that exceeds a limi
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import TypeVar
 
@@ -15,7 +15,7 @@ from peer.core.departure import is_departing
 from peer.core.local_peer import LocalPeer
 from peer.platform.deletion import delete_tree
 from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle import faults
+from peer.tasks.lifecycle import faults, merge_state
 from peer.tasks.lifecycle.incidents import record_incident
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.workspace.repository_data import delete_spares
@@ -162,3 +162,17 @@ def release_if_faulty(
         return None
     faults.record_fault_incident(peer, task, fault)
     return AttemptOutcome(error=f"{peer.name} {fault}", reason_code="machine_fault", retry_at_ms=0)
+
+
+def pause_queue_if_faulty(peer: LocalPeer, tasks: Sequence[Task], error: Exception) -> bool:
+    """Let the tasks of a failed merge step wait if the machine is to blame; return whether so."""
+    fault = faults.diagnose_failure(peer, error, uses_git=any(task.options.repo for task in tasks))
+    if not fault:
+        return False
+    with peer.home.transaction():
+        for task in tasks:
+            if not faults.get_fault(peer):  # It has ended with the step, and may recur with it.
+                reason = f"blocked: {peer.name} {fault}"
+                merge_state.postpone_task(peer, task, reason, "check_blocked", is_error=False)
+            faults.record_fault_incident(peer, task, fault)
+    return True

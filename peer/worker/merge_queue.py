@@ -30,7 +30,7 @@ from peer.storage.paths import make_private_folder
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.launcher import list_free_merge_queues, name_merge_lock
-from peer.tasks.lifecycle import baselines, merge_state
+from peer.tasks.lifecycle import baselines, faults, merge_state
 from peer.tasks.lifecycle.batching import BatchPlanner, Placement
 from peer.tasks.lifecycle.merge_batches import list_candidates
 from peer.tasks.merging.peer_branch import update_user_branch
@@ -44,7 +44,7 @@ from peer.tasks.verification.fingerprints import (
     fingerprint_directory,
 )
 from peer.tasks.workspace import checks
-from peer.tasks.workspace.cleanup import release_workspaces
+from peer.tasks.workspace.cleanup import delete_merged_files, release_workspaces
 from peer.tasks.workspace.repositories import (
     find_user_repository,
     join_merge_queue,
@@ -58,9 +58,10 @@ from peer.tasks.workspace.runner import (
     CheckBlockedError,
     CheckStoppedError,
 )
-from peer.tasks.workspace.worktree import delete_workspace, has_state
+from peer.tasks.workspace.worktree import has_state
 from peer.worker.attempt import find_work_blocker, open_task_log
 from peer.worker.batch_check import BatchCheck, KnownFailures, StackedResult, track_failures
+from peer.worker.fault_handling import pause_queue_if_faulty
 from peer.worker.methods import reload_settings
 from soma_protocol.errors import MachineFaultError, SomaError, UsageError
 from soma_protocol.records import project, replace
@@ -154,6 +155,8 @@ def _postpone_on_error(peer: LocalPeer, steps: Sequence[_Step]) -> Iterator[None
                     peer, step.task, f"blocked: {error}", code, is_error=False
                 )
     except (OSError, SomaError) as error:
+        if pause_queue_if_faulty(peer, [step.task for step in steps], error):
+            return
         is_error = not isinstance(error, CommitsMissingError)
         with peer.home.transaction():
             for step in steps:
@@ -183,7 +186,7 @@ def _delete_merged_workspaces(peer: LocalPeer, queue: MergeQueue) -> None:
         if task.code.merged and has_state(get_task_dir(peer, task.id))
     ]
     for task in merged:
-        delete_workspace(get_task_dir(peer, task.id))
+        delete_merged_files(get_task_dir(peer, task.id))
     if merged:
         release_unused_commits(peer, open_mirror(peer, queue))
 
@@ -280,6 +283,7 @@ class _Step:
             try:
                 join_merge_queue(peer, task)
             except UsageError as error:
+                faults.raise_if_faulty(peer, error, uses_git=True)
                 with peer.home.transaction():
                     merge_state.fail_task(peer, task, str(error))
             return False  # The task now belongs under its queue's lock.
@@ -290,6 +294,7 @@ class _Step:
         except SomaError as error:
             if task.state != "merging" or isinstance(error, CommitsMissingError):
                 raise
+            faults.raise_if_faulty(peer, error, uses_git=bool(task.options.repo))
             with peer.home.transaction():
                 if isinstance(error, ChangeRefusedError):
                     merge_state.record_failed_check(peer, None, task, str(error), None)

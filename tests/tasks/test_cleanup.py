@@ -110,3 +110,18 @@ def test_remote_worker_deletes_a_landed_workspace_once_it_is_unlocked(squad: Rem
         run_monitored_tick(worker)
         assert start.call_count == 1
     assert not list(folder.glob("repo*"))
+
+
+def test_every_machine_deletes_the_files_of_a_merged_task(squad: RemoteSquad) -> None:
+    """DISK-1."""
+    squad.shop.commit_files(PACKAGES)
+    large = "head -c 300000 /dev/zero"
+    script = f"{large} >debug.log; mkdir -p ../state-hand; {large} >../state-hand/session; {CHANGE}"
+    task = squad.submit(script, check="test -e lines")
+    squad.run_night(task)
+    squad.step(squad.worker)
+    release_workspaces(squad.worker)
+    squad.shop.cli("task", "merge", task.id, "--as", "core")
+    for peer in (squad.submitter, squad.coordinator, squad.worker):
+        squad.step(peer)
+        assert count_bytes(Path(get_task_dir(peer, task.id))) < 200_000

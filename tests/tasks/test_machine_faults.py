@@ -33,17 +33,17 @@ CHANGE = "echo 12 >cost; echo ok"
 
 @pytest.fixture(autouse=True)
 def fake_disks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let a file named `full` make the disk of its directory nearly full."""
+    """Let a file named `disk-filler` make the disk of its directory nearly full."""
 
     def read_space(path: str) -> disks.DiskSpace:
-        is_full = any((parent / "full").exists() for parent in (Path(path), *Path(path).parents))
+        is_full = any((parent / "disk-filler").exists() for parent in (Path(path), *Path(path).parents))
         return disks.DiskSpace(1 << 30, 1 << 20 if is_full else 1 << 29)
 
     monkeypatch.setattr(disks, "read_disk_space", read_space)
 
 
 def locate_filler(peer: LocalPeer) -> Path:
-    return Path(peer.folder or "", "full")
+    return Path(peer.folder or "", "disk-filler")
 
 
 def assert_unharmed(peer: LocalPeer, task: Task, machine: LocalPeer) -> None:
@@ -74,7 +74,10 @@ def test_database_releases_the_reserve_on_a_full_disk(tmp_path: Path) -> None:
     fill_reserve(str(tmp_path), 1 << 18)
     with database.transaction():
         assert os.listdir(tmp_path / RESERVE_DIR)
-    with patch.object(disks, "read_disk_space", return_value=disks.DiskSpace(free_inodes=0)), database.transaction():
+    with (
+        patch.object(disks, "read_disk_space", return_value=disks.DiskSpace(free_inodes=0)),
+        database.transaction(),
+    ):
         assert not os.listdir(tmp_path / RESERVE_DIR)
 
 
@@ -178,7 +181,7 @@ def test_agent_that_only_claims_a_full_disk_loses_its_attempt(shop: RepositoryPe
 @pytest.mark.integration
 def test_task_fails_when_disks_fill_wherever_it_runs(squad: RemoteSquad) -> None:
     """LIMIT-2."""
-    task = squad.submit("touch ../../../full; exit 1", on="")
+    task = squad.submit("touch ../../../disk-filler; exit 1", on="")
     for _ in range(3):
         squad.step(squad.coordinator, squad.worker)
         locate_filler(squad.coordinator).unlink(missing_ok=True)

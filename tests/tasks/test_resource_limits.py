@@ -20,7 +20,7 @@ __all__ = ["shop", "squad"]
 EXCESSES = {
     "minutes=1": "sleep 60",
     "processes=6": "for n in 1 2 3 4 5 6; do env -i sleep 60 & done; wait",
-    "memory_mb=30": f'{sys.executable} -c "import os, time; x = os.urandom(40 << 20); time.sleep(60)"',
+    "memory_mb=30": f'{sys.executable} -c "import os, time; x=os.urandom(40<<20); time.sleep(60)"',
     "free_disk_mb=2": "head -c 5000000 /dev/urandom >huge; sleep 60",
 }
 

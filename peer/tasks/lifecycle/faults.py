@@ -35,7 +35,7 @@ BROKEN_SANDBOX = "has a broken sandbox"
 MIN_FREE_INODES = 500
 
 _REMEDIES = {
-    LOW_DISK: "free up space in its home and temporary directories",
+    LOW_DISK: "free up space on its disks",
     NO_INODES: "delete files from its disk",
     OVER_QUOTA: "free up space or raise the quota",
     READ_ONLY: "remount the disk as writable",
@@ -60,7 +60,7 @@ _RESERVE_BYTES = 2 << 20  # Scheduled ticks write far less than a service.
 
 def describe_remedy(fault: str) -> str:
     """Return the fix for a fault of any machine."""
-    return _REMEDIES.get(fault, "run `peer doctor` on it")
+    return _REMEDIES.get(fault, "check that machine")
 
 
 def list_disk_floors(peer: LocalPeer) -> dict[str, int]:

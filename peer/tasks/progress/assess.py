@@ -253,6 +253,9 @@ def _find_recorded_obstacle(peer: LocalPeer, task: Task) -> Progress | None:
             name = peer.short_name(attempts[-1].worker or peer.address)
         detail = task.reason.removeprefix("blocked: ")
         return Progress("stalled", code, name, _BLOCKING_REASONS[code], remedy, detail)
+    is_delayed = task.state == "waiting" and task.not_before_ms > peer.clock.wall_ms()
+    if code == "machine_fault" and is_delayed:
+        return Progress("stalled", "fault", "", "a machine keeps failing", remedy, task.reason)
     is_postponed = task.state == "waiting" and task.reason and not task.open_dependencies
     # The merge queue keeps trying, as it does while commits are on their way.
     is_postponed = is_postponed and not (task.code.needs_baseline and not task.interruptions)

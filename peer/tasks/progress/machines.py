@@ -23,7 +23,7 @@ from peer.tasks.dispatch.engine_offers import (
     offers_engine,
     split_engine_option,
 )
-from peer.tasks.lifecycle import leases
+from peer.tasks.lifecycle import faults, leases
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.policy.workers import accepts_tasks
 from peer.tasks.progress.model import Progress, ProgressState
@@ -48,7 +48,7 @@ def find_absence(peer: LocalPeer, name: str, submitter: str = "") -> Progress | 
         remedy = "a steward can run `peer resume`"
         return Progress("stalled", "halted", name, f"{name} is halted", remedy)
     if name == peer.name:
-        return _convert_fault(name, leases.get_own_fault(peer))
+        return _convert_fault(name, faults.get_fault(peer) or leases.get_own_fault(peer))
     if leases.has_left(peer, address):
         reason = f"{name} has left or was removed"
         return Progress("stalled", "removed", name, reason, "see `peer member list`")
@@ -80,7 +80,7 @@ def _suggest_doctor(name: str) -> str:
 def _convert_fault(name: str, fault: str | None) -> Progress | None:
     if not fault:
         return None
-    remedy = f"repair {name}; the work then resumes"
+    remedy = f"{faults.describe_remedy(fault)}; the work then resumes"
     return Progress(
         "stalled", "fault", name, f"{name} cannot work", remedy, f"it {one_line(fault, 140)}"
     )

@@ -7,7 +7,6 @@ until a record confirms it, and is sent again to the next coordinator if the tas
 
 from __future__ import annotations
 
-from peer.tasks.lifecycle import faults
 from collections.abc import Container, Sequence
 from typing import Any
 
@@ -18,7 +17,7 @@ from peer.storage import state_keys
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import UNASSIGNED, PendingCommand, Task
 from peer.tasks.budgets import limits
-from peer.tasks.lifecycle import leases, updates
+from peer.tasks.lifecycle import faults, leases, updates
 from peer.tasks.policy.delegates import choose_delegates
 from peer.tasks.policy.succession import sign_succession
 from peer.tasks.transfer import allowances, artifacts, notifiers, records

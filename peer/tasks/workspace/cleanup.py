@@ -16,7 +16,7 @@ from itertools import islice
 from peer.core import lock
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import ATTEMPT_LOCK, list_open_attempts
-from peer.core.task_paths import AGENT_STATE, OMITTED_DIR, get_task_dir
+from peer.core.task_paths import AGENT_STATE, INPUTS, OMITTED_DIR, get_task_dir
 from peer.platform.deletion import delete_tree, is_real_directory
 from peer.sandbox.files import open_untrusted_file, write_untrusted_file
 from peer.storage.paths import make_private_folder
@@ -31,7 +31,7 @@ from peer.tasks.workspace.in_use import (
 from peer.tasks.workspace.private_copy import is_recyclable, recycle_copy
 from peer.tasks.workspace.repository_data import delete_spares
 from peer.tasks.workspace.setup import list_excluded_paths, locate_workspace
-from peer.tasks.workspace.worktree import WorkspaceState, load_state, store_state
+from peer.tasks.workspace.worktree import WorkspaceState, delete_workspace, load_state, store_state
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 
@@ -65,6 +65,14 @@ def make_room_for_workspace(peer: LocalPeer, task: Task) -> None:
     ]
     if len(queued) > MAX_QUEUED_WORKSPACES:
         _release_workspace(peer, queued[-1])
+
+
+def delete_merged_files(folder: str) -> None:
+    """Delete all that a merged task's folder keeps only for a further attempt."""
+    for name in glob.glob(f"{AGENT_STATE}-*", root_dir=folder):
+        delete_tree(os.path.join(folder, name))
+    delete_tree(os.path.join(folder, INPUTS))
+    delete_workspace(folder)
 
 
 def _release_workspace(peer: LocalPeer, task: Task) -> None:
