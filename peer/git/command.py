@@ -292,6 +292,8 @@ class Git:
 
 def _find_disk_error(messages: str) -> OSError | None:
     """Return the error of a full disk that git has reported, whose clean-up may have hidden it."""
+    if "fsck error" in messages:  # Git then quotes another peer's object, which can say anything.
+        return None
     for code in (errno.ENOSPC, errno.EDQUOT):
         if any(line.endswith(f": {os.strerror(code)}") for line in _ERROR_LINE.findall(messages)):
             return OSError(code, os.strerror(code))

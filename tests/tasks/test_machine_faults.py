@@ -36,7 +36,9 @@ def fake_disks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let a file named `disk-filler` make the disk of its directory nearly full."""
 
     def read_space(path: str) -> disks.DiskSpace:
-        is_full = any((parent / "disk-filler").exists() for parent in (Path(path), *Path(path).parents))
+        is_full = any(
+            (parent / "disk-filler").exists() for parent in (Path(path), *Path(path).parents)
+        )
         return disks.DiskSpace(1 << 30, 1 << 20 if is_full else 1 << 29)
 
     monkeypatch.setattr(disks, "read_disk_space", read_space)
@@ -55,7 +57,7 @@ def assert_unharmed(peer: LocalPeer, task: Task, machine: LocalPeer) -> None:
 
 def test_unstarted_attempt_moves_to_another_member(monkeypatch: pytest.MonkeyPatch) -> None:
     """FAULT-1."""
-    network = make_squad_network("scout", "librarian")
+    network = make_squad_network("core", "scout", "librarian")
     task = dispatch_task(network, "count", squad="dev")
     network.run_rounds(2)
     healthy, faulty = sorted(
