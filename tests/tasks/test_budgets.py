@@ -470,7 +470,7 @@ def test_huge_numbers_from_a_coordinator_or_submitter_overflow_nothing() -> None
     core, librarian = network.peers["core"], network.peers["librarian"]
     task = send_task(network)
     largest = limits.int_abs_max
-    amounts = {"tokens": largest, "micro_usd": largest}
+    amounts: dict[str, Any] = {"tokens": largest, "micro_usd": largest}
     terms = Allowance(opened_at=largest, revision=largest, share_micro_usd=largest, **amounts)
     event = TaskEvent(task=task.id, term=1, action="sync", allowance=terms)
     queue_forged_item(core, "librarian", event)

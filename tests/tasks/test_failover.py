@@ -287,7 +287,7 @@ def test_coordinators_together_use_a_budget_without_exceeding_it(
         path.write_text(f'squad = "dev"\nbudget = {8 * is_plan}\n{entries}')
         submit_plan_file(squad["core"], str(path))
     monkeypatch.setattr(checkpoints, "list_due_updates", lambda peer: [])
-    costs = []
+    costs = list[int]()
 
     def spend(peer: LocalPeer, task: Task) -> AttemptOutcome:
         if find_exhausted_budget(peer, task) is None:

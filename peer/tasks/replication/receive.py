@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
+from peer.storage import state_keys
 from peer.storage.tasks.rows import LOCAL_PEER, Task
 from peer.tasks.dispatch import assignee, claims
 from peer.tasks.policy import stolen_keys
@@ -107,6 +108,8 @@ def _receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:
         return None
     if handle := _REQUEST_HANDLERS.get(event.action):
         handle(peer, task, author, event)
+        if task is not None and event.term == task.term:  # A replaced coordinator may be alive.
+            peer.home.state.delete(state_keys.PRESUMED_SILENT_AT[author])
         return None
     if event.action in (*commands.ACTIONS, "sync"):
         return _receive_command(peer, task, author, event)

@@ -186,9 +186,9 @@ def pack_checkpoint(peer: LocalPeer, task: Task, standby: str) -> tuple[Attachme
     if queue is None or task.succession is None or task.code.merged:
         return attachments
     mirror = open_mirror(peer, queue)
+    root = task.succession.root or queue.state.root
     # A commit that was merely named here could belong to another of the user's branches.
     task = unpack_received(peer, task) if peer.home.transfers.list_claims(task.id) else task
-    root = task.succession.root or queue.state.root
     named = {root, *(commit for commit, _ in _list_task_commits(task, "replica"))}
     stored = commit_transfer.filter_stored_commits(mirror, named)
     if not stored - {root}:
