@@ -23,6 +23,7 @@ from peer.tasks.transfer import notifiers, submissions
 from peer.views.notifiers import summarize_notifiers
 from peer.worker.loop import run_slot
 from soma_protocol.errors import HumanNeededError
+from tests.support import homes
 from tests.support.servers.json_server import serve_json
 from tests.support.tasks.network import (
     STUB_ENGINE_SETTINGS,
@@ -113,10 +114,10 @@ class Night:
         self.updates.append({"update_id": len(self.updates), "message": message})
 
     def get(self, name: str, task: Task) -> Task:
-        return self[name].home.tasks.get(task.id)
+        return homes.get_task(self[name], task.id)
 
     def list_notes(self, name: str, task: Task) -> list[str]:
-        return [note.text for note in self[name].home.tasks.list_notes(self.get(name, task))]
+        return [note.text for note in homes.list_task_notes(self[name], self.get(name, task))]
 
     def list_senders(self, part: str = "") -> list[str]:
         return [name for name, text in self.sent if part in text]
@@ -277,9 +278,7 @@ def test_targets_are_encrypted_and_a_removed_one_is_not_used(night: Night) -> No
     night.configure("kay", "webhook")
     task = night.submit()
     assert SECRET in str(notifiers.load_states(night["scout"]))
-    database = night["scout"].home.db
-    for (table,) in database.read("SELECT name FROM sqlite_master WHERE type = 'table'"):
-        assert SECRET not in str([*map(tuple, database.read(f"SELECT * FROM '{table}'"))])
+    assert SECRET not in str(homes.dump_tables(night["scout"]))
     night.configure("kay")
     notifiers.share_targets(night["kay"])
     night.run(*SERVERS, work=True)

@@ -165,8 +165,8 @@ BODIES: tuple[Body, ...] = (
         task=TASK_RECORD, epoch=SALT, assignment=Assignment(lease_ms=1, context_files={"a": "b"})
     ),
     TaskEvent(task=SALT, term=1, attempt=1, action="result", text="cleaned"),
-    TaskNotifier(ciphertext="AAAA"),
     TaskCommits(coordinator="core@lab.eu", submitter="scout@lab.eu", repository=SALT),
+    TaskNotifier(ciphertext="AAAA"),
     Encrypted(ephemeral_key=CORE.key, ciphertext="c2VhbGVk"),
 )
 

@@ -12,7 +12,7 @@ from peer.core.caller import UNREGISTERED, Caller
 from peer.core.local_peer import LocalPeer
 from peer.formatting.status import format_status
 from peer.integrations.mcp import server
-from peer.integrations.notifications.content import list_action_notifications
+from peer.integrations.notifications.task_events import list_notifications
 from peer.stewards.halts import sign_halt
 from peer.storage.problems import ProblemKind
 from peer.tasks.lifecycle.outcome import AttemptOutcome
@@ -62,7 +62,7 @@ def assert_views_agree(peer: LocalPeer, *kinds: ActionKind) -> None:
     sections = {section.name for section in build_briefing(peer).sections}
     assert bool(sections & {"action_items", "approvals", "questions", "votes"}) == bool(items)
     critical = [item for item in items if item.severity == "critical"]
-    assert len(list(list_action_notifications(peer))) == len(critical)
+    assert len(list(list_notifications(peer))) == len(critical)
 
 
 def read_as_agent(peer: LocalPeer) -> str:

@@ -9,7 +9,7 @@ import pytest
 from peer.api.peer import Peer
 from peer.core.local_peer import LocalPeer
 from peer.formatting.tasks import format_task_details, format_task_outcome
-from peer.integrations.notifications.content import list_action_notifications
+from peer.integrations.notifications.task_events import list_notifications
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.learning.lessons import publish_lessons_now
 from peer.tasks.lifecycle.context_files import collect_context_files
@@ -67,13 +67,13 @@ def test_every_view_of_a_result_states_its_evidence(core: LocalPeer, evidence: E
 
 def test_results_with_equal_evidence_share_an_item_but_not_a_notification(core: LocalPeer) -> None:
     add_result(core, "tests_changed")
-    [first] = list_action_notifications(core)
+    [first] = list_notifications(core)
     assert CHANGED_TEST in first.text
     add_result(core, "tests_changed")
     for _ in range(10):
         add_result(core, "unchecked")
     assert list_kinds(core) == ["unaccepted", "unaccepted"]
-    assert [entry == first for entry in list_action_notifications(core)] == [True, False]
+    assert [entry == first for entry in list_notifications(core)] == [True, False]
 
 
 def test_checked_result_with_a_self_running_file_is_not_ready_to_merge(core: LocalPeer) -> None:

@@ -21,7 +21,7 @@ from peer.agents.selection.status import get_cooldown
 from peer.core.config import settings, settings_editor
 from peer.core.task_paths import LOG, get_task_dir
 from peer.core.version import python_command
-from peer.integrations.notifications.content import list_action_notifications
+from peer.integrations.notifications.task_events import list_notifications
 from peer.platform.process_trees import find_recorded_groups
 from peer.sandbox.process import locate_group_records
 from peer.storage.tasks.options import TaskOptions
@@ -561,5 +561,5 @@ def test_notification_that_shortens_a_request_names_the_command_that_shows_it(
     harness.save_setting("work.tools", "Edit")
     harness.agent.write_script([{"ask": build_command(f"make test{' ' * 2_000}; make deploy")}])
     short_id = harness.run_task().id[:8]
-    [question] = [item for item in list_action_notifications(harness.peer) if item.asking_task]
+    [question] = [item for item in list_notifications(harness.peer) if item.asking_task]
     assert f"peer task show {short_id}" in question.text
