@@ -65,7 +65,6 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
     awaited = [other for other in dependencies if is_waiting and not other.is_finished]
     if task.state == "failed" and task.open_dependencies:
         awaited = [other for other in dependencies if other.state in ("failed", "cancelled")]
-    code = task.code
     is_asking = task.state == "needs_input" and not is_paused_by_baseline(task)
     has_start_time = task.state == "scheduled" or (is_waiting and task.not_before_ms)
     state, reason = get_displayed_state(peer, task)
@@ -93,8 +92,8 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         coordinator=_name_peer(peer, task.coordinator),
         worker=_name_peer(peer, attempts[-1].worker) if attempts else None,
         after=tuple(dependency.id for dependency in dependencies),
-        commit=code.landed[-1] if code.landed else None,
-        merged=task.is_merged and bool(code.landed) and not is_reverted(peer, task),
+        commit=task.code.landed[-1] if task.code.landed else None,
+        merged=task.is_merged and bool(task.code.landed) and not is_reverted(peer, task),
         reverted=is_reverted(peer, task),
         stranded=is_stranded(peer, task),
         pending_action=task.pending_action,
