@@ -24,9 +24,10 @@ from peer.views.progress import list_pending_tasks, list_progress_items
 def list_stall_items(peer: LocalPeer, others: Sequence[ActionItem]) -> list[ActionItem]:
     """Return one urgent item for each cause of a stall. `others` are the local action items."""
     tasks = [task for task in list_pending_tasks(peer) if may_notify(peer, task)]
+    items = [*_list_dead_coordinators(peer), *(item for item in others if item.kind == "stalled")]
     # The targets of another machine do not get the local items that would explain a stall.
-    known = () if any(task.is_foreign for task in tasks) else others
-    items = [*_list_dead_coordinators(peer), *list_progress_items(peer, tasks, known)]
+    if any(task.is_foreign for task in tasks):
+        items += list_progress_items(peer, tasks)
     return [*{item.subject: item for item in items if item.severity == "critical"}.values()]
 
 

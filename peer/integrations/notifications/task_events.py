@@ -72,7 +72,7 @@ def _list_senders(peer: LocalPeer, task: Task) -> tuple[str, ...]:
 
 def _convert_item(peer: LocalPeer, item: ActionItem) -> Notification:
     notification = build_item_notification(peer, item)
-    if item.kind not in _SHARED_KINDS:
+    if item.kind not in _SHARED_KINDS or not peer.home.tasks.exists(item.task_id):
         return notification
     task = peer.home.tasks.get(item.task_id)
     if not (senders := _list_senders(peer, task)):
