@@ -27,6 +27,7 @@ from peer.views.models import ActionItem
 from peer.views.progress import list_explaining_kinds
 from peer.views.tasks import list_task_items
 from soma_protocol import DAY_MS
+from soma_protocol.errors import NotFoundError
 from soma_protocol.task_messages import TaskRecord
 from soma_protocol.tasks import PLAN
 
@@ -72,9 +73,12 @@ def _list_senders(peer: LocalPeer, task: Task) -> tuple[str, ...]:
 
 def _convert_item(peer: LocalPeer, item: ActionItem) -> Notification:
     notification = build_item_notification(peer, item)
-    if item.kind not in _SHARED_KINDS or not peer.home.tasks.exists(item.task_id):
+    if item.kind not in _SHARED_KINDS:
         return notification
-    task = peer.home.tasks.get(item.task_id)
+    try:
+        task = peer.home.tasks.get(item.task_id)
+    except NotFoundError:  # A tick can delete an old task during the scan.
+        return notification
     if not (senders := _list_senders(peer, task)):
         return notification
     key = f"{item.kind}:{task.id}:{task.attempt}"
