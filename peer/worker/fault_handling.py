@@ -129,6 +129,8 @@ def attribute_outcome(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutco
         with suppress(HomeError), peer.home.transaction():
             record_incident(peer, task, "limit", f"stopped an attempt at {limit.description}")
         return AttemptOutcome(error=error, reason_code="limit_exceeded", metadata=metadata)
+    if monitor.fault:  # No tick may have been able to record it.
+        faults.record_fault_incident(peer, task, monitor.fault)
     if not has_failed or peer.home.tasks.get_by_row_id(task.row_id).state != "running":
         return outcome
     if monitor.has_disk_filled:

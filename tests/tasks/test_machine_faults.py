@@ -190,3 +190,12 @@ def test_task_fails_when_disks_fill_wherever_it_runs(squad: RemoteSquad) -> None
         locate_filler(squad.worker).unlink(missing_ok=True)
     squad.run_night(task, state="failed")
     assert squad.shop.reload(task).reason_code == "limit_exceeded"
+
+
+@pytest.mark.integration
+def test_fault_that_an_agent_outlasts_is_reported(shop: RepositoryPeer) -> None:
+    task = shop.add_task()
+    shop.run_until_idle(f"touch {locate_filler(shop.peer)}; {CHANGE}")
+    locate_filler(shop.peer).unlink()
+    shop.run_merge_queues()
+    assert_unharmed(shop.peer, task, shop.peer)

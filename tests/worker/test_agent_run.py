@@ -348,7 +348,7 @@ def test_agent_is_reported_busy_stuck_or_idle_according_to_its_output_and_silenc
 
     monkeypatch.setattr(TaskProcess, "read_lines", read_lines)
     monkeypatch.setattr(TaskProcess, "write", lambda self, text, last=False: inputs.append(text))
-    monkeypatch.setattr(TaskProcess, "__init__", lambda *args: None)
+    monkeypatch.setattr(TaskProcess, "__init__", lambda self, *args: setattr(self, "pid", -1))
     monkeypatch.setattr(TaskProcess, "stop", lambda self: 0)
     harness.run_worker()
     assert states == ["warm", "busy", "busy", "busy", "stuck", "stuck", "compacted", "idle"]
