@@ -11,6 +11,7 @@ of the names in the roster, so they differ for any names and any start times.
 from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
+from peer.core.push_turns import TURN_CYCLE_MS, get_turn_wait_ms
 from peer.governance.authorization import get_authorization
 from peer.storage import Home, state_keys
 from peer.storage.mail.sent import UnsentMonitor
@@ -21,9 +22,8 @@ MAX_DEFERRAL_MS = 10 * 60_000  # Longer than the usual time between two heartbea
 # A coordinator throttles its records when twice as many pages lack a receipt.
 MAX_DEFERRED_PAGES = limits.stream_pages_unreceipted_max // 4
 MAX_MEMBERS_WITHOUT_TURNS = 6
-# This divides the default interval, so a member's heartbeats stay evenly spaced.
-TURN_CYCLE_MS = 150_000
-_MAX_TURN_DELAY_MS = 45_000  # After a sleep or an outage, a member waits for its next turn.
+_MAX_TURN_DELAY_MS = 12_000  # A later push would meet that of the next member.
+_MAX_REPEATED_TURN_DELAY_MS = 120_000  # A machine that is always slow must not stay silent.
 
 
 def defer_item(peer: LocalPeer, item_id: str) -> None:
@@ -68,6 +68,7 @@ def update_deadline(peer: LocalPeer, *, has_pushed: bool) -> None:
         has_writes = home.sent.list_deferred_audiences() or home.received.list_due_receipts()
         if has_pushed:
             home.state.delete(state_keys.HEARTBEAT_DUE_AT)
+            home.state.delete(state_keys.HAS_MISSED_TURN)
         if has_pushed or not has_writes:
             home.state.delete(state_keys.PUSH_DUE_AT)
         if has_writes:
@@ -100,12 +101,6 @@ def assign_turn(peer: LocalPeer) -> None:
             state.put(state_keys.TURN_OFFSET_MS, offset_ms)
 
 
-def get_turn_wait_ms(home: Home, now_ms: int) -> int | None:
-    """Return the time until a member's next turn, or None if its cluster takes no turns."""
-    offset_ms = home.state.get(state_keys.TURN_OFFSET_MS)
-    return (offset_ms - now_ms) % TURN_CYCLE_MS if offset_ms else None
-
-
 def get_max_turn_wait_ms(home: Home) -> int:
     """Return the time that a promised heartbeat interval must allow for waiting for a turn."""
     return TURN_CYCLE_MS if home.state.get(state_keys.TURN_OFFSET_MS) else 0
@@ -116,8 +111,12 @@ def take_turn(peer: LocalPeer) -> bool:
     now_ms = peer.clock.wall_ms()
     wait_ms = get_turn_wait_ms(peer.home, now_ms)
     delay_ms = now_ms - peer.home.state.get(state_keys.HEARTBEAT_DUE_AT)
-    if not wait_ms or 0 <= delay_ms < _MAX_TURN_DELAY_MS:
+    has_missed_turn = peer.home.state.get(state_keys.HAS_MISSED_TURN)
+    max_delay_ms = _MAX_REPEATED_TURN_DELAY_MS if has_missed_turn else _MAX_TURN_DELAY_MS
+    if not wait_ms or 0 <= delay_ms < max_delay_ms:
         return True
     with peer.home.transaction(durable=False):
+        if 0 <= delay_ms < TURN_CYCLE_MS:
+            peer.home.state.put(state_keys.HAS_MISSED_TURN, 1)
         peer.home.state.put(state_keys.HEARTBEAT_DUE_AT, now_ms + wait_ms)
     return False

@@ -8,8 +8,8 @@ from contextlib import closing, suppress
 
 from peer.core.clock import SystemClock
 from peer.core.config.settings import load_settings
+from peer.core.push_turns import get_turn_wait_ms
 from peer.core.schedule import Timetable
-from peer.delivery.pushes import get_turn_wait_ms
 from peer.scheduling.log import trim_log
 from peer.storage import open_home_in
 from peer.storage.paths import Identity, is_git_url

@@ -107,6 +107,7 @@ PAUSE_REASON = TextKey("pause_reason")
 HEARTBEAT = BytesKey("heartbeat")  # The last one that was signed.
 HEARTBEAT_SEQ = IntKey("heartbeat_seq")
 HEARTBEAT_DUE_AT = IntKey("heartbeat_due_at")  # The turn for which an idle daemon waits.
+HAS_MISSED_TURN = IntKey("has_missed_turn")
 TURN_OFFSET_MS = IntKey("turn_offset_ms")  # Zero if the members take no turns.
 PUSH_DUE_AT = IntKey("push_due_at")  # The deadline of the deferred writes.
 RECEIPTS_DUE = IntKey("receipts_due")  # A flag: a new epoch owes every member a receipt.

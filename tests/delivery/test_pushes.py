@@ -8,14 +8,17 @@ from pathlib import Path
 import pytest
 
 from peer.core.local_peer import load_announced_interval_ms
+from peer.core.push_turns import TURN_CYCLE_MS
 from peer.delivery import pushes
 from peer.knowledge.feedback import record_feedback
 from peer.mail.send import send_items
+from peer.storage import state_keys
 from peer.tasks.lifecycle import updates
 from peer.tasks.progress.assess import has_unsent_messages_for
 from soma_protocol.errors import ShareError
 from soma_protocol.messages import Insight
 from soma_protocol.task_messages import TaskEvent
+from tests.support import homes
 from tests.support.daemon_loop import MINUTE_MS, LoopHarness
 from tests.support.network import Network, make_network
 from tests.support.pushes import PushCounter, count_busiest_minute
@@ -68,7 +71,7 @@ def test_plan_needs_few_pushes_and_no_handover_waits(tmp_path: Path, is_chained:
         tick_daemons(network)
         for peer in network.peers.values():
             run_ready_tasks(peer)
-    assert network.peers["kay"].home.tasks.count_by_state() == {"done": TASKS}
+    assert homes.count_tasks(network.peers["kay"]) == {"done": TASKS}
     assert len(remote.pushes) <= 2 * TASKS + 3, remote.pushes
 
 
@@ -160,3 +163,14 @@ def test_ten_idle_daemons_that_start_together_take_turns(start_ms: int) -> None:
         assert max(later - earlier for earlier, later in pairwise(times_ms)) <= promised_ms
         all_times_ms += times_ms
     assert count_busiest_minute(all_times_ms) <= 5
+
+
+def test_slow_daemon_skips_one_turn_but_not_the_next() -> None:
+    network = make_network()
+    core = network.peers["core"]
+    homes.set_value(core, state_keys.TURN_OFFSET_MS, network.clock.wall_ms() % TURN_CYCLE_MS + 1)
+    assert not pushes.take_turn(core)
+    network.clock.advance(30_000)
+    assert not pushes.take_turn(core)
+    network.clock.advance(TURN_CYCLE_MS)
+    assert pushes.take_turn(core)

@@ -6,14 +6,19 @@ import os
 import shlex
 import shutil
 import subprocess
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from peer.core.clock import SystemClock
 from peer.core.git_remote.access import check_move_destination
-from peer.storage.paths import Identity
+from peer.scheduling.spread import compute_jitter_ms
+from peer.storage import open_home_in, state_keys
+from peer.storage.paths import Identity, read_identity
 from soma_protocol.errors import UsageError
 from soma_registry.git.url import DEFAULT_REF
+from tests.support import homes
 from tests.support.git_team import INIT_OPTIONS, GitTeam, list_texts, make_machine
 from tests.support.peer_cli import PeerCli
 from tests.support.servers.git_servers import HttpsGitServer, SshGitServer
@@ -280,3 +285,13 @@ def test_machine_with_two_agents_pushes_once_per_tick(team: GitTeam, https_serve
     https_server.reset_traffic()
     [report] = team.kay("tick", "--all", "--json").json
     assert (report["received"], https_server.traffic.attempted_pushes) == (2, 1)
+
+
+def test_scheduled_tick_waits_for_its_turn(team: GitTeam, monkeypatch: pytest.MonkeyPatch) -> None:
+    """GIT-12."""
+    [folder] = map(str, team.scout.home.glob("peers/scout*"))
+    with closing(open_home_in(folder)) as home:
+        homes.set_value(home, state_keys.TURN_OFFSET_MS, 135_000)
+    monkeypatch.setattr(SystemClock, "wall_ms", lambda self: 301_000)
+    monkeypatch.setenv("PEER_SCHEDULE_SPREAD_S", "60")
+    assert compute_jitter_ms(folder, read_identity(folder)) == 134_000
