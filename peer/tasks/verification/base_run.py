@@ -23,7 +23,7 @@ from typing import NamedTuple
 from peer.git.merge_trees import merge_trees
 from peer.git.mirror import TaskMirror
 from peer.git.saved_work import limit_file_list
-from peer.git.trees import Tree
+from peer.git.trees import Tree, TreeEntry
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.tasks.verification.check_inputs import InputChanges
@@ -54,6 +54,15 @@ class Landing(NamedTuple):
 
     task: Task
     commit: str
+
+
+class _InputFacts(NamedTuple):
+    """The findings of `InputChanges`, without the trees that a whole batch would keep in memory."""
+
+    originals: dict[str, TreeEntry | None]
+    may_weaken_tests: bool
+    rewrites_shared_inputs: bool
+    changes_test_cases: bool
 
 
 def remove_commits(mirror: TaskMirror, tip: str, commits: Sequence[str]) -> str:
@@ -137,14 +146,13 @@ class BaseRunner:
         """
         if check.base_status or len(commits) <= 1:
             return check
-        steps = [self._compare(self._git.resolve_commit(f"{name}^"), name) for name in commits]
-        steps = [step for step in steps if step.originals]
-        weakening = [step for step in steps if step.may_weaken_tests()]
+        steps = [step for step in map(self._inspect_commit, commits) if step.originals]
+        weakening = [step for step in steps if step.may_weaken_tests]
         groups = [
             [later for later in steps[position:] if later.rewrites_shared_inputs]
             for position, step in enumerate(steps)
             if step.rewrites_shared_inputs
-            and any(earlier.changes_test_cases() for earlier in steps[:position])
+            and any(earlier.changes_test_cases for earlier in steps[:position])
         ]
         if len(weakening) < len(steps) and any(
             step in weakening and not step.rewrites_shared_inputs for step in steps[1:]
@@ -157,6 +165,15 @@ class BaseRunner:
             if check.base_status:
                 break
         return check
+
+    def _inspect_commit(self, commit: str) -> _InputFacts:
+        changes = self._compare(self._git.resolve_commit(f"{commit}^"), commit)
+        return _InputFacts(
+            changes.originals,
+            changes.may_weaken_tests(),
+            changes.rewrites_shared_inputs,
+            changes.changes_test_cases(),
+        )
 
     def attribute_pass(self, check: CheckSummary, parent: str, commit: str) -> CheckSummary:
         """Limit the summary of a batch that has passed the base's tests to one commit's changes."""
