@@ -183,6 +183,12 @@ def _give_command(
             world.ledger.unwanted_tasks.add(task.id)
 
 
+def _merge_all_but_one(world: World, peer: LocalPeer, rng: SeededRng) -> None:
+    _refresh_queues(world, peer)
+    _give_command("cancel", ("done",), world, peer, rng)
+    _merge_tasks(world, peer, merge.select_tasks(peer, ())[0])
+
+
 def _move_tasks(world: World, peer: LocalPeer, rng: SeededRng) -> None:
     if tasks := _list_tasks(peer):
         source = rng.choice(tasks).coordinator or peer.address
@@ -304,6 +310,7 @@ _COMMANDS: tuple[Action, ...] = (
     partial(_give_command, "cancel", ("submitted", "waiting", "running", "merging", "done")),
     partial(_give_command, "retry", ("cancelled",)),
     partial(_give_command, "tell", ("waiting", "running")),
+    _merge_all_but_one,
     _move_tasks,
     _commit_change,
 )

@@ -141,6 +141,13 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
         "faults": {"sleep": 20, "restored": 60, "partition": 60, "vanished": 40, "late-files": 40},
         "traffic": {"plan": 20, "command": 300},
     },
+    "budgeted-nights": {
+        "peers": (4, 4),
+        "every_ms": 10 * 60_000,
+        "quiet": 30,
+        "faults": {"tight-budget": 1_000, "partition": 150},
+        "traffic": {"plan": 60},
+    },
     "false-heads": {"faults": {"false-heads": 150}, "traffic": {"insight": 90, "note": 20}},
 }
 

@@ -178,4 +178,40 @@ BUGS = (
         ),
         scenario="nights",
     ),
+    Bug(
+        "silence-shown-as-progress",
+        "Shows the tasks of a silent machine as progressing.",
+        (
+            Edit(
+                "peer.tasks.progress.machines:find_absence",
+                "_find_silence(peer, neighbour)",
+                "None",
+            ),
+        ),
+        scenario="nights",
+    ),
+    Bug(
+        "cancelled-task-merged",
+        "Merges a task whose coordinator has not confirmed its cancellation yet.",
+        (
+            Edit(
+                "peer.tasks.merging.unmerged:is_ready",
+                '("reject", "cancel")',
+                '("reject",)',
+            ),
+        ),
+        scenario="nights",
+    ),
+    Bug(
+        "budget-not-divided",
+        "Lets every coordinator of a succession spend the whole budget.",
+        (
+            Edit(
+                "peer.tasks.budgets.escrow:compute_own_part",
+                "Fraction(quarters, 2 * QUARTERS * len(standbys))",
+                "Fraction(1)",
+            ),
+        ),
+        scenario="budgeted-nights",
+    ),
 )
