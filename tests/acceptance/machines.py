@@ -108,6 +108,12 @@ class User:
                 with suppress(psutil.Error):
                     process.kill()
 
+    def reboot(self) -> None:
+        """Kill the user's processes, and start the jobs that cron runs after a boot."""
+        self.kill_processes()
+        job = "env -i HOME=$HOME LOGNAME=$LOGNAME PATH=/usr/bin:/bin sh >/dev/null 2>&1"
+        self.run(f"cd; crontab -l | sed -n 's/^@reboot //p' | setsid --fork {job}")
+
     def power_off(self) -> None:
         """Kill the user's processes, and lock the home so that cron cannot restart them."""
         self.kill_processes()

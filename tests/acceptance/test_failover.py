@@ -84,11 +84,11 @@ def test_night_survives_a_dead_coordinator_a_restart_and_a_full_disk(site: Site)
             killed = time.monotonic()
             wait_until(lambda: time.monotonic() > killed + 120 and models[restarted].is_thinking())
             print(f"work resumed {models[restarted].starts[-1][1] - killed:.0f} s after the kill")
-            machines[restarted].kill_processes()
+            machines[restarted].reboot()
             wait_until(models[filled].is_thinking)
             with machines[filled].fill_disk():
                 time.sleep(FULL_DISK_S)
-            wait_until(lambda: any("20 " in message["text"] for message in notifications))
+            wait_until(lambda: any("20 done" in message["text"] for message in notifications))
             print(*(message["text"] for message in notifications), sep="\n")
             time.sleep(60)
 
@@ -99,7 +99,8 @@ def test_night_survives_a_dead_coordinator_a_restart_and_a_full_disk(site: Site)
         laptop.type("peer status report")
         report = json.loads(laptop.run("peer status report --json"))
         incidents = {(item["kind"], item["machine"]) for item in report["incidents"]}
-        assert incidents >= {("failover", coordinator), ("restart", restarted), ("fault", filled)}
+        assert incidents >= {("restart", restarted), ("fault", filled)}
+        assert {kind for kind, _ in incidents} >= {"failover", "adoption"}
         laptop.type("peer task merge", ANSWERS)
         assert re.findall(r"unit\d+", laptop.run("git ls-files schedule")) == MODULES
         assert int(laptop.run("git rev-list --count main")) == 1 + len(MODULES)
@@ -118,7 +119,7 @@ def submit_plan(laptop: User) -> str:
             lines.append(f'after = ["{MODULES[number - 4]}"]')
     laptop.append("plan.toml", "\n".join(lines))
     assert "may sleep" in " ".join(laptop.type("peer do --plan ~/plan.toml").split())
-    tasks = json.loads(laptop.run("peer task list --json"))["tasks"]
+    tasks = json.loads(laptop.run("peer task list --json"))
     [coordinator] = {task["coordinator"] for task in tasks}
     return str(coordinator)
 
