@@ -61,6 +61,7 @@ def describe_task_state(task: TaskSummary) -> str:
     progress = task.progress
     # The description of a waiting task already has the reason that its coordinator has recorded.
     is_described = progress.detail and progress.detail in (task.reason or "")
+    is_described = is_described or progress.code == "approval"
     if progress.is_troubled and (progress.predecessor or not is_described):
         verb = "is" if progress.state == "stalled" else "may be"
         earlier = f" behind {progress.predecessor[:ID_CHARS]}" if progress.predecessor else ""

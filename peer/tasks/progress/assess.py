@@ -138,7 +138,7 @@ def _assess_alone(peer: LocalPeer, task: Task) -> Progress:
         absence = machines.find_absence(peer, name)
         if absence and absence.state == "stalled":
             return replace(absence, code="commits_missing", reason=f"{reason}; {absence.reason}")
-        remedy = "they were requested again; check later with `peer report`"
+        remedy = "they were requested again; check later with `peer status report`"
         return Progress("unknown", "commits_missing", name, reason, remedy)
     if task.is_finished:
         return Progress("finished")

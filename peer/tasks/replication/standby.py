@@ -140,6 +140,8 @@ def _save_entry(peer: LocalPeer, entry: StandbyEntry) -> None:
         submission = combine_messages(peer, entry)
         actions = {command.action for command in submission.commands} - {"merged"}
         is_active = submission.task.state in ACTIVE_STATES or bool(actions)
+        # Even a cancelled task that has moved waits until a coordinator accepts it.
+        is_active |= not (entry.checkpoint or submission.commands or submission.task.code.merged)
         is_active |= awaits_chat_answer(
             peer, submission.task.state, submission.task.origin.delegates
         )
