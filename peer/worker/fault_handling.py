@@ -29,6 +29,9 @@ FILLED_DURING_RUN = "ran out of disk space during an attempt"
 _POLL_INTERVAL_MS = 1_000
 _POLLS_PER_REVIEW = 5
 _MAX_POLLS_PER_RETRY = 120
+# A task can imitate a fault that no test of the machine confirms, for example with a file's name.
+_MAX_UNCONFIRMED_RETRIES = 30  # About 50 minutes.
+_MAX_FREE_RUNS = 3
 
 
 def repeat_after_faults(
@@ -47,13 +50,15 @@ def repeat_after_faults(
         on_fault: Called before each wait.
     """
     polls = 1
+    unconfirmed_count = 0
     while True:
         try:
             return step()
         except (OSError, SomaError) as error:
             uses_git = bool(task.options.repo)
             fault = faults.diagnose_failure(peer, error, uses_git=uses_git, uses_sandbox=uses_git)
-            if not fault:
+            unconfirmed_count += not faults.get_fault(peer)
+            if not fault or unconfirmed_count > _MAX_UNCONFIRMED_RETRIES:
                 raise
             faults.record_fault_incident(peer, task, fault)
             with suppress(HomeError):
@@ -146,6 +151,13 @@ def _has_filled_disks_before(peer: LocalPeer, task: Task) -> bool:
     return machines not in ([], [peer.address])
 
 
+def _has_used_free_runs(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a task's agent has run in this attempt, and in several that had faults."""
+    paid = {run.attempt for run in peer.home.tasks.list_runs(task)}
+    faulty = {entry.attempt for entry in task.incidents if entry.kind == "fault"} - {task.attempt}
+    return task.attempt in paid and len(paid & faulty) >= _MAX_FREE_RUNS
+
+
 def release_if_faulty(
     peer: LocalPeer, task: Task, error: Exception | None, earlier_fault: str = ""
 ) -> AttemptOutcome | None:
@@ -161,6 +173,8 @@ def release_if_faulty(
         peer, error, uses_git=bool(task.options.repo), uses_sandbox=not task.options.no_sandbox
     )
     if not (fault := fault or earlier_fault):
+        return None
+    if not faults.get_fault(peer) and _has_used_free_runs(peer, task):
         return None
     faults.record_fault_incident(peer, task, fault)
     return AttemptOutcome(error=f"{peer.name} {fault}", reason_code="machine_fault", retry_at_ms=0)

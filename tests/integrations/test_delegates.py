@@ -310,3 +310,14 @@ def test_squad_server_tells_its_own_targets_without_revealing_them(night: Night)
     assert night.list_senders() == ["scout"]
     assert summarize_notifiers(night["kay"], [task]).peers == ("scout",)
     assert SECRET not in str(notifiers.load_states(night["core"]))
+
+
+def test_bot_of_a_key_thief_is_dropped_with_the_key(night: Night) -> None:
+    """NOTIFY-6."""
+    night.configure("core", "bot")
+    night.run(*SERVERS)
+    thief = night["core"].address
+    assert notifiers.load_states(night["scout"])[thief].bot
+    night.network.rekey("core", "compromised")
+    night.run("scout")
+    assert thief not in notifiers.load_states(night["scout"])

@@ -9,6 +9,7 @@ import pytest
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch import assign
+from peer.tasks.lifecycle.offers import load_adoption
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.replication import takeover
 from peer.tasks.submission import commands, submit
@@ -293,3 +294,17 @@ def test_agent_resolves_a_conflict_of_adopted_work(squad: RemoteSquad) -> None:
     squad.step(*[squad.worker] * 3)
     current = homes.get_task(squad.worker, second.id)
     assert (current.attempt, current.result_metadata.changed) == (1, ("price", "resolved"))
+
+
+def test_hostile_worker_cannot_take_a_task_back_with_further_offers() -> None:
+    """ADOPT-3."""
+    scene = Scene()
+    scene.finish()
+    scene.move("scout", "kay")
+    scene.count_runs(*SURVIVORS)
+    kay = scene.peers["kay"]
+    offer = WorkOffer(stage="finished", term=1, attempt=5, coordinator=kay.address)
+    event = TaskEvent(task=scene.task.id, term=scene.get().term, action="offer", offer=offer)
+    queue_forged_item(scene.worker, "kay", event)
+    scene.tick("librarian", "kay", rounds=2)
+    assert load_adoption(kay, scene.get("kay")).offer is None

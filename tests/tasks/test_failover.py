@@ -16,7 +16,7 @@ from peer.tasks.budgets.limits import find_exhausted_budget, remaining_micro_usd
 from peer.tasks.dispatch import assignee
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.progress.start import assess_start
-from peer.tasks.replication import takeover
+from peer.tasks.replication import promotion, standby, takeover
 from peer.tasks.submission import commands, submit
 from peer.tasks.transfer import checkpoints, records
 from peer.views.action_items import list_action_items
@@ -26,7 +26,7 @@ from soma_protocol import canonical
 from soma_protocol.governance.documents import Budget
 from soma_protocol.records import replace
 from soma_protocol.succession import Rank
-from soma_protocol.task_messages import TaskEvent, TaskState
+from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
 from tests.support import homes
 from tests.support.links import queue_forged_item
 from tests.support.network import DAY_MS
@@ -316,3 +316,59 @@ def test_restored_standby_forfeits_its_rank(squad: Squad) -> None:
         squad.tick(*STANDBYS)
         assert "first" not in squad.list_coordinators(task)
     assert "second" in squad.list_coordinators(task)
+
+
+@pytest.mark.parametrize("state", ["retired", "compromised"])
+def test_thief_cannot_reuse_the_succession_of_a_retired_key(squad: Squad, state: Any) -> None:
+    """TEAM-37."""
+    task = squad.start()
+    squad.network.rekey("core", "retired")
+    squad.tick("core", *WORKERS)
+    [entry] = squad["first"].home.standby.list_all()
+    stolen_key = squad["core"].signer.key
+    genuine = standby.combine_messages(squad["first"], entry)
+    forged = replace(genuine, task=replace(genuine.task, priority=0))
+    queue_forged_item(squad["core"], "first", forged)
+    squad.tick("core", *WORKERS)
+    squad.network.rekey("core", "retired")
+    members = squad.network.members()
+    members["core"] = {
+        entry.succession.key: "retired",
+        stolen_key: state,
+        squad["core"].signer.key: "active",
+    }
+    squad.network.sign_roster(members)
+    squad.tick("first")
+    reports = promotion.take_over(squad["first"], [entry], "scout is silent")
+    assert ("first" in squad.list_coordinators(task)) == (state == "retired"), reports
+
+
+def test_checkpoint_of_a_thief_is_ignored(squad: Squad) -> None:
+    """TEAM-37."""
+    task = squad.start()
+    record = records.build_record(squad["scout"], squad.get(task, "scout"))
+    forged = replace(record, revision=99, state="done", result="forged")
+    message = TaskState(task=forged, epoch="e" * 26, is_checkpoint=True)
+    queue_forged_item(squad["scout"], "first", message)
+    squad.tick(*WORKERS)
+    squad.network.rekey("scout", "compromised")
+    squad.tick("first")
+    [entry] = squad["first"].home.standby.list_all()
+    assert standby.combine_messages(squad["first"], entry).task.result is None
+
+
+def test_hostile_succession_without_ranks_is_refused(squad: Squad) -> None:
+    squad.start()
+    [entry] = squad["first"].home.standby.list_all()
+    genuine = standby.load_item(squad["first"], entry.submission).body
+    assert isinstance(genuine, TaskSubmission)
+    forged = replace(
+        genuine.task,
+        id="a" * 26,
+        plan="a" * 26,
+        options=replace(genuine.task.options, plan_budget=5),
+        origin=replace(genuine.task.origin, succession=replace(entry.succession, ranks=())),
+    )
+    queue_forged_item(squad["core"], "scout", TaskSubmission(task=forged, batch=forged.id))
+    squad.tick("core", "scout", minutes=2)
+    assert not squad["scout"].home.tasks.exists(forged.id)

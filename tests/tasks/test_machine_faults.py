@@ -199,3 +199,24 @@ def test_fault_that_an_agent_outlasts_is_reported(shop: RepositoryPeer) -> None:
     locate_filler(shop.peer).unlink()
     shop.run_merge_queues()
     assert_unharmed(shop.peer, task, shop.peer)
+
+
+@pytest.mark.integration
+def test_hostile_files_that_imitate_a_fault_do_not_repeat_forever(shop: RepositoryPeer) -> None:
+    """Git's messages quote file names, which can end like the message for a full disk."""
+    task = shop.add_task()
+    shop.run_merge_queues()
+    error = HomeError("cannot save")
+    error.__cause__ = OSError(errno.ENOSPC, "")
+    with (
+        patch.object(worktree, "take_snapshot", side_effect=[*[error] * 200, SystemExit]),
+        patch.object(fault_handling, "_wait_for_repair", return_value=True),
+    ):
+        for _ in range(4):
+            shop.run_agents(CHANGE)
+            if shop.reload(task).failed_attempts:
+                break
+            with shop.peer.home.transaction():
+                shop.peer.home.tasks.update(task.row_id, not_before_ms=0)
+                shop.peer.home.tasks.promote_due(shop.peer.clock.wall_ms())
+    assert shop.reload(task).failed_attempts

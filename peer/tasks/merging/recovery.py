@@ -138,7 +138,10 @@ def _add_task(peer: LocalPeer, lost: LostTask, path: str) -> None:
     if options.reviewer == peer.address:
         options = replace(options, reviewer="", review=True)
     succession = task.succession
-    if succession and not is_genuine(peer, succession, peer.address, task.id):
+    if succession and not (
+        succession.find_owner(record.term) == lost.coordinator
+        and is_genuine(peer, succession, peer.address, task.id)
+    ):
         succession = None
     store.update(
         task.row_id,

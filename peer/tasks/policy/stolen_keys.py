@@ -22,6 +22,13 @@ def is_stolen_key(peer: LocalPeer, address: str, key: str) -> bool:
     return member.get_key_state(key) in (None, "compromised") and not member.is_invitation_key(key)
 
 
+def is_stolen_message(peer: LocalPeer, author: str, item_id: str) -> bool:
+    """Return whether a current member's stored message was signed with a key that is stolen."""
+    key = peer.home.messages.get(item_id).key
+    is_member = get_authorization(peer).admits(author)
+    return is_member and key is not None and is_stolen_key(peer, author, key)
+
+
 def describe_stolen_key(peer: LocalPeer, address: str) -> str:
     """Return the reason for ending or refusing the tasks of a member whose key was stolen."""
     return f"a steward has withdrawn the key with which {peer.short_name(address)} sent this"
@@ -39,6 +46,7 @@ def list_stolen_signers(peer: LocalPeer) -> list[tuple[str, str]]:
 
 
 def forget_signer(peer: LocalPeer, address: str, key: str) -> None:
-    """Stop tracking a key whose tasks have ended."""
+    """Stop tracking a key whose tasks have ended, and drop its notification targets."""
     with peer.home.db.atomic():
+        peer.home.state.delete(state_keys.NOTIFIER_STATE[address])
         peer.home.state.delete(state_keys.TASK_SIGNER[f"{address} {key}"])

@@ -150,7 +150,7 @@ def receive_offer(peer: LocalPeer, task: Task | None, worker: str, event: TaskEv
     offer = event.offer
     if offer is None or offer.term >= task.term:
         return
-    is_expected = is_first_answer or worker == adoption.worker
+    is_expected = is_first_answer or (worker == adoption.worker and _is_follow_up(adoption, offer))
     if is_expected and assign.is_eligible_worker(peer, task, worker):
         _charge_offer(peer, task, worker, event)
     if (task.state, task.assignee) == ("running", worker):
@@ -166,6 +166,13 @@ def receive_offer(peer: LocalPeer, task: Task | None, worker: str, event: TaskEv
         _apply_offer(peer, task)
     else:
         _deny_offer(peer, task, worker, offer)
+
+
+def _is_follow_up(adoption: offers.Adoption, offer: WorkOffer) -> bool:
+    """Return whether a further offer can be true. Each accepted one may stop another worker."""
+    if adoption.offer is not None or adoption.stage is None:
+        return True
+    return adoption.stage == "running" and offer.attempt <= adoption.attempt
 
 
 def _deny_offer(peer: LocalPeer, task: Task, worker: str, offer: WorkOffer) -> None:

@@ -15,6 +15,7 @@ from peer.storage.tasks.standby import StandbyEntry
 from peer.tasks.budgets import limits
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.lifecycle.incidents import record_incident
+from peer.tasks.policy.stolen_keys import is_stolen_message
 from peer.tasks.policy.succession import is_genuine
 from peer.tasks.replication import coordinator, replica, standby, takeover
 from peer.tasks.transfer import allowances, artifacts, borrowing
@@ -103,7 +104,9 @@ def _accept_entry(
     store = peer.home.tasks
     succession = entry.succession
     term = succession.find_term(peer.address)
-    if not is_genuine(peer, succession, entry.submitter, entry.task_id):
+    # A thief can copy a succession that an earlier key has signed.
+    is_stolen = is_stolen_message(peer, entry.submitter, entry.submission)
+    if is_stolen or not is_genuine(peer, succession, entry.submitter, entry.task_id):
         raise UsageError("its submitter's key is no longer valid")
     is_outdated = replica.find_known_term(peer, entry.submitter, entry.task_id) >= term
     if is_outdated or not standby.is_waiting(peer, entry):
@@ -113,7 +116,7 @@ def _accept_entry(
     item = standby.load_item(peer, entry.submission)
     coordinator.accept_task(peer, replace(item, body=_resume_submission(peer, entry, submission)))
     task = store.get(entry.task_id)
-    if entry.checkpoint:
+    if standby.load_checkpoint(peer, entry) is not None:
         assert isinstance(item.body, TaskSubmission)
         checkpoint = standby.load_item(peer, entry.checkpoint)
         artifacts.record_checkpoint(peer, task, checkpoint, item.body.task.code)

@@ -13,7 +13,7 @@ from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.standby import StandbyEntry
 from peer.storage.tasks.transfers import PendingTransfer
 from peer.tasks.lifecycle import leases
-from peer.tasks.policy import permissions
+from peer.tasks.policy import permissions, stolen_keys
 from peer.tasks.policy.succession import is_genuine, may_coordinate
 from peer.tasks.policy.workers import accepts_tasks
 from peer.tasks.transfer import commit_transfer, records
@@ -164,9 +164,11 @@ def load_item(peer: LocalPeer, item_id: str) -> Item:
 
 
 def load_checkpoint(peer: LocalPeer, entry: StandbyEntry) -> TaskRecord | None:
-    """Return the untrusted record in an entry's checkpoint, or None if it has none."""
-    message = load_item(peer, entry.checkpoint).body if entry.checkpoint else None
-    return message.task if isinstance(message, TaskState) else None
+    """Return the untrusted record in an entry's checkpoint, or None without a usable one."""
+    item = load_item(peer, entry.checkpoint) if entry.checkpoint else None
+    if item is None or stolen_keys.is_stolen_message(peer, item.head.author, item.id):
+        return None
+    return item.body.task if isinstance(item.body, TaskState) else None
 
 
 def _get_version(record: TaskRecord) -> tuple[int, int]:

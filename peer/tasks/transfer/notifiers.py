@@ -24,7 +24,7 @@ from peer.governance.squads import list_own_machines, list_own_squads, list_squa
 from peer.mail.encryption import find_encryption_key
 from peer.storage import state_keys
 from peer.tasks.lifecycle import leases, updates
-from peer.tasks.policy import delegates
+from peer.tasks.policy import delegates, stolen_keys
 from peer.tasks.transfer.publish import THROTTLE_PAGES
 from soma_protocol import canonical, wire
 from soma_protocol.encryption import decrypt_file, encrypt_file
@@ -76,9 +76,10 @@ def _is_portable(url: str) -> bool:
 def load_states(peer: LocalPeer) -> dict[str, NotifierState]:
     """Return the valid states by address, including the last one of the local peer."""
     states = {}
+    stolen = {address for address, _ in stolen_keys.list_stolen_signers(peer)}
     for address in sorted(peer.home.state.list_suffixes(state_keys.NOTIFIER_STATE)):
         state = _load_state(peer, address)
-        if state is None or leases.has_left(peer, address):
+        if state is None or address in stolen or leases.has_left(peer, address):
             continue
         if address != peer.address and leases.find_epoch(peer, address) not in (None, state.epoch):
             continue

@@ -279,6 +279,10 @@ def find_inconsistency(record: TaskRecord, coordinator: str) -> str | None:
         record: The untrusted record.
         coordinator: The full address of the task's coordinator in the record's term.
     """
+    if succession := record.origin.succession:
+        addresses = {rank.address for rank in succession.ranks}
+        if not 0 < len(addresses) == len(succession.ranks):
+            return "its succession is malformed"
     queue = record.queue
     code = record.code
     if queue is None:
