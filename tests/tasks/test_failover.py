@@ -10,6 +10,7 @@ import pytest
 
 from peer.core.config import settings
 from peer.core.local_peer import LocalPeer
+from peer.storage.mail.retention import AgeCutoff
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.limits import find_exhausted_budget, remaining_micro_usd
@@ -372,3 +373,12 @@ def test_hostile_succession_without_ranks_is_refused(squad: Squad) -> None:
     queue_forged_item(squad["core"], "scout", TaskSubmission(task=forged, batch=forged.id))
     squad.tick("core", "scout", minutes=2)
     assert not squad["scout"].home.tasks.exists(forged.id)
+
+
+def test_pruning_keeps_the_messages_of_a_standby(squad: Squad) -> None:
+    task = squad.start()
+    home = squad["first"].home
+    with home.transaction():
+        home.retention.prune_items(AgeCutoff(2**40, 0))
+    [entry] = home.standby.list_all()
+    assert standby.combine_messages(squad["first"], entry).task.id == task.id

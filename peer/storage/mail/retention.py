@@ -294,11 +294,13 @@ class RetentionStore(Store):
     def prune_items(self, cutoff: AgeCutoff) -> int:
         """Delete finished items older than a cutoff, and return how many were unread messages.
 
-        Lasting items are kept. Prune the knowledge graph first.
+        Lasting items and those that a standby needs are kept. Prune the knowledge graph first.
         """
         condition = (
             "row_id <= ? AND state IN ('paged', 'expired', 'cancelled', 'dropped', 'processed',"
             f" 'quarantined', 'erased', 'internal') AND NOT {LASTING_ITEM_SQL}"
+            " AND id NOT IN (SELECT submission FROM task_standby"
+            " UNION SELECT checkpoint FROM task_standby)"
         )
         row = self._db.read_one(
             f"SELECT count(*) FROM item WHERE {condition} AND {IN_INBOX_SQL} AND read_at IS NULL"
