@@ -131,7 +131,10 @@ def _list_awaited_tasks(peer: LocalPeer, task: Task) -> list[Task]:
 def _assess_alone(peer: LocalPeer, task: Task) -> Progress:
     """Assess a task as if it had no predecessors."""
     if task.state == "submitted" or has_unconfirmed_command(task):
-        return _find_coordinator_obstacle(peer, task) or _assess_delivery(peer, task)
+        delivery = _find_coordinator_obstacle(peer, task) or _assess_delivery(peer, task)
+        if task.state == "running" and task.assignee and not delivery.is_troubled:
+            return _find_assignee_obstacle(peer, task) or delivery
+        return delivery
     name = peer.short_name(task.coordinator or peer.address)
     if task.state in ("done", "review") and task.is_own and lacks_commits(peer, task):
         reason = f"the commits have not arrived from {name}"
