@@ -593,19 +593,28 @@ class TasksApi(RuntimeApi):
         task = claims.abandon_claimed_task(self.local, id, reason)
         return self._start_worker_for(self._mark_seen(task))
 
-    def retry_task(self, id: str, *, baseline: bool = True) -> TaskSummary:
+    def retry_task(
+        self, id: str, *, baseline: bool = True, budget: float | None = None
+    ) -> TaskSummary:
         """Restart a task that failed, was cancelled or was stopped by its baseline; return it.
 
         Args:
             id: The task's id or a prefix of it.
             baseline: If False, it starts even though setup or check fail on the user's commit.
+            budget: Its new budget in dollars, including the cost so far. Zero is no limit. An
+                active task only gets this budget, and is not restarted.
 
         Raises:
             NotFoundError: The task is unknown.
+            HumanNeededError: An agent wants to change the budget.
             UsageError: The task belongs to another peer, is in another state or has a failed
                 dependency.
         """
-        data = None if baseline else {"baseline": False}
+        from peer.tasks.submission.commands import validate_new_budget
+
+        data: dict[str, int] = {} if baseline else {"baseline": False}
+        if budget is not None:
+            data["budget"] = validate_new_budget(self.local, budget)
         return self._start_worker_for(self._submit_command(id, "retry", data=data))
 
     def repair_baseline(self, id: str) -> TaskSummary:

@@ -56,6 +56,7 @@ class Ledger:
         unwanted_tasks: The IDs of those whose cancellation succeeded, and was not undone.
         costs: What the agents of each task have really spent, in millionths of a dollar.
         plan_budget: The budget that the user gives each plan, in the same unit, or 0 for none.
+        task_budget: The same for each task.
         charter_budget: The same for all of the user's tasks together.
     """
 
@@ -71,7 +72,13 @@ class Ledger:
     unwanted_tasks: set[str] = field(default_factory=set)
     costs: Counter[str] = field(default_factory=Counter)
     plan_budget: int = 0
+    task_budget: int = 0
     charter_budget: int = 0
+
+    @property
+    def budget(self) -> int:
+        """The amount of the one budget that is set, or 0."""
+        return self.task_budget or self.plan_budget or self.charter_budget
 
     def collect_new_items(
         self, instance: Instance, active: Callable[[], list[Instance]], round_number: int

@@ -21,6 +21,7 @@ from peer.simulation.world import World
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
+from peer.tasks.budgets.limits import is_held
 from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.merging import merge, unmerged
@@ -113,6 +114,7 @@ def _submit_plan(world: World, peer: LocalPeer, rng: SeededRng) -> None:
             on=rng.choice(workers) if rng.roll_permille(PINNED_PERMILLE) else "",
             repo=_PATH,
             review=rng.roll_permille(REVIEW_PERMILLE),
+            budget=world.ledger.task_budget,
             plan_budget=world.ledger.plan_budget,
         )
         candidates = [*(task.id for task in earlier), *requests]
@@ -147,9 +149,14 @@ def _list_needed_commands(peer: LocalPeer) -> list[tuple[Task, str]]:
     """Return the tasks that wait for the user, each with the command that lets it continue."""
     actions = {"needs_input": "answer", "review": "accept", "failed": "retry"}
     return [
-        (task, "retry" if merge_state.is_paused_by_baseline(task) else actions[task.state])
+        (
+            task,
+            "retry"
+            if merge_state.is_paused_by_baseline(task)
+            else actions.get(task.state, "retry"),
+        )
         for task in _list_tasks(peer)
-        if task.state in actions
+        if (task.state in actions or is_held(task))
         and not task.pending_action
         and not any(
             other.state in ("failed", "cancelled") and task.state == "failed"
@@ -165,6 +172,8 @@ def _attend_to_tasks(world: World, peer: LocalPeer, rng: SeededRng) -> None:
                 plan = {other.id for other in _list_tasks(peer) if other.plan == task.plan}
                 world.ledger.unwanted_tasks -= plan
                 commands.retry_plan(peer, task.id, budget=0)
+            elif world.quiet and action == "retry" and task.options.budget:
+                commands.submit_command(peer, task, action, data={"budget": 0})
             else:
                 commands.submit_command(peer, task, action, "continue")
 

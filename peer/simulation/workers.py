@@ -143,7 +143,7 @@ def _charge_agent(world: World, peer: LocalPeer, agent: ScriptedAgent) -> Attemp
     """
     task = agent.attempt.task
     cost = 0
-    if world.ledger.plan_budget or world.ledger.charter_budget:
+    if world.ledger.budget:
         if outcome := check_budget(peer, task):
             return outcome
         cost = min(MICRO_USD_PER_POLL, remaining_micro_usd(peer, task) or MICRO_USD_PER_POLL)

@@ -94,6 +94,27 @@ class SharedOptions:
     private: bool = False
 
 
+@record
+class Carryover:
+    """What earlier terms take from a budget, in millionths of a dollar.
+
+    Attributes:
+        cost: The reported cost.
+        held: The amount that is unaccounted for.
+    """
+
+    cost: Count = 0
+    held: Count = 0
+
+
+@record
+class BudgetPool:
+    """A budget that was divided between some ranks. Its subject starts with its kind."""
+
+    subject: Annotated[str, Matches(r"[ -~]+", 100)]
+    ranks: Ranks
+
+
 @record(kw_only=True)
 class SharedOrigin:
     """The facts about a task's creation that other peers get.
@@ -111,6 +132,8 @@ class SharedOrigin:
         succession: The peers that may coordinate the task without another word from the submitter.
         delegates: The submitter's machines that may notify its user and pass on replies.
         moved_from: The coordinator of the previous term.
+        task_carryover: What earlier terms take from the task's own budget.
+        plan_carryover: The same for its plan's budget.
     """
 
     by_agent: bool = False
@@ -123,6 +146,8 @@ class SharedOrigin:
     succession: Succession | None = None
     delegates: Annotated[tuple[AddressText, ...], AtMost(MAX_DELEGATES)] = ()
     moved_from: AddressText | None = None
+    task_carryover: Carryover | None = None
+    plan_carryover: Carryover | None = None
 
 
 @record(kw_only=True)
@@ -529,6 +554,7 @@ class TaskEvent:
             to the submitter: `usage`. Between a coordinator and a standby:
             `borrow` and `cede`.
             From a submitter that has lost tasks: `recall` or `recover`.
+            About the budgets of an ended term: `settle`, `settled` and `release`.
         reason_code: For `decline` and `hold`, the code of the reason in `text`.
         seq: The position of a command among the submitter's commands on this task. For `resign`,
             the highest term that the sender knows.
@@ -540,6 +566,9 @@ class TaskEvent:
         model: That engine's model.
         started_at: The Unix time, in milliseconds, at which a worker started this attempt.
         offer: For `offer`, the work, or absent if the worker has none.
+        pools: For `settle`, the budgets of the ended term.
+        task_carryover: For `release`, the new value of this field of the task's origin.
+        plan_carryover: The same.
         incidents: From a worker, the incidents of its own machine.
         succession: With a standby's `move`, its right to the term. `data.submitter` signed it.
         usage: For `usage`, all that the sender knows of.
@@ -562,6 +591,9 @@ class TaskEvent:
     model: ModelName | None = None
     started_at: Count | None = None
     offer: WorkOffer | None = None
+    pools: Annotated[tuple[BudgetPool, ...], AtMost(3)] | None = None
+    task_carryover: Carryover | None = None
+    plan_carryover: Carryover | None = None
     incidents: Annotated[tuple[Incident, ...], AtMost(MAX_INCIDENTS)] = ()
     usage: Annotated[tuple[UsageRecord, ...], AtMost(MAX_RECORD_USAGE)] = ()
     allowance: Allowance | None = None

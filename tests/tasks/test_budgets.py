@@ -136,7 +136,7 @@ def test_cost_counts_once_for_submitter_and_worker_but_not_for_the_coordinator(
     network = make_team(coordinator)
     core, librarian, scout = (network.peers[name] for name in ("core", *OTHERS))
     task = send_task(network, budget=2_000)
-    assert get_limit(scout, task) == 2_000
+    assert get_limit(scout, task) == (2_000 if coordinator == "core" else 1_000)
     assert get_unreserved(core) == CHARTER_AMOUNT - 2_000
     assert get_unreserved(librarian) == CHARTER_AMOUNT
     run_agents(scout, 4_000)
@@ -154,12 +154,13 @@ def test_each_attempt_is_charged_once_even_if_cancelled(coordinator: str) -> Non
     network = make_team(coordinator, "")
     core, scout = network.peers["core"], network.peers["scout"]
     task = send_task(network, budget=1_000, review=True)
+    with_standby = 0 if coordinator == "core" else 125  # The quarter that it has not ceded.
     for amount, expected_limit in ((600, 400), (100, 300)):
         run_agents(scout, amount)
         exchange(network)
         commands.reject_result(core, task.id, "more")
         exchange(network)
-        assert get_limit(scout, task) == expected_limit
+        assert get_limit(scout, task) == expected_limit - with_standby
     spend(scout, task, 50)
     commands.cancel_task(core, task.id)
     exchange(network)
@@ -328,7 +329,7 @@ def test_submitter_that_works_on_its_own_task_spends_from_the_allowance() -> Non
     network = make_team("librarian")
     core = network.peers["core"]
     task = send_task(network, on="core", budget=CHARTER_AMOUNT)
-    assert get_limit(core, task) == CHARTER_AMOUNT
+    assert get_limit(core, task) == CHARTER_AMOUNT // 2
     run_agents(core, 700)
     exchange(network)
     assert get_unreserved(core) == CHARTER_AMOUNT - 700

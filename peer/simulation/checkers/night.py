@@ -292,7 +292,7 @@ class BranchChecker(Checker):
 
 
 class BudgetChecker(Checker):
-    """Check that the agents of all terms together stay within a plan's and the charter's budget.
+    """Check that the agents of all terms together stay within every kind of budget.
 
     The user lifts the budgets in the quiet phase.
     """
@@ -303,14 +303,13 @@ class BudgetChecker(Checker):
         """Compare the real costs with the budgets."""
         world = self.world
         ledger = world.ledger
-        budget = ledger.plan_budget or ledger.charter_budget
+        budget = ledger.budget
         if world.quiet or not budget:
             return
         costs = Counter[str]()
         for task in world.instances[world.user_name].home.tasks.list_own_remote():
-            costs[f"plan {task.plan}" if ledger.plan_budget else "the night"] += ledger.costs[
-                task.id
-            ]
+            subject = f"plan {task.plan}" if ledger.plan_budget else "the night"
+            costs[f"task {task.id}" if ledger.task_budget else subject] += ledger.costs[task.id]
         for subject, cost in costs.items():
             if cost > budget:
                 self.fail("", f"overspent: {subject} cost ${cost / 1e6} of ${budget / 1e6}")

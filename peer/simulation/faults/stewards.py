@@ -271,7 +271,7 @@ def _run_user_command(
 
 @register_fault("tight-budget")
 def inject_tight_budget(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Limit the cost of each plan, or of all tasks in the charter, until the quiet phase.
+    """Limit the cost of each task or plan, or of all tasks in the charter, until the quiet phase.
 
     Args:
         world: The simulated network.
@@ -282,9 +282,12 @@ def inject_tight_budget(world: World, instance: Instance, rng: SeededRng) -> str
         A description of the fault, or None if it could not be injected.
     """
     ledger = world.ledger
-    if not world.user_name or ledger.predecessors or ledger.plan_budget or ledger.charter_budget:
+    if not world.user_name or ledger.predecessors or ledger.budget:
         return None
     dollars = rng.choice((1, 2, 4, 8, 50))
+    if world.make_rng("task budget").roll_permille(333):
+        ledger.task_budget = dollars * 200_000
+        return f"each task may cost ${dollars / 5}"
     budget = Budget(resource="money", amount=dollars * 1_000_000, window_ms=30 * DAY_MS)
     if rng.roll_permille(500) or not world.steward.amend_charter(budgets=(budget,)):
         ledger.plan_budget = budget.amount

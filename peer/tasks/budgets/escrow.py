@@ -1,7 +1,7 @@
 """Divide a shared budget between a coordinator and its standbys.
 
 In a partition, two of them may coordinate without knowing what the other spends. Each therefore
-owns a fixed part of an allowance or a plan's budget: the first coordinator half, and the standbys
+owns a fixed part of each allowance and budget: the first coordinator half, and the standbys
 equal parts of the rest. A coordinator that has used up its part asks the later standbys, which
 *cede* theirs in quarters. A standby stores that before it answers, so the parts never add
 up to more than the whole (the escrow method: O'Neil, ACM TODS 11(4), 1986).
@@ -21,7 +21,7 @@ from soma_protocol import canonical, wire
 from soma_protocol.succession import Rank
 
 QUARTERS = 4
-_MAX_ACCOUNTS = 500  # Per submitter. The oldest belong to finished work.
+_MAX_ACCOUNTS = 5_000  # Per submitter. The oldest belong to finished work.
 
 
 class Account(NamedTuple):

@@ -25,18 +25,20 @@ from peer.core.text import format_usd
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks.allowances import Amounts, StoredAllowance
 from peer.storage.tasks.rows import Task
-from peer.tasks.budgets import cluster, daily, escrow
+from peer.tasks.budgets import cluster, daily, escrow, unsettled
 from peer.tasks.budgets.portions import Portion, has_local_portion, list_portions, sum_portion_usage
 from soma_protocol import HOUR_MS
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
 from soma_protocol.records import record
-from soma_protocol.succession import Rank, Succession
+from soma_protocol.succession import Rank
+from soma_protocol.task_messages import Carryover
 from soma_protocol.tasks import BUILTIN_METHODS, SETTLED_STATES, SHELL, ReasonCode
 
 MAX_BUDGET_DOLLARS = 1_000_000
 RESOURCES = ("tokens", "money")  # In the order of `Amounts`.
 _MONEY = RESOURCES.index("money")
 _MIN_UNSPENT_PORTIONS = 4  # With fewer, a coordinator asks its standbys for more.
+_HELD_CODES = ("budget_held", "plan_budget_held")
 _RESERVED_RETRY_MS = 2 * 60_000
 
 
@@ -74,7 +76,7 @@ def find_exhausted_budget(peer: LocalPeer, task: Task) -> Budget | None:
     exhausted = [budget for budget in _list_budgets(peer, task) if budget.remaining <= 0]
     if reason := cluster.find_exhausted_reason(peer):
         exhausted.insert(0, Budget("money", 0, reason, refills=True, reason_code="cluster_budget"))
-    return min(exhausted, key=lambda budget: budget.refills, default=None)
+    return min(exhausted, key=lambda budget: (budget.refills, not budget.reason_code), default=None)
 
 
 def remaining_micro_usd(peer: LocalPeer, task: Task) -> int:
@@ -112,7 +114,8 @@ def list_depleted_pools(peer: LocalPeer, task: Task) -> list[tuple[escrow.Pool, 
         portion = max(_compute_portion(peer, task, budget), 1)
         is_low = budget.remaining + budget.reserved < _MIN_UNSPENT_PORTIONS * portion
         if budget.pool and budget.remaining < portion and is_low:
-            pools.append((budget.pool, portion - budget.remaining))
+            wanted = portion if budget.share else max(budget.pool.amount // 4, 1)
+            pools.append((budget.pool, wanted - budget.remaining))
     return pools
 
 
@@ -121,17 +124,45 @@ def list_pools(peer: LocalPeer, task: Task) -> list[escrow.Pool]:
     allowance = peer.home.allowances.find(task.submitter, task.allowance_holder)
     pools = [_get_allowance_pool(peer, allowance)] if allowance else []
     if task.options.plan_budget and task.succession:
-        pools.append(_get_plan_pool(task, task.succession))
+        pools.append(get_pool(task, "plan"))
+    if task.options.budget and task.succession:
+        pools.append(get_pool(task, "task"))
     return pools
 
 
 def _get_allowance_pool(peer: LocalPeer, allowance: StoredAllowance) -> escrow.Pool:
     ranks = allowance.terms.ranks or (Rank(allowance.coordinator or peer.address),)
-    return escrow.Pool(allowance.submitter, f"allowance {allowance.terms.opened_at}", ranks)
+    return escrow.Pool(allowance.submitter, name_allowance(allowance), ranks)
 
 
-def _get_plan_pool(task: Task, succession: Succession) -> escrow.Pool:
-    return escrow.Pool(task.submitter, f"plan {task.plan} {succession.plan_cost}", succession.ranks)
+def name_allowance(allowance: StoredAllowance) -> str:
+    """Return the subject of an allowance's pool."""
+    return f"allowance {allowance.terms.opened_at}"
+
+
+def get_pool(task: Task, kind: str, plan_id: str | None = None) -> escrow.Pool:
+    """Return the pool of a task's own budget (`task`) or its plan's. It may have no ranks.
+
+    The submitter passes `plan_id`, the ID by which the coordinators know the plan.
+    """
+    succession = task.succession
+    subject = f"task {task.id} {succession.term if succession else task.term}"
+    if kind == "plan":
+        subject = f"plan {plan_id or task.plan} {succession.plan_cost if succession else 0}"
+    return escrow.Pool(task.submitter, subject, succession.ranks if succession else ())
+
+
+def get_carryover(task: Task, kind: str) -> Carryover:
+    """Return what earlier terms take from a task's own budget (`task`) or its plan's."""
+    if kind == "task":
+        return task.origin.task_carryover or Carryover()
+    plan_cost = task.succession.plan_cost if task.succession else 0
+    return task.origin.plan_carryover or Carryover(plan_cost)
+
+
+def is_held(task: Task) -> bool:
+    """Return whether a task waits for a part of a budget that is unaccounted for."""
+    return task.state == "open" and task.reason_code in _HELD_CODES
 
 
 def _describe_part(part: Fraction) -> str:
@@ -246,7 +277,14 @@ def _sum_reserved(peer: LocalPeer, index: int, since_ms: int, exempt_coordinator
         is_counted = portion.task.is_own and not portion.is_local and portion.counts_since(since_ms)
         if is_counted and portion.allowance_row_id not in open_ids:
             total += portion.amounts[index]
-    return total
+    covered = {name_allowance(each) for each in store.list_all() if each.row_id in open_ids}
+    terms = [
+        term
+        for term in unsettled.load_terms(peer)
+        if term.ended_at >= since_ms
+        if "allowance" not in term.grants or term.grants["allowance"].subject not in covered
+    ]
+    return total + unsettled.sum_held(terms, "allowance", index)
 
 
 def _list_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
@@ -266,9 +304,7 @@ def _list_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
             return  # The coordinator has divided the remaining budgets.
         options = ancestor.options
         if options.budget and not options.every:
-            remaining = options.budget - sum_cost(peer, ancestor)
-            reason = _describe_task_budget(ancestor, format_dollars(options.budget))
-            yield Budget("money", remaining, reason, refills=False)
+            yield _compute_task_budget(peer, ancestor)
         if options.plan_budget:
             yield _compute_plan_budget(peer, ancestor)
     submitter = ancestry[-1].submitter
@@ -339,6 +375,54 @@ def sum_cost(peer: LocalPeer, task: Task) -> int:
     return peer.home.tasks.sum_task_usage(task)[_MONEY] + task.origin.review_cost
 
 
+def _compute_own_amount(
+    peer: LocalPeer, members: Sequence[Task], kind: str, amount: int
+) -> tuple[int, Fraction, escrow.Pool | None]:
+    """Return the local peer's unspent amount and part of a budget, and the pool if it has more."""
+    spent = sum(sum_cost(peer, member) for member in members)
+    local = [member for member in members if member.is_coordinated_here]
+    divided = [member for member in local if member.succession]
+    # A release counts once it has arrived for all members, each with its own late usage.
+    earlier = max(
+        (get_carryover(member, kind) for member in divided or local),
+        key=lambda carryover: carryover.held,
+        default=Carryover(),
+    )
+    unspent = amount - earlier.held - max(spent, earlier.cost)
+    if not divided:
+        return unspent, Fraction(1), None
+    pool = get_pool(divided[0], kind)._replace(amount=amount)
+    part = escrow.compute_own_part(peer, pool)
+    inherited = sum(member.origin.inherited_cost for member in members)
+    if pool.ranks[0].address == peer.address:
+        inherited = earlier.cost
+    own = int((amount - earlier.cost - earlier.held) * part) - max(spent - inherited, 0)
+    has_more = unspent > 0 and escrow.list_lenders(peer, pool)
+    return min(unspent, own), part, pool if has_more else None
+
+
+def _hold_budget(owner: str, amount: int, code: ReasonCode) -> Budget:
+    reason = f"the rest of the {owner}'s budget ({format_dollars(amount)}) is unaccounted for"
+    return Budget("money", 0, reason, True, retry_ms=_RESERVED_RETRY_MS, reason_code=code)
+
+
+def _compute_task_budget(peer: LocalPeer, task: Task) -> Budget:
+    """Return the state of a task's own budget."""
+    amount = task.options.budget
+    remaining, _, pool = _compute_own_amount(peer, [task], "task", amount)
+    remaining -= sum(
+        portion.amounts[_MONEY]
+        for portion in list_portions(peer)
+        if task.id in (portion.task.id, portion.task.cause) and not portion.is_running
+    )
+    if remaining <= 0 and not pool and sum_cost(peer, task) < amount:
+        return _hold_budget("task", amount, "budget_held")
+    reason = _describe_task_budget(task, format_dollars(amount))
+    if pool:
+        reason = "the standbys have yet to cede their parts of the task's budget"
+    return Budget("money", remaining, reason, refills=bool(pool), pool=pool)
+
+
 def _compute_plan_budget(peer: LocalPeer, task: Task) -> Budget:
     """Return the state of the budget that a task shares with the other tasks of its plan."""
     tasks = peer.home.tasks
@@ -352,24 +436,11 @@ def _compute_plan_budget(peer: LocalPeer, task: Task) -> Budget:
         if portion.task.id in members or portion.task.cause in members
         if portion.task.is_foreign or not portion.is_local
     ]
-    unspent = amount - spent
-    part = Fraction(1)
-    open_pool = None
-    successions = (member.succession for member in members.values() if member.is_coordinated_here)
-    if succession := next(filter(None, successions), None):
-        pool = _get_plan_pool(task, succession)
-        part = escrow.compute_own_part(peer, pool)
-        open_pool = (
-            pool._replace(amount=amount)
-            if unspent > 0 and escrow.list_lenders(peer, pool)
-            else None
-        )
-        inherited = sum(member.origin.inherited_cost for member in members.values())
-        if succession.ranks[0].address == peer.address:
-            inherited = succession.plan_cost
-        unspent = min(unspent, int((amount - succession.plan_cost) * part) - (spent - inherited))
+    unspent, part, open_pool = _compute_own_amount(peer, [*members.values()], "plan", amount)
     remaining, reserved = _subtract_portions(unspent, portions, _MONEY)
     refills = bool(open_pool) or (reserved > 0 and remaining + reserved > 0)
+    if remaining <= 0 and not refills and spent < amount:
+        return _hold_budget("plan", amount, "plan_budget_held")
     reason = f"the plan's budget ({format_dollars(amount)}{_describe_part(part)}) is " + (
         "reserved for other attempts"
         if refills

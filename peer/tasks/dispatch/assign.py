@@ -31,6 +31,7 @@ from peer.tasks.budgets.limits import (
     compute_portion,
     find_exhausted_budget,
     is_fully_reserved,
+    is_held,
     list_charter_budgets,
 )
 from peer.tasks.budgets.portions import reserve_portion, set_local_portion
@@ -45,7 +46,7 @@ from peer.tasks.policy.workers import (
     describe_non_worker,
 )
 from peer.tasks.tool_servers.offers import select_equipped_members
-from peer.tasks.transfer import borrowing, checkpoints, publish, submissions
+from peer.tasks.transfer import borrowing, checkpoints, publish, settlement, submissions
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.page import ALL
@@ -54,6 +55,7 @@ from soma_protocol.task_messages import TaskSubmission
 from soma_protocol.tasks import (
     BUILTIN_METHODS,
     LOCAL_ONLY_METHODS,
+    ReasonCode,
     is_method_name,
 )
 from soma_registry.batch import get_batching
@@ -178,9 +180,11 @@ def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
         # Local workers also promote due tasks, but they may all be busy.
         with peer.home.transaction():
             peer.home.tasks.promote_due(now_ms)
+    settled = []
     if get_authorization(peer).may_act:
         reviews.advance_reviews(peer)
-    _explain_missing_workers(peer)
+        settled = settlement.answer_requests(peer)
+    _explain_waits(peer)
     for pending in _list_pending_tasks(peer):
         if select_assignee(peer, pending) is None:
             continue
@@ -201,6 +205,7 @@ def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
             else:
                 assign_task(peer, task, peer.full_address(name))
     return [
+        *settled,
         *submissions.send_submissions(peer, may_pack=may_pack),
         *publish.publish_records(peer, may_pack=may_pack),
         *checkpoints.update_standbys(peer, may_pack=may_pack),
@@ -246,17 +251,21 @@ def is_eligible_worker(peer: LocalPeer, task: Task, address: str) -> bool:
     )
 
 
-def _explain_missing_workers(peer: LocalPeer) -> None:
-    """Set or clear the reason of each pending task that waits for an engine."""
+def _explain_waits(peer: LocalPeer) -> None:
+    """Set or clear the reason of each pending task that waits for an engine or a held budget."""
     for task in _list_pending_tasks(peer):
         reason = engine_offers.describe_missing_engine(peer, task.options, task.submitter)
-        was_missing = task.reason_code == "engine_missing"
-        if reason != task.reason and (reason or was_missing):
+        code: ReasonCode = "engine_missing" if reason else ""
+        has_budget = task.options.budget or task.options.plan_budget or task.cause
+        if not reason and has_budget and uses_agent(peer, task.method):
+            budget = find_exhausted_budget(peer, task)
+            if budget and is_held(task._replace(reason_code=budget.reason_code)):
+                reason, code = budget.exhausted_reason, budget.reason_code
+        was_explained = task.reason_code == "engine_missing" or is_held(task)
+        if (reason, code) != (task.reason, task.reason_code) and (reason or was_explained):
             with peer.home.transaction():
                 if peer.home.tasks.get_by_row_id(task.row_id) == task:
-                    peer.home.tasks.update(
-                        task.row_id, reason=reason, reason_code="engine_missing" if reason else ""
-                    )
+                    peer.home.tasks.update(task.row_id, reason=reason, reason_code=code)
                     peer.home.task_sync.raise_revision(task.row_id)
 
 

@@ -21,7 +21,7 @@ from peer.storage.tasks.rows import Task
 from peer.storage.tasks.standby import StandbyEntry
 from peer.storage.tasks.transfers import name_queue_subject
 from peer.tasks.budgets.cluster import find_exhausted_reason
-from peer.tasks.budgets.limits import find_exhausted_budget
+from peer.tasks.budgets.limits import find_exhausted_budget, is_held
 from peer.tasks.dispatch.launcher import name_merge_lock
 from peer.tasks.lifecycle import baselines, leases
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
@@ -275,6 +275,14 @@ def _find_budget_obstacle(peer: LocalPeer, task: Task) -> Progress | None:
     stall = Progress("stalled", "budget", "", "a budget is used up", "see `peer status spend`")
     if reason := find_exhausted_reason(peer):
         return replace(stall, code="cluster_budget", detail=reason)
+    if is_held(task):
+        scope = " --plan" if task.reason_code == "plan_budget_held" else ""
+        command = (
+            f"peer task retry {(task.origin.review_of or task.id)[:8]}{scope} --budget DOLLARS"
+        )
+        reason = "another machine has not reported what it spent"
+        remedy = f"wait for its report, or raise the budget with `{command}`"
+        return Progress("stalled", "budget_held", "", reason, remedy, task.reason)
     if task.is_replica:
         is_unfunded = task.is_own and lacks_allowance(peer, task)
         return replace(stall, code="allowance") if is_unfunded else None

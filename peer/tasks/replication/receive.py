@@ -18,7 +18,15 @@ from peer.tasks.replication import (
     takeover,
 )
 from peer.tasks.submission import commands
-from peer.tasks.transfer import allowances, artifacts, borrowing, commit_transfer, notifiers, usage
+from peer.tasks.transfer import (
+    allowances,
+    artifacts,
+    borrowing,
+    commit_transfer,
+    notifiers,
+    settlement,
+    usage,
+)
 from soma_protocol.messages import Item, TaskCommits, TaskRequest
 from soma_protocol.notifiers import TaskNotifier
 from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
@@ -27,6 +35,9 @@ from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
 _REQUEST_HANDLERS = {
     "poll": adoption.answer_poll,
     "offer": adoption.receive_offer,
+    "settle": settlement.store_request,
+    "settled": settlement.receive_answer,
+    "release": settlement.receive_release,
     "recall": lost_tasks.answer_recall,
     "recover": lost_tasks.return_task,
 }

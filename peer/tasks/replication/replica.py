@@ -28,7 +28,7 @@ from peer.tasks.policy.workers import (
 from peer.tasks.replication import standby
 from peer.tasks.replication.lost_tasks import is_heir
 from peer.tasks.submission import commands
-from peer.tasks.transfer import artifacts, records, submissions, usage
+from peer.tasks.transfer import artifacts, records, settlement, submissions, usage
 from soma_protocol.messages import Item
 from soma_protocol.names import address_pattern
 from soma_protocol.records import replace
@@ -227,6 +227,9 @@ def _confirm_commands(peer: LocalPeer, task: Task, message: TaskState) -> None:
     peer.home.tasks.update(task.row_id, pending_commands=tuple(pending))
     if task.revision < 0:  # The commands may have overtaken the submission.
         submissions.send_pending_commands(peer, peer.home.tasks.get_by_row_id(task.row_id))
+        known, own = message.task.origin, task.origin
+        if (known.task_carryover, known.plan_carryover) != (own.task_carryover, own.plan_carryover):
+            settlement.send_release(peer, task)
     key = state_keys.COORDINATOR_EPOCH[task.coordinator]
     if peer.home.state.get(key) is None:
         peer.home.state.put(key, message.epoch)

@@ -26,7 +26,7 @@ from peer.tasks.policy.workers import (
     describe_non_worker,
 )
 from peer.tasks.replication import adoption, coordinator, replica
-from peer.tasks.transfer import artifacts, submissions
+from peer.tasks.transfer import artifacts, settlement, submissions
 from peer.tasks.workspace.repositories import name_queue
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import replace
@@ -145,21 +145,18 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
     store = peer.home.tasks
     recipients = list[str]()
     opened_queues = set[str]()
+    terms = _end_terms(peer, tasks, min_term)
     for task in tasks:
         if task.is_coordinated_here:
             merge_state.withdraw_commits(peer, task)
-        # The new term starts from the user's latest commit, which a rebase would set back.
-        pending = [command for command in task.pending_commands if command.action != "rebase"]
-        origin = replace(task.origin, succession=None)
-        peer.home.tasks.update(task.row_id, pending_commands=tuple(pending), origin=origin)
-        peer.home.task_sync.set_standbys(task.row_id, ())
+        _leave_succession(peer, store.get_by_row_id(task.row_id))
     tasks = [store.get_by_row_id(task.row_id) for task in tasks]
     for row_id in [task.row_id for task in tasks]:
         task = store.get_by_row_id(row_id)
         before = kept_work.prepare_for_term(peer, task)
         limit = peer.home.allowances.get_local_limit(row_id)
         state = _get_checkpoint_state(peer, task)
-        term = _choose_term(peer, max(task.term, min_term))
+        term = terms[task.id]
         recipients += announce_term(peer, task, new, term)
         peer.home.tasks.update(row_id, term=term, slot=None, awaiting_approval=False, revision=0)
         review_cost = reviews.sum_review_cost(peer, task, new)
@@ -188,6 +185,25 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
             coordinator.apply_command_event(peer, current, event, peer.address)
     store.promote_due(peer.clock.wall_ms())
     return list(dict.fromkeys(recipients))
+
+
+def _leave_succession(peer: LocalPeer, task: Task) -> None:
+    # The new term starts from the user's latest commit, which a rebase would set back.
+    pending = [command for command in task.pending_commands if command.action != "rebase"]
+    origin = replace(task.origin, succession=None)
+    peer.home.tasks.update(task.row_id, pending_commands=tuple(pending), origin=origin)
+    peer.home.task_sync.set_standbys(task.row_id, ())
+
+
+def _end_terms(peer: LocalPeer, tasks: Sequence[Task], min_term: int) -> dict[str, int]:
+    """Hold what the present terms of some tasks can still spend; return the next terms by ID."""
+    terms = {task.id: _choose_term(peer, max(task.term, min_term)) for task in tasks}
+    for task in tasks:
+        grants = settlement.list_grants(peer, task)
+        settlement.end_term(peer, task, terms[task.id], grants, _list_informed_peers(peer, task))
+    for task in tasks:
+        settlement.set_carryovers(peer, task)
+    return terms
 
 
 def _choose_term(peer: LocalPeer, last_term: int) -> int:
@@ -289,6 +305,11 @@ def follow_standby(
 ) -> None:
     """Prepare one of the user's tasks for the first record of a standby, inside a transaction."""
     store = peer.home.tasks
+    # The allowance closes when the standby finishes, but its predecessor may still be spending.
+    if grant := settlement.list_grants(peer, task).get("allowance"):
+        settlement.end_term(
+            peer, task, term, {"allowance": grant}, _list_informed_peers(peer, task)
+        )
     carried_term = kept_work.prepare_for_term(peer, task).carried_term
     if task.is_coordinated_here:  # This home was restored from a backup.
         merge_state.withdraw_commits(peer, task)
@@ -409,10 +430,10 @@ def _resubmit_if_lost(peer: LocalPeer, address: str, tasks: Sequence[Task]) -> s
     if not is_reset and not known_term:
         return None
     with peer.home.transaction():
-        state.delete(state_keys.COORDINATOR_EPOCH[address])
         state.delete(state_keys.RESIGNED_TERM[address])
         movable = _select_movable(peer, tasks)
         hand_over(peer, movable, address, known_term)
+        state.delete(state_keys.COORDINATOR_EPOCH[address])
     name = peer.short_name(address)
     return f"{name} no longer had your tasks; they were submitted again" if movable else None
 

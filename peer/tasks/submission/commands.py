@@ -27,6 +27,7 @@ from peer.tasks.transfer import artifacts, submissions
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HomeError, HumanNeededError, UsageError
 from soma_protocol.messages import Attachment
+from soma_protocol.records import replace
 from soma_protocol.task_messages import MAX_CHAT_MESSAGES
 from soma_protocol.task_records import MergeQueueState
 from soma_protocol.tasks import PLAN, Event
@@ -43,6 +44,7 @@ ACTIONS = (*_EVENTS, "tell", "rebase", "merged")
 ATTEMPT_ACTIONS = ("answer", "accept", "reject", "merged")
 # An agent may use these only on a task that runs in a sandbox.
 STEERING_ACTIONS = ("tell", "answer", "retry")
+_SPENDING_STATES = ("waiting", "open", "running", "reviewing")
 _NOTE_ACTIONS = ("tell", "answer", "reject")
 
 
@@ -58,8 +60,8 @@ def submit_command(
         text: The note, answer or reason.
         data: For `rebase`, `queue` is the dumped `MergeQueueState` with the new root, and for
             `merged` it is the one at the user's commit; `merged` is False after a reset. For
-            `retry`, `baseline` is False to skip the baseline, and `plan_budget` is the plan's new
-            limit in millionths of a dollar.
+            `retry`, `baseline` is False to skip the baseline, and `budget` or `plan_budget` is a
+            new limit in millionths of a dollar.
 
     Raises:
         UsageError: The command does not apply to the task, or the task belongs to another peer.
@@ -105,6 +107,7 @@ def stage_command(
         _apply_to_foreign_task(peer, task, action, text, sender)
         return
     _check_draft(peer, task, action)
+    _set_budgets(peer, task, data)
     user_review.record_command(peer, task, action)
     acceptance.record_command(peer, task, action)
     if task.is_coordinated_here:
@@ -114,7 +117,7 @@ def stage_command(
     elif submissions.is_unaccepted(task):
         _apply_to_unaccepted_task(peer, task, action)
     else:
-        _check_remote_command(peer, task, action)
+        _check_remote_command(peer, task, action, data)
         if action == "reject":  # The coordinator's record keeps the outcome of a finished attempt.
             peer.home.tasks.record_verdict(task, "rejected")
         if action == "merged":
@@ -165,8 +168,10 @@ def _apply_to_unaccepted_task(peer: LocalPeer, task: Task, action: str) -> None:
         peer.home.task_sync.set_standbys(task.row_id, task.standbys)
 
 
-def _check_remote_command(peer: LocalPeer, task: Task, action: str) -> None:
+def _check_remote_command(peer: LocalPeer, task: Task, action: str, data: dict[str, Any]) -> None:
     """Raise UsageError if a replica already shows that its coordinator would refuse a command."""
+    if _only_changes_budget(task, action, data):
+        return
     if action in _EVENTS and action == task.pending_action:
         raise UsageError(
             f"`{action}` was already sent for task {task.id[:8]}; wait until "
@@ -214,6 +219,9 @@ def apply_command(
     Raises:
         UsageError: The command does not apply to the task.
     """
+    if _only_changes_budget(task, action, data):
+        _set_budgets(peer, task, data)
+        return
     _check_state(task, action)
     store = peer.home.tasks
     now_ms = peer.clock.wall_ms()
@@ -241,14 +249,28 @@ def apply_command(
         merge_state.rebase_queue(peer, state)
 
 
+def _only_changes_budget(task: Task, action: str, data: dict[str, Any]) -> bool:
+    has_budget = "budget" in data or "plan_budget" in data
+    return action == "retry" and has_budget and task.state in _SPENDING_STATES
+
+
+def _set_budgets(peer: LocalPeer, task: Task, data: dict[str, Any]) -> None:
+    """Store the new budgets that a retry names."""
+    store = peer.home.tasks
+    budget = data.get("budget")
+    if isinstance(budget, int) and 0 <= budget <= limits.int_abs_max:
+        store.update(task.row_id, options=replace(task.options, budget=budget))
+    budget = data.get("plan_budget")
+    if task.plan and isinstance(budget, int) and 0 <= budget <= limits.int_abs_max:
+        store.set_plan_budget(task.plan, budget)
+
+
 def _retry_task(peer: LocalPeer, task: Task, data: dict[str, Any]) -> None:
     """Requeue a task, and the tasks that failed only because of it."""
     store = peer.home.tasks
     now_ms = peer.clock.wall_ms()
     skip_baseline = data.get("baseline") is False
-    budget = data.get("plan_budget")
-    if task.plan and isinstance(budget, int) and 0 <= budget <= limits.int_abs_max:
-        store.set_plan_budget(task.plan, budget)
+    _set_budgets(peer, task, data)
     if merge_state.is_paused_by_baseline(task):
         merge_state.admit_task(peer, task, skip_baseline=skip_baseline)
         return
@@ -395,6 +417,20 @@ def cancel_plan(peer: LocalPeer, prefix: str, reason: str = "") -> list[Task]:
     return [store.get_by_row_id(task.row_id) for task in cancelled]
 
 
+def validate_new_budget(peer: LocalPeer, dollars: float) -> int:
+    """Return the budget of a retry in millionths of a dollar.
+
+    Raises:
+        UsageError: It is out of range.
+        HumanNeededError: The caller is an agent.
+    """
+    if get_agent_name(peer.caller):
+        raise HumanNeededError("only the user can change a budget; remove --budget")
+    if not 0 <= dollars <= MAX_BUDGET_DOLLARS:
+        raise UsageError(f"invalid budget {dollars}; use 0 to {MAX_BUDGET_DOLLARS} dollars")
+    return to_micro_usd(dollars)
+
+
 def retry_plan(peer: LocalPeer, prefix: str, budget: float | None = None) -> list[Task]:
     """Requeue the failed and cancelled tasks of a plan, and return them.
 
@@ -408,16 +444,16 @@ def retry_plan(peer: LocalPeer, prefix: str, budget: float | None = None) -> lis
             plan has failed.
         HumanNeededError: An agent wants to change the budget.
     """
-    if budget is not None and get_agent_name(peer.caller):
-        raise HumanNeededError("only the user can change a plan's budget; remove --budget")
-    if budget is not None and not 0 <= budget <= MAX_BUDGET_DOLLARS:
-        raise UsageError(f"invalid budget {budget}; use 0 to {MAX_BUDGET_DOLLARS} dollars")
     store = peer.home.tasks
-    data = {} if budget is None else {"plan_budget": to_micro_usd(budget)}
+    data = {} if budget is None else {"plan_budget": validate_new_budget(peer, budget)}
     with peer.home.transaction():
         tasks = _list_modifiable_tasks(peer, prefix)
         retried = [task for task in tasks if _can_retry(task)]
-        if not retried:
+        active = [task for task in tasks if _only_changes_budget(task, "retry", data)]
+        for task in active:
+            if task not in retried:
+                stage_command(peer, task, "retry", data=data)
+        if not retried and not active:
             raise UsageError("no task of this plan has failed or was cancelled")
         if budget is not None:
             store.set_plan_budget(tasks[0].plan or "", to_micro_usd(budget))
@@ -431,6 +467,7 @@ def retry_plan(peer: LocalPeer, prefix: str, budget: float | None = None) -> lis
             )
             if _can_retry(current) and not (task.is_replica and is_revived):
                 stage_command(peer, current, "retry", data=data)
+    retried = retried or active
     assign.sync_tasks(peer, retried)
     return [store.get_by_row_id(task.row_id) for task in retried]
 

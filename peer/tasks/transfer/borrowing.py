@@ -59,7 +59,9 @@ def receive_budget_event(peer: LocalPeer, author: str, event: TaskEvent) -> None
             escrow.store_account(peer, submitter, name, author, account)
         return
     free = 0
-    if _may_cede(peer, submitter, author, name, str(event.data.get("epoch"))):
+    entry = peer.home.standby.find(submitter, event.task)
+    has_ended = entry is not None and entry.term > event.term  # Its part may have been returned.
+    if not has_ended and _may_cede(peer, submitter, author, name, str(event.data.get("epoch"))):
         free = escrow.QUARTERS - sum(other.given for other in accounts.values())
         added = min(max(event.seq - account.given, 0), free)
         account = account._replace(given=account.given + added)

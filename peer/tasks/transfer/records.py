@@ -264,7 +264,7 @@ def adopt_definition(peer: LocalPeer, task: Task, record: TaskRecord, sender: st
     peer.home.tasks.delete_undelivered_notes(task)
 
 
-def derive_plan_id(record: TaskRecord, sender: str) -> str | None:
+def derive_plan_id(record: Task | TaskRecord, sender: str) -> str | None:
     """Return the local ID of a record's plan, to which only the record's sender can add tasks."""
     if record.plan is None:
         return None

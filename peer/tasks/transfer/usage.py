@@ -176,6 +176,21 @@ def send_late_usage(peer: LocalPeer, task: Task, term: int) -> None:
         updates.send_update(peer, task.submitter, event)
 
 
+def charge_late_entry(peer: LocalPeer, task: Task, entry: UsageRecord) -> None:
+    """Charge another worker's total from an ended term."""
+    store = peer.home.tasks
+    total = (entry.tokens, entry.micro_usd)
+    if entry.worker == peer.address or not any(total):
+        return
+    if all(run.engine != entry.worker for run in store.list_runs(task)):
+        # The checkpoint lacks this attempt, and its number may have been used again.
+        now_ms = peer.clock.wall_ms()
+        run_id = store.start_run(task._replace(attempt=0), entry.worker, "", None, now_ms)
+        store.end_run(run_id, "", now_ms)
+        peer.home.allowances.exclude_run(run_id)
+    charge_worker(peer, task, entry.worker, entry.attempt, total)
+
+
 def receive_late_usage(peer: LocalPeer, task: Task, author: str, event: TaskEvent) -> str | None:
     """Charge what a former coordinator or worker of one of the user's tasks reports.
 
@@ -188,20 +203,10 @@ def receive_late_usage(peer: LocalPeer, task: Task, author: str, event: TaskEven
     is_worker = is_member or any(each.worker == author for each in store.list_attempts(task))
     if task.is_foreign or event.term >= task.term or not (is_subscriber or is_worker):
         return f"task {task.id[:8]}: {author} has no usage to report"
-    now_ms = peer.clock.wall_ms()
     for entry in event.usage:
         if entry.worker == peer.address or not (is_subscriber or entry.worker == author):
             continue
-        total = (entry.tokens, entry.micro_usd)
-        if all(run.engine != entry.worker for run in store.list_runs(task)):
-            if not any(total):
-                continue
-            # The checkpoint lacks this attempt, and its number may have been used again.
-            numbered = task._replace(attempt=0)
-            run_id = store.start_run(numbered, entry.worker, "", None, now_ms)
-            store.end_run(run_id, "", now_ms)
-            peer.home.allowances.exclude_run(run_id)
-        charge_worker(peer, task, entry.worker, entry.attempt, total)
+        charge_late_entry(peer, task, entry)
         if not any(entry.reserved):
             release_portions(peer, task, entry.worker, event.term, entry.attempt)
     release_portions(peer, task, author, event.term, event.attempt)

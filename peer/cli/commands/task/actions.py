@@ -322,7 +322,7 @@ def cancel_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) 
     "--budget",
     type=click.FloatRange(0, MAX_BUDGET_DOLLARS),
     metavar="DOLLARS",
-    help="With --plan, its new budget, including the cost so far",
+    help="New budget of the task or plan, including the cost so far",
 )
 @click.option(
     "--no-baseline", is_flag=True, help="Start although setup or check fail on your own commit"
@@ -341,11 +341,9 @@ def retry_task(
 
     Tasks that failed only because they depended on this one are restarted too.
     """
-    if budget is not None and not whole_plan:
-        raise UsageError("only the budget of a plan can be changed; add --plan or remove --budget")
     if no_baseline and whole_plan:
         raise UsageError("--no-baseline already resumes all tasks of the repository; remove --plan")
-    if repair and (no_baseline or whole_plan):
+    if repair and (no_baseline or whole_plan or budget is not None):
         raise UsageError("--repair resumes all tasks of the repository; remove the other options")
     peer = _open_synced_peer(invocation) if repair else invocation.open_peer()
     if whole_plan:
@@ -353,7 +351,10 @@ def retry_task(
         lines = [_format_change(task, f"{task.name} is queued again") for task in tasks]
         report_start(invocation, peer, tasks, lines, lambda _: {"tasks": tasks})
         return
-    task = peer.repair_baseline(id) if repair else peer.retry_task(id, baseline=not no_baseline)
+    if repair:
+        task = peer.repair_baseline(id)
+    else:
+        task = peer.retry_task(id, baseline=not no_baseline, budget=budget)
     line = _format_change(task, "repairs the check first" if repair else "is queued again")
     report_start(invocation, peer, [task], [line], lambda _: task.to_json())
 
