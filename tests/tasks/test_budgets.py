@@ -154,13 +154,12 @@ def test_each_attempt_is_charged_once_even_if_cancelled(coordinator: str) -> Non
     network = make_team(coordinator, "")
     core, scout = network.peers["core"], network.peers["scout"]
     task = send_task(network, budget=1_000, review=True)
-    with_standby = 0 if coordinator == "core" else 125  # The quarter that it has not ceded.
     for amount, expected_limit in ((600, 400), (100, 300)):
         run_agents(scout, amount)
         exchange(network)
         commands.reject_result(core, task.id, "more")
         exchange(network)
-        assert get_limit(scout, task) == expected_limit - with_standby
+        assert get_limit(scout, task) == expected_limit
     spend(scout, task, 50)
     commands.cancel_task(core, task.id)
     exchange(network)

@@ -121,5 +121,5 @@ def test_held_task_is_stalled_until_a_raise_or_a_report(tmp_path: Path, kind: st
         commands.submit_command(core, night.get(night.task), "retry", data={"budget": 9_000_000})
     night.spend("core", *STANDBYS, minutes=6)
     assert night.cost == 5_000_000
-    night.spend("core", *WORKERS, minutes=10)
+    night.spend("core", *WORKERS)
     assert night.cost == 9_000_000

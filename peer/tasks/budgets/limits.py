@@ -114,7 +114,8 @@ def list_depleted_pools(peer: LocalPeer, task: Task) -> list[tuple[escrow.Pool, 
         portion = max(_compute_portion(peer, task, budget), 1)
         is_low = budget.remaining + budget.reserved < _MIN_UNSPENT_PORTIONS * portion
         if budget.pool and budget.remaining < portion and is_low:
-            wanted = portion if budget.share else max(budget.pool.amount // 4, 1)
+            # A task gets all the rest of its own budget, because each portion interrupts its agent.
+            wanted = portion if budget.share else budget.pool.amount
             pools.append((budget.pool, wanted - budget.remaining))
     return pools
 
