@@ -443,9 +443,11 @@ def test_takeover_frees_the_allowance_and_the_stale_attempt_still_counts(
     spend(network.peers["scout"], task, 300)
     takeover.move_tasks(core, coordinator, "core")
     commands.cancel_task(core, task.id)
-    for awake in (("core", "scout"), ()):
+    silent_part = (CHARTER_AMOUNT - SHARE) // 2  # Librarian is the coordinator or the standby.
+    for awake, held in ((("core", "scout"), silent_part), ((), 0)):
         exchange(network, *awake)
-        assert (homes.sum_usage(core)[1], get_unreserved(core)) == (300, CHARTER_AMOUNT - 300)
+        assert homes.sum_usage(core)[1] == 300
+        assert get_unreserved(core) == CHARTER_AMOUNT - 300 - held
 
 
 @pytest.mark.integration
