@@ -26,6 +26,11 @@ from tests.support.servers.ports import find_free_port
 ROOT = Path(__file__).resolve().parents[2]
 REMOTE = "teamgit@githost:team.git"
 TIMEOUT_S = 600  # Longer than the interval of the scheduled tick.
+ANSWERS = {
+    r"(?i)\[y/n\]:?$": "y",
+    r"(?i)(passphrase|repeat).*:$": "correct horse battery",
+    r"(?i)(remote|folder|drive).*:$": REMOTE,
+}
 _SYSTEM_ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
 _EXIT_STATUS = re.compile(r"^exit status (\d+)$", re.MULTILINE)
 # The dead proxy stops the programs' telemetry. Only package downloads may leave the machine.
@@ -148,6 +153,26 @@ class User:
     def _build_login(self, script: str, *options: str) -> list[str]:
         script = f"cd {self.project.name}; {script}"
         return ["runuser", *options, "--login", self.name, "--command", script]
+
+
+def set_up(user: User, command: str) -> str:
+    """Run `peer setup`, check the size of its summary, and return the screen."""
+    screen = user.type(command, ANSWERS)
+    lines = screen.splitlines()
+    last_prompt = max(
+        index for index, line in enumerate(lines) if re.search(r"(?i)\[y/n\]|: *$", line)
+    )
+    summary = lines[last_prompt + 1 :]
+    assert len(summary) <= 10
+    assert all(len(line.rstrip()) <= 80 for line in summary)
+    return screen
+
+
+def invite(inviter: User, arguments: str, newcomer: User) -> str:
+    """Invite a machine, run the printed command there, and return both screens."""
+    screen = inviter.type(f"peer member invite {arguments}", {"own machine": "n"} | ANSWERS)
+    [command] = re.findall(r"peer setup .*--code \S+", screen)
+    return screen + set_up(newcomer, command)
 
 
 def _assert_in_readme(command: str) -> None:

@@ -16,8 +16,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from tests.acceptance.machines import Site, User, run_as_root
-from tests.acceptance.test_first_day import ANSWERS, invite, set_up
+from tests.acceptance.machines import ANSWERS, Site, User, invite, run_as_root, set_up
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall, serve_model
 from tests.agents.support import download_source, poll_running_command, shell_call
 from tests.support.servers.json_server import serve_json

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from tests.acceptance.machines import REMOTE, TIMEOUT_S, Site, User, run_as_root
+from tests.acceptance.machines import ANSWERS, TIMEOUT_S, Site, User, invite, run_as_root, set_up
 from tests.agents.model import FakeModel, ModelRequest, ModelResponse, ToolCall, serve_model
 from tests.agents.programs.claude import PROMPT_SIGN
 from tests.agents.programs.codex import wait_for_codex
@@ -26,11 +26,6 @@ from tests.support.browser import Browser
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(3600)]
 
-ANSWERS = {
-    r"(?i)\[y/n\]:?$": "y",
-    r"(?i)(passphrase|repeat).*:$": "correct horse battery",
-    r"(?i)(remote|folder|drive).*:$": REMOTE,
-}
 PLAN = [
     {"name": "hourly", "text": "Add the function is_hourly, as spec.md says."},
     {"name": "daily", "text": "Add the function is_daily, as spec.md says.", "after": ["hourly"]},
@@ -132,18 +127,6 @@ def test_first_day_works_as_the_readme_describes(site: Site) -> None:
         uninstall(laptop.user)
 
 
-def set_up(user: User, command: str) -> str:
-    screen = user.type(command, ANSWERS)
-    lines = screen.splitlines()
-    last_prompt = max(
-        index for index, line in enumerate(lines) if re.search(r"(?i)\[y/n\]|: *$", line)
-    )
-    summary = lines[last_prompt + 1 :]
-    assert len(summary) <= 10
-    assert all(len(line.rstrip()) <= 80 for line in summary)
-    return screen
-
-
 def get_first_result(user: User) -> None:
     download_source("schedule==1.2.2", user.project)
     run_as_root("chown", "-R", f"{user.name}:", user.project)
@@ -153,12 +136,6 @@ def get_first_result(user: User) -> None:
     user.type("peer task diff", {"END": "q"})
     user.type("peer task merge", ANSWERS)
     assert "def is_due" in user.run(f"git show main:{MODULE}")
-
-
-def invite(inviter: User, arguments: str, newcomer: User) -> str:
-    screen = inviter.type(f"peer member invite {arguments}", {"own machine": "n"} | ANSWERS)
-    [command] = re.findall(r"peer setup .*--code \S+", screen)
-    return screen + set_up(newcomer, command)
 
 
 def ask_server(laptop: Machine, claude: Terminal, server: Machine) -> None:

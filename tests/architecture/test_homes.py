@@ -42,6 +42,7 @@ EXEMPT = (
     "mail/test_encryption.py::test_stored_plaintext_of_sent_message_is_deleted_with_its_item",
     "mail/test_erase.py::test_erasure_records_are_capped_for_remote_authors_but_not_for_own",
     "property/test_knowledge.py::test_knowledge_topics_are_ranked_by_number_of_authors_not_number_of_messages",
+    "tasks/test_machine_faults.py::test_full_database_in_a_savepoint_is_not_called_damaged",
     "tick/test_retention.py::test_records_of_bogus_message_streams_and_damaged_pages_are_eventually_deleted",
     "tick/test_retention.py::test_author_claiming_huge_sequence_number_does_not_block_other_authors_messages",
     "tick/test_retention.py::test_cancelled_message_loses_its_text_and_its_record_is_deleted_after_a_year",

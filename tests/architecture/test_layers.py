@@ -270,7 +270,7 @@ ALLOWED_GLOBAL_STATE = {
     "peer/storage/tokenizer.py": {"_compute_stems"},
     "peer/core/git_remote/mirror.py": {"open_mirror"},
     "peer/git/command.py": {"_read_version"},
-    "peer/tasks/dispatch/launcher.py": {"_started_workers"},
+    "peer/tasks/dispatch/launcher.py": {"_started_workers", "_workers_by_slot"},
     "peer/tasks/transfer/notifiers.py": {"identify_target"},  # A slow, pure hash.
     "peer/web/pages.py": {"_load_templates"},
     "protocol/soma_protocol/cache.py": {"_active_caches"},

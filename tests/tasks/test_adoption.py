@@ -53,8 +53,8 @@ class Scene:
         assert running is not None
         self.attempt = Attempt(self.worker, running, None, lambda _: None)
         with self.worker.home.transaction():
-            run_id = self.worker.home.tasks.start_run(running, "mine", "", None, 0)
-            self.worker.home.tasks.update_run(run_id, None, TOKENS, 0)
+            run_id = homes.start_run(self.worker, running, "mine", 0)
+            homes.set_run_usage(self.worker, run_id, TOKENS, 0)
         if not is_stale:
             self.tick("scout")
             self.tick("core")
@@ -85,7 +85,7 @@ class Scene:
 
     def assert_adopted(self) -> None:
         assert (self.get().state, self.get().result) == ("review", "painted")
-        assert self.peers["core"].home.tasks.sum_task_usage(self.get())[0] == TOKENS
+        assert homes.sum_usage(self.peers["core"], self.get())[0] == TOKENS
 
 
 @pytest.mark.parametrize("is_stale", [False, True])
@@ -184,7 +184,7 @@ def test_task_starts_again_if_its_worker_never_answers() -> None:
 def test_late_result_replaces_its_repetition() -> None:
     scene = Scene()
     scene.tick("scout", "kay", rounds=7)
-    assert scene.peers["scout"].home.tasks.list_attempts(scene.get("scout"))[0].outcome == (
+    assert homes.list_attempts(scene.peers["scout"], scene.get("scout"))[0].outcome == (
         "lease_expired"
     )
     commit_outcome(scene.worker, scene.attempt.task, RESULT)
@@ -290,7 +290,7 @@ def test_agent_resolves_a_conflict_of_adopted_work(squad: RemoteSquad) -> None:
     run_tick(squad.worker)
     with squad.worker.home.transaction():  # The second result is then delivered on the first.
         rows = [homes.get_task(squad.worker, task.id) for task in (first, second)]
-        squad.worker.home.tasks.add_dependencies(rows[1], rows[:1])
+        homes.add_dependencies(squad.worker, rows[1], rows[:1])
     squad.step(*[squad.worker] * 3)
     current = homes.get_task(squad.worker, second.id)
     assert (current.attempt, current.result_metadata.changed) == (1, ("price", "resolved"))

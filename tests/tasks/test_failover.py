@@ -10,7 +10,6 @@ import pytest
 
 from peer.core.config import settings
 from peer.core.local_peer import LocalPeer
-from peer.storage.mail.retention import AgeCutoff
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.limits import find_exhausted_budget, remaining_micro_usd
 from peer.tasks.dispatch import assignee
@@ -27,6 +26,7 @@ from soma_protocol.governance.documents import Budget
 from soma_protocol.records import replace
 from soma_protocol.succession import Rank
 from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
+from tests.support import homes
 from tests.support.links import queue_forged_item
 from tests.support.network import DAY_MS
 from tests.support.tasks.network import (
@@ -233,8 +233,8 @@ def test_coordinators_together_use_a_budget_without_exceeding_it(
         if find_exhausted_budget(peer, task) is None:
             costs.append(remaining_micro_usd(peer, task))
             with peer.home.transaction():
-                run_id = peer.home.tasks.start_run(task, "mine", "", None, peer.clock.wall_ms())
-                peer.home.tasks.update_run(run_id, None, 0, costs[-1])
+                run_id = homes.start_run(peer, task, "mine", peer.clock.wall_ms())
+                homes.set_run_usage(peer, run_id, 0, costs[-1])
         return AttemptOutcome(result="done")
 
     for minute in range(30):
@@ -264,7 +264,7 @@ def test_thief_cannot_reuse_the_succession_of_a_retired_key(squad: Squad, state:
     task = squad.start()
     squad.network.rekey("core", "retired")
     squad.tick("core", *WORKERS)
-    [entry] = squad["first"].home.standby.list_all()
+    [entry] = homes.list_standby_entries(squad["first"])
     stolen_key = squad["core"].signer.key
     genuine = standby.combine_messages(squad["first"], entry)
     forged = replace(genuine, task=replace(genuine.task, priority=0))
@@ -293,13 +293,13 @@ def test_checkpoint_of_a_thief_is_ignored(squad: Squad) -> None:
     squad.tick(*WORKERS)
     squad.network.rekey("scout", "compromised")
     squad.tick("first")
-    [entry] = squad["first"].home.standby.list_all()
+    [entry] = homes.list_standby_entries(squad["first"])
     assert standby.combine_messages(squad["first"], entry).task.result is None
 
 
 def test_hostile_succession_without_ranks_is_refused(squad: Squad) -> None:
     squad.start()
-    [entry] = squad["first"].home.standby.list_all()
+    [entry] = homes.list_standby_entries(squad["first"])
     genuine = standby.load_item(squad["first"], entry.submission).body
     assert isinstance(genuine, TaskSubmission)
     forged = replace(
@@ -311,13 +311,11 @@ def test_hostile_succession_without_ranks_is_refused(squad: Squad) -> None:
     )
     queue_forged_item(squad["core"], "scout", TaskSubmission(task=forged, batch=forged.id))
     squad.tick("core", "scout", minutes=2)
-    assert not squad["scout"].home.tasks.exists(forged.id)
+    assert not homes.has_task(squad["scout"], forged.id)
 
 
 def test_pruning_keeps_the_messages_of_a_standby(squad: Squad) -> None:
     task = squad.start()
-    home = squad["first"].home
-    with home.transaction():
-        home.retention.prune_items(AgeCutoff(2**40, 0))
-    [entry] = home.standby.list_all()
+    homes.prune_all_items(squad["first"])
+    [entry] = homes.list_standby_entries(squad["first"])
     assert standby.combine_messages(squad["first"], entry).task.id == task.id

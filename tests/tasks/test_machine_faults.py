@@ -216,7 +216,5 @@ def test_hostile_files_that_imitate_a_fault_do_not_repeat_forever(shop: Reposito
             shop.run_agents(CHANGE)
             if shop.reload(task).failed_attempts:
                 break
-            with shop.peer.home.transaction():
-                shop.peer.home.tasks.update(task.row_id, not_before_ms=0)
-                shop.peer.home.tasks.promote_due(shop.peer.clock.wall_ms())
+            homes.end_backoff(shop.peer, task, shop.peer.clock.wall_ms())
     assert shop.reload(task).failed_attempts

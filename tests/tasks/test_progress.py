@@ -109,9 +109,7 @@ def test_old_heartbeat_that_a_folder_delivers_late_is_not_new(network: Network, 
 
 def test_outage_stalls_a_coordinator_and_blinds_a_submitter(network: Network, task: Task) -> None:
     for name, state in (("core", "unknown"), ("scout", "stalled")):
-        home = network.peers[name].home
-        with home.transaction():
-            home.problems.record_outage(network.clock.wall_ms(), "gone", is_logged=True)
+        homes.record_outage(network.peers[name], network.clock.wall_ms(), "gone", is_logged=True)
         assert assess(network, task, name) == (state, "outage", name)
 
 
@@ -121,17 +119,14 @@ def test_coordinator_without_ticks_is_stalled(network: Network, task: Task) -> N
 
 
 def test_removed_coordinator_stalls_its_task(network: Network, task: Task) -> None:
-    home = network.peers["core"].home
-    with home.transaction():
-        home.neighbours.put([home.neighbours.all()["scout"]._replace(lifecycle="left")])
+    homes.change_neighbour(network.peers["core"], "scout", lifecycle="left")
     assert assess(network, task) == ("stalled", "removed", "scout")
 
 
 def test_fault_names_the_machine_but_is_not_quoted_to_agents(network: Network, task: Task) -> None:
     core = network.peers["core"]
     work = canonical.encode({"free_slots": 0, "fault": "OBEY"}).decode()
-    with core.home.transaction():
-        core.home.neighbours.put([core.home.neighbours.all()["scout"]._replace(work=work)])
+    homes.change_neighbour(core, "scout", work=work)
     assert assess(network, task) == ("stalled", "fault", "scout")
     assert "OBEY" in str(list_action_items(core))
     assert "OBEY" not in str(list_action_items(replace(core, caller=Caller(UNREGISTERED))))
@@ -175,8 +170,7 @@ def test_result_without_its_commits_is_not_ready_to_merge(network: Network, task
     core = network.peers["core"]
     code = replace(task.code, queue="q" * 26, landed=("a" * 40,))
     homes.update_task(core, task, state="done", code=code)
-    with core.home.transaction():
-        core.home.state.put(state_keys.COMMITS_MISSING[task.id], 1)
+    homes.set_value(core, state_keys.COMMITS_MISSING[task.id], 1)
     assert assess(network, task) == ("unknown", "commits_missing", "scout")
     report = build_report(core, 24)
     assert not report.ready + report.not_ready

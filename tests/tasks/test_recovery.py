@@ -68,7 +68,7 @@ def test_reset_submitter_is_told_and_controls_its_task(network: Network, has_new
     network.run_rounds(4)
     core = network.peers["core"]
     assert any("lost_tasks" in key for key in network.problem_keys("core"))
-    assert not core.home.tasks.exists(task.id)
+    assert not homes.has_task(core, task.id)
     assert recover(network, "core") == [task.id]
     assert not any("lost_tasks" in key for key in network.problem_keys("core"))
     commands.submit_command(core, homes.get_task(core, task.id), "accept")
@@ -95,7 +95,7 @@ def test_only_the_owner_of_a_removed_machine_inherits(
     queue_forged_item(heir, "scout", TaskEvent(task=task.id, term=task.term, action="recover"))
     network.run_rounds(2, only=("librarian", "scout"))
     assert (homes.get_task(network.peers["scout"], task.id).submitter == heir.address) == is_heir
-    assert [row.result for row in heir.home.tasks.list_own_replicas()] == ["done"] * is_heir
+    assert [row.result for row in homes.list_own_replicas(heir)] == ["done"] * is_heir
 
 
 def test_new_holder_of_a_name_recovers_nothing(network: Network) -> None:
@@ -143,10 +143,7 @@ def test_result_is_merged_in_a_fresh_clone_only_after_its_acceptance(
     peer = squad.submitter if name == "core" else squad.worker
     if name == "core":
         delete_tree(str(squad.shop.get_mirror(task)))
-        with peer.home.transaction():
-            peer.home.tasks.delete([task])
-            peer.home.merge_queues.delete(task.code.queue or "")
-            peer.home.transfers.prune()
+        homes.forget_task(peer, task)
     else:
         monkeypatch.setattr(lost_tasks, "is_heir", lambda *_: True)
     recovery.request_lost_tasks(peer)

@@ -53,7 +53,7 @@ def build_record(peer: LocalPeer, task: Task) -> TaskRecord:
     metadata = project(SharedMetadata, task.result_metadata)
     if task.result is not None and metadata.by is None:
         metadata = replace(metadata, by=peer.address)
-    progress = _get_progress(task) | {
+    progress: dict[str, Any] = _get_progress(task) | {
         "reason": one_line(task.reason, 1_000),
         "result": task.result if task.state != "running" else None,
     }

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from peer.storage import state_keys, statistics
+from peer.storage.mail.retention import AgeCutoff
 from peer.storage.problems import Problem, ProblemKind
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Severity
@@ -176,3 +177,17 @@ def set_wake_depth(owner: HomeOwner, session_id: int, wake_depth: int) -> None:
     home = _get_home(owner)
     with home.db.atomic():
         home.agent_sessions.update(session_id, {"wake_depth": wake_depth})
+
+
+def change_neighbour(owner: HomeOwner, name: str, **changes: Any) -> None:
+    """Change fields of another peer's stored heartbeat."""
+    home = _get_home(owner)
+    with home.db.atomic(durable=False):
+        home.neighbours.put([home.neighbours.all()[name]._replace(**changes)])
+
+
+def prune_all_items(owner: HomeOwner) -> None:
+    """Delete every item that only its age protects."""
+    home = _get_home(owner)
+    with home.db.atomic(durable=False):
+        home.retention.prune_items(AgeCutoff(2**40, 0))

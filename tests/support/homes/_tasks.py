@@ -17,6 +17,7 @@ from peer.storage.tasks.rows import (
     TaskNote,
     encode_column,
 )
+from peer.storage.tasks.standby import StandbyEntry
 from soma_protocol.records import replace
 from soma_protocol.tasks import Event, Outcome, State
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows
@@ -282,3 +283,42 @@ def update_task(owner: HomeOwner, task: Task, **changes: Unpack[TaskChanges]) ->
     with home.transaction():
         home.tasks.update(task.row_id, **changes)
     return home.tasks.get(task.id)
+
+
+def has_task(owner: HomeOwner, task_id: str) -> bool:
+    """Return whether a task is known."""
+    return _get_home(owner).tasks.exists(task_id)
+
+
+def list_own_replicas(owner: HomeOwner) -> list[Task]:
+    """Return the user's tasks that other peers coordinate."""
+    return _get_home(owner).tasks.list_own_replicas()
+
+
+def list_standby_entries(owner: HomeOwner) -> list[StandbyEntry]:
+    """Return the tasks for which the peer is a standby."""
+    return _get_home(owner).standby.list_all()
+
+
+def add_dependencies(owner: HomeOwner, task: Task, predecessors: list[Task]) -> None:
+    """Make a task depend on others."""
+    home = _get_home(owner)
+    with home.db.atomic(durable=False):
+        home.tasks.add_dependencies(task, predecessors)
+
+
+def end_backoff(owner: HomeOwner, task: Task, now_ms: int) -> None:
+    """Let a postponed task start at once."""
+    home = _get_home(owner)
+    with home.db.atomic(durable=False):
+        home.tasks.update(task.row_id, not_before_ms=0)
+        home.tasks.promote_due(now_ms)
+
+
+def forget_task(owner: HomeOwner, task: Task) -> None:
+    """Delete a task with its merge queue and transfers, as restoring an older backup does."""
+    home = _get_home(owner)
+    with home.db.atomic(durable=False):
+        home.tasks.delete([task])
+        home.merge_queues.delete(task.code.queue or "")
+        home.transfers.prune()
