@@ -203,13 +203,13 @@ BUGS = (
         scenario="nights",
     ),
     Bug(
-        "budget-not-divided",
-        "Lets every coordinator of a succession spend the whole budget.",
+        "spending-limit-not-sent",
+        "Assigns an attempt without its portion of the budget.",
         (
             Edit(
-                "peer.tasks.budgets.escrow:compute_own_part",
-                "Fraction(quarters, 2 * QUARTERS * len(standbys))",
-                "Fraction(1)",
+                "peer.tasks.transfer.publish:_build_assignment",
+                "micro_usd=micro_usd",
+                "micro_usd=0",
             ),
         ),
         scenario="budgeted-nights",
