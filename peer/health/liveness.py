@@ -166,7 +166,10 @@ def _has_clock_jumped(peer: LocalPeer) -> bool:
 
 
 def _reset_last_seen_after_reboot(peer: LocalPeer) -> None:
-    """Reset all heartbeat ages to zero after a reboot across which the clock jumped."""
+    """Restart the failure detector's ages after a reboot across which the clock jumped.
+
+    The ages that the user sees continue, because the machine may simply have been off.
+    """
     boot_id = peer.clock.boot_id()
     if boot_id == peer.home.state.get(state_keys.LAST_BOOT_ID) or not _has_clock_jumped(peer):
         return
@@ -177,6 +180,7 @@ def _reset_last_seen_after_reboot(peer: LocalPeer) -> None:
                     seen_boot_id=boot_id,
                     seen_monotonic_ms=peer.clock.monotonic_ms(),
                     seen_wall_ms=peer.clock.wall_ms(),
+                    delay_ms=estimate_silence_ms(row, read_clock(peer.clock)) or None,
                 )
                 for row in peer.home.neighbours.all().values()
                 if row.seen_boot_id != boot_id

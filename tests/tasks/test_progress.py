@@ -193,3 +193,18 @@ def test_worker_reports_only_its_own_incidents_and_the_report_combines_them(
     [row] = build_report(network.peers["core"], 24).incidents
     assert (row["kind"], row["machine"]) == ("restart", "scout")
     assert row["tasks"] == [task.id for task in tasks]
+
+
+@pytest.mark.parametrize("last_heartbeat", ["read", "unread", "current"])
+def test_reboot_does_not_make_an_old_heartbeat_new(
+    network: Network, task: Task, last_heartbeat: str
+) -> None:
+    if last_heartbeat == "unread":
+        network.clock.advance(MINUTE_MS)
+        network.tick("scout")
+    network.clock.reboot(8 * HOUR_MS)
+    if last_heartbeat == "current":
+        network.tick("scout")
+    network.tick("core")
+    expected = HEALTHY if last_heartbeat == "current" else ("stalled", "silent", "scout")
+    assert assess(network, task) == expected
