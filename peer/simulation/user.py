@@ -25,6 +25,7 @@ from peer.tasks.budgets.limits import is_held
 from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.merging import merge, unmerged
+from peer.tasks.progress.assess import assess_progress
 from peer.tasks.replication import takeover
 from peer.tasks.submission import commands, submit
 from peer.tasks.submission.plan_file import Plan
@@ -292,14 +293,25 @@ def _merge_tasks(world: World, peer: LocalPeer, tasks: Sequence[Task]) -> bool:
     return True
 
 
-def _finish_tasks(world: World, peer: LocalPeer, rng: SeededRng) -> None:
-    """Do the morning's work: repair the branch, let all tasks continue, and merge the done ones."""
-    _fix_branch(world)
-    for task in _list_tasks(peer):  # Only the user can untie a task from a lost machine.
+def _resolve_lost_machines(world: World, peer: LocalPeer) -> None:
+    """Make the decisions about a lost machine that the peers leave to the user."""
+    for task in _list_tasks(peer):
         worker = world.instances.get(task.options.on)
         if worker and not (worker.is_member or task.is_finished or task.pending_action):
             world.ledger.cancelled_tasks.add(task.id)
             commands.submit_command(peer, task, "cancel")
+    # A submitter does not take over a budget by itself. The status suggests this move.
+    for task in _list_tasks(peer) if world.ledger.budget else ():
+        is_lost = not world.instances[peer.short_name(task.coordinator or peer.address)].is_member
+        if is_lost and not task.standbys and assess_progress(peer, task).state == "stalled":
+            takeover.move_tasks(peer, task.coordinator, peer.name)
+            return
+
+
+def _finish_tasks(world: World, peer: LocalPeer, rng: SeededRng) -> None:
+    """Do the morning's work: repair the branch, let all tasks continue, and merge the done ones."""
+    _fix_branch(world)
+    _resolve_lost_machines(world, peer)
     if any(map(merge_state.is_paused_by_baseline, _list_tasks(peer))):
         _rebase_queues(world, peer, rng)
     _attend_to_tasks(world, peer, rng)

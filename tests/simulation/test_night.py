@@ -52,3 +52,16 @@ def test_night_ends_within_its_budget_without_its_coordinator(first: int, count:
     results = [run_simulation(Plan(scenario, seed)) for seed in range(first, first + count)]
     assert not [(result.seed, result.violations) for result in results if result.violations]
     assert any(result.totals.get("tasks_taken_over") for result in results)
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(3, id="cancelled task moved to a dead machine"),
+        pytest.param(27, id="silent worker and unconfirmed command"),
+        pytest.param(100, id="dead coordinator and rebooted laptop"),
+    ],
+)
+@pytest.mark.slow
+def test_nights_that_once_failed(seed: int) -> None:
+    assert not run_simulation(Plan(load_scenario("failover"), seed)).violations
