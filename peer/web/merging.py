@@ -273,6 +273,10 @@ def rebase_tasks(peer: Peer, form: Form) -> FormResult:
     failures: list[QueueFailure] = []
     tasks = peer.rebase_tasks(task_id, into=into, failures=failures, log=notes.append)
     notes += [failure.describe() for failure in failures]
+    run = load_merge_run(peer)
+    if run and run.state == "failed":  # The failure no longer applies to the rebased tasks.
+        others = _decode_selection(run.selection).keys() - {task.id for task in tasks}
+        _store_merge_run(peer, run._replace(selection=_narrow_selection(run.selection, [*others])))
     base = "latest commit"
     if task_id and peer.home.tasks.get(task_id).options.uncommitted:
         base = "working tree"
