@@ -35,6 +35,9 @@ def date_heartbeat(
         # A small contradiction of the offset must not make an old heartbeat look new.
         delay_ms = min(max(delay_ms, 0), window_ms)
         return delay_ms, min_offset_ms + delay_ms
+    # Two heartbeats with the same apparent offset show that the assumed offset was wrong.
+    if previous and abs(previous.at - previous.seen_wall_ms - min_offset_ms) <= _MIN_TOLERANCE_MS:
+        return 0, offset_ms
     return None, offset_ms
 
 
