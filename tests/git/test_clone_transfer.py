@@ -62,7 +62,8 @@ def test_content_crosses_each_hop_once_and_follows_the_users_changes(
         shutil.rmtree(tmp_path / origin)
     command = f"{READ_ALL_CONTENT} && git describe && git -C vendor/library/inner describe"
     _run_everywhere(squad, f"git submodule update --init --recursive && {command}")
-    assert 4 * _LARGE_BYTES < squad.count_uploaded_bytes() < 4.2 * _LARGE_BYTES
+    # Two files, and three hops: to the coordinator, to its standby, and on to the worker.
+    assert 6 * _LARGE_BYTES < squad.count_uploaded_bytes() < 6.2 * _LARGE_BYTES
     squad.step(squad.coordinator, squad.worker, squad.submitter)
     squad.count_uploaded_bytes()
 

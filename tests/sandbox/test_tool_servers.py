@@ -17,7 +17,8 @@ import uvicorn
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
-from peer.core.task_environment import TASK_VARIABLE, TOOL_PROCESS_SUFFIX
+from peer.core import lock
+from peer.core.task_environment import TASK_VARIABLE, TOOL_PROCESS_SUFFIX, slot_lock_name
 from peer.integrations.mcp.gateway import _Upstream
 from peer.integrations.mcp.gateway_client import query_gateway
 from peer.platform.processes import find_processes_by_variable
@@ -88,7 +89,8 @@ def call_tools(shop: RepositoryPeer, *calls: str) -> list[str | None]:
         return AttemptOutcome(question="What next?")
 
     shop.run_merge_queues()
-    run_slot(shop.peer, 0, make_task_runner(0, run_engine))
+    with lock.try_acquire(shop.peer.folder, slot_lock_name(0)):
+        run_slot(shop.peer, 0, make_task_runner(0, run_engine))
     assert not find_processes_by_variable(TASK_VARIABLE, names[0])
     return results
 

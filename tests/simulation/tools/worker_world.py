@@ -244,6 +244,7 @@ class World:
 
         with (
             mock.patch.object(loop, "sleep_ms", pause),
+            mock.patch("peer.worker.fault_handling.sleep_ms", pause),
             mock.patch.object(loop, "kill_leftover_processes"),
             mock.patch("peer.platform.sleep.SleepInhibitor.acquire"),
             mock.patch("peer.tasks.dispatch.launcher.is_inhibitor_installed", return_value=False),
