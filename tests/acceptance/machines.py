@@ -142,7 +142,7 @@ class User:
     @contextmanager
     def fill_disk(self) -> Iterator[None]:
         """Take all free space of the disk from `mount_disk` during the `with` block."""
-        assert self.home.is_mount()
+        assert os.path.ismount(self.home)
         path = self.home / "download.iso"
         with suppress(OSError), path.open("wb", buffering=0) as file:
             while True:
