@@ -158,7 +158,9 @@ class WorkReport(JsonModel):
             entries.append(Entry(f"{incident['at'][11:16]} {incident['text']} ({tasks})"))
         if entries:
             omitted_count = len(self.incidents) - len(entries)
-            yield Section("What happened (UTC)", entries, omitted_count, "peer report --json")
+            yield Section(
+                "What happened (UTC)", entries, omitted_count, "peer status report --json"
+            )
 
     def _list_task_sections(self) -> Iterator[Section]:
         unaccepted = [task for task in self.not_ready if task["needs_acceptance"]]
