@@ -96,7 +96,7 @@ class SharedOptions:
 
 @record
 class Carryover:
-    """What earlier terms take from a budget, in millionths of a dollar.
+    """The amounts that earlier terms take from a budget, in millionths of a dollar.
 
     Attributes:
         cost: The reported cost.
