@@ -130,12 +130,14 @@ def encode_base64(data: bytes) -> str:
     return b2a_base64(data, newline=False).translate(_TO_URLSAFE).rstrip(b"=").decode("ascii")
 
 
-def decode_base64(text: str, length: int) -> bytes:
-    """Decode unpadded base64url into exactly `length` bytes.
+def decode_base64(text: str, length: int | None = None) -> bytes:
+    """Decode unpadded base64url, into exactly `length` bytes if that is given.
 
     Raises:
         RuleError: The text is not the canonical encoding of that many bytes (CANON-7).
     """
+    if length is None:
+        length = len(text) * 3 // 4
     if len(text) != (length * 8 + 5) // 6:
         raise RuleError("CANON-7", f"{len(text)} base64url characters cannot encode {length} bytes")
     try:

@@ -13,6 +13,9 @@
     │   ├── WrongShareError             no marker, or that of another network
     │   ├── MissingError                no such file or folder
     │   ├── OversizedError              larger than the size limit
+    │   ├── MissingKeyError             this peer lacks the key for writing, or its own key
+    │   ├── UndecryptableError          damaged ciphertext, or a plain file in its place
+    │   │   └── UnknownKeyError         encrypted with a key that this peer lacks
     │   └── SpecialFileError            not a regular file: link, folder, FIFO, device
     ├── HumanNeededError            6   a person has to act
     │   └── WaitingError            6   more stewards have to sign
@@ -71,11 +74,11 @@ class RuleError(SomaError):
 
     @property
     def may_be_incomplete(self) -> bool:
-        """Whether the input may be a partly written file, because its JSON is invalid (PAGE-14).
+        """Whether the input may be partly written, because it fails to parse or decrypt (PAGE-14).
 
         A badly encoded key or signature (CANON-7) does not count, since that document is complete.
         """
-        return self.rule.startswith("CANON-") and self.rule != "CANON-7"
+        return self.rule == "CRYPT-5" or (self.rule.startswith("CANON-") and self.rule != "CANON-7")
 
 
 class UsageError(SomaError):
@@ -142,6 +145,32 @@ class OversizedError(ShareError):
 
 class SpecialFileError(ShareError):
     """A path in the shared folder has the wrong file type, such as a link, FIFO or device."""
+
+
+class MissingKeyError(ShareError):
+    """A file was not accessed, because a key is unavailable. The file is not to blame."""
+
+
+class UndecryptableError(ShareError):
+    """A private file in the shared folder cannot be decrypted.
+
+    Attributes:
+        data: The stored bytes.
+        violation: The rule under which the file is quarantined.
+    """
+
+    def __init__(self, problem: str, path: str | None = None, data: bytes = b"") -> None:
+        super().__init__(problem, path=path)
+        self.data = data
+        self.violation = RuleError("CRYPT-5", problem)
+
+
+class UnknownKeyError(UndecryptableError):
+    """A file names a key that this peer lacks. A later roster may provide it."""
+
+
+# These errors concern the content of one file, not the drive.
+INVALID_FILE_ERRORS = (OversizedError, SpecialFileError, UndecryptableError)
 
 
 class HumanNeededError(SomaError):

@@ -44,8 +44,14 @@ from soma_protocol.wire import (
 )
 
 Severity = Literal["info", "warn", "critical"]
+ItemKind = Annotated[str, Matches(r"[a-z][a-z0-9_-]*", limits.kind_chars_max)]
 Evidence = Annotated[tuple[Line, ...], AtMost(limits.evidence_max)]
 InsightIds = Annotated[tuple[ItemId, ...], AtMost(limits.cited_insights_max)]
+# A relative path with slashes. No component consists of dots or starts with a tilde.
+_COMPONENT = r"\.*[^.~/\\:\x00-\x1f\x7f][^/\\:\x00-\x1f\x7f]*"
+SOURCE_PATH_PATTERN = rf"{_COMPONENT}(?:/{_COMPONENT})*"
+SourcePath = Annotated[str, Matches(SOURCE_PATH_PATTERN, limits.line_chars_max)]
+PathGlob = Annotated[str, Matches(r"[^\x00-\x1f\x7f]+", limits.glob_chars_max)]
 
 
 @record(kw_only=True)
@@ -105,6 +111,39 @@ class Answer:
 
 
 @record(kw_only=True)
+class InsightSource:
+    """The place in a file from which an insight was imported, as its author claims.
+
+    Attributes:
+        path: The file's path in the insight's repository, or None if it is outside of it.
+        position: The number of insights that preceded it in the file when it was published.
+        digest: The SHA-256 of the file's text at that time.
+        is_agent_memory: Whether the file is one in which an agent keeps its own notes.
+    """
+
+    path: SourcePath | None = None
+    position: Count = 0
+    digest: Hash | None = None
+    is_agent_memory: bool = False
+
+
+@record(kw_only=True)
+class InsightTriggers:
+    """The situations in which an insight's author wants it shown. They confer no trust.
+
+    Attributes:
+        always: Whether it applies to all work in its repository.
+        paths: Globs for the files that it applies to, relative to the repository's root. `*` and
+            `?` match within one component, and `**` matches any number of components.
+        errors: Lines of error output that it explains, as literal text.
+    """
+
+    always: bool = False
+    paths: Annotated[tuple[PathGlob, ...], AtMost(limits.trigger_paths_max)] = ()
+    errors: Annotated[tuple[Line, ...], AtMost(limits.trigger_errors_max)] = ()
+
+
+@record(kw_only=True)
 class Insight:
     """The body of a piece of knowledge that the author has learned and shares.
 
@@ -120,6 +159,8 @@ class Insight:
         task: If it is the lesson of a task, that task's id.
         contributors: The other peers whose text the agent that wrote it had read, such as the
             submitter of that task. It deserves no more trust than any of them.
+        source: The file that it was imported from.
+        triggers: When to show it, in addition to prompts that share its words.
     """
 
     kind: ClassVar[str] = "insight"
@@ -135,6 +176,8 @@ class Insight:
     squad: Word | None = None
     task: ItemId | None = None
     contributors: Annotated[tuple[AddressText, ...], AtMost(limits.contributors_max)] | None = None
+    source: InsightSource | None = None
+    triggers: InsightTriggers | None = None
 
 
 @record(kw_only=True)
@@ -323,22 +366,46 @@ class Mentoring:
 
 
 @record(kw_only=True)
+class EncryptedMail:
+    """A page or receipt for a peer in another cluster, with the facts that bridges need.
+
+    Attributes:
+        to: The recipient's full address.
+        digest: A value that is equal for all retries of a page or of an unchanged receipt.
+        item_kind: The kind of the page's item, to which a bridge applies the charter's policy.
+        item: The id of that item unless it is automatic, for a note that it is undeliverable.
+        ciphertext: The signed document in base64url, or None while the author lacks the
+            recipient's encryption key.
+    """
+
+    to: AddressText
+    digest: Hash
+    is_receipt: bool = False
+    item_kind: ItemKind | None = None
+    item: ItemId | None = None
+    ciphertext: Annotated[str, Matches(r"[A-Za-z0-9_-]+", limits.item_bytes_max)] | None = None
+
+
+@record(kw_only=True)
 class Relay:
     """The body of an item in which a bridge forwards a page from another cluster.
 
     See `soma_protocol.relay`.
 
     Attributes:
-        page: The page as its author signed it, with null for each omitted feed item. In a direct
-            message it can also be a receipt.
+        page: In a feed, the page as its author signed it, with null for each omitted item.
         path: The bridges that forwarded it earlier, in order. It is informational.
-        card: In a direct message, the card of the peer that signed `page`.
+        mail: In a direct message, the encrypted page or receipt.
+        card: In a direct message, the card of the peer that signed `mail`.
+        visits: The number of further clusters that each question in `page` may reach from here.
     """
 
     kind: ClassVar[str] = "relay"
-    page: dict[str, Any]
+    page: dict[str, Any] = field(default_factory=dict)
     path: Annotated[tuple[AddressText, ...], AtMost(limits.path_max)] = ()
+    mail: EncryptedMail | None = None
     card: dict[str, Any] | None = None
+    visits: Count = 0
 
 
 @record(kw_only=True)
@@ -375,15 +442,6 @@ class TaskCommits:
     is_response: bool = False
 
 
-@record(kw_only=True)
-class Encrypted:
-    """The body of an item that only its recipient can decrypt; see `soma_protocol.encryption`."""
-
-    kind: ClassVar[str] = "encrypted"
-    ephemeral_key: Key
-    ciphertext: Annotated[str, Matches(r"[A-Za-z0-9_-]+", limits.item_bytes_max)]
-
-
 Body = (
     Note
     | Question
@@ -410,7 +468,6 @@ Body = (
     | TaskEvent
     | TaskCommits
     | TaskNotifier
-    | Encrypted
 )
 BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
     kind.kind: kind
@@ -440,7 +497,6 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         TaskEvent,
         TaskCommits,
         TaskNotifier,
-        Encrypted,
     )
 }
 
@@ -459,16 +515,18 @@ KNOWLEDGE_KINDS = (
 
 @record(kw_only=True)
 class Attachment:
-    """A reference to a file in the author's `blobs/` folder, identified by its hash.
+    """A reference to an encrypted file in the author's `blobs/` folder, identified by its hash.
 
     Attributes:
-        size: The size in bytes.
+        size: The size of the ciphertext in bytes.
         name: The author's name for the file. It is for display and must never be used as a path.
+        key: The key that decrypts the file. A relay omits it and the name.
     """
 
     sha256: Hash
     size: Annotated[int, Between(0, limits.blob_bytes_max)]
     name: Line = ""
+    key: Key | None = None
 
 
 @record(kw_only=True)
@@ -494,7 +552,7 @@ class ItemHead:
     """
 
     author: AddressText
-    kind: Annotated[str, Matches(r"[a-z][a-z0-9_-]*", limits.kind_chars_max)]
+    kind: ItemKind
     salt: Salt
     at: Millis
     auto: bool = False

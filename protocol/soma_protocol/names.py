@@ -121,3 +121,12 @@ def to_full_address(name: str, cluster: str) -> str:
 def _quote_safely(text: str) -> str:
     """Quote untrusted text for an error message, shortened and with non-ASCII escaped."""
     return ascii(text if len(text) <= 40 else text[:40] + "…")
+
+
+def get_worker_pool(address: str) -> str:
+    """Return the pool in a worker's name or full address, or "" for any other peer.
+
+    No signed roster may list such a name (POOL-1), so the answer outlives the worker's lease.
+    """
+    pool, _, suffix = address.partition("@")[0].rpartition("-w")
+    return pool if len(suffix) == 12 and not suffix.strip("0123456789abcdef") else ""

@@ -32,6 +32,7 @@ from soma_protocol.wire import (
     AtMost,
     Audience,
     Between,
+    Ciphertext,
     ClusterName,
     Count,
     EngineName,
@@ -242,12 +243,12 @@ class Capacity:
         revision: Changes with the settings and other conditions that can make it decline a task.
         results: The recent outcomes of the tasks that its planner has proposed.
         engines: The engines that can start another peer's task now, most preferred first.
-        epoch: An ended epoch whose tasks it still has, because only its invitation key changed.
         worker: Whether it runs other machines' tasks. If absent, it does unless it is a steward's
             mailbox.
         tools: The MCP servers that its owner has approved, each as `NAME:HASH`.
         models: The models that it would choose, each as `LEVEL:ENGINE:MODEL`, most preferred first.
         fault: Why its machine cannot work now, as a clause that follows its name.
+        has_sandbox: True if its sandbox has passed a test.
     """
 
     free_slots: Count
@@ -259,11 +260,11 @@ class Capacity:
     revision: Count | None = None
     results: Annotated[tuple[ResultTally, ...], AtMost(limits.tallies_max)] | None = None
     engines: Annotated[tuple[EngineName, ...], AtMost(limits.engines_max)] | None = None
-    epoch: Epoch | None = None
     worker: bool | None = None
     tools: Annotated[tuple[Line, ...], AtMost(limits.held_tasks_max)] | None = None
     models: Annotated[tuple[Line, ...], AtMost(3 * limits.engines_max)] | None = None
     fault: Line | None = None
+    has_sandbox: bool | None = None
 
 
 @record(kw_only=True)
@@ -289,11 +290,12 @@ class AnnouncedSession:
 
     Attributes:
         program: The agent program, such as `claude`.
-        state: `busy` or `idle`. Newer versions may use other words.
+        state: `busy`, `idle`, `waiting` or `limited`. Newer versions may use other words.
         repository: The name of the repository in which it runs.
         branch: The checked-out branch.
         edits: The files that it edited in the last few minutes.
         withheld: The code of the reason why a trusted message would not wake it.
+        stuck_ms: For how long it has been `waiting` or `limited`, unless it was handed off.
     """
 
     name: SessionName
@@ -303,6 +305,29 @@ class AnnouncedSession:
     branch: Line | None = None
     edits: Annotated[tuple[AnnouncedEdit, ...], AtMost(limits.session_edits_max)] = ()
     withheld: Word | None = None
+    stuck_ms: Millis | None = None
+
+
+@record(kw_only=True)
+class InsightUse:
+    """A heartbeat's total of the times that its author's agents were shown an insight.
+
+    Attributes:
+        id: The insight's id.
+        program: The agent program, such as `claude`.
+        repository: The name of the repository in which it ran.
+        trigger: `start`, `prompt`, `path` or `error`. Newer versions may use other words.
+        at: The start of the hour of the last use.
+        stale: True if the insight cited a removed path then.
+    """
+
+    id: ItemId
+    program: Line | None = None
+    repository: RepositoryName | None = None
+    trigger: Word
+    times: Count
+    at: Millis
+    stale: bool | None = None
 
 
 @record(kw_only=True)
@@ -381,7 +406,7 @@ class Heartbeat:
             value.
         next_tick_ms: The announced interval until the next tick.
         lifecycle: `warm`, `busy`, `idle`, `paused` or `left`. Newer versions may use other words.
-        governance: The version of the rules for steward documents that the peer enforces.
+        resident: Whether a daemon runs the peer, so that a joiner can expect a prompt answer.
         feed: The newest page of the peer's feed.
         pending_recipients: The peers that have messages waiting in this peer's outbox.
         heads: Copies of the stewards' signed document heads.
@@ -391,7 +416,10 @@ class Heartbeat:
         sessions: The peer's live agent sessions.
         tasks: The peer's current and recently completed tasks.
         spending: The recent usage of the peer's agents.
+        insight_uses: The insights that the peer's agents were recently shown.
         summaries: The summaries of other clusters that the peer publishes as a bridge.
+        encrypted: On an encrypted network, the private fields (`soma_protocol.encrypted_fields`).
+        wrapped_keys: From a pool worker, each reader's name with the key of `encrypted`.
     """
 
     type: Literal["soma/heartbeat/1"] = HEARTBEAT
@@ -406,8 +434,8 @@ class Heartbeat:
     next_tick_ms: Millis
     lifecycle: Word
     halted: bool = False
+    resident: bool | None = None
     software: Line = ""
-    governance: Count | None = None
     feed: FeedHead | None = None
     pending_recipients: Annotated[tuple[PeerName, ...], AtMost(limits.pending_recipients_max)] = ()
     heads: Annotated[tuple[dict[str, Any], ...], AtMost(limits.heads_max)] = ()
@@ -416,7 +444,13 @@ class Heartbeat:
     sessions: Annotated[tuple[AnnouncedSession, ...], AtMost(limits.sessions_max)] | None = None
     tasks: Annotated[tuple[AnnouncedTask, ...], AtMost(limits.announced_tasks_max)] | None = None
     spending: Spending | None = None
+    insight_uses: Annotated[tuple[InsightUse, ...], AtMost(limits.insight_uses_max)] | None = None
     summaries: BundleHead | None = None
+    encrypted: Ciphertext | None = None
+    wrapped_keys: (
+        Annotated[tuple[tuple[PeerName, Ciphertext], ...], AtMost(limits.heartbeat_readers_max)]
+        | None
+    ) = None
 
 
 @memoized

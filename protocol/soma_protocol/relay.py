@@ -6,6 +6,9 @@ repaired, expire and can be erased like any other item.
 
 A forwarded page is accepted only from a member with the role `link/<cluster>` for the cluster that
 it comes from. The meaning of a forwarded item does not depend on the bridge.
+
+Direct messages and their receipts are encrypted end to end. Bridges route them by a label, which
+the recipient compares with the signed document inside.
 """
 
 from __future__ import annotations
@@ -21,13 +24,16 @@ from soma_protocol.messages import (
     KNOWLEDGE_KINDS,
     Alert,
     Dispute,
+    EncryptedMail,
     Endorsement,
     Item,
     Relay,
     Retraction,
+    id_of_hash,
 )
 from soma_protocol.page import ALL, Page, verify_page
-from soma_protocol.records import record
+from soma_protocol.page import TYPE as PAGE
+from soma_protocol.records import record, replace
 from soma_protocol.reputation import Reputation
 
 if TYPE_CHECKING:
@@ -118,21 +124,61 @@ def list_gossip_items(page: Page) -> list[Item]:
 
 @record
 class RelayedMail:
-    """A verified direct message, or its receipt, in transit between clusters.
+    """An encrypted message or receipt in transit between clusters, with its author's card."""
 
-    Attributes:
-        document: The page or receipt.
-        author: The full address of the peer that signed it.
-        to: The full address of its only recipient.
-        key: The key that signed it.
-        card: The author's card.
+    encrypted: EncryptedMail
+    card: Card
+
+    @property
+    def author(self) -> str:
+        """The full address of the peer that signed the card."""
+        return f"{self.card.name}@{self.card.cluster}"
+
+    @property
+    def to(self) -> str:
+        """The full address of the only recipient."""
+        return self.encrypted.to
+
+
+def label_mail(document: Mapping[str, Any]) -> EncryptedMail:
+    """Return the facts that bridges learn about a valid page or receipt, given in decoded form."""
+    signed = document["signed"]
+    if signed["type"] != PAGE:
+        positions = [stream.get("received", 0) for stream in signed.get("streams", ())]
+        digest = canonical.sha256_hex(canonical.encode({"received": positions}))
+        return EncryptedMail(to=signed["author"], digest=digest, is_receipt=True)
+    label = EncryptedMail(
+        to=signed["audience"], digest=canonical.sha256_hex(canonical.encode(signed))
+    )
+    if not document["items"]:
+        return label
+    item = document["items"][0]
+    item_id = None if item.get("auto") else id_of_hash(signed["items"][0])
+    return replace(label, item_kind=item["kind"], item=item_id)
+
+
+def verify_decrypted_mail(mail: RelayedMail, data: bytes) -> Page | Receipt:
+    """Verify the plaintext of relayed mail, and check that its label and card match it.
+
+    Raises:
+        RuleError: LINK-13, LINK-30, or a rule that the document or its item breaks.
     """
+    from soma_protocol.peer_documents import verify_receipt
 
     document: Page | Receipt
-    author: str
-    to: str
-    key: str
-    card: Card
+    if mail.encrypted.is_receipt:
+        document = verify_receipt(data, mail.card.network, mail.author, mail.to)
+        signer = (document.reader, document.key)
+    else:
+        document = verify_page(data, mail.card.network)
+        signer = (document.header.author, document.header.key)
+        if len(document.items) > 1 or not all(isinstance(item, Item) for item in document.items):
+            raise RuleError("LINK-13", "the forwarded page has an invalid item or several items")
+    if signer != (mail.author, mail.card.key):
+        raise RuleError("LINK-13", "the forwarded document and its card have different signers")
+    if label_mail(canonical.decode(data)) != replace(mail.encrypted, ciphertext=None):
+        raise RuleError("LINK-30", "the forwarded document does not match its label")
+    return document
 
 
 def verify_mail_relay(relay: Relay, sender: str, key: str, roles: Collection[str]) -> RelayedMail:
@@ -147,39 +193,18 @@ def verify_mail_relay(relay: Relay, sender: str, key: str, roles: Collection[str
         roles: The sender's roster roles.
 
     Raises:
-        RuleError: LINK-2, LINK-13, or a rule that the enclosed document breaks.
+        RuleError: LINK-13, or a rule that the card breaks.
     """
-    from soma_protocol.peer_documents import RECEIPT, verify_card, verify_receipt
+    from soma_protocol.peer_documents import verify_card
 
-    signed = relay.page.get("signed")
-    data = canonical.encode(relay.page)
-    document: Page | Receipt
-    if isinstance(signed, dict) and signed.get("type") == RECEIPT:
-        document = verify_receipt(
-            data, *(str(signed.get(name)) for name in ("network", "reader", "author"))
-        )
-        network = document.network
-        author = document.reader
-        recipient = document.author
-        author_key = document.key
-    else:
-        document = verify_page(data, _read_network_and_hashes(relay.page)[0])
-        header = document.header
-        network = header.network
-        author = header.author
-        recipient = header.audience
-        author_key = header.key
-    if recipient == ALL:
-        raise RuleError("LINK-2", "a published page cannot be forwarded as a direct message")
-    name, _, cluster = author.partition("@")
-    card = verify_card(canonical.encode(relay.card), network, name, cluster)
-    mail = RelayedMail(document, author, recipient, author_key, card)
-    if mail.card.key != mail.key:
-        raise RuleError(
-            "LINK-13",
-            "the forwarded document and its author's identity card have different signing keys",
-        )
-    is_from_author = (mail.author, mail.key) == (sender, key) and not relay.path
+    signed = (relay.card or {}).get("signed")
+    if relay.mail is None or not isinstance(signed, dict):
+        raise RuleError("LINK-13", "the relay lacks the encrypted mail or its author's card")
+    network, name, cluster = (str(signed.get(name)) for name in ("network", "name", "cluster"))
+    mail = RelayedMail(
+        relay.mail, verify_card(canonical.encode(relay.card), network, name, cluster)
+    )
+    is_from_author = (mail.author, mail.card.key) == (sender, key) and not relay.path
     origin = cluster_of(relay.path[-1] if relay.path else mail.author)
     if not is_from_author and origin not in linked_clusters(roles):
         raise RuleError("LINK-13", f"{sender} is not authorized to forward messages from {origin}")

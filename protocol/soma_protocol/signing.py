@@ -143,6 +143,30 @@ class Signer:
         """Deterministically derive a 32-byte secret for the given purpose from this private key."""
         return hkdf_sha256(self._private.private_bytes_raw(), b"", purpose)
 
+    def derive_x25519_secret(self) -> bytes:
+        """Return the X25519 private key whose public key is `convert_to_x25519(self.key)`."""
+        from cryptography.hazmat.primitives import hashes
+
+        digest = hashes.Hash(hashes.SHA512())
+        digest.update(self._private.private_bytes_raw())
+        return digest.finalize()[: limits.key_bytes]
+
+
+def convert_to_x25519(key: str) -> str:
+    """Map an Ed25519 public key to X25519 by u = (1 + y) / (1 - y) (RFC 7748, section 4.1).
+
+    This equals libsodium's `crypto_sign_ed25519_pk_to_curve25519`. Both keys are in base64url.
+
+    Raises:
+        RuleError: The key is malformed or of small order.
+    """
+    public = decode_base64(key, limits.key_bytes)
+    if not _is_valid_point(public):
+        raise RuleError("SIG-4", "the key is not canonical, or is of small order")
+    y = int.from_bytes(public, "little") % 2**255
+    u = (1 + y) * pow(1 - y, -1, _FIELD_ORDER) % _FIELD_ORDER
+    return encode_base64(u.to_bytes(limits.key_bytes, "little"))
+
 
 def hkdf_sha256(secret: bytes, salt: bytes, info: bytes) -> bytes:
     """Derive a 32-byte key with HKDF-SHA256 (RFC 5869).

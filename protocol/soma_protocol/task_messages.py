@@ -38,7 +38,7 @@ MAX_RECORD_ATTEMPTS = 50  # A record lists the latest ones.
 MAX_RECORD_NOTES = 50  # Likewise.
 MAX_RECORD_USAGE = 100  # Likewise.
 MAX_INCIDENTS = 12  # Likewise.
-MAX_DELEGATES = 16
+MAX_NOTIFIERS = 16
 MAX_CHAT_MESSAGES = 100  # Telegram returns no more at once.
 MAX_LACKS = 12
 MAX_PREDECESSORS = 256
@@ -116,6 +116,26 @@ class BudgetPool:
 
 
 @record(kw_only=True)
+class ForgeOrigin:
+    """The repository on a forge, such as GitHub, whose issues or comments instruct a task.
+
+    Attributes:
+        repository: Its URL.
+        issue: The number of the issue that the task's text comes from, or 0 if only notes do.
+        is_private: Whether the repository is known to be closed to the public.
+        by_stranger: Whether the issue's author is not trusted, so that the user reviews the result.
+        daily_budget: The amount that the repository's tasks may cost together in 24 hours, in
+            millionths of a dollar, or 0 for no limit.
+    """
+
+    repository: Line
+    issue: Count = 0
+    is_private: bool = False
+    by_stranger: bool = False
+    daily_budget: Count = 0
+
+
+@record(kw_only=True)
 class SharedOrigin:
     """The facts about a task's creation that other peers get.
 
@@ -126,11 +146,16 @@ class SharedOrigin:
             budget then pays for it, so a worker whose engine reports no cost must estimate it.
         no_lesson: Whether its worker must not publish a lesson, because the user marked the task or
             an ancestor as private.
+        forge: Set if text from a forge instructs the task. It then always runs in the sandbox, with
+            no more rights than another peer's task.
         is_repair: Whether the task repairs a check that fails on the submitter's commit.
+        is_handoff: Whether the task continues an interactive session. It always runs in the
+            sandbox, and its input files may include the session's conversation.
+        from_chat: Whether the bot's `/do` started the task, so that it always runs in the sandbox.
         review_of: The task whose result this one reviews. Only a coordinator sets it.
         review_cost: The cost of the reviews under earlier coordinators, in millionths of a dollar.
         succession: The peers that may coordinate the task without another word from the submitter.
-        delegates: The submitter's machines that may notify its user and pass on replies.
+        notifiers: The submitter's machines that may notify its user and pass on replies.
         moved_from: The coordinator of the previous term.
         task_carryover: What earlier terms take from the task's own budget.
         plan_carryover: The same for its plan's budget.
@@ -140,11 +165,14 @@ class SharedOrigin:
     agent: SessionName | None = None
     autonomous: bool = False
     no_lesson: bool = False
+    forge: ForgeOrigin | None = None
     is_repair: bool = False
+    is_handoff: bool = False
+    from_chat: bool = False
     review_of: ItemId | Unset = ""
     review_cost: Counter = 0
     succession: Succession | None = None
-    delegates: Annotated[tuple[AddressText, ...], AtMost(MAX_DELEGATES)] = ()
+    notifiers: Annotated[tuple[AddressText, ...], AtMost(MAX_NOTIFIERS)] = ()
     moved_from: AddressText | None = None
     task_carryover: Carryover | None = None
     plan_carryover: Carryover | None = None

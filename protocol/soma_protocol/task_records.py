@@ -103,6 +103,8 @@ class MergeQueueState:
             Each `root` is then a child of the user's commit, and `config` is that of its parent.
         clone: A commit that holds the tags, base branches, submodules and Git LFS content of the
             user's commit, or None if checkouts get none.
+        pull_request: The id of its first task, if the queue holds the work of one pull request.
+            `target` and `root` are then a branch and a commit of the user's remote.
     """
 
     id: ItemId
@@ -117,6 +119,12 @@ class MergeQueueState:
     project: Line | None = None
     snapshot: Commit | None = None
     clone: Commit | None = None
+    pull_request: ItemId | None = None
+
+    @property
+    def partition(self) -> str | None:
+        """The value that separates it from the shared queue of `target`, or None for that queue."""
+        return self.pull_request or self.snapshot
 
     @property
     def submitted_commits(self) -> tuple[str, ...]:

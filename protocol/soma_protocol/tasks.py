@@ -45,6 +45,7 @@ Event = Literal[
     "refused",
     "cancelled",
     "retried",
+    "merged",
 ]
 # The reason why an attempt ended.
 Outcome = Literal[
@@ -81,6 +82,7 @@ ReasonCode = Literal[
     "result_sent",  # The local attempt's result or question was sent to the coordinator.
     "adopted",  # The next local attempt delivers finished work, and already has its number.
     "overlap",  # The task was cancelled because another peer does the same work.
+    "taking_back",  # The attempt must stop and deliver its work, or was cancelled after that.
     "stopped",  # The user cancelled it without giving a reason.
 ]
 # A reviewer's decision. `failed` means that the review did not finish.
@@ -144,6 +146,14 @@ TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("open", "failed permanently"): "failed",  # It cannot be assigned to any peer.
     ("failed", "retried"): "open",
     ("cancelled", "retried"): "open",
+    ("waiting", "merged"): "done",  # Its pull request was merged during a correction.
+    ("open", "merged"): "done",
+    ("running", "merged"): "done",
+    ("merging", "merged"): "done",
+    ("reviewing", "merged"): "done",
+    ("review", "merged"): "done",
+    ("needs_input", "merged"): "done",
+    ("failed", "merged"): "done",
 }
 # The outcome that an event gives to the current attempt, if that is still undecided.
 EVENT_OUTCOMES: Final[dict[Event, Outcome]] = {
@@ -158,6 +168,7 @@ EVENT_OUTCOMES: Final[dict[Event, Outcome]] = {
     "accepted": "done",
     "rejected": "rejected",
     "cancelled": "cancelled",
+    "merged": "cancelled",
 }
 FINISHED_STATES: Final = ("done", "failed", "cancelled")
 # In these states nothing more happens to a task until the user acts.

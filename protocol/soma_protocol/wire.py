@@ -269,6 +269,7 @@ Epoch = Annotated[str, Matches(r"[a-z2-7]{26}", 26)]
 Salt = Annotated[str, Matches(r"[a-z2-7]{26}", 26)]
 Key = Annotated[str, Matches(r"[A-Za-z0-9_-]{43}", 43)]
 Signature = Annotated[str, Matches(r"[A-Za-z0-9_-]{86}", 86)]
+Ciphertext = Annotated[str, Matches(r"[A-Za-z0-9_-]+", limits.steward_bytes_max)]
 
 Seq = Annotated[int, Between(1, limits.int_abs_max)]
 Count = Annotated[int, Between(0, limits.int_abs_max)]

@@ -1,19 +1,23 @@
-// A minimal peer, written from SPEC.md and sample_network/ alone. Needs Node 20+ and no packages.
+// A minimal peer that follows SPEC.md. Needs Node 20+ and no packages.
 //
-//   node peer.mjs HOME join FOLDER NAME ROOT   request admission; ROOT is the root's fingerprint
-//   node peer.mjs HOME send TO TEXT [RE]       queue a note for a member or `all`, then tick
-//   node peer.mjs HOME tick                    read and send pages, write receipts and a heartbeat
+//   node peer.mjs HOME join FOLDER NAME ROOT [TICKET]   request admission; ROOT is the root's fingerprint,
+//                                                       and TICKET the seed of a ticket's key in hex
+//   node peer.mjs HOME send TO TEXT [RE]                queue a note for a member or `all`, then tick
+//   node peer.mjs HOME tick                             read and send pages, write receipts and a heartbeat
 //
-// Each command prints one JSON document. This peer shows that the specification is sufficient and is
-// not meant for real use. It allows one process at a time, and has no attachments, encryption, expiry,
-// erasure, repair, votes, links or tasks. It validates only the fields it uses, and does not detect or
-// restore missing steward documents. It refuses to run under delegations or a policy, and treats a
-// pause as a halt. It does not implement resets or kept documents, and ROOT must name the first root.
+// Each command prints one JSON document. This peer checks the specification and is not meant for real
+// use. It allows one process at a time, and has no attachments, expiry, erasure, repair, votes, links or
+// tasks. It validates only the fields it uses, admits no joiners, and does not detect or restore missing
+// steward documents or admissions. It refuses to run under delegations or a policy, and treats a pause as
+// a halt. It does not implement resets or kept documents, and ROOT must name the first root.
 import crypto from "node:crypto";
 import fs from "node:fs";
 import path from "node:path";
+import * as encryption from "./encryption.mjs";
 
 const KIB = 1024;
+const ED25519_PKCS8_PREFIX = "302e020100300506032b657004220420";
+const PRIVATE_FIELDS = ["witnessed_header", "work", "sessions", "tasks", "spending", "summaries"];
 let home; // The peer's whole state, stored as one JSON file.
 
 class RuleError extends Error {}
@@ -133,9 +137,14 @@ function sync(file) {
   fs.closeSync(descriptor);
 }
 
+/** Write a document, unless its key is missing or the file already has the same bytes. */
 function writeDocument(file, document) {
+  const bytes = encodeFile(file, Buffer.from(canonical(document)));
+  if (!bytes) return; // CRYPT-7
+  const stats = stat(sharedPath(file));
+  if (stats?.isFile() && stats.size === bytes.length && bytes.equals(fs.readFileSync(sharedPath(file)))) return;
   if (file.startsWith(ownPath(""))) fs.mkdirSync(path.dirname(sharedPath(file)), { recursive: true });
-  write(sharedPath(file), canonical(document), 0o644);
+  write(sharedPath(file), bytes, 0o644);
 }
 
 /** Pass the document in a file, if it exists, to `handle`, and record any rule that it violates. */
@@ -143,11 +152,104 @@ function readDocument(file, limit, handle) {
   try {
     const stats = stat(sharedPath(file));
     if (!stats) return;
-    check(stats.isFile() && stats.size <= limit, "ENV-1");
-    handle(parse(fs.readFileSync(sharedPath(file))));
+    check(stats.isFile() && stats.size <= limit + KIB, "ENV-1"); // Encryption adds less than 1 KiB.
+    const bytes = decodeFile(file, fs.readFileSync(sharedPath(file)));
+    check(bytes.length <= limit, "ENV-1");
+    handle(parse(bytes));
   } catch (error) {
     if (error instanceof RuleError) home.refused[file] = error.message;
     else if (error.code !== "ENOENT") throw error;
+  }
+}
+
+// ---- Encryption
+
+const isEncrypted = () => home.roots[0].signed.encrypted === true; // CRYPT-1
+const isPrivate = (file) => isEncrypted() && !/^(charter|orders)\/|^peers\/[^/]+\/(card|heartbeat)\.json$/.test(file);
+const contextOf = (label, scope = home.cluster) => encryption.buildContext(home.network, scope, label);
+const ownKeyPair = () => encryption.deriveKeyPair(encryption.fromBase64(home.secret.d));
+const findClusterKey = (id) => id && clusterKeys().find((key) => key.id.equals(id));
+
+/** Return the name of a direct file's reader, or undefined if the file is for the cluster (CRYPT-4). */
+function readerOf(file) {
+  const [, owner, folder, ...rest] = file.split("/");
+  if (folder === "inbox") return owner;
+  if (folder === "receipts") return rest[1].split(".")[0];
+  return folder === "outbox" && rest[0] === "mail" ? rest[1] : undefined;
+}
+
+/** Return the boxes of the current cluster key, including those in admissions (TICKET-4). */
+function listBoxes() {
+  const { id, boxes = [] } = roster().signed.cluster_key ?? {};
+  const admitted = tickets().flatMap(admissionsOf).filter(({ key_id: keyId }) => keyId === id);
+  return [...boxes, ...admitted.map(({ request, box }) => ({ key: request.signed.key, box }))];
+}
+
+/** Return the current cluster key and then the former ones, or nothing without a box (KEY-2, KEY-4). */
+function clusterKeys() {
+  const { id, earlier } = roster().signed.cluster_key ?? {};
+  const box = encryption.fromBase64(listBoxes().find(({ key }) => key === home.key)?.box);
+  const current = encryption.openBox(ownKeyPair(), contextOf("cluster_key.boxes"), box);
+  if (!current || current.id.toString("hex") !== id) return [];
+  const secrets = encryption.decryptFile(current, contextOf("cluster_key.earlier"), encryption.fromBase64(earlier));
+  return [current, ...(secrets ? encryption.split(secrets, 32).map(encryption.makeClusterKey) : [])];
+}
+
+/** Return the cluster key for new files, or undefined while a removed holder knows it (KEY-6). */
+function writingKey() {
+  const { roles, version } = home.roots.at(-1).signed;
+  const stewards = roles.filter(({ scope }) => covers(scope ?? "*", home.cluster)).flatMap(({ keys }) => keys);
+  const entitled = [...stewards, ...members().flatMap(({ name }) => activeKeys(name).map(({ key }) => key))];
+  const holders = [...listBoxes().filter(({ root }) => root !== version + 1), ...roster().signatures];
+  return holders.every(({ key }) => entitled.includes(key)) ? clusterKeys()[0] : undefined;
+}
+
+function encodeFile(file, plaintext) {
+  if (!isPrivate(file)) return plaintext;
+  const reader = readerOf(file);
+  const holder = activeKeys(reader).findLast((entry) => listBoxes().some(({ key }) => key === entry.key)); // KEY-7
+  const readerKey = encryption.fromBase64(holder?.encryption);
+  const key = reader ? encryption.derivePairwiseKey(ownKeyPair(), readerKey) : writingKey();
+  return key && encryption.encryptFile(key, contextOf(file), plaintext);
+}
+
+function decodeFile(file, bytes) {
+  if (!isPrivate(file)) return bytes;
+  const id = encryption.readKeyId(bytes);
+  check(id?.length === (readerOf(file) ? 64 : 32), "CRYPT-5");
+  const own = ownKeyPair();
+  const [first, second] = encryption.split(id, 32);
+  const key = second ? encryption.derivePairwiseKey(own, first.equals(own.publicKey) ? second : first) : findClusterKey(id);
+  check(key || second, "CRYPT-6");
+  const plaintext = key && encryption.decryptFile(key, contextOf(file), bytes);
+  check(plaintext, "CRYPT-5");
+  return plaintext;
+}
+
+/** Return a heartbeat's private fields, or undefined if they are omitted or their key is unknown. */
+function readPrivateFields(name, heartbeat) {
+  if (!isEncrypted()) return heartbeat;
+  check(PRIVATE_FIELDS.every((field) => heartbeat[field] == null), "HB-9");
+  const key = findClusterKey(encryption.readKeyId(encryption.fromBase64(heartbeat.encrypted)));
+  if (!key) return undefined; // HB-10
+  const json = encryption.decryptField(key, contextOf(`peers/${name}/heartbeat.json`), heartbeat.encrypted);
+  check(json && isObject(parse(json)), "HB-9");
+  return parse(json);
+}
+
+/** Return the texts of a steward document that was signed in this cluster (TEXT-2). */
+function readTexts(document) {
+  const { type, encrypted } = document.signed;
+  if (!encrypted) return document.signed;
+  const wrapped = encryption.fromBase64(encrypted.key);
+  const clusterKey = findClusterKey(encryption.readKeyId(wrapped));
+  const secret = clusterKey && encryption.decryptFile(clusterKey, contextOf(`${type}#key`, scopeOf(document)), wrapped);
+  const context = contextOf(`${type}#texts`, scopeOf(document));
+  const json = secret && encryption.decryptField(encryption.makeClusterKey(secret), context, encrypted.texts);
+  try {
+    return parse(json) ?? {};
+  } catch {
+    return {};
   }
 }
 
@@ -156,13 +258,46 @@ function readDocument(file, limit, handle) {
 const covers = (scope, other) => ["*", other].includes(scope) || [".", "@"].some((c) => other.endsWith(c + scope));
 const scopeOf = ({ signed }) => signed.scope ?? signed.cluster ?? "*";
 const roster = () => effectiveOfType("roster").find((document) => scopeOf(document) === home.cluster);
-const members = () => roster()?.signed.members ?? [];
+const tickets = () => roster()?.signed.tickets ?? [];
+const admissionsOf = (ticket) => Object.values(home.admissions).filter(({ request }) => request.signed.ticket === ticket.key);
+const keysOf = (name, among = members()) => among.find((member) => member.name === name)?.keys ?? [];
+const activeKeys = (name) => keysOf(name).filter(({ key }) => stateOf(name, key) === "active");
 
-function stateOf(name, key) {
+/** Return the roster's members, and those that were admitted with its tickets (TICKET-4). */
+function members() {
+  let result = roster()?.signed.members ?? [];
+  for (const ticket of tickets()) {
+    const listed = [...result.flatMap(({ keys }) => keys), ...tickets()].map(({ key }) => key);
+    const requests = new Map(admissionsOf(ticket).map(({ request }) => [request.signed.key, request.signed]));
+    const isValid = requests.size === 1 && stateOf(ticket.admitter, ticket.admitter_key, result) === "active";
+    const added = [...requests.values()].filter(({ key }) => !listed.includes(key));
+    if (!added.length) continue;
+    const former = keysOf(ticket.name, result).map((entry) => ({ ...entry, state: "compromised" }));
+    const keys = [...former, ...added.map((request) => ({ ...request, state: isValid ? "active" : "compromised" }))];
+    result = [...result.filter(({ name }) => name !== ticket.name), { name: ticket.name, keys }];
+  }
+  return result;
+}
+
+function stateOf(name, key, among = members()) {
   const revoked = storedOfType("revocation").some(({ signed }) => signed.key === key && covers(signed.scope, address(name)));
   if (revoked) return "compromised"; // AUTH-19
-  const entry = members().find((member) => member.name === name)?.keys.find((listed) => listed.key === key);
+  const entry = keysOf(name, among).find((listed) => listed.key === key);
   return entry && (entry.state ?? "active");
+}
+
+function acceptAdmission(document) {
+  const admitters = verifySigners(document, "admission");
+  const { request, at, key } = document.signed;
+  const signers = verifySigners(request, "join");
+  const { network, cluster, name, ...joiner } = request.signed;
+  const ticket = tickets().find((entry) => entry.key === joiner.ticket);
+  if (!ticket) return; // A roster has absorbed it, or has yet to arrive.
+  check(network === home.network && cluster === home.cluster && name === ticket.name, "TICKET-2");
+  check(`${signers}` === `${[ticket.key, joiner.key].sort()}`, "TICKET-2");
+  check(encryption.derivePairwiseKey(ownKeyPair(), decode(joiner.encryption, 32)), "TICKET-2");
+  check(`${admitters}` === key && key === ticket.admitter_key && Number.isInteger(at) && at < ticket.until, "TICKET-3");
+  home.admissions[hashOf(document)] = document.signed;
 }
 
 function checkAuthority(document, type, roots) {
@@ -209,6 +344,9 @@ function readStewards() {
   for (const name of list("orders")) {
     if (/^[0-9a-f]{16}\.json$/.test(name)) readOne(`orders/${name}`, "order", name.slice(0, 16));
   }
+  for (const name of list("charter")) {
+    if (/^admission(\.[0-9a-f]{16}){2}\.json$/.test(name)) readDocument(`charter/${name}`, 4 * KIB, acceptAdmission);
+  }
   const hasPolicy = effectiveOfType("charter").some(({ signed }) => signed.policy?.length || signed.budgets?.length);
   check(!hasPolicy && !storedOfType("delegation").length, "policies and delegations are not supported");
 }
@@ -241,8 +379,11 @@ function verifyPeerDocument(document, type, rules, name, where) {
 
 function acceptHeartbeat(name, document) {
   const heartbeat = verifyPeerDocument(document, "heartbeat", "HB", name, { author: address(name) });
+  const fields = readPrivateFields(name, heartbeat);
   const last = home.heard[heartbeat.author];
-  if (last?.earlier_epochs?.includes(heartbeat.epoch) || (last?.epoch === heartbeat.epoch && last.seq >= heartbeat.seq)) return;
+  if (last?.earlier_epochs?.includes(heartbeat.epoch) || (last?.epoch === heartbeat.epoch && last.seq > heartbeat.seq)) return;
+  if (last?.epoch === heartbeat.epoch && last.seq === heartbeat.seq && canonical(last) !== canonical(heartbeat)) return;
+  if (fields) home.work[name] = fields.work;
   home.heard[heartbeat.author] = heartbeat;
 }
 
@@ -342,14 +483,18 @@ function deliver(to) {
     const name = `${home.epoch.slice(0, 8)}.${page.signed.seq}.page`;
     const file = to === "all" ? ownPath(`outbox/feed/${name}`) : `peers/${to}/inbox/${home.name}.${name}`;
     if (to !== "all" && !stat(path.dirname(sharedPath(file)))) return; // Wait for the owner to recreate the inbox.
-    if (stat(sharedPath(file))?.size !== Buffer.byteLength(canonical(page))) writeDocument(file, page);
+    writeDocument(file, page);
   }
 }
 
 function writeHeartbeat(halted) {
   const newest = home.sent.all?.at(-1);
   const documents = [home.roots.at(-1), ...effectiveOfType("charter"), roster(), ...activeHalts(), ...home.roots.slice(1, -1)];
+  const fields = { work: { free_slots: 0, worker: false } };
+  const key = isEncrypted() ? writingKey() : undefined;
+  const encrypted = key && encryption.encryptField(key, contextOf(ownPath("heartbeat.json")), canonical(fields));
   const heartbeat = sign("heartbeat", {
+    ...(isEncrypted() ? { encrypted } : fields),
     author: address(home.name),
     epoch: home.epoch,
     seq: ++home.ticks,
@@ -377,19 +522,34 @@ function makeInbox() {
   fs.chmodSync(sharedPath(ownPath("inbox")), 0o1777);
 }
 
-function join(folder, name, fingerprint) {
+/** Publish a request that this peer's key and a ticket's key both sign (TICKET-2). */
+function requestAdmission(fields, ticketSeed) {
+  const secret = crypto.createPrivateKey({ key: Buffer.from(ED25519_PKCS8_PREFIX + ticketSeed, "hex"), format: "der", type: "pkcs8" });
+  const ticket = secret.export({ format: "jwk" }).x;
+  const request = sign("join", { ...fields, ticket, at: undefined });
+  request.signatures.push({ key: ticket, sig: crypto.sign(null, pae(request.signed), secret).toString("base64url") });
+  request.signatures.sort((a, b) => (a.key < b.key ? -1 : 1));
+  writeDocument(`charter/request.${sha256(ticket).slice(0, 16)}.${sha256(canonical(request)).slice(0, 16)}.json`, request);
+}
+
+function join(folder, name, fingerprint, ticketSeed) {
   const { cluster, root, network } = readMarker(folder);
   check(base32(network) === fingerprint.toLowerCase().replaceAll("-", ""), "ROOT-2");
   check(/^[a-z0-9-]{1,32}$/.test(name), "NAME-1");
   const secret = crypto.generateKeyPairSync("ed25519", { privateKeyEncoding: { format: "jwk" } }).privateKey;
   home = { folder: path.resolve(folder), name, cluster, network, secret, key: secret.x, roots: [root] };
   Object.assign(home, { epoch: random(), ticks: 0, receiptSeq: 0 });
-  for (const table of ["documents", "heard", "receipts", "streams", "items", "sent"]) home[table] = {};
+  for (const table of ["documents", "admissions", "heard", "work", "receipts", "streams", "items", "sent"]) home[table] = {};
   checkAuthority(root, "root", [root]);
   fs.mkdirSync(process.argv[2], { mode: 0o700 });
   save();
-  makeInbox();
-  writeDocument(ownPath("card.json"), sign("card", { name, cluster }));
+  const fields = { name, cluster, encryption: ownKeyPair().publicKey.toString("base64url") };
+  if (ticketSeed) {
+    requestAdmission(fields, ticketSeed);
+  } else {
+    makeInbox();
+    writeDocument(ownPath("card.json"), sign("card", fields));
+  }
   return { fingerprint: base32(sha256(decode(home.key, 32))) };
 }
 
@@ -404,8 +564,7 @@ function loadHome() {
 
 function send(to, text, re) {
   loadHome();
-  const keys = members().find(({ name }) => name === to)?.keys ?? [];
-  check(to === "all" || keys.some(({ key }) => stateOf(to, key) === "active"), "SEND-5");
+  check(to === "all" || activeKeys(to).length, "SEND-5");
   const [author, audience] = [address(home.name), address(to)];
   const thread = home.items[re]?.thread ?? re;
   const item = { author, kind: re ? "answer" : "note", salt: random(), at: Date.now(), re, thread, body: { text } };
@@ -435,7 +594,9 @@ function tick() {
   if (!halted) ["all", ...others].forEach(deliver);
   writeHeartbeat(halted);
   const unreceipted = others.flatMap((name) => unacknowledgedPages(address(name))).length;
-  return { halted, heard: Object.keys(home.heard), items: Object.values(home.items), unreceipted, refused: home.refused };
+  const goals = effectiveOfType("charter").flatMap((charter) => readTexts(charter).goals ?? []);
+  const { work, refused } = home;
+  return { halted, goals, heard: Object.keys(home.heard), work, items: Object.values(home.items), unreceipted, refused };
 }
 
 try {

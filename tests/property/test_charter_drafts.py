@@ -13,6 +13,7 @@ from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Budget, Charter, Goal, Rule, VotableKey
 from soma_protocol.governance.effective import STRICTNESS
+from soma_protocol.records import replace
 from tests.support.samples import CHARTER, NETWORK
 from tests.support.strategies import clusters, names, texts
 
@@ -76,7 +77,7 @@ def test_rendered_charter_round_trips(charter: Charter) -> None:
 @given(charters)
 def test_parsed_charter_draft_passes_protocol_validation(charter: Charter) -> None:
     parts = parse_draft(render_charter(charter)).sections
-    body = Charter(network=NETWORK, version=1, at=0, **parts)
+    body = replace(Charter(network=NETWORK, version=1, at=0), **parts)
     assert wire.validate(Charter, canonical.encode(wire.dump(body)), "AUTH-1") == body
 
 

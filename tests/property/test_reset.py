@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import refresh_documents
-from peer.stewards.reset import ResetPlan, sign_reset
-from peer.stewards.reset_evidence import ResetEvidence
+from peer.stewards.reset.evidence import ResetEvidence
+from peer.stewards.reset.plan import ResetPlan, sign_reset
 from soma_protocol import limits
 from soma_protocol.governance.documents import Charter, Delegation, Member, MemberKey, Roster
 from soma_protocol.governance.trust import StewardBody

@@ -214,7 +214,7 @@ def test_schema_generator_writes_current_schemas_and_removes_only_stale_json_fil
 def test_json_schema_generator_can_be_run_as_a_python_module(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "tests.support.write_schemas", str(tmp_path)]
     process = subprocess.run(command, capture_output=True, text=True)
-    assert process.stdout.startswith(f"{len(SCHEMAS)} schemas: ballot.json, "), process.stderr
+    assert process.stdout.startswith(f"{len(SCHEMAS)} schemas: admission.json, "), process.stderr
     assert len(list(tmp_path.iterdir())) == len(SCHEMAS)
 
 
@@ -247,7 +247,7 @@ def list_field_paths(schema: Schema, root_schema: Schema, prefix: str = "") -> I
         yield from list_field_paths(schema["items"], root_schema, prefix)
     for name, member in schema.get("properties", {}).items():
         yield f"{prefix}{name}"
-        if name != "heads":  # Signed heads have their own table.
+        if name not in ("heads", "encrypted", "request"):  # These have tables of their own.
             yield from list_field_paths(member, root_schema, f"{prefix}{name}.")
 
 

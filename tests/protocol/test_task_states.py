@@ -14,7 +14,9 @@ def test_every_task_state_can_finish_and_reopens_only_for_the_user_or_a_rebuild(
         reached |= {state for (state, _), target in TRANSITIONS.items() if target in reached}
     assert reached == {state for state, _ in TRANSITIONS} | set(FINISHED_STATES)
     exit_events = {event for (state, event) in TRANSITIONS if state in FINISHED_STATES}
-    assert exit_events == {"retried", "cancelled", "rejected", "enqueued"}
+    assert exit_events == {"retried", "cancelled", "rejected", "enqueued", "merged"}
+    assert {tasks.next_state(state, "merged") for state in FINISHED_STATES} == {"done", None}
+    assert tasks.next_state("cancelled", "merged") is None
     assert tasks.next_state("done", "retried") is None
 
 

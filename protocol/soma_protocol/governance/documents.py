@@ -24,13 +24,15 @@ from collections.abc import Iterable, Mapping
 from typing import Annotated, Final, Literal
 
 from soma_protocol import limits
-from soma_protocol.names import describe_scope
+from soma_protocol.names import describe_scope, get_worker_pool
 from soma_protocol.records import record
 from soma_protocol.wire import (
     AtMost,
     Between,
+    Ciphertext,
     ClusterName,
     Count,
+    Epoch,
     Hash,
     Key,
     Length,
@@ -46,7 +48,6 @@ from soma_protocol.wire import (
     Word,
 )
 
-GOVERNANCE_VERSION: Final = 2  # Announced in heartbeats. Version 2 adds resets.
 ROOT: Final = "soma/root/1"
 
 
@@ -106,6 +107,7 @@ class Root:
         keep: The documents that are valid whatever their generation and their signers' authority.
         revoked: The steward keys that resets have revoked.
         locations: The shared folders of the clusters that have moved.
+        encrypted: Whether the network encrypts its files. Only version 1 decides this (CRYPT-1).
     """
 
     type: Literal["soma/root/1"] = ROOT
@@ -120,6 +122,7 @@ class Root:
     keep: Annotated[tuple[KeptDocument, ...], AtMost(limits.kept_documents_max)] | None = None
     revoked: Annotated[tuple[Key, ...], AtMost(limits.stolen_keys_max)] | None = None
     locations: Annotated[tuple[Location, ...], AtMost(limits.members_max)] | None = None
+    encrypted: bool | None = None
 
     def find_inconsistency(self) -> str | None:
         """Return why this root is unusable, such as an unreachable threshold, or None if valid."""
@@ -192,6 +195,39 @@ class Delegation:
         )
 
 
+KeyId = Hash
+Box = Annotated[str, Matches(r"[A-Za-z0-9_-]{107}", 107)]
+
+
+@record(kw_only=True)
+class KeyBox:
+    """A cluster key or a document key, encrypted for one member or steward.
+
+    Attributes:
+        key: The holder's signing key.
+        root: The version of the pending root that makes the holder a steward, if any.
+    """
+
+    key: Key
+    box: Box
+    root: Seq | None = None
+
+
+@record(kw_only=True)
+class EncryptedTexts:
+    """The free text of a steward document; see `soma_protocol.governance.texts`.
+
+    Attributes:
+        texts: The fields with free text, encrypted with the document key.
+        key: The document key, encrypted with the key of the signer's cluster.
+        boxes: The document key for each steward who may sign a charter's next version.
+    """
+
+    texts: Ciphertext
+    key: Ciphertext
+    boxes: Annotated[tuple[KeyBox, ...], AtMost(limits.signatures_max)] = ()
+
+
 REVOCATION: Final = "soma/revocation/1"
 
 
@@ -209,6 +245,7 @@ class Revocation:
     key: Key
     at: Millis
     reason: Line = ""
+    encrypted: EncryptedTexts | None = None
 
 
 CHARTER: Final = "soma/charter/1"
@@ -314,6 +351,7 @@ class Charter:
     budgets: Annotated[tuple[Budget, ...], AtMost(limits.rules_max)] = ()
     votable: Annotated[tuple[VotableKey, ...], AtMost(limits.rules_max)] = ()
     skills: Annotated[tuple[SquadSkill, ...], AtMost(limits.skills_max)] | None = None
+    encrypted: EncryptedTexts | None = None
 
     def find_inconsistency(self) -> str | None:
         """Return an error message if a goal or votable key is listed twice, or else None."""
@@ -330,7 +368,6 @@ LINK_ROLE_PREFIX: Final = "link/"  # `link/CLUSTER` lets a member forward items 
 SQUAD_ROLE_PREFIX: Final = "squad/"  # `squad/NAME` marks the members of a squad.
 COORDINATOR_ROLE_PREFIX: Final = "coordinator/"  # `coordinator/NAME` coordinates that squad.
 OWNER_ROLE: Final = "owner"  # The squad with this member's name consists of its user's machines.
-INVITED_ROLE: Final = "invited"  # Marks a member whose first key came in an invitation code.
 KeyState = Literal["active", "retired", "compromised"]
 
 
@@ -359,27 +396,15 @@ class Member:
                 return member_key.state
         return None
 
-    def is_invitation_key(self, key: str) -> bool:
-        """Return whether `key` is the temporary key from this member's invitation code.
-
-        Such a key is marked as compromised routinely, without any security incident.
-        """
-        return any(
-            entry.key == key and self.get_invited_role(index) in self.roles
-            for index, entry in enumerate(self.keys)
-        )
-
-    def get_invited_role(self, key_index: int) -> str:
-        """Return the role that marks the key at an index of `keys` as an invitation key.
-
-        A reassigned name keeps the keys of its earlier holders, so its role includes the index.
-        """
-        return f"{INVITED_ROLE}/{key_index}" if key_index or self.reuse_count else INVITED_ROLE
-
     @property
     def active(self) -> bool:
         """Whether the member has at least one active key."""
         return any(member_key.state == "active" for member_key in self.keys)
+
+    @property
+    def pool(self) -> str:
+        """The name of the member's worker pool, or "" if it is a permanent member."""
+        return get_worker_pool(self.name)
 
     @property
     def squads(self) -> tuple[str, ...]:
@@ -392,11 +417,66 @@ class Member:
 
 
 @record(kw_only=True)
+class Ticket:
+    """An invitation, which lets one peer join under a name. See `tickets` for its use.
+
+    Attributes:
+        key: The public key that is derived from the invitation code.
+        roles: The roles of the new member.
+        until: The expiry time, by the admitter's clock.
+        admitter: The member that decides which request uses the ticket.
+        admitter_key: The key with which it signs that decision.
+        admitter_epoch: The epoch in which it may decide. In a later one, it may have forgotten.
+    """
+
+    name: PeerName
+    key: Key
+    roles: Annotated[tuple[Word, ...], AtMost(limits.member_roles_max)] = ()
+    until: Millis
+    admitter: PeerName
+    admitter_key: Key
+    admitter_epoch: Epoch
+
+
+@record(kw_only=True)
+class Pool:
+    """A reusable invitation for short-lived workers. See `pools` for its use.
+
+    Attributes:
+        key: The public key that is derived from the worker token.
+        squad: The squad whose tasks the workers run, and whose coordinator admits them.
+        size: The maximum number of workers at a time.
+        lease_ms: The longest time for which a worker is admitted without a renewal.
+        until: The time at which the token and all its leases expire.
+    """
+
+    name: PeerName
+    key: Key
+    squad: PeerName
+    size: Annotated[int, Between(1, limits.pool_workers_max)]
+    lease_ms: Count
+    until: Millis
+
+
+@record(kw_only=True)
 class LinkedCluster:
     """A remote cluster and the fingerprint of its root, whose stewards define its members."""
 
     cluster: ClusterName
     root: Annotated[str, Matches(r"[a-z2-7]{26}", 26)]
+
+
+@record(kw_only=True)
+class ClusterKey:
+    """The key that encrypts a cluster's common files; see `cluster_keys`.
+
+    Attributes:
+        earlier: The former keys, encrypted with this one.
+    """
+
+    id: KeyId
+    boxes: Annotated[tuple[KeyBox, ...], AtMost(limits.key_boxes_max)]
+    earlier: Annotated[str, Matches(r"[A-Za-z0-9_-]*", 43 * limits.former_keys_max)] | None = None
 
 
 @record(kw_only=True)
@@ -409,8 +489,11 @@ class Roster:
 
     Attributes:
         members: The members, sorted by name.
+        tickets: The open invitations, sorted by name.
+        pools: The worker pools, sorted by name.
         share: The location of the cluster's shared folder, if it was moved. The root overrides it.
         linked: The roots of linked clusters, if any.
+        cluster_key: The cluster key and its holders, if the network is encrypted.
     """
 
     type: Literal["soma/roster/1"] = ROSTER
@@ -421,8 +504,11 @@ class Roster:
     prev: Hash | None = None
     at: Millis
     members: Annotated[tuple[Member, ...], AtMost(limits.members_max)] = ()
+    tickets: Annotated[tuple[Ticket, ...], AtMost(limits.tickets_max)] | None = None
+    pools: Annotated[tuple[Pool, ...], AtMost(limits.pools_max)] | None = None
     share: Line | None = None
     linked: Annotated[tuple[LinkedCluster, ...], AtMost(limits.members_max)] | None = None
+    cluster_key: ClusterKey | None = None
 
     def find_inconsistency(self) -> str | None:
         """Return an error message if members are unsorted or a key is repeated, or else None."""
@@ -430,7 +516,27 @@ class Roster:
         keys = [member_key.key for member in self.members for member_key in member.keys]
         if names != sorted(set(names)):
             return "the roster's members are not sorted by name, or a name is repeated"
+        invited = [ticket.name for ticket in self.tickets or ()]
+        keys += [ticket.key for ticket in self.tickets or ()]
+        if invited != sorted(set(invited)):
+            return "the roster's invitations are not sorted by name, or a name is repeated"
+        if any(member and member.active for member in map(self.get_member, invited)):
+            return "the roster invites a peer under the name of an active member"
+        pools = [pool.name for pool in self.pools or ()]
+        keys += [pool.key for pool in self.pools or ()]
+        if pools != sorted(set(pools)) or any(map(get_worker_pool, (*names, *invited))):
+            return "the roster's pools are unsorted or repeated, or it lists a pool worker's name"
+        if len({*names, *invited}) > limits.members_max:
+            return f"the roster has more than {limits.members_max} members and invitations"
         return None if len(keys) == len(set(keys)) else "the roster lists a key twice"
+
+    def get_ticket(self, name: str) -> Ticket | None:
+        """Return the invitation for a name, or None."""
+        return next((ticket for ticket in self.tickets or () if ticket.name == name), None)
+
+    def get_pool(self, name: str) -> Pool | None:
+        """Return the worker pool with a name, or None."""
+        return next((pool for pool in self.pools or () if pool.name == name), None)
 
     def get_linked_root(self, cluster: str) -> str | None:
         """Return the root fingerprint of a linked cluster, or None if this roster lists none."""
@@ -486,6 +592,7 @@ class Order:
     lifts: Annotated[tuple[Hash, ...], AtMost(limits.lifts_max)] = ()
     reason: Line = ""
     duration_ms: Count | None = None
+    encrypted: EncryptedTexts | None = None
 
     def find_inconsistency(self) -> str | None:
         """Return an error message if the fields do not fit the order's type, or else None."""
@@ -566,6 +673,7 @@ class Decision:
     at: Millis
     until: Millis | None = None
     reason: Line = ""
+    encrypted: EncryptedTexts | None = None
 
     def find_inconsistency(self) -> str | None:
         """Return an error message if a denial has an expiry time, or else None."""

@@ -1,7 +1,7 @@
 """Encode superseded rosters compactly, without changing a byte of them.
 
 Consecutive rosters share almost all of their members. A *pack* therefore cuts each file into chunks
-at the member boundaries, stores every distinct chunk once, and describes a file as runs of
+between members and boxes, stores every distinct chunk once, and describes a file as runs of
 consecutive chunks. Each file can be restored on its own, and adding one costs as much as its size.
 
 A pack is not signed and grants nothing. The files in it are verified like any steward document.
@@ -20,8 +20,10 @@ from soma_protocol.wire import AtMost, Count
 
 _RULE: Final = "HIST-1"
 _GZIP_WINDOW: Final = 31  # This value of `wbits` selects the gzip container.
-_MEMBER_BOUNDARY: Final = re.compile(r'(?=,\{"keys":|\],"network":)')
-_MAX_CHUNKS_PER_FILE: Final = 2 * limits.members_max
+_MEMBER_BOUNDARY: Final = re.compile(
+    r'(?=,\{"(?:keys|box)":|\],"(?:network|earlier|id)":|,"members":)'
+)
+_MAX_CHUNKS_PER_FILE: Final = 2 * limits.members_max + limits.key_boxes_max
 # With these chunks, one more file and all runs, a pack stays within `limits.pack_bytes_max`.
 _FULL_CHUNK_BYTES: Final = 1024 * 1024
 

@@ -8,6 +8,7 @@ roster, or else from the previous roster in the chain, so a bridge cannot invent
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Annotated, Any
@@ -30,6 +31,7 @@ from soma_protocol.governance.effective import (
     compute_effective_documents,
     is_authorized,
 )
+from soma_protocol.governance.tickets import Admission, apply_admissions
 from soma_protocol.governance.trust import (
     SignedDelegation,
     Trust,
@@ -42,7 +44,8 @@ from soma_protocol.governance.verify import (
     verify_first_root,
     verify_next_root,
 )
-from soma_protocol.records import record
+from soma_protocol.governance.verify_tickets import verify_admission
+from soma_protocol.records import record, replace
 from soma_protocol.signing import root_fingerprint
 from soma_protocol.wire import AtMost, ClusterName
 
@@ -53,6 +56,7 @@ class ClusterProof:
 
     cluster: ClusterName
     documents: Annotated[tuple[dict[str, Any], ...], AtMost(limits.members_max)]
+    admissions: Annotated[tuple[dict[str, Any], ...], AtMost(2 * limits.tickets_max)] | None = None
 
 
 @record(kw_only=True)
@@ -63,7 +67,10 @@ class RosterChain:
 
 
 def build_roster_chain(
-    cluster: str, documents: Iterable[bytes], rest: bytes | None = None
+    cluster: str,
+    documents: Iterable[bytes],
+    rest: bytes | None = None,
+    admissions: Iterable[bytes] = (),
 ) -> bytes:
     """Encode a roster chain: the signed member lists of the clusters on a route, in order.
 
@@ -71,8 +78,13 @@ def build_roster_chain(
         cluster: The name of the first cluster.
         documents: The signed documents that prove its roster.
         rest: An encoded chain that continues from that cluster, if any.
+        admissions: The signed admissions for the roster's tickets.
     """
-    first = ClusterProof(cluster=cluster, documents=tuple(map(canonical.decode, documents)))
+    first = ClusterProof(
+        cluster=cluster,
+        documents=tuple(map(canonical.decode, documents)),
+        admissions=tuple(map(canonical.decode, admissions)) or None,
+    )
     following = canonical.decode(rest)["clusters"] if rest else []
     return canonical.encode({"clusters": [wire.dump(first), *following]})
 
@@ -113,7 +125,7 @@ def verify_roster_chain(
             )
         document, trust = _find_effective_roster(proof, now_ms)
         assert isinstance(document.body, Roster)
-        roster = document.body
+        roster = apply_admissions(document.body, _verify_admissions(proof, document.body), trust)
     if trust is None or roster.cluster != cluster:
         raise RuleError(
             "LINK-18", f"the chain of signed rosters does not end at the expected cluster {cluster}"
@@ -167,7 +179,30 @@ def can_replace_chain(
         is_newer
         and is_authorized(to_document_summary(roster), combined_trust)
         and not omits_revocation
+        and not _omits_admission(new, old, roster)
     )
+
+
+def _verify_admissions(proof: ClusterProof, roster: Roster) -> list[Admission]:
+    """Return those of a proof's admissions that are valid for a roster's tickets."""
+    admissions = []
+    for value in proof.admissions or ():
+        with suppress(RuleError):
+            admissions.append(verify_admission(canonical.encode(value), roster))
+    return admissions
+
+
+def _omits_admission(new: ClusterProof, old: ClusterProof, roster: StewardDocument) -> bool:
+    """Return whether a new proof would undo the use of a ticket, or hide its second use."""
+
+    def count_uses(proof: ClusterProof) -> Counter[str]:
+        assert isinstance(roster.body, Roster)
+        joiners = {admission.joiner for admission in _verify_admissions(proof, roster.body)}
+        return Counter(joiner.ticket for joiner in joiners)
+
+    both = replace(new, admissions=(*(new.admissions or ()), *(old.admissions or ())))
+    uses = count_uses(new)
+    return any(uses[ticket] < min(count, 2) for ticket, count in count_uses(both).items())
 
 
 def scope_overlaps(scope: str, cluster: str) -> bool:

@@ -11,7 +11,7 @@ already verified does not load the cryptography library.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from soma_protocol import HOUR_MS, limits
@@ -366,6 +366,34 @@ def build_historical_trust(trust: Trust, delegations: Iterable[SignedDelegation]
     )
 
 
+def drop_revoked_delegations(
+    roots: Sequence[Trust],
+    delegations: Sequence[SignedDelegation],
+    revoked: frozenset[tuple[str, str]],
+) -> list[SignedDelegation]:
+    """Return the delegations whose authority does not depend on a revoked key (AUTH-19).
+
+    Expiry and replacement are ignored, as in `build_historical_trust`.
+
+    Args:
+        roots: The authority of each root alone, oldest first.
+        delegations: All verified delegations.
+        revoked: The (key, scope) pairs that stewards of a root have revoked.
+    """
+    suspects = {key for key, _ in revoked}
+    grants = [grant for root in roots for grant in root.grants]
+    remaining = []
+    for signed in sorted(delegations, key=lambda signed: _scope_sort_key(signed.delegation.scope)):
+        if signed.keys & suspects and signed.hash not in roots[-1].kept:
+            trust = replace(roots[-1], grants=tuple(grants), revoked=revoked)
+            if not may_delegate(trust, signed.delegation, signed.keys):
+                suspects.update(steward.key for steward in signed.delegation.stewards)
+                continue
+        remaining.append(signed)
+        grants += _delegated_grants(signed, 1, 0)
+    return remaining
+
+
 def _scope_sort_key(scope: str) -> tuple[int, str]:
     """Return a key that sorts each scope after the scopes that contain it."""
     labels = 0 if scope == "*" else scope.count(".") + 1
@@ -510,12 +538,13 @@ def find_authorization_error(
         )
     if isinstance(body, Delegation) and not may_delegate(trust, body, keys):
         return RuleError("AUTH-15", "the delegation grants more rights than its signers have")
-    if isinstance(body, Roster) and len(body.members) > grant.members_max:
-        active = sum(member.active for member in body.members)
+    if isinstance(body, Roster) and grant.members_max < limits.members_max:
+        active = sum(member.active for member in body.members) + len(body.tickets or ())
+        active += sum(pool.size for pool in body.pools or ())
         if active > grant.members_max:
             return RuleError(
                 "AUTH-14",
-                f"the roster has {active} active members; its signers may admit at most "
+                f"the roster has {active} active or invited members; its signers may admit at most "
                 f"{grant.members_max}",
             )
     return None

@@ -28,6 +28,7 @@ from soma_protocol.governance.documents import (
     Root,
     Roster,
 )
+from soma_protocol.governance.texts import TextBody, remove_texts
 from soma_protocol.governance.trust import (
     BODY_TYPES,
     SIGNING_RULES,
@@ -74,6 +75,11 @@ class StewardDocument:
     data: bytes
 
 
+def _get_signed_form(body: StewardBody) -> StewardBody:
+    """Return a body without the texts that were added by decrypting it."""
+    return remove_texts(body) if isinstance(body, TextBody) and body.encrypted else body
+
+
 def sign_document(body: StewardBody, network: str, *signers: Signer) -> bytes:
     """Sign a steward document and return it encoded.
 
@@ -87,7 +93,7 @@ def sign_document(body: StewardBody, network: str, *signers: Signer) -> bytes:
     Raises:
         ValueError: The document is too large.
     """
-    fields = wire.dump(body)
+    fields = wire.dump(_get_signed_form(body))
     digest = canonical.sha256_hex(pre_auth_encode(body.type, canonical.encode(fields)))
     head = DocumentHead(
         network=network or digest,
@@ -266,6 +272,8 @@ def _check_consistency(body: StewardBody) -> None:
     rule = "ROOT-6" if isinstance(body, Root) else "AUTH-12"
     if not isinstance(body, Revocation) and (reason := body.find_inconsistency()):
         raise RuleError(rule, reason)
+    if isinstance(body, TextBody) and body.encrypted and body != remove_texts(body):
+        raise RuleError("TEXT-1", "the document has both encrypted and plain texts")
 
 
 def _verify_signatures_and_head(
@@ -403,7 +411,9 @@ def has_unknown_fields(document: StewardDocument) -> bool:
 
     Signing a new version based on it would silently drop them.
     """
-    return _has_unknown_fields(canonical.decode(document.data)["signed"], wire.dump(document.body))
+    return _has_unknown_fields(
+        canonical.decode(document.data)["signed"], wire.dump(_get_signed_form(document.body))
+    )
 
 
 def _has_unknown_fields(received: Any, understood: Any) -> bool:

@@ -1,0 +1,1 @@
+"""Rules for routing questions: sketches of knowledge, and the choice among branches."""
