@@ -3,13 +3,15 @@
     NETWORK.json                        the marker: root version 1, and the cluster as a hint
     charter/<n>.<type>.<hash8>.json     versioned steward documents: root, charter, roster
     charter/history.<n>.<hash16>.gz     packs of superseded rosters, from version n
+    charter/request.<ticket16>.<hash16>.json, admission.<ticket16>.<hash16>.json
+    charter/<hash16>.key                the key to the texts of another cluster's document
     orders/<hash16>.json                halts and resumes
     peers/<name>/card.json, heartbeat.json
                  inbox/<author>.<epoch8>.<seq>.page
                  outbox/feed/<epoch8>.<seq>.page
                  outbox/mail/<to>/<epoch8>.<seq>.page
                  receipts/<cluster>/<author>.json
-                 links/<cluster>.json, summaries.json
+                 links/<cluster>.json, summaries.json, sketches.json
                  blobs/<sha256>
 
 A name that does not match its format exactly is ignored, which covers the conflict copies and
@@ -18,7 +20,7 @@ temporary files of sync tools. Numbers are decimal without leading zeros. This m
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from soma_protocol import limits
 from soma_registry.interface import LazyPattern
@@ -41,10 +43,44 @@ _PARTIAL_DOCUMENT = LazyPattern(
     r"\.[0-9a-f]{8}\.sig\Z"
 )
 _PACK = LazyPattern(rf"{CHARTER}/history\.({_NUMBER})\.[0-9a-f]{{16}}\.gz\Z")
+_TICKET_FILE = LazyPattern(r"(?:request|admission)(?:\.[0-9a-f]{16}){2}\.json\Z")
+TicketFileKind = Literal["request", "admission"]
 _VERSIONS_PER_PACK = 64
 _READ_PRIORITY = {"root": 0, "delegation": 1, "revocation": 2}
 _BLOB = LazyPattern(r"[0-9a-f]{64}\Z")
 _ORDER = LazyPattern(r"[0-9a-f]{16}\.json\Z")
+PROBE_FILE = "canary"
+_PUBLIC = LazyPattern(
+    rf"NETWORK\.json\Z|(?:{CHARTER}|{ORDERS})/"
+    rf"|{PEERS}/[^/]+/(?:(?:card\.json|heartbeat\.json|{PROBE_FILE})\Z|blobs/)"
+)
+
+
+class Route(NamedTuple):
+    """The short names of the writer and the only other reader of a direct page or a receipt."""
+
+    writer: str
+    reader: str
+
+
+def is_public(path: str) -> bool:
+    """Return whether a file is stored as it is. Any other path is private (CRYPT-4).
+
+    Public files must be verifiable without a key, are random, or are ciphertext already.
+    """
+    return _PUBLIC.match(path) is not None
+
+
+def parse_direct_path(path: str) -> Route | None:
+    """Return the two members that a file concerns, or None if it is for the whole cluster."""
+    match path.split("/"):
+        case ["peers", owner, "inbox", name]:
+            return Route(name.partition(".")[0], owner)
+        case ["peers", owner, "outbox", "mail", recipient, _]:
+            return Route(owner, recipient)
+        case ["peers", owner, "receipts", _, name]:
+            return Route(owner, name.partition(".")[0])
+    return None
 
 
 class PageName(NamedTuple):
@@ -94,6 +130,11 @@ def document_path(type_: str, number: int, digest: str) -> str:
     if kind == "revocation":
         return f"{CHARTER}/{kind}.{digest[:16]}.json"
     return f"{CHARTER}/{number}.{kind}.{digest[:8]}.json"
+
+
+def document_key_path(digest: str) -> str:
+    """Return the path of the key to the texts of a document that was signed in another cluster."""
+    return f"{CHARTER}/{digest[:16]}.key"
 
 
 def partial_document_path(type_: str, number: int, digest: str, key: str) -> str:
@@ -166,6 +207,25 @@ def is_document_file(name: str) -> bool:
     return _DOCUMENT.match(name) is not None or _REVOCATION.match(name) is not None
 
 
+def ticket_file_prefix(kind: TicketFileKind, ticket_key: str) -> str:
+    """Return the start of the file names of a ticket's requests or admissions."""
+    from hashlib import sha256
+
+    return f"{kind}.{sha256(ticket_key.encode()).hexdigest()[:16]}."
+
+
+def ticket_file_path(kind: TicketFileKind, ticket_key: str, data: bytes) -> str:
+    """Return the path of a request or admission, given its ticket's public key and its content."""
+    from hashlib import sha256
+
+    return f"{CHARTER}/{ticket_file_prefix(kind, ticket_key)}{sha256(data).hexdigest()[:16]}.json"
+
+
+def is_ticket_file(name: str) -> bool:
+    """Return whether a file name in `charter/` is that of a join request or an admission."""
+    return _TICKET_FILE.match(name) is not None
+
+
 def is_order_file(name: str) -> bool:
     """Return whether a file name in `orders/` is that of a halt, resume, approval or the like."""
     return _ORDER.match(name) is not None
@@ -235,6 +295,11 @@ def roster_chain_path(name: str, cluster: str) -> str:
 def summaries_path(name: str) -> str:
     """Return the path at which the bridge `name` publishes the summaries of other clusters."""
     return f"{PEERS}/{name}/summaries.json"
+
+
+def sketches_path(name: str) -> str:
+    """Return the path at which the bridge `name` publishes the sketches of its links."""
+    return f"{PEERS}/{name}/sketches.json"
 
 
 def is_temporary(name: str, writer: str) -> bool:

@@ -7,6 +7,7 @@ that lists them is written last, so a reader sees one complete version. A writer
 of `PART_SIZES_BYTES` that the server and the stream accept. These are powers of two, so a reader
 can tell which one it was from the file's size and the number of parts.
 
+`read_many` receives only changes when it can; see `soma_registry.nats_cache`.
 `soma_registry.interface` notes where this backend deviates from a rule.
 """
 
@@ -15,8 +16,8 @@ from __future__ import annotations
 import base64
 import binascii
 import json
-import re
 import struct
+import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from hashlib import sha256
@@ -44,17 +45,18 @@ from soma_registry.interface import (
     select_names,
     split_path,
 )
-from soma_registry.nats_connection import NatsRequest, get_connection
+from soma_registry.nats_cache import CacheStore, RecordCache, find_wildcard
+from soma_registry.nats_connection import NatsRequest, get_connection, parse_kind
 
 MAX_INLINE_BYTES = 65_536  # Larger files are split into parts.
 PART_SIZES_BYTES = (524_288, 262_144, 131_072, 65_536, 32_768)  # Servers accept 1 MiB by default.
 # This holds the smallest part, and the list of such parts for an attachment of 64 MiB.
 MIN_RECORD_LIMIT_BYTES = 33 * 1024
 MAX_CONCURRENT_READS = 64
+_MAX_TRACKED_FOLDERS = 20_000
 _MAX_READ_ATTEMPTS = 5
 _SIZE_HEADER = struct.Struct(">Q")  # The total size, at the start of a list of parts.
 _PART_HASH_BYTES = 16
-_KIND_HEADER = re.compile(rb"\r\nSoma: *([^\r]*)")
 
 _NO_MESSAGE_CODE = 10037
 _MESSAGE_TOO_LARGE_CODE = 10054
@@ -89,7 +91,13 @@ def _rejecting_malformed_responses() -> Iterator[None]:
 class NatsShare:
     """A shared folder that is stored on a NATS server, in an existing JetStream stream."""
 
-    def __init__(self, url: str) -> None:
+    reads_in_bulk = True  # Splitting a call of `read_many` would multiply its requests.
+
+    def __init__(self, url: str, store: CacheStore | None = None) -> None:
+        """Open the stream at `url`. With a `store`, later processes receive only the changes."""
+        self.on_progress: Callable[[], object] = lambda: None
+        self._store = store
+        self._caches: dict[str, RecordCache] = {}
         self._connection = get_connection(url)
         self.stream = self._connection.stream
 
@@ -128,6 +136,16 @@ class NatsShare:
             "small_limits": {name: size for name, size in limits if size < MIN_RECORD_LIMIT_BYTES},
         }
 
+    @_rejecting_malformed_responses()
+    def probe_consumers(self) -> None:
+        """Create a consumer and pull from it, as `read_many` does.
+
+        Raises:
+            ShareDeniedError: The credentials lack a permission.
+            ShareError: Consumers fail for another reason, such as a limit.
+        """
+        RecordCache(self._connection, f"{self.stream}.probe", None).probe_consumer()
+
     def read(self, path: str, bytes_max: int) -> bytes:
         """Read a whole file; see `Share.read`."""
         return self._read_content(path, self._fetch_node(path), bytes_max)
@@ -142,15 +160,18 @@ class NatsShare:
         """Read several files concurrently, with None for unchanged ones; see `Share.read_many`."""
         digests = [None] * len(paths) if known is None else known
         requests = list(zip(paths, digests, strict=True))
-        subjects = list(map(self._file_subject, paths))
         results: list[bytes | ShareError | None] = []
         try:
-            nodes = list(self._fetch_nodes(subjects))
+            nodes = self._fetch_many(paths)
+            errors = self._classify_missing([path for path in paths if nodes[path] is None])
         except ShareError as error:
             return [error] * len(paths)
-        for (path, known_digest), node in zip(requests, nodes, strict=True):
+        for path, known_digest in requests:
+            if (node := nodes[path]) is None:
+                results.append(errors[path])
+                continue
             try:
-                data = self._read_content(path, node or self._raise_missing(path), bytes_max)
+                data = self._read_content(path, node, bytes_max)
             except ShareError as error:
                 results.append(error)
             else:
@@ -262,6 +283,36 @@ class NatsShare:
         [node] = self._fetch_nodes([self._file_subject(path)])
         return node or self._raise_missing(path)
 
+    @_rejecting_malformed_responses()
+    def _fetch_many(self, paths: Iterable[str]) -> dict[str, _Node | None]:
+        """Return the record at each path, through a cache if one wildcard covers the paths."""
+        subjects_by_path = {path: self._file_subject(path) for path in paths}
+        subjects = list(subjects_by_path.values())
+        nodes: dict[str, _Node | None] = {}
+        if wildcard := find_wildcard(subjects):
+            if wildcard not in self._caches:
+                self._caches[wildcard] = RecordCache(self._connection, wildcard, self._store)
+            for subject, record in self._caches[wildcard].fetch(subjects).items():
+                nodes[subject] = None if record is None else _build_node(*record)
+        uncached = [subject for subject in subjects if subject not in nodes]
+        nodes.update(zip(uncached, self._fetch_nodes(uncached), strict=True))
+        return {path: nodes[subject] for path, subject in subjects_by_path.items()}
+
+    def _classify_missing(self, paths: Sequence[str]) -> dict[str, ShareError]:
+        """Return MissingError for each path, or SpecialFileError if a parent is not a folder."""
+        errors: dict[str, ShareError] = {path: make_missing_error(path) for path in paths}
+        depth = 1
+        while parents := {
+            path: "/".join(split_path(path)[:depth]) for path in paths if path.count("/") >= depth
+        }:
+            nodes = self._fetch_many(parents.values())
+            kinds = {path: node.kind for path in parents if (node := nodes[parents[path]])}
+            paths = [path for path, kind in kinds.items() if kind == "folder"]
+            for path in kinds.keys() - paths:
+                errors[path] = make_special_file_error(path, "not a folder")
+            depth += 1
+        return errors
+
     def _raise_missing(self, path: str) -> _Node:
         """Raise MissingError for a path, or SpecialFileError if a parent is not a folder."""
         names = split_path(path)
@@ -323,6 +374,7 @@ class NatsShare:
                 for subject in batch
             ]
             responses = self._connection.request_all(requests)
+            self.on_progress()
             with _rejecting_malformed_responses():
                 yield from map(_parse_node, responses)
 
@@ -369,24 +421,65 @@ class NatsShare:
 class StreamWatcher:
     """A subscription that calls a function when folders of a NATS stream are written to."""
 
-    def __init__(self, url: str, on_change: Callable[[], None]) -> None:
+    def __init__(self, url: str, on_change: Callable[[], None], tracked: str = "") -> None:
+        """Create a watcher, which `watch_folders` starts.
+
+        Args:
+            url: The stream's URL.
+            on_change: Called from another thread after a write to a watched folder.
+            tracked: Further folders, with `*` for any name. Writes to them are only recorded, for
+                `take_written_folders`.
+        """
         self._connection = get_connection(url)
         self._on_change = on_change
+        self._tracked = {self._build_filter(tracked)} if tracked else set()
+        self._watched: set[str] = set()
+        self._lock = threading.Lock()
+        self._written: set[str] | None = None
+        self._is_subscribed = False
 
     def watch_folders(self, folders: Iterable[str]) -> str | None:
         """Watch exactly these folders; return None on success, or why polling is needed instead."""
-        stream = self._connection.stream
-        subjects = {f"{build_subject(stream, folder.split('/'))}.*" for folder in folders}
+        self._watched = set(map(self._build_filter, folders))
+        self._is_subscribed = True
         try:
-            self._connection.set_subscriptions(subjects, self._on_change)
+            self._connection.set_subscriptions(self._watched | self._tracked, self._record_write)
         except ShareError as error:
+            self._forget_writes()
             return f"polling, because subscribing to the NATS servers failed ({error})"
         return None
+
+    def take_written_folders(self) -> set[str] | None:
+        """Return the tracked folders with writes since the last call, or None if unknown."""
+        with self._lock:
+            written = self._written
+            self._written = set() if self._is_subscribed else None
+        return written
 
     def close(self) -> None:
         """Stop watching all folders."""
         with suppress(ShareError):
-            self._connection.set_subscriptions(set(), lambda: None)
+            self._connection.set_subscriptions(set(), lambda subject: None)
+
+    def _build_filter(self, folder: str) -> str:
+        return build_subject(self._connection.stream, [*folder.split("/"), "*"]).replace("%2A", "*")
+
+    def _forget_writes(self) -> None:
+        with self._lock:
+            self._is_subscribed = False
+            self._written = None
+
+    def _record_write(self, subject: str | None) -> None:
+        if subject is None:
+            self._forget_writes()
+        if subject is None or f"{subject.rpartition('.')[0]}.*" in self._watched:
+            self._on_change()
+            return
+        with self._lock:
+            if self._written is not None and len(self._written) < _MAX_TRACKED_FOLDERS:
+                self._written.add("/".join(map(unquote, subject.split(".")[1:-1])))
+            else:
+                self._written = None
 
 
 def build_subject(stream: str, names: Iterable[str]) -> str:
@@ -413,12 +506,13 @@ def _parse_node(response: dict[str, Any]) -> _Node | None:
         return None
     message = _check_response(response)["message"]
     data = base64.b64decode((message.get("data") or "").encode("ascii", "replace"))
-    kind_match = _KIND_HEADER.search(
-        base64.b64decode((message.get("hdrs") or "").encode("ascii", "replace"))
-    )
-    if kind_match is None:
+    headers = base64.b64decode((message.get("hdrs") or "").encode("ascii", "replace"))
+    return _build_node(parse_kind(headers), data)
+
+
+def _build_node(kind: str | None, data: bytes) -> _Node:
+    if kind is None:
         return _Node("", data, len(data))
-    kind = kind_match[1].decode("ascii", "replace")
     if kind == "parts" and len(data) > _SIZE_HEADER.size:
         [size] = _SIZE_HEADER.unpack_from(data)
         parts = data[_SIZE_HEADER.size :].hex()

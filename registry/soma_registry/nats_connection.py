@@ -18,20 +18,36 @@ import ssl
 import threading
 from collections import deque
 from collections.abc import Callable, Coroutine, Sequence, Set
+from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from urllib.parse import urlsplit
 
-from soma_protocol.errors import ShareDeniedError, ShareFullError, ShareUnavailableError, UsageError
+from soma_protocol.errors import (
+    ShareDeniedError,
+    ShareError,
+    ShareFullError,
+    ShareUnavailableError,
+    UsageError,
+)
 
 if TYPE_CHECKING:
     from nats.aio.client import Client
+    from nats.aio.msg import Msg
     from nats.aio.subscription import Subscription
 
 T = TypeVar("T")
 RETRY_TIMEOUT_S = 8.0  # Long enough for the servers to elect a new leader.
 REQUEST_TIMEOUT_S = 3.0  # After this, a request is considered lost and is resent.
+_STORE_DELAYS_S = (0, 0.01, 0.03, 0.1, 0.3, 1, 2, 5)  # Between checks that a write was stored.
+_MAX_AWAITED_WRITES = 64
+_DRAINED_STATUSES = ("404", "408")
+_PULL_LIMIT_STATUS = "409"
 _NO_LEADER_CODE = 10008
+_KIND_HEADER = re.compile(rb"\r\nSoma: *([^\r]*)")
+_STATUS_LINE = re.compile(rb"NATS/1\.0 (\d{3})")
+# The subject, the subscription id and an optional reply subject, grouped as `nats-py` expects.
+_MESSAGE_FIELDS = rb" +([^ \n]+) +(\d+) +(([^ \n]+) +)?"
 _STREAM_URL = re.compile(r"nats://([^/@?#\s]+)/([A-Za-z0-9_-]{1,64})/?\Z")
 
 
@@ -41,6 +57,20 @@ class NatsRequest(NamedTuple):
     subject: str
     data: bytes
     kind: str = ""
+
+
+class Delivery(NamedTuple):
+    """A record from a consumer, with its positions in the stream and among the deliveries."""
+
+    subject: str
+    kind: str | None
+    data: bytes
+    stream_seq: int
+    consumer_seq: int
+
+
+# The argument is the subject that was written, or None if writes may have been missed.
+WriteCallback = Callable[[str | None], None]
 
 
 class NatsConnection:
@@ -62,7 +92,9 @@ class NatsConnection:
         self._last_errors = deque[Exception](maxlen=1)
         self._subscriptions: dict[str, Subscription] = {}  # These belong to `_subscribed_client`.
         self._subscribed_client: Client | None = None
-        self._on_change: Callable[[], Coroutine[Any, Any, None]] | None = None
+        self._denied_subscriptions: set[str] = set()
+        self._awaited_writes: set[asyncio.Task[None]] = set()
+        self._on_write: WriteCallback = lambda subject: None
 
     def request_all(self, requests: Sequence[NatsRequest]) -> list[dict[str, Any]]:
         """Send requests concurrently, and return their JSON responses in order.
@@ -74,16 +106,40 @@ class NatsConnection:
         """
         return self._run_blocking(self._request_all(requests))
 
+    def request_once(self, request: NatsRequest) -> dict[str, Any]:
+        """Send a request without retries. The response and errors are as for `request_all`."""
+        return self._run_blocking(self._request_with_retry(request, retry_s=0))
+
+    def pull(self, consumer: str, count_max: int, bytes_max: int) -> tuple[list[Delivery], bool]:
+        """Receive a consumer's pending records with one request.
+
+        Args:
+            consumer: The name of a pull consumer of the stream.
+            count_max: The maximum number of records.
+            bytes_max: Their maximum total size.
+
+        Returns:
+            The records in order, and whether the consumer has no more.
+
+        Raises:
+            ShareError: The consumer is gone, does not respond or may not be used.
+        """
+        return self._run_blocking(self._pull(consumer, count_max, bytes_max))
+
     def get_max_payload_bytes(self) -> int:
         """Return the size of the largest request that the connected server accepts."""
         return self._run_blocking(self._get_client()).max_payload
 
-    def set_subscriptions(self, subjects: Set[str], on_change: Callable[[], None]) -> None:
-        """Subscribe to exactly these subjects, and call `on_change` for each message on them."""
+    def set_subscriptions(self, subjects: Set[str], on_write: WriteCallback) -> None:
+        """Subscribe to exactly these subjects, and call `on_write` once a new record is readable.
+
+        Raises:
+            ShareError: The servers cannot be reached, or deny a subscription.
+        """
         from nats import errors
 
         try:
-            self._run_blocking(self._set_subscriptions(subjects, on_change))
+            self._run_blocking(self._set_subscriptions(subjects, on_write))
         except errors.Error as error:
             raise ShareUnavailableError(f"lost the connection to {self.hosts} ({error})") from error
 
@@ -93,12 +149,14 @@ class NatsConnection:
     async def _request_all(self, requests: Sequence[NatsRequest]) -> list[dict[str, Any]]:
         return await asyncio.gather(*map(self._request_with_retry, requests))
 
-    async def _request_with_retry(self, request: NatsRequest) -> dict[str, Any]:
+    async def _request_with_retry(
+        self, request: NatsRequest, retry_s: float | None = None
+    ) -> dict[str, Any]:
         """Send one request, retrying until the deadline. All requests are idempotent."""
         now = asyncio.get_running_loop().time
         from nats import errors
 
-        deadline = now() + RETRY_TIMEOUT_S
+        deadline = now() + (RETRY_TIMEOUT_S if retry_s is None else retry_s)
         headers = {"Soma": request.kind} if request.kind else None
         while True:
             client = await self._get_client()
@@ -111,11 +169,7 @@ class NatsConnection:
                 if response.get("error", {}).get("err_code") == _NO_LEADER_CODE:
                     raise errors.NoRespondersError
             except asyncio.CancelledError:
-                raise ShareDeniedError(
-                    "the NATS server does not allow these credentials to publish to "
-                    f"{request.subject}",
-                    "ask the server's administrator for permission",
-                ) from None
+                raise _make_denied_error(request.subject) from None
             except errors.MaxPayloadError as error:
                 raise ShareFullError(
                     f"the NATS server's max_payload of {client.max_payload} bytes is too small",
@@ -123,7 +177,7 @@ class NatsConnection:
                 ) from error
             except (errors.Error, OSError, ValueError, AttributeError) as error:
                 # This includes malformed responses.
-                if now() > deadline:
+                if now() >= deadline:
                     raise ShareUnavailableError(
                         f"no response from the NATS stream {self.stream} at {self.hosts} "
                         f"({str(error) or type(error).__name__})",
@@ -136,6 +190,24 @@ class NatsConnection:
             finally:
                 del self._pending_subjects[pending]
 
+    async def _pull(
+        self, consumer: str, count_max: int, bytes_max: int
+    ) -> tuple[list[Delivery], bool]:
+        from nats import errors
+
+        subject = f"$JS.API.CONSUMER.MSG.NEXT.{self.stream}.{consumer}"
+        client = await self._get_client()
+        pending = asyncio.ensure_future(_receive_batch(client, subject, count_max, bytes_max))
+        self._pending_subjects[pending] = subject.lower()
+        try:
+            return await pending
+        except asyncio.CancelledError:
+            raise _make_denied_error(subject) from None
+        except (errors.Error, OSError, ValueError, IndexError) as error:
+            raise ShareUnavailableError("cannot read from the NATS consumer") from error
+        finally:
+            del self._pending_subjects[pending]
+
     async def _get_client(self) -> Client:
         async with self._connect_lock:
             if self._client is None or self._client.is_closed:
@@ -144,9 +216,8 @@ class NatsConnection:
 
     async def _connect(self) -> Client:
         from nats import errors
-        from nats.aio.client import Client
 
-        client = Client()
+        client = _create_client()
         context = _load_context(self.stream)
         self._last_errors.clear()
         if context and not {*self.servers} <= {*_parse_servers(context.get("url", ""))}:
@@ -163,8 +234,8 @@ class NatsConnection:
                 name="soma-network",
                 error_cb=self._handle_client_error,
                 connect_timeout=3,
-                disconnected_cb=self._notify_change,
-                reconnected_cb=self._notify_change,
+                disconnected_cb=self._report_missed_writes,
+                reconnected_cb=self._report_missed_writes,
                 reconnect_time_wait=0,
                 max_reconnect_attempts=1,  # After that, the next request reconnects.
                 **_build_auth_options(context),
@@ -204,26 +275,125 @@ class NatsConnection:
             for request, subject in self._pending_subjects.items():
                 if f'"{subject}"' in message:
                     request.cancel()
+            if denied := re.search(r'subscription to "([^"]+)"', message):
+                self._denied_subscriptions.add(denied[1])
 
-    async def _set_subscriptions(self, subjects: Set[str], on_change: Callable[[], None]) -> None:
+    async def _set_subscriptions(self, subjects: Set[str], on_write: WriteCallback) -> None:
         client = await self._get_client()
-
-        async def notify(message: object = None) -> None:
-            on_change()
-
-        # Writes during a disconnection are missed, so reconnecting notifies too.
-        self._on_change = notify
+        self._on_write = on_write
         if client is not self._subscribed_client:
             self._subscribed_client = client
             self._subscriptions = {}
+            self._denied_subscriptions.clear()
         for subject in self._subscriptions.keys() - subjects:
             await self._subscriptions.pop(subject).unsubscribe()
-        for subject in subjects - self._subscriptions.keys():
-            self._subscriptions[subject] = await client.subscribe(subject, cb=notify)
+        if added := subjects - self._subscriptions.keys():
+            for subject in added:
+                self._subscriptions[subject] = await client.subscribe(subject, cb=self._on_message)
+            # A denial arrives before the response to any later request.
+            await self._request_with_retry(NatsRequest(f"$JS.API.STREAM.INFO.{self.stream}", b""))
+        for subject in sorted(subjects):
+            if subject.lower() in self._denied_subscriptions:
+                raise ShareDeniedError(f"these credentials may not subscribe to {subject}")
 
-    async def _notify_change(self) -> None:
-        if self._on_change is not None:
-            await self._on_change()
+    async def _on_message(self, message: Msg) -> None:
+        if len(self._awaited_writes) >= _MAX_AWAITED_WRITES:
+            self._on_write(message.subject)
+            return
+        task = asyncio.ensure_future(self._report_when_stored(message.subject))
+        self._awaited_writes.add(task)
+        task.add_done_callback(self._awaited_writes.discard)
+
+    async def _report_when_stored(self, subject: str) -> None:
+        """Wait for a record, because subscribers get a message before the replicas store it."""
+        query = json.dumps({"subjects_filter": subject}).encode()
+        request = NatsRequest(f"$JS.API.STREAM.INFO.{self.stream}", query)
+        with suppress(ShareError, KeyError, AttributeError):
+            for delay_s in _STORE_DELAYS_S:
+                await asyncio.sleep(delay_s)
+                if (await self._request_with_retry(request))["state"].get("subjects"):
+                    break
+        self._on_write(subject)
+
+    async def _report_missed_writes(self) -> None:
+        self._on_write(None)
+
+
+def parse_kind(headers: bytes) -> str | None:
+    """Return the value of the `Soma` header in a record's raw headers, or None if it is absent."""
+    match = _KIND_HEADER.search(headers)
+    return match[1].decode("ascii", "replace") if match else None
+
+
+def _create_client() -> Client:
+    """Return a client that can parse every message that a server delivers.
+
+    Servers pass on truncated headers, and subjects with invalid UTF-8 or form feeds. After any of
+    these, `nats-py` stops reading but stays connected, so one stored record would disable every
+    reader. The library has no public hook for its parser.
+    """
+    from nats.aio.client import Client
+    from nats.protocol import parser
+
+    parser.MSG_RE = re.compile(rb"MSG" + _MESSAGE_FIELDS + rb"(\d+)\r\n")
+    parser.HMSG_RE = re.compile(rb"HMSG" + _MESSAGE_FIELDS + rb"(\d+) +(\d+)\r\n")
+
+    class TolerantClient(Client):
+        async def _process_msg(
+            self, sid: int, subject: bytes, reply: bytes, data: bytes, headers: bytes
+        ) -> None:
+            subject = subject.decode(errors="replace").encode()
+            reply = reply.decode(errors="replace").encode()
+            await super()._process_msg(sid, subject, reply, data, headers)
+
+        async def _process_headers(self, headers: bytes | None) -> dict[str, str] | None:
+            if not headers:
+                return None
+            fields = {}
+            if status := _STATUS_LINE.match(headers):
+                fields["Status"] = status[1].decode()
+            if (kind := parse_kind(headers)) is not None:
+                fields["Soma"] = kind
+            return fields
+
+    return TolerantClient()
+
+
+def _make_denied_error(subject: str) -> ShareDeniedError:
+    return ShareDeniedError(
+        f"the NATS server does not allow these credentials to publish to {subject}",
+        "ask the server's administrator for permission",
+    )
+
+
+async def _receive_batch(
+    client: Client, subject: str, count_max: int, bytes_max: int
+) -> tuple[list[Delivery], bool]:
+    """Send a pull request to a consumer's subject; see `NatsConnection.pull`."""
+    request = {"batch": count_max, "max_bytes": bytes_max, "no_wait": True}
+    inbox = await client.subscribe(client.new_inbox())
+    deliveries: list[Delivery] = []
+    try:
+        await client.publish(subject, json.dumps(request).encode(), reply=inbox.subject)
+        while len(deliveries) < count_max and bytes_max > 0:
+            message = await inbox.next_msg(REQUEST_TIMEOUT_S)
+            headers = message.headers or {}
+            if not message.reply:  # A record may have any header, but always has a reply subject.
+                status = headers.get("Status")
+                if status not in (*_DRAINED_STATUSES, _PULL_LIMIT_STATUS):
+                    raise ShareUnavailableError("the NATS consumer is gone")
+                if status == _PULL_LIMIT_STATUS and not deliveries:
+                    raise ShareUnavailableError("the NATS server rejected the pull request")
+                return deliveries, status in _DRAINED_STATUSES
+            seqs = message.metadata.sequence
+            kind = headers.get("Soma")
+            deliveries.append(
+                Delivery(message.subject, kind, message.data, seqs.stream, seqs.consumer)
+            )
+            bytes_max -= len(message.data)
+        return deliveries, False
+    finally:
+        await inbox.unsubscribe()
 
 
 @lru_cache(maxsize=64)

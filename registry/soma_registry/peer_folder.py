@@ -18,14 +18,16 @@ from typing import NamedTuple
 
 from soma_protocol import limits
 from soma_protocol.errors import (
+    INVALID_FILE_ERRORS,
     MissingError,
-    OversizedError,
     ShareDeniedError,
     ShareError,
     ShareUnavailableError,
     SpecialFileError,
+    UndecryptableError,
 )
 from soma_registry import layout
+from soma_registry.encrypted import EncryptedShare
 from soma_registry.interface import Share, is_listed
 
 
@@ -189,9 +191,6 @@ def _hash_name(name: str) -> bytes:
     return blake2b(name.encode("utf-8", "surrogatepass"), digest_size=_NAME_HASH_BYTES).digest()
 
 
-PROBE_FILE = "canary"
-
-
 def fetch_card(share: Share, name: str) -> bytes:
     """Read the unverified join request (card) of the peer `name`, or raise ShareError."""
     return share.read(layout.card_path(name), limits.document_bytes_max)
@@ -245,7 +244,7 @@ def probe_write(share: Share, name: str, probe: bytes) -> bool:
     Raises:
         ShareError: The shared folder cannot be written.
     """
-    path = f"{layout.peer_folder(name)}/{PROBE_FILE}"
+    path = f"{layout.peer_folder(name)}/{layout.PROBE_FILE}"
     write_own_file(share, name, path, probe)
     read_back = share.read(path, len(probe))
     share.remove(path)
@@ -267,6 +266,8 @@ def read_receipt(share: Share, recipient: str, cluster: str, author: str) -> byt
 def try_read_receipt(share: Share, recipient: str, cluster: str, author: str) -> bytes | None:
     """Read a recipient's receipt for an author, or return None if it is missing or unreadable.
 
+    A file that does not decrypt is returned as empty, so that it counts as an invalid receipt.
+
     Args:
         share: The shared folder.
         recipient: The short name of the peer that wrote the receipt.
@@ -275,7 +276,9 @@ def try_read_receipt(share: Share, recipient: str, cluster: str, author: str) ->
     """
     try:
         return read_receipt(share, recipient, cluster, author)
-    except (MissingError, OversizedError, SpecialFileError, ShareDeniedError):
+    except UndecryptableError:
+        return b""
+    except (MissingError, ShareDeniedError, *INVALID_FILE_ERRORS):
         return None
 
 
@@ -300,10 +303,10 @@ def fetch_roster_chain(share: Share, bridge: str, cluster: str) -> bytes:
         bridge: The bridge's short name.
         cluster: The remote cluster.
     """
-    return share.read(layout.roster_chain_path(bridge, cluster), limits.steward_bytes_max)
+    return share.read(layout.roster_chain_path(bridge, cluster), limits.roster_chain_bytes_max)
 
 
-def write_roster_chain(share: Share, name: str, cluster: str, data: bytes) -> None:
+def write_roster_chain(share: EncryptedShare, name: str, cluster: str, data: bytes) -> None:
     """Publish the proof of a remote cluster's members in the local peer's folder, if changed.
 
     Args:
@@ -312,9 +315,6 @@ def write_roster_chain(share: Share, name: str, cluster: str, data: bytes) -> No
         cluster: The remote cluster.
         data: The encoded chain.
     """
-    try:
-        if fetch_roster_chain(share, name, cluster) == data:
-            return
-    except (MissingError, OversizedError, SpecialFileError):
-        pass
-    write_own_file(share, name, layout.roster_chain_path(name, cluster), data)
+    path = layout.roster_chain_path(name, cluster)
+    if not share.is_current(path, data):
+        write_own_file(share, name, path, data)

@@ -18,12 +18,16 @@ import pytest
 from peer.simulation.batching import BatchingView
 from peer.simulation.drive import Drive
 from peer.simulation.rng import SeededRng
+from peer.storage.paths import Identity
+from soma_protocol.file_encryption import make_cluster_key
+from soma_registry.encrypted import EncryptedShare
 from soma_registry.folder import FolderShare
 from soma_registry.interface import Share
 from soma_registry.memory import MemoryShare
 from soma_registry.platform import SUPPORTS_DIR_FD
 from tests.contract.git_rig import GitRig
 from tests.support.faulty_share import FaultyShare
+from tests.support.plaintext import AllKeys
 
 FOLDER_ACCESS_MODES = [
     pytest.param(True, id="by descriptor", marks=pytest.mark.posix),
@@ -68,6 +72,14 @@ class FaultyRig(MemoryRig):
     def __init__(self) -> None:
         super().__init__()
         self.share = FaultyShare(self.memory)
+
+
+class EncryptedRig(MemoryRig):
+    def __init__(self) -> None:
+        super().__init__()
+        identity = Identity(name="core", cluster="lab", network="", share="", key="")
+        keys = AllKeys(identity, {}, lambda: [make_cluster_key(bytes(32))])
+        self.share = EncryptedShare(self.memory, keys)
 
 
 class ViewRig(MemoryRig):
@@ -141,6 +153,7 @@ def make_rig(name: str, home: Path) -> Rig:
 RIG_FACTORIES: dict[str, Callable[[Path], Rig]] = {
     "memory": lambda home: MemoryRig(),
     "faulty": lambda home: FaultyRig(),
+    "encrypted": lambda home: EncryptedRig(),
     "simulated view": lambda home: ViewRig(),
     "simulated batches": lambda home: ViewRig(defers_writes=True),
     "folder": FolderRig,

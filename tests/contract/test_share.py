@@ -230,6 +230,28 @@ class TestReading:
             with pytest.raises(MissingError, match=path):
                 share.read(path, 9)
 
+    def test_read_many_follows_changes_to_one_name_in_many_folders(self, rig: Rig) -> None:
+        """SHARE-8, SHARE-26."""
+        share = rig.share
+        paths = [f"p/{number}/state" for number in range(20)]
+        for path in paths[:10]:
+            share.make_folder(path.removesuffix("/state"))
+            share.write(path, b"old")
+        assert share.read_many(paths, 9)[:10] == [b"old"] * 10
+        share.write(paths[0], b"")
+        share.write(paths[1], bytes(70_000))
+        share.write(paths[2], bytes(70_001))
+        for path in (paths[3], paths[4], "p/5", "p/6"):
+            share.remove(path)
+        rig.put_special(paths[4])
+        share.write("p/6", b"not a folder")
+        results = share.read_many(paths, 70_000, [content_digest(b"old")] * 20)
+        assert results[:2] == [b"", bytes(70_000)]
+        assert isinstance(results[2], OversizedError)
+        assert list(map(type, results[3:7])) == [MissingError, SpecialFileError] * 2
+        assert results[7:10] == [None] * 3
+        assert set(map(type, results[10:])) == {MissingError}
+
     def test_read_many_returns_results_and_errors_in_request_order(self, rig: Rig) -> None:
         """SHARE-8."""
         share = rig.share

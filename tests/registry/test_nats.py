@@ -11,20 +11,17 @@ import threading
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
 from peer.demo.nats_servers import LocalNatsServers
-from peer.membership.join import join_network
-from peer.stewards.admission import admit_peer
 from soma_protocol.errors import ShareError, ShareFullError, SpecialFileError
 from soma_registry.nats import NatsShare, StreamWatcher
 from soma_registry.nats_connection import NatsRequest, get_connection
 from tests.support import homes
 from tests.support.daemon_process import DaemonProcess
-from tests.support.network import FIVE_PEERS, FolderNetwork, SeededEntropy, send_note
+from tests.support.network import FIVE_PEERS, send_note
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 from tests.support.servers.nats_servers import (
@@ -33,29 +30,13 @@ from tests.support.servers.nats_servers import (
     running_servers,
     write_certificate,
 )
+from tests.support.servers.stream_network import StreamNetwork
 
 INIT_OPTIONS = ("--no-passphrase", "--every", "never")
 USERS = """authorization { users: [
   { user: kay, password: secret }
   { user: eve, password: guess, permissions: { publish: ["$JS.API.>"] } }
 ] }"""
-
-
-@dataclass
-class StreamNetwork(FolderNetwork):
-    """A test network that uses a NATS stream instead of a folder."""
-
-    url: str = ""
-
-    @property
-    def share(self) -> str:
-        return self.url
-
-    def join_and_admit(self, name: str) -> None:
-
-        join_network(self.home, self.share, name, None, self.clock, SeededEntropy(name))
-        admit_peer(self.signing(), name, None, reuse=False, confirm=lambda shown: False)
-        self.open(name)
 
 
 @pytest.fixture
@@ -76,6 +57,7 @@ def test_init_invite_join_and_send_work_on_nats(tmp_path: Path) -> None:
     line = kay("member", "invite", "bob").stdout.split()
     assert line[:4] == ["peer", "setup", url, "--code"]
     bob("join", *line[2:], "--every", "never")
+    kay("tick")
     bob("send", "kay", "hello")
     kay("tick")
     assert "hello" in kay("inbox").stdout
@@ -96,6 +78,7 @@ def test_daemon_is_woken_by_messages_after_nats_server_restart(tmp_path: Path) -
     with running_servers(tmp_path) as servers:
         kay("init", servers.share_url("team"), "--as", "kay", *INIT_OPTIONS)
         bob("join", *kay("member", "invite", "bob").stdout.split()[2:], "--every", "never")
+        kay("tick")
         daemon = DaemonProcess(kay, "--json").wait_until_ready()
         try:
             assert "watching for new messages" in daemon.err
@@ -217,6 +200,7 @@ def test_doctor_warns_if_nats_server_does_not_sync_every_write_to_disk(tmp_path:
     with running_servers(tmp_path) as servers:
         kay("init", servers.share_url("team"), "--as", "kay", *INIT_OPTIONS)
         bob("join", *kay("member", "invite", "bob").stdout.split()[2:], "--every", "never")
+        kay("tick")
         bob("tick")
         [(host, port)] = get_connection(servers.share_url("team")).servers
         file = Path(servers.config_path(0))
@@ -267,6 +251,7 @@ def test_attachment_larger_than_max_payload_arrives_with_the_next_message(tmp_pa
     with limited_stream(tmp_path, "max_payload", 262_144) as url:
         kay("init", url, "--as", "kay", *INIT_OPTIONS)
         bob("join", *kay("member", "invite", "bob").stdout.split()[2:], "--every", "never")
+        kay("tick")
         bob("send", "kay", "large", "--attach", "plan")
         bob("send", "kay", "short")
         kay("tick")
