@@ -30,9 +30,12 @@ if TYPE_CHECKING:
     from peer.storage.knowledge.graph import KnowledgeStore
     from peer.storage.knowledge.imports import ImportStore
     from peer.storage.knowledge.index import KnowledgeIndex
+    from peer.storage.knowledge.lesson_cues import LessonCueStore
     from peer.storage.knowledge.mentoring import MentoringStore
     from peer.storage.knowledge.relays import RelayStore
     from peer.storage.knowledge.shown_insights import ShownInsightStore
+    from peer.storage.knowledge.triggers import TriggerStore
+    from peer.storage.knowledge.uses import InsightUseStore
     from peer.storage.knowledge.vectors import VectorStore
     from peer.storage.mail.attachments import AttachmentStore
     from peer.storage.mail.erasures import ErasureStore
@@ -52,9 +55,11 @@ if TYPE_CHECKING:
     from peer.storage.sessions.presence import PresenceStore
     from peer.storage.sessions.wakes import WakeStore
     from peer.storage.tasks.allowances import AllowanceStore
+    from peer.storage.tasks.forge import ForgeIssueStore, ForgeRepositoryStore
     from peer.storage.tasks.lessons import LessonStore
     from peer.storage.tasks.merge_queues import MergeQueueStore
     from peer.storage.tasks.private_records import PrivateRecordStore
+    from peer.storage.tasks.pull_requests import PullRequestStore
     from peer.storage.tasks.results import TaskResultStore
     from peer.storage.tasks.spending import SpendingStore
     from peer.storage.tasks.standby import StandbyStore
@@ -108,11 +113,17 @@ class Home:
         "governance.escalations", "EscalationStore"
     )
     expiry: _LazyStore[ExpiryStore] = _LazyStore("mail.expiry", "ExpiryStore")
+    forge_issues: _LazyStore[ForgeIssueStore] = _LazyStore("tasks.forge", "ForgeIssueStore")
+    forge_repositories: _LazyStore[ForgeRepositoryStore] = _LazyStore(
+        "tasks.forge", "ForgeRepositoryStore"
+    )
     imports: _LazyStore[ImportStore] = _LazyStore("knowledge.imports", "ImportStore")
     knowledge: _LazyStore[KnowledgeStore] = _LazyStore("knowledge.graph", "KnowledgeStore")
     knowledge_index: _LazyStore[KnowledgeIndex] = _LazyStore("knowledge.index", "KnowledgeIndex")
+    lesson_cues: _LazyStore[LessonCueStore] = _LazyStore("knowledge.lesson_cues", "LessonCueStore")
     lessons: _LazyStore[LessonStore] = _LazyStore("tasks.lessons", "LessonStore")
     mail_index: _LazyStore[MailIndex] = _LazyStore("mail.index", "MailIndex")
+    insight_uses: _LazyStore[InsightUseStore] = _LazyStore("knowledge.uses", "InsightUseStore")
     mentoring: _LazyStore[MentoringStore] = _LazyStore("knowledge.mentoring", "MentoringStore")
     message_events: _LazyStore[MessageEventStore] = _LazyStore(
         "mail.message_events", "MessageEventStore"
@@ -137,10 +148,14 @@ class Home:
     shown_insights: _LazyStore[ShownInsightStore] = _LazyStore(
         "knowledge.shown_insights", "ShownInsightStore"
     )
+    triggers: _LazyStore[TriggerStore] = _LazyStore("knowledge.triggers", "TriggerStore")
     state: _LazyStore[KeyValueStore] = _LazyStore("key_value", "KeyValueStore")
     merge_queues: _LazyStore[MergeQueueStore] = _LazyStore("tasks.merge_queues", "MergeQueueStore")
     allowances: _LazyStore[AllowanceStore] = _LazyStore("tasks.allowances", "AllowanceStore")
     task_results: _LazyStore[TaskResultStore] = _LazyStore("tasks.results", "TaskResultStore")
+    pull_requests: _LazyStore[PullRequestStore] = _LazyStore(
+        "tasks.pull_requests", "PullRequestStore"
+    )
     spending: _LazyStore[SpendingStore] = _LazyStore("tasks.spending", "SpendingStore")
     standby: _LazyStore[StandbyStore] = _LazyStore("tasks.standby", "StandbyStore")
     task_sync: _LazyStore[TaskSyncStore] = _LazyStore("tasks.sync", "TaskSyncStore")

@@ -21,8 +21,10 @@ from peer.storage.reserve import make_room, release_reserve
 from soma_protocol.errors import DamagedHomeError, HomeError, SomaError
 
 BUSY_TIMEOUT_S = 30.0
-# Stored as SQLite's `user_version`. Raise it when a released `schema.sql` changes.
-SCHEMA_VERSION = 15
+# Each change of `schema.sql` appends the SQL script that converts an existing database (FORMAT-2).
+MIGRATIONS: tuple[str, ...] = ()
+_OLDEST_VERSION = 15  # That of release 0.4.0.
+SCHEMA_VERSION = _OLDEST_VERSION + len(MIGRATIONS)  # Stored as SQLite's `user_version`.
 _SCHEMA_PATH = os.path.join(os.path.dirname(__file__), "schema.sql")
 
 # These errors are bugs in the SQL, not problems with the file.
@@ -408,8 +410,8 @@ class Database:
         return translated
 
     def _ensure_schema(self, version: int) -> None:
-        """Create the tables of a new database, and refuse one of another version."""
-        if 0 < version < SCHEMA_VERSION:
+        """Create the tables of a new database, migrate an earlier one, and refuse any other."""
+        if 0 < version < _OLDEST_VERSION:
             raise OldHomeError(self.path)
         if version > SCHEMA_VERSION:
             raise HomeError(
@@ -418,11 +420,15 @@ class Database:
             )
         if self.path == _MEMORY:
             _get_empty_template().backup(self._connection)
-        elif version == 0:
-            with self.transaction():
-                # Another process may have created them during the wait for the lock.
-                if self._connection.execute("PRAGMA user_version").fetchone()[0] == 0:
+        elif version < SCHEMA_VERSION:
+            # In a read-only directory, only the copy in memory is migrated.
+            with self.transaction(durable=version == 0 or not self._read_only):
+                # Another process may have done the work during the wait for the lock.
+                (version,) = self._connection.execute("PRAGMA user_version").fetchone()
+                if version == 0:
                     _create_schema(self._connection)
+                elif version < SCHEMA_VERSION:
+                    _migrate_schema(self._connection, version)
 
 
 class Store:
@@ -462,6 +468,21 @@ def _create_schema(connection: sqlite3.Connection) -> None:
     with open(_SCHEMA_PATH, encoding="utf-8") as file:
         for statement in _split_statements(file):
             connection.execute(statement)
+    connection.execute(f"PRAGMA user_version = {SCHEMA_VERSION}")
+
+
+def _migrate_schema(connection: sqlite3.Connection, version: int) -> None:
+    for script in MIGRATIONS[version - _OLDEST_VERSION :]:
+        for statement in _split_statements(f"{script}\n;\n".splitlines(keepends=True)):
+            try:
+                connection.execute(statement)
+            except sqlite3.OperationalError as error:
+                if error.sqlite_errorcode != sqlite3.SQLITE_ERROR:
+                    raise
+                raise HomeError(
+                    f"cannot migrate the database ({error})",
+                    "install the previous version again; no data is lost",
+                ) from error
     connection.execute(f"PRAGMA user_version = {SCHEMA_VERSION}")
 
 

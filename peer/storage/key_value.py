@@ -41,11 +41,6 @@ class KeyValueStore(Store):
         return epoch
 
     @property
-    def task_epoch(self) -> str:
-        """The epoch since which the home has lost no task, which is usually the current one."""
-        return self.get(state_keys.INVITATION_EPOCH) or self.epoch
-
-    @property
     def earlier_epochs(self) -> tuple[str, ...]:
         """The ids of this peer's earlier database instances (ended epochs), oldest first."""
         return tuple((self.get(state_keys.EARLIER_EPOCHS) or "").split())
@@ -71,7 +66,6 @@ class KeyValueStore(Store):
         self.put(state_keys.EPOCH, epoch)
         self.put(state_keys.EARLIER_EPOCHS, " ".join(dict.fromkeys(ended)))
         self.put(state_keys.HEARTBEAT_SEQ, 0)
-        self.delete(state_keys.INVITATION_EPOCH)
         return epoch
 
     @overload

@@ -33,6 +33,8 @@ class Neighbour(NamedTuple):
         work: Its advertised task capacity as JSON, or "".
         delay_ms: The estimated age of the heartbeat when it was first seen, or None if unknown.
         clock_offset_ms: The estimated lead of its clock over the local one.
+        missing_key_id: None if the heartbeat's private fields were read. Otherwise the id of their
+            key, or b"" if it omitted them.
     """
 
     name: str
@@ -52,6 +54,12 @@ class Neighbour(NamedTuple):
     work: str = ""
     delay_ms: int | None = 0
     clock_offset_ms: int = 0
+    missing_key_id: bytes | None = None
+
+    @property
+    def is_work_unknown(self) -> bool:
+        """Whether the heartbeat's private fields are unreadable, so `work` is an earlier one's."""
+        return self.missing_key_id is not None
 
 
 # Unlike REPLACE, which deletes and reinserts, an upsert updates the row in place.

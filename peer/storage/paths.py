@@ -199,7 +199,7 @@ IDENTITY_FORMAT = 1  # Of `identity.json`. Versions 0.1 to 0.3 stated none.
 START_AGAIN_REMEDY = (
     "to keep its insights, use version 0.3 on the old home for `knowledge export DIR`, `connect "
     "--remove` and `schedule remove --all`; then move that home away, and with this version run "
-    "`peer init NEW_FOLDER` and `peer knowledge import DIR`"
+    "`peer setup` and `peer knowledge import DIR`"
 )
 MAX_FORMER_PATHS = 8
 SANDBOX_FOLDER_PREFIX = "peer-box-"  # Of the temporary directories that tasks can write.

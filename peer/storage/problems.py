@@ -35,25 +35,32 @@ ProblemKind = Literal[
     "engine_cooldown",  # The engine.
     "expired_messages",  # Their audience.
     "failed_import",  # A hash of the path.
+    "feedback_limit",  # The pull request's URL.
     "forbidden_item",  # Its effect and kind.
+    "forge",  # The URL of the repository that cannot be polled.
     "forged_page",  # The bridge that forwarded it.
     "forked_stream",  # Its author and epoch.
     "git_history",
     "health_check",  # The key of the issue that the check found.
     "invalid_receipt",  # Its author and the local epoch.
+    "joining",
     "junk_files",
     "knowledge_limit",
     "lost_attachments",
     "lost_tasks",  # The name of their coordinator.
     "machine_fault",  # The fault, as heartbeats state it.
+    "merge_mismatch",  # The short ID of a task that differs from its merged pull request.
     "message",  # The id of the alert, or other item, for which a handler opened the problem.
     "missing_login",  # The engine.
     "network_access",  # The repository's key.
+    "new_member",  # Its name.
     "no_mailbox",
     "no_sandbox",
     "notification",  # The channel that fails.
     "outage",
     "paused",
+    "paused_learning",
+    "publication",  # The short ID of the task that cannot be published.
     "refused_page",  # Its recipient and number, and the rule.
     "rekey",  # The fingerprint of the new key.
     "relocation",
@@ -82,7 +89,9 @@ _LIFETIME_DAYS: dict[ProblemKind, int] = {
     "expired_messages": HISTORY_DAYS,
     "forbidden_item": HISTORY_DAYS,
     "lost_tasks": 7,
+    "merge_mismatch": 7,
     "message": HISTORY_DAYS,
+    "new_member": 1,
     "unverified_alert": HISTORY_DAYS,
 }
 

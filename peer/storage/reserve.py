@@ -5,7 +5,6 @@ The reserve consists of many files, because a disk can also run out of inodes.
 
 from __future__ import annotations
 
-import hashlib
 import os
 from contextlib import suppress
 
@@ -22,6 +21,8 @@ def fill_reserve(folder: str, size_bytes: int) -> None:
     count = size_bytes // _FILE_BYTES
     if count < 1 or os.path.exists(os.path.join(directory, str(count - 1))):
         return
+    import hashlib
+
     content = hashlib.shake_128().digest(_FILE_BYTES)  # A file system could compress zeros.
     try:
         os.makedirs(directory, 0o700, exist_ok=True)

@@ -78,15 +78,9 @@ CREATE INDEX item_page ON item (epoch, audience, seq) WHERE is_local = 1;
 CREATE INDEX item_expired ON item (row_id) WHERE is_local = 1 AND state = 'expired';
 -- For rate limits on recently written items. The condition keeps other queries from using it.
 CREATE INDEX item_written ON item (stored_at) WHERE is_local = 1 AND stored_at > 0;
--- The direct messages that may be questions; see `MessageStore.list_unanswered`.
+-- The direct questions; see `MessageStore.list_unanswered`.
 CREATE INDEX item_question ON item (row_id)
-    WHERE is_local = 0 AND auto = 0 AND audience <> 'all' AND kind IN ('question', 'encrypted');
-
--- The plaintext of outgoing encrypted items, which only their recipient can decrypt.
-CREATE TABLE sent_plaintext (
-    item      TEXT PRIMARY KEY,
-    plaintext BLOB NOT NULL
-) WITHOUT ROWID;
+    WHERE is_local = 0 AND auto = 0 AND audience <> 'all' AND kind = 'question';
 
 -- Items that their authors erased, by the hash that their pages list.
 CREATE TABLE erased_item (
@@ -149,7 +143,6 @@ CREATE TABLE outgoing_page (
     audience        TEXT NOT NULL,
     seq             INTEGER NOT NULL,
     hash            TEXT NOT NULL,
-    built_at        INTEGER NOT NULL,
     delivered_at    INTEGER,
     acknowledged_at INTEGER,
     processed_at    INTEGER,
@@ -314,7 +307,9 @@ CREATE TABLE neighbour (
     -- Its advertised `Capacity` as JSON, or ''.
     work              TEXT NOT NULL DEFAULT '',
     delay_ms          INTEGER,
-    clock_offset_ms   INTEGER NOT NULL DEFAULT 0
+    clock_offset_ms   INTEGER NOT NULL DEFAULT 0,
+    -- NULL if the private fields were read. Otherwise their key's id, or empty if they were omitted.
+    missing_key_id    BLOB
 ) WITHOUT ROWID;
 
 -- Liveness history. `symbols` has one symbol per six hours (see `peer.storage.neighbours`), and
@@ -345,6 +340,7 @@ CREATE TABLE remote_session (
     branch       TEXT NOT NULL,
     state        TEXT NOT NULL,
     announced_at INTEGER NOT NULL,
+    stuck_at     INTEGER,
     PRIMARY KEY (peer, name)
 ) WITHOUT ROWID;
 
@@ -371,11 +367,25 @@ CREATE TABLE document (
     number    INTEGER NOT NULL,
     data      BLOB NOT NULL,
     stored_at INTEGER NOT NULL,
-    keys      TEXT NOT NULL DEFAULT ''
+    keys      TEXT NOT NULL DEFAULT '',
+    -- Its encrypted texts as JSON, once they were decrypted.
+    texts     BLOB,
+    -- The key of those texts alone, with which an agent can verify them.
+    text_key  BLOB,
+    -- 1 if that key came from another cluster, so that members need a key file.
+    is_foreign INTEGER NOT NULL DEFAULT 0
 ) WITHOUT ROWID;
 -- A home keeps every roster that it has seen. With this index, listing the documents and finding
 -- conflicting versions reads none of their contents.
 CREATE INDEX document_version ON document (type, scope, number, hash, keys, stored_at);
+
+-- Verified admissions, by the public key of the ticket that they use.
+CREATE TABLE admission (
+    ticket    TEXT NOT NULL,
+    data      BLOB NOT NULL,
+    stored_at INTEGER NOT NULL,
+    PRIMARY KEY (ticket, data)
+) WITHOUT ROWID;
 
 -- Withheld documents: signed heads whose document is in neither the home nor the shared folder.
 CREATE TABLE withheld_document (
@@ -543,6 +553,16 @@ CREATE TABLE node_topic (
 ) WITHOUT ROWID;
 CREATE INDEX node_topic_node ON node_topic (node_row_id);
 
+-- The paths and errors that an insight concerns. `key` occurs in everything that `pattern` matches.
+CREATE TABLE node_trigger (
+    key         TEXT NOT NULL,
+    node_row_id INTEGER NOT NULL,
+    kind        TEXT NOT NULL,
+    pattern     TEXT NOT NULL,
+    PRIMARY KEY (key, node_row_id, kind, pattern)
+) WITHOUT ROWID;
+CREATE INDEX node_trigger_node ON node_trigger (node_row_id);
+
 -- `target` is an item id, because the referenced item may arrive later or never.
 CREATE TABLE edge (
     target TEXT NOT NULL,
@@ -572,20 +592,51 @@ CREATE TABLE mentoring (
 ) WITHOUT ROWID;
 
 -- The insights that each conversation has seen. `digest` identifies an insight's text, because
--- equal texts of several authors are shown once.
+-- equal texts of several authors are shown once. `size` is the bytes that it took of a `budget`.
 CREATE TABLE shown_insight (
     conversation TEXT NOT NULL,
     digest       TEXT NOT NULL,
     shown_at     INTEGER NOT NULL,
+    budget       TEXT NOT NULL DEFAULT '',
+    size         INTEGER NOT NULL DEFAULT 0,
     PRIMARY KEY (conversation, digest)
 ) WITHOUT ROWID;
 
+-- The corrections and failed commands about which an agent may be asked for a lesson.
+CREATE TABLE lesson_cue (
+    conversation TEXT NOT NULL,
+    digest       TEXT NOT NULL,
+    commands     TEXT NOT NULL,
+    error        TEXT NOT NULL,
+    state        TEXT NOT NULL CHECK (state IN ('failed', 'due', 'asked', 'closed')),
+    author       TEXT NOT NULL,
+    changed_at   INTEGER NOT NULL,
+    UNIQUE (conversation, digest)
+);
+
+-- How often the agents of each member, including the local peer, were shown an insight.
+CREATE TABLE insight_use (
+    peer       TEXT NOT NULL,
+    insight    TEXT NOT NULL,
+    program    TEXT NOT NULL,
+    repository TEXT NOT NULL,
+    reason     TEXT NOT NULL,
+    times      INTEGER NOT NULL,
+    last_at    INTEGER NOT NULL,
+    is_stale   INTEGER NOT NULL,
+    is_private INTEGER NOT NULL,
+    UNIQUE (peer, insight, program, repository, reason, is_private)
+);
+CREATE INDEX insight_use_by_time ON insight_use (peer, last_at);
+
 -- The Markdown files and directories that the user imported.
 CREATE TABLE imported_path (
-    path        TEXT PRIMARY KEY,
-    options     TEXT NOT NULL,
-    is_followed INTEGER NOT NULL,
-    fingerprint TEXT NOT NULL
+    path             TEXT PRIMARY KEY,
+    options          TEXT NOT NULL,
+    is_followed      INTEGER NOT NULL,
+    fingerprint      TEXT NOT NULL,
+    branches         TEXT NOT NULL,
+    referenced_files TEXT NOT NULL
 ) WITHOUT ROWID;
 
 -- The sections of imported files, and the insight that each became.
@@ -692,6 +743,7 @@ CREATE INDEX task_plan ON task (plan) WHERE plan IS NOT NULL;
 CREATE INDEX task_needs_user ON task (since_ms)
     WHERE state = 'review' OR state = 'needs_input' OR state = 'failed';
 CREATE INDEX task_foreign ON task (state) WHERE submitter <> '' OR coordinator <> '';
+CREATE INDEX task_handoff ON task (submitter) WHERE json_extract(origin, '$.is_handoff');
 CREATE INDEX task_merging ON task (since_ms) WHERE state = 'merging';
 -- Every idle tick looks for tasks in these states.
 CREATE INDEX task_awaiting_peer ON task (state) WHERE state = 'submitted' OR state = 'reviewing';
@@ -787,11 +839,64 @@ CREATE TABLE merge_queue (
     submitted_state TEXT
 ) WITHOUT ROWID;
 
+-- See `peer.storage.tasks.pull_requests.PullRequestRow`. `tasks` and `feedback` are JSON.
+CREATE TABLE pull_request (
+    row_id      INTEGER PRIMARY KEY,
+    branch      TEXT NOT NULL UNIQUE,
+    repository  TEXT NOT NULL,
+    path        TEXT NOT NULL,
+    remote      TEXT NOT NULL,
+    push_remote TEXT NOT NULL,
+    base        TEXT NOT NULL,
+    tasks       TEXT NOT NULL,
+    head        TEXT NOT NULL,
+    work        TEXT NOT NULL,
+    number      INTEGER NOT NULL,
+    url         TEXT NOT NULL,
+    state       TEXT NOT NULL,
+    feedback    TEXT NOT NULL
+);
+
 -- The merge queues whose branch in the user's repository, or whose working directories, may be out
 -- of date on this machine. `change_count` grows with every change.
 CREATE TABLE merge_queue_change (
     queue        TEXT PRIMARY KEY,
     change_count INTEGER NOT NULL DEFAULT 1
+) WITHOUT ROWID;
+
+
+-- === Forges ======================================================================================
+
+-- See `peer.storage.tasks.forge.ForgeRepository`. `trusted` is separated by spaces.
+CREATE TABLE forge_repository (
+    url           TEXT PRIMARY KEY,
+    path          TEXT NOT NULL,
+    label         TEXT NOT NULL DEFAULT '',
+    options       TEXT NOT NULL DEFAULT '{}',
+    trusted       TEXT NOT NULL DEFAULT '',
+    daily_budget  INTEGER NOT NULL DEFAULT 0,
+    polled_at     INTEGER NOT NULL DEFAULT 0,
+    next_poll_at  INTEGER NOT NULL DEFAULT 0,
+    failure_count INTEGER NOT NULL DEFAULT 0,
+    error_code    TEXT NOT NULL DEFAULT '',
+    error         TEXT NOT NULL DEFAULT '',
+    next_issue    INTEGER NOT NULL DEFAULT 0,
+    cache         TEXT NOT NULL DEFAULT '{}'
+);
+
+-- See `peer.storage.tasks.forge.ForgeIssue`. A row outlives its task, so that a label starts work
+-- only once.
+CREATE TABLE forge_issue (
+    repository  TEXT NOT NULL,
+    number      INTEGER NOT NULL,
+    url         TEXT NOT NULL,
+    label_event TEXT NOT NULL,
+    task        TEXT NOT NULL,
+    state       TEXT NOT NULL,
+    reason      TEXT NOT NULL,
+    updated_at  INTEGER NOT NULL,
+    feedback    TEXT NOT NULL,
+    PRIMARY KEY (repository, number)
 ) WITHOUT ROWID;
 
 
@@ -815,6 +920,8 @@ CREATE TABLE agent_run (
     requested_model  TEXT,
     -- 0 if one peer did the work for another, and this peer only coordinated it.
     is_own           INTEGER NOT NULL DEFAULT 1,
+    -- Set if this peer assigned the run to a pool worker, and reports its cost.
+    is_pool_run      INTEGER NOT NULL DEFAULT 0,
     -- Set if the engine has stated that the run costs nothing.
     is_free          INTEGER NOT NULL DEFAULT 0,
     allowance_row_id INTEGER,
@@ -862,6 +969,9 @@ CREATE TABLE lesson (
     text        TEXT NOT NULL,
     insight_id  TEXT,
     digest      TEXT,
+    -- The address of the pool worker that wrote it, or '' for the local peer.
+    worker      TEXT NOT NULL DEFAULT '',
+    needs_merge INTEGER NOT NULL DEFAULT 0,
     PRIMARY KEY (task_row_id, attempt)
 ) WITHOUT ROWID;
 
@@ -986,7 +1096,10 @@ CREATE TABLE agent_session (
     unattended    INTEGER,
     waker         TEXT NOT NULL DEFAULT '',
     waker_problem TEXT NOT NULL DEFAULT '',
-    wake_depth    INTEGER NOT NULL DEFAULT 0
+    wake_depth    INTEGER NOT NULL DEFAULT 0,
+    stuck         TEXT NOT NULL DEFAULT '',
+    stuck_at      INTEGER,
+    alert_at      INTEGER
 );
 CREATE UNIQUE INDEX agent_session_name ON agent_session (name) WHERE ended_at IS NULL;
 
@@ -998,7 +1111,7 @@ CREATE TABLE agent_sent (
     wake_depth  INTEGER NOT NULL
 ) WITHOUT ROWID;
 
--- The routing of inbox messages. `kind` to `wake_depth` are copied from the decrypted head.
+-- The routing of inbox messages. `kind` to `wake_depth` are copied from the head.
 -- `session_id`: the session that receives it, if any. `shown_to`: the session that has been shown
 -- its text but has not yet confirmed reading it. A message that is sent within the home is stored
 -- as a received item with the state `internal`. `reserved_for`: the session that a notification is
@@ -1012,7 +1125,6 @@ CREATE TABLE agent_inbox (
     repository   TEXT,
     wake_depth   INTEGER NOT NULL DEFAULT 0,
     session_id   INTEGER,
-    routed_at    INTEGER,
     reserved_for INTEGER,
     shown_to     INTEGER
 ) WITHOUT ROWID;
@@ -1041,8 +1153,7 @@ CREATE TABLE agent_wake (
     wake_depth INTEGER NOT NULL,
     sent_at    INTEGER NOT NULL,
     age_ms     INTEGER NOT NULL,
-    state      TEXT NOT NULL DEFAULT 'pending',
-    settled_at INTEGER
+    state      TEXT NOT NULL DEFAULT 'pending'
 );
 CREATE INDEX agent_wake_age ON agent_wake (age_ms);
 CREATE INDEX agent_wake_pending ON agent_wake (session_id) WHERE state = 'pending';
@@ -1055,7 +1166,6 @@ CREATE TABLE agent_wake_cause (
     session_id INTEGER NOT NULL,
     wake_id    INTEGER,
     withheld   TEXT,
-    decided_at INTEGER NOT NULL,
     reported   INTEGER NOT NULL DEFAULT 0,
     PRIMARY KEY (cause, session_id)
 ) WITHOUT ROWID;

@@ -60,12 +60,13 @@ EPOCH = TextKey("epoch")
 EARLIER_EPOCHS = TextKey("earlier_epochs")  # Separated by spaces, oldest first.
 PURGE_PENDING = IntKey("purge_pending")  # A flag: erased text may still be in the file.
 COUNTER = KeyFamily(IntKey, "counter")  # By counter name.
-REMOTE_PEER = KeyFamily(TextKey, "remote_peer")  # By address: a `RemotePeer`.
+LAST_BRIDGE = KeyFamily(TextKey, "last_bridge")  # By the remote peer whose mail it brought.
 
 # Owned by peer.membership.
 NETWORK_MARKER = BytesKey("network_marker")  # A copy of NETWORK.json.
-WAS_INVITED = IntKey("was_invited")  # A flag.
-USES_INVITATION_KEY = IntKey("uses_invitation_key")  # A flag.
+POOL_NAME = KeyFamily(TextKey, "pool_name")  # By the pool's key, until its files are deleted.
+POOL_CLEANUP_STAMP = BytesKey("pool_cleanup_stamp")  # A digest of the hour and the workers.
+LEASE_REQUEST = BytesKey("lease_request")  # A pool worker's signed join request.
 HAS_LEFT = IntKey("has_left")  # A flag.
 EXPORTED_AT = IntKey("exported_at")  # When the identity was moved to another machine.
 
@@ -102,9 +103,9 @@ DEFERRAL_CHECKS_LEFT = IntKey("deferral_checks_left")
 SIGNING_KEY = TextKey("signing_key")  # The public key, once it has been rotated.
 KEY_FILES_PENDING = IntKey("key_files_pending")  # A flag: a rotation has yet to update them.
 FORMER_KEY_EPOCHS = TextKey("former_key_epochs")  # The epochs that earlier keys signed.
-INVITATION_EPOCH = TextKey("invitation_epoch")  # Set if it ended only to replace its key.
 PAUSE_REASON = TextKey("pause_reason")
 HEARTBEAT = BytesKey("heartbeat")  # The last one that was signed.
+HEARTBEAT_PRIVATE_FIELDS = BytesKey("heartbeat_private_fields")  # As unencrypted JSON.
 HEARTBEAT_SEQ = IntKey("heartbeat_seq")
 HEARTBEAT_DUE_AT = IntKey("heartbeat_due_at")  # The turn for which an idle daemon waits.
 HAS_MISSED_TURN = IntKey("has_missed_turn")
@@ -128,11 +129,12 @@ ENDED_EPOCHS = KeyFamily(TextKey, "ended_epochs")
 ENDED_EPOCH_HEARTBEATS = KeyFamily(TextKey, "ended_epoch_heartbeats")  # Epoch, seq, count.
 RECEIPT_RECHECK = KeyFamily(TextKey, "receipt_recheck")  # An epoch, and the checks so far.
 HAS_OUTBOX_MAIL = KeyFamily(IntKey, "has_outbox_mail")  # A flag.
+RECIPIENT_KEY = KeyFamily(TextKey, "recipient_key")  # The key that open pages are encrypted for.
 INBOX_CONGESTED = KeyFamily(IntKey, "inbox_congested")  # A flag.
 DOWNLOAD_BLOCKED_TICK = KeyFamily(IntKey, "download_blocked_tick")
 UNREAD_FEED = KeyFamily(IntKey, "unread_feed")  # A flag: the next tick must read it.
 DEPARTED_FEED_READ = KeyFamily(IntKey, "departed_feed_read")  # A flag.
-ROUTE_RETRY = KeyFamily(TextKey, "route_retry")  # Attempts, due time and last row id.
+ROUTE_RETRY = KeyFamily(TextKey, "route_retry")  # Attempts, due time, last row id and key.
 
 # Owned by peer.delivery: other peers, by short name.
 LAST_RECEIPT = KeyFamily(BytesKey, "last_receipt")
@@ -144,6 +146,7 @@ SPENDING_CLOCK_SHIFT_MS = KeyFamily(IntKey, "spending_clock_shift_ms")
 SUMMARY_BUNDLE = KeyFamily(BytesKey, "summary_bundle")
 ANNOUNCED_BUNDLE_HASH = KeyFamily(TextKey, "announced_bundle_hash")
 BUNDLE_HAS_VOTES = KeyFamily(IntKey, "bundle_has_votes")  # A flag.
+ANNOUNCED_SKETCH_HASH = KeyFamily(TextKey, "announced_sketch_hash")  # With the tick of arrival.
 BUNDLE_REJECTIONS = KeyFamily(BytesKey, "bundle_rejections")
 BUNDLE_FETCH = KeyFamily(TextKey, "bundle_fetch")  # A stamp, the next tick and the delay.
 BRIDGE_ROUTES = KeyFamily(TextKey, "bridge_routes")  # Each as `LINK>CLUSTER`.
@@ -184,16 +187,24 @@ LINK_ALERT_CURSOR = KeyFamily(TextKey, "link_alert_cursor")
 LINK_AUDIT_CURSOR = KeyFamily(IntKey, "link_audit_cursor")
 LINK_ERASURE_DAY = KeyFamily(IntKey, "link_erasure_day")
 LINK_PRIORITY_COUNTS = KeyFamily(BytesKey, "link_priority_counts")
-LINK_PULL_COUNTS = KeyFamily(BytesKey, "link_pull_counts")
+LINK_ANSWERS = KeyFamily(BytesKey, "link_answers")
+LINK_CLAIMS = KeyFamily(BytesKey, "link_claims")
+SKETCH_STAMP = TextKey("sketch_stamp")  # The hour, the inputs and the hash of the last build.
+SKETCH_FILE = KeyFamily(BytesKey, "sketch_file")  # By bridge.
+FETCHED_SKETCH_HASH = KeyFamily(TextKey, "fetched_sketch_hash")  # By bridge.
 LINK_MAIL_CURSOR = KeyFamily(TextKey, "link_mail_cursor")  # An epoch and a row id.
 FORWARD_COUNT = KeyFamily(TextKey, "forward_count")  # By address: a day and its messages.
 LAST_FORWARD_DAY = TextKey("last_forward_day")  # Also the days for which its quota counts.
 
 # Owned by peer.knowledge.
+TRIGGERS_INDEXED_ROW = IntKey("triggers_indexed_row")  # The last node in the trigger index.
 KNOWLEDGE_STAMP = TextKey("knowledge_stamp")  # As of the last preparation for hooks.
 DISCREDITED_PEERS = TextKey("discredited_peers")  # Valid while that stamp is current.
 VECTOR_DELETION_FAILED_AT = IntKey("vector_deletion_failed_at")
 MENTOR_DECLINED = IntKey("mentor_declined")  # A flag.
+MEMORY_DIRECTORY = KeyFamily(TextKey, "memory_directory")  # By agent program.
+MEMORY_GUESTS = TextKey("memory_guests")  # The guests for whom the sharing of memory is paused.
+IS_LEARNING = IntKey("is_learning")  # A flag for the fast hook, which reads no settings.
 
 # Owned by peer.tasks.
 CAPACITY = BytesKey("capacity")  # The `Capacity` that heartbeats advertise.
@@ -219,7 +230,8 @@ SUBMITTER_REUSE = KeyFamily(IntKey, "submitter_reuse")  # By task ID: the member
 RECALLED_AT = KeyFamily(IntKey, "recalled_at")  # By submitter.
 LOST_TASKS = KeyFamily(TextKey, "lost_tasks")  # By coordinator: an item's ID for each task ID.
 RECORDS_SENT_AT = KeyFamily(IntKey, "records_sent_at")  # By address.
-TASKS_AWAITING_ENCRYPTION = TextKey("tasks_awaiting_encryption")
+SENT_REPOSITORIES = KeyFamily(TextKey, "sent_repositories")  # By address, with the copied files.
+SENT_NOTIFICATION_TARGETS = KeyFamily(IntKey, "sent_notification_targets")  # By address: a flag.
 TASK_SIGNER = KeyFamily(IntKey, "task_signer")  # By address and key: a flag.
 COMMIT_REQUEST_AGE_MS = KeyFamily(IntKey, "commit_request_age_ms")  # By channel.
 COMMITS_MISSING = KeyFamily(IntKey, "commits_missing")  # By the subject of claims: a flag.
@@ -259,6 +271,9 @@ SESSIONS_ANNOUNCED_AT = IntKey("sessions_announced_at")
 # Owned by peer.integrations.
 AGENT_LIFECYCLE = TextKey("agent_lifecycle")  # The state and time that a hook last reported.
 HOOK_TICK_AT = IntKey("hook_tick_at")  # When a hook last started a tick.
+PUBLICATION_STAMP = IntKey("publication_stamp")  # The results that the last poll has seen.
+PUBLICATION_RETRY_AT = IntKey("publication_retry_at")
+PUBLICATION_FAILURES = IntKey("publication_failures")  # In a row.
 NOTIFICATION_DUE_AT = IntKey("notification_due_at")
 NOTIFICATION_STAMP = TextKey("notification_stamp")
 NOTIFICATION_CURSOR = IntKey("notification_cursor")  # An item's row id.
@@ -269,10 +284,11 @@ NOTIFIER_STATE = KeyFamily(TextKey, "notifier_state")  # By author, encrypted.
 NOTIFIER_STAMP = KeyFamily(TextKey, "notifier_stamp")  # By recipient: digests of the sent state.
 NOTIFIER_THROTTLED = IntKey("notifier_throttled")  # A flag: a recipient lacks the latest state.
 NOTIFIER_UPDATES = IntKey("notifier_updates")  # The number of received states.
-HAS_SHARED_BOT = IntKey("has_shared_bot")  # A flag: delegates can get replies.
+HAS_SHARED_BOT = IntKey("has_shared_bot")  # A flag: notifiers can get replies.
 IS_READING_REPLIES = IntKey("is_reading_replies")  # A flag.
 TELEGRAM_HELD_UPDATES = BytesKey("telegram_held_updates")  # Pairs of an update's ID and a time.
 TELEGRAM_SEEN_MESSAGES = KeyFamily(TextKey, "telegram_seen_messages")  # By bot.
+TELEGRAM_TAILS = KeyFamily(BytesKey, "telegram_tails")  # By bot: the time of each task's request.
 TELEGRAM_NEXT_UPDATE = IntKey("telegram_next_update")
 A2A_LEDGER = BytesKey("a2a_ledger")
 

@@ -5,6 +5,7 @@ Cumulative counters are kept in the key-value table. They never decrease while t
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
@@ -57,6 +58,46 @@ def list_task_roles(db: Database) -> set[str]:
     query = " UNION ".join(f"{select} AND {condition}" for condition in conditions)
     query += " UNION SELECT 'standby' FROM task_standby WHERE is_active"
     return {str(row[0]) for row in db.read_cached(query)}
+
+
+def may_use_forge(db: Database) -> bool:
+    """Return whether the home knows a repository on a forge, or has work for a pull request."""
+    return bool(
+        db.read_cached(
+            "SELECT 1 FROM forge_repository UNION ALL SELECT 1 FROM merge_queue"
+            " WHERE submitter = '' AND json_extract(state, '$.pull_request') <> '' LIMIT 1"
+        )
+    )
+
+
+def is_watching(db: Database) -> bool:
+    """Return whether the labelled issues of any repository become tasks."""
+    return bool(db.read_cached("SELECT 1 FROM forge_repository WHERE label <> '' LIMIT 1"))
+
+
+def list_poll_times(db: Database) -> dict[str, int]:
+    """Return the wall-clock time of the next poll, by the URL of each repository that needs one."""
+    return dict(
+        db.read_cached(
+            "SELECT url, next_poll_at FROM forge_repository WHERE label <> ''"
+            " OR url IN (SELECT repository FROM forge_issue WHERE state = 'active'"
+            " OR state = 'ended' AND json_extract(feedback, '$.is_unfinished'))"
+            " OR url IN (SELECT repository FROM pull_request WHERE state = 'open') ORDER BY url"
+        )
+    )
+
+
+def summarize_pull_request_work(db: Database) -> int:
+    """Return a checksum of the user's finished tasks for pull requests, or 0 if there are none."""
+    rows = db.read_cached(
+        "SELECT id, state, json_extract(code, '$.landed') FROM task"
+        " WHERE (state = 'done' OR state = 'cancelled') AND submitter = ''"
+        " AND (json_extract(options, '$.pull_request') OR id IN (SELECT key FROM pull_request,"
+        " json_each(tasks) WHERE state IN ('pending', 'open'))) ORDER BY row_id"
+    )
+    # The user's own publication ends the problem about a failed one.
+    heads = db.read_cached("SELECT head, number FROM pull_request ORDER BY row_id")
+    return zlib.crc32(ascii((rows, heads)).encode()) if rows else 0
 
 
 def summarize_knowledge(db: Database) -> str:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.mail.attachments import make_file_source, store_attachments
+from peer.mail.attachments import join_attachments, make_file_source, store_attachments
 from peer.storage.mail.blobs import BlobStore, FolderBlobStore, MemoryBlobStore
 from soma_protocol import limits
 from soma_protocol.errors import HomeError, UsageError
@@ -167,8 +167,8 @@ class TestSources:
         with pytest.raises(UsageError, match=" changed "):
             list(chunks)
         peer = make_network().peers["core"]
-        stored = store_attachments(peer, [make_file_source(str(file))], encrypted=False)
-        assert stored[0].attachment.size == 2_000_004
+        stored = store_attachments(peer, [make_file_source(str(file))])
+        assert len(join_attachments(peer, stored)) == 2_000_004
 
 
 def test_concurrent_download_of_the_same_blob_is_refused(tmp_path: Path) -> None:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from peer.storage.database import ChangeStamp, Database, Store
+from soma_protocol import canonical
 from soma_protocol.records import record
 
 if TYPE_CHECKING:
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
     from soma_protocol.governance.verify import StewardDocument
 
 T = TypeVar("T")
+_COLUMNS = "hash, type, scope, number, data, keys, texts, text_key, is_foreign"
 
 
 @record
@@ -30,6 +32,9 @@ class StoredDocument:
         number: Its version within that type and scope, or 0 if the type has no versions.
         data: The bytes of the signed file.
         keys: The signers' keys, separated by spaces.
+        texts: Its encrypted texts as JSON, once they were decrypted.
+        text_key: The key of those texts.
+        is_foreign: 1 if that key came from another cluster.
     """
 
     hash: str
@@ -38,26 +43,49 @@ class StoredDocument:
     number: int
     data: bytes
     keys: str = ""
+    texts: bytes | None = None
+    text_key: bytes | None = None
+    is_foreign: int = 0
+
+
+@record
+class StoredAdmission:
+    """A verified admission: its ticket's public key, its bytes, and when it was first stored."""
+
+    ticket: str
+    data: bytes
+    stored_at: int
 
 
 class DocumentStore(Store):
     """Verified steward documents, and records of announced ones that are missing (withheld).
 
-    Uses the tables `document` and `withheld_document`. Writes require a transaction.
+    Uses the tables `document`, `admission` and `withheld_document`. Writes require a transaction.
     """
 
     def __init__(self, db: Database) -> None:
         super().__init__(db)
         self._derived: dict[str, tuple[ChangeStamp, Any]] = {}
+        self._is_encrypted: dict[str, bool] = {}
 
     def get_derived(self, name: str, compute: Callable[[], T]) -> T:
         """Return the result of `compute`, cached under `name` until the stored documents change."""
-        stamp = self._db.get_change_stamp("document", "withheld_document")
+        stamp = self._db.get_change_stamp("document", "admission", "withheld_document")
         entry = self._derived.get(name)
         if entry is None or entry[0] != stamp:
             entry = self._derived[name] = (stamp, compute())
         value: T = entry[1]
         return value
+
+    def is_encrypted(self, network: str) -> bool:
+        """Return whether a network's first root asks for encryption, or is not stored yet."""
+        if network not in self._is_encrypted:  # The id pins that root, so the answer is final.
+            root = self.get(network)
+            if root is None:
+                return True
+            signed = canonical.decode(root.data)["signed"]
+            self._is_encrypted[network] = bool(signed.get("encrypted"))
+        return self._is_encrypted[network]
 
     def invalidate_derived(self) -> None:
         """Clear the `get_derived` cache after a change to an input outside the stored documents."""
@@ -93,9 +121,48 @@ class DocumentStore(Store):
         self._db.write(f"DELETE{superseded}", *values)
         return digests
 
+    def set_texts(self, digest: str, texts: bytes, text_key: bytes, *, is_foreign: bool) -> None:
+        """Store a document's decrypted texts.
+
+        Args:
+            digest: The document's digest.
+            texts: The texts as JSON.
+            text_key: Their key.
+            is_foreign: Whether that key came from another cluster.
+        """
+        self._db.write(
+            "UPDATE document SET texts = ?, text_key = ?, is_foreign = ? WHERE hash = ?",
+            texts,
+            text_key,
+            int(is_foreign),
+            digest,
+        )
+
     def delete(self, digest: str) -> None:
         """Delete a document that a reset has voided."""
         self._db.write("DELETE FROM document WHERE hash = ?", digest)
+
+    def save_admission(self, ticket_key: str, data: bytes, now_ms: int) -> None:
+        """Store a verified admission under the public key of its ticket. Idempotent."""
+        self._db.write("INSERT OR IGNORE INTO admission VALUES (?, ?, ?)", ticket_key, data, now_ms)
+
+    def delete_admissions(self, ticket_key: str) -> None:
+        """Delete the lease list that is stored under a pool's public key."""
+        self._db.write("DELETE FROM admission WHERE ticket = ?", ticket_key)
+
+    def list_admissions(self, ticket_keys: Iterable[str]) -> list[StoredAdmission]:
+        """Return the admissions for the tickets with these public keys."""
+        query = "SELECT ticket, data, stored_at FROM admission WHERE ticket = ? ORDER BY data"
+        return [StoredAdmission(*row) for key in ticket_keys for row in self._db.read(query, key)]
+
+    def list_admitted_holders(self, key_id: str) -> set[str]:
+        """Return the signing keys to which any stored admission has given a cluster key."""
+        rows = self._db.read(
+            "SELECT json_extract(CAST(data AS TEXT), '$.signed.request.signed.key') FROM admission"
+            " WHERE json_extract(CAST(data AS TEXT), '$.signed.key_id') = ?",
+            key_id,
+        )
+        return {row[0] for row in rows}
 
     def get_first_seen_times(self) -> dict[str, int]:
         """Return the wall-clock time in milliseconds at which each digest was first stored."""
@@ -104,8 +171,7 @@ class DocumentStore(Store):
     def list_by_type(self, type_: str) -> list[StoredDocument]:
         """Return the documents of a type, by descending version and then ascending digest."""
         rows = self._db.read(
-            "SELECT hash, type, scope, number, data, keys FROM document WHERE type = ?"
-            " ORDER BY number DESC, hash",
+            f"SELECT {_COLUMNS} FROM document WHERE type = ? ORDER BY number DESC, hash",
             type_,
         )
         return [StoredDocument(*row) for row in rows]
@@ -119,7 +185,7 @@ class DocumentStore(Store):
             number: The version.
         """
         rows = self._db.read(
-            "SELECT hash, type, scope, number, data, keys FROM document"
+            f"SELECT {_COLUMNS} FROM document"
             " WHERE type = ? AND scope = ? AND number = ? ORDER BY hash",
             type_,
             scope,
@@ -141,9 +207,7 @@ class DocumentStore(Store):
 
     def get(self, digest: str) -> StoredDocument | None:
         """Return the document with this digest, or None."""
-        row = self._db.read_one(
-            "SELECT hash, type, scope, number, data, keys FROM document WHERE hash = ?", digest
-        )
+        row = self._db.read_one(f"SELECT {_COLUMNS} FROM document WHERE hash = ?", digest)
         return None if row is None else StoredDocument(*row)
 
     def get_digests(self) -> set[str]:

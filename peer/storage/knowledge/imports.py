@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from peer.storage.database import Store
@@ -17,12 +17,14 @@ class ImportOptions(NamedTuple):
         everywhere: Whether they apply to all repositories.
         squad: The squad to which they apply, or None for all peers.
         topics: Topics in addition to those in a file's front matter.
+        memory_of: The agent program whose memory a tick has discovered there, or "".
     """
 
     repository: str | None = None
     everywhere: bool = False
     squad: str | None = None
     topics: tuple[str, ...] = ()
+    memory_of: str = ""
 
 
 class ImportedPath(NamedTuple):
@@ -33,12 +35,17 @@ class ImportedPath(NamedTuple):
         options: The options of its last import.
         is_followed: Whether ticks import it again.
         fingerprint: The state of its files after the last complete import, or "".
+        branches: By the top of each of its repositories, the followed branch, or "" while none of
+            its files is committed there.
+        references: The files that its own files include, each with the globs that it inherits.
     """
 
     path: str
     options: ImportOptions
     is_followed: bool
     fingerprint: str
+    branches: Mapping[str, str] = {}
+    references: Mapping[str, tuple[str, ...]] = {}
 
 
 class ImportedPart(NamedTuple):
@@ -62,20 +69,32 @@ class ImportStore(Store):
 
     def list_paths(self) -> list[ImportedPath]:
         """Return the imported paths, in alphabetical order."""
-        sql = "SELECT path, options, is_followed, fingerprint FROM imported_path ORDER BY path"
+        rows = self._db.read_cached(
+            "SELECT path, options, is_followed, fingerprint, branches, referenced_files"
+            " FROM imported_path ORDER BY path"
+        )
         return [
-            ImportedPath(path, _decode_options(options), bool(is_followed), fingerprint)
-            for path, options, is_followed, fingerprint in self._db.read_cached(sql)
+            ImportedPath(
+                path,
+                _decode_options(options),
+                bool(is_followed),
+                fingerprint,
+                json.loads(branches),
+                {file: tuple(globs) for file, globs in json.loads(references).items()},
+            )
+            for path, options, is_followed, fingerprint, branches, references in rows
         ]
 
     def put_path(self, entry: ImportedPath) -> None:
         """Add or replace an imported path."""
         self._db.write(
-            "INSERT OR REPLACE INTO imported_path VALUES (?, ?, ?, ?)",
+            "INSERT OR REPLACE INTO imported_path VALUES (?, ?, ?, ?, ?, ?)",
             entry.path,
             json.dumps(entry.options._asdict()),
             entry.is_followed,
             entry.fingerprint,
+            json.dumps(entry.branches),
+            json.dumps(entry.references),
         )
 
     def delete_path(self, path: str) -> None:
@@ -88,6 +107,11 @@ class ImportStore(Store):
             "SELECT file, digest, key, insight_id FROM imported_part ORDER BY rowid"
         )
         return [ImportedPart(*row) for row in rows]
+
+    def list_files(self, insight_id: str) -> list[str]:
+        """Return the files from which an insight was imported."""
+        sql = "SELECT file FROM imported_part WHERE insight_id = ?"
+        return [file for (file,) in self._db.read(sql, insight_id)]
 
     def add_part(self, part: ImportedPart) -> None:
         """Record a published part."""

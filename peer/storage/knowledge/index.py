@@ -127,6 +127,12 @@ class NodeFilter:
             encoded,
         )
 
+    def restrict_to_learned(self) -> None:
+        """Keep only the items from an agent's session, task or memory file."""
+        # Quotation marks within a text are escaped, so only fields can match.
+        fields = (b'"agent":"', b'"task":"', b'"is_agent_memory":true')
+        self._add("(instr(data, ?) OR instr(data, ?) OR instr(data, ?))", *fields)
+
     def exclude_withdrawn(self) -> None:
         """Exclude the nodes that their authors retracted, or superseded by an unretracted item."""
         self._add(
@@ -268,16 +274,15 @@ class KnowledgeIndex(Store):
         )
         return [row[0] for row in rows]
 
-    def select_corpus(self, backers: Collection[str]) -> Corpus:
-        """Select the insights that any of these peers wrote or endorsed.
+    def select_corpus(self, backers: Collection[str] | None) -> Corpus:
+        """Select the insights that any of these peers wrote or endorsed, or all for None.
 
         Questions and untrusted peers' insights are excluded, so they cannot make a word common.
         """
         other_kinds = f"SELECT row_id FROM node WHERE kind <> 'insight' AND kind IN ({_KINDS})"
         sql = f" AND +rowid NOT IN ({other_kinds})"
         total = self.count_insights()
-        outsiders = self._list_authors().difference(backers)
-        if not outsiders:
+        if backers is None or not (outsiders := self._list_authors().difference(backers)):
             return Corpus(total, sql)
         encoded_backers = canonical.encode(sorted(backers)).decode()
         encoded_outsiders = canonical.encode(sorted(outsiders)).decode()
@@ -447,6 +452,26 @@ class KnowledgeIndex(Store):
             max_each,
         )
         return [*(row[0] for row in rows), *self.list_newest(node_filter, max_each)]
+
+    def list_newest_by_origin(self, node_filter: NodeFilter, max_each: int) -> list[int]:
+        """Return the row ids of the newest insights of each origin that pass a filter.
+
+        The origins are the combinations of written by an agent, imported, marked `always` and
+        limited to paths. However many notes of one origin arrive, they displace no other.
+        """
+        # Quotes inside a text are escaped, so a text cannot match.
+        auto, agent, *others = (
+            f"instr(node.data, CAST('{field}' AS BLOB)) > 0"
+            for field in ('"auto":true', '"agent":"', '"source":{', '"always":true', '"paths":["')
+        )
+        rows = self._db.read(
+            "SELECT row_id FROM (SELECT node.row_id, row_number() OVER (PARTITION BY"
+            f" {auto} OR {agent}, {', '.join(others)} ORDER BY node.row_id DESC) AS place"
+            f" FROM node WHERE 1{node_filter.sql}) WHERE place <= ?",
+            *node_filter.values,
+            max_each,
+        )
+        return [row[0] for row in rows]
 
     def list_oldest(self, node_filter: NodeFilter, max_hits: int) -> list[int]:
         """Return the row ids of the searchable nodes that pass a filter, oldest first."""

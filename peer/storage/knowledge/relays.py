@@ -180,7 +180,8 @@ class RelayStore(Store):
         rows = self._db.read(
             "SELECT item.row_id, data, incoming_stream.key FROM item LEFT JOIN incoming_stream"
             " ON incoming_stream.row_id = item.stream_row_id WHERE kind = 'relay'"
-            " AND item.audience = ? AND item.row_id > ? ORDER BY item.row_id LIMIT ?",
+            " AND understood = 1 AND item.audience = ? AND item.row_id > ?"
+            " ORDER BY item.row_id LIMIT ?",
             recipient,
             after,
             max_relays,
@@ -245,17 +246,18 @@ class RelayStore(Store):
             )
         }
 
-    def get_first_relay(self, item_id: str) -> bytes | None:
-        """Return the encoded wrapper (relay) that first brought an item from another cluster.
+    def list_first_relays(self, item_id: str) -> list[bytes]:
+        """Return the first encoded wrapper (relay) in which each bridge brought an item, in order.
 
-        The result is None for an item from the local cluster.
+        The result is empty for an item from the local cluster.
         """
-        row = self._db.read_one(
-            "SELECT item.data FROM forwarded_item JOIN item ON item.id = forwarded_item.relay"
-            " WHERE forwarded_item.id = ? ORDER BY item.row_id LIMIT 1",
+        rows = self._db.read(
+            "SELECT item.data, min(item.row_id) FROM forwarded_item JOIN item"
+            " ON item.id = forwarded_item.relay WHERE forwarded_item.id = ? GROUP BY bridge"
+            " ORDER BY 2",
             item_id,
         )
-        return None if row is None else bytes(row[0])
+        return [bytes(row[0]) for row in rows]
 
     def get_source(self, item_id: str) -> ItemSource | None:
         """Return the signed evidence of who published an item, or None if it was pruned.
@@ -297,14 +299,6 @@ class RelayStore(Store):
         """Return the wall-clock time at which an item of this cluster was stored, or None."""
         row = self._db.read_one("SELECT stored_at FROM item WHERE id = ?", item_id)
         return None if row is None else int(row[0])
-
-    def list_ids_by_topics(self, topics: Collection[str]) -> set[str]:
-        """Return the ids of the knowledge items that have any of the topics."""
-        sql = (
-            "SELECT id FROM node_topic JOIN node ON node.row_id = node_topic.node_row_id"
-            " WHERE topic = ?"
-        )
-        return {row[0] for topic in sorted(topics) for row in self._db.read(sql, topic)}
 
     # Alerts. They are not knowledge, so forwarded ones are stored in the table `item`.
 

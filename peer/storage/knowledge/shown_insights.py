@@ -24,8 +24,21 @@ class ShownInsightStore(Store):
         """Record the texts that a conversation is shown now, and delete old records."""
         self._db.write("DELETE FROM shown_insight WHERE shown_at < ?", now_ms - KEEP_MS)
         for digest in digests:
-            sql = "INSERT OR REPLACE INTO shown_insight VALUES (?, ?, ?)"
+            sql = (
+                "INSERT INTO shown_insight (conversation, digest, shown_at) VALUES (?, ?, ?)"
+                " ON CONFLICT (conversation, digest) DO UPDATE SET shown_at = excluded.shown_at"
+            )
             self._db.write(sql, conversation, digest, now_ms)
+
+    def charge(self, conversation: str, digest: str, budget: str, size: int) -> None:
+        """Count the bytes of a recorded text against one of a conversation's budgets."""
+        sql = "UPDATE shown_insight SET budget = ?, size = ? WHERE conversation = ? AND digest = ?"
+        self._db.write(sql, budget, size, conversation, digest)
+
+    def sum_sizes(self, conversation: str) -> dict[str, int]:
+        """Return the bytes that a conversation has used, by budget."""
+        sql = "SELECT budget, sum(size) FROM shown_insight WHERE conversation = ? GROUP BY budget"
+        return dict(self._db.read(sql, conversation))
 
     def forget(self, conversation: str) -> None:
         """Delete the records of a conversation that has lost its context."""

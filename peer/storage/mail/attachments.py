@@ -39,10 +39,7 @@ _FROM_OPEN_ATTACHMENTS = (
 
 
 class AttachmentStore(Store):
-    """Attachment metadata, and the plaintext of the messages that the local peer encrypted.
-
-    Uses the tables `attachment` and `sent_plaintext`. Writes require a transaction.
-    """
+    """Attachment metadata in the table `attachment`. Writes require a transaction."""
 
     def add(self, items: Iterable[Item], *, is_local: bool) -> None:
         """Record the attachments of newly stored items. `is_local` marks outgoing items."""
@@ -52,6 +49,15 @@ class AttachmentStore(Store):
             for attachment in item.head.attachments
         ]
         self._db.write_many("INSERT OR IGNORE INTO attachment VALUES (?, ?, ?, ?, ?)", rows)
+
+    def list_item_data(self, sha256: str) -> list[bytes]:
+        """Return the stored items that have the file with this hash attached."""
+        rows = self._db.read(
+            "SELECT item.data FROM attachment JOIN item ON item.id = attachment.item"
+            " WHERE sha256 = ? AND item.state <> 'erased' AND length(item.data) > 0",
+            sha256,
+        )
+        return [row[0] for row in rows]
 
     def list_required(self, window: int) -> list[RequiredFile]:
         """Return the outgoing attachments that must be in the shared folder now.
@@ -154,31 +160,9 @@ class AttachmentStore(Store):
         return {row[0]: row[1] for row in rows}
 
     def prune(self) -> None:
-        """Delete the attachment records and plaintexts of deleted or cancelled items."""
+        """Delete the attachment records of deleted or cancelled items."""
         self._db.write("DELETE FROM attachment WHERE item NOT IN (SELECT id FROM item)")
         self._db.write(
             "DELETE FROM attachment WHERE upload_state = 0"
             " AND item IN (SELECT id FROM item WHERE state IN ('erased', 'cancelled', 'dropped'))"
         )
-        self._db.write("DELETE FROM sent_plaintext WHERE item NOT IN (SELECT id FROM item)")
-
-    def save_plaintext(self, item_id: str, plaintext: bytes, thread: str | None) -> None:
-        """Store the plaintext of an outgoing encrypted item, so that its author can read it.
-
-        Args:
-            item_id: The encrypted item.
-            plaintext: The item before encryption.
-            thread: The thread that the plaintext names, if any.
-        """
-        self._db.write("INSERT OR IGNORE INTO sent_plaintext VALUES (?, ?)", item_id, plaintext)
-        self.set_thread(item_id, thread)
-
-    def set_thread(self, item_id: str, thread: str | None) -> None:
-        """Record the conversation thread of an encrypted item, which only its plaintext names."""
-        if thread is not None:
-            self._db.write("UPDATE item SET thread = ? WHERE id = ?", thread, item_id)
-
-    def get_plaintext(self, item_id: str) -> bytes | None:
-        """Return the plaintext of an item that the local peer encrypted, or None."""
-        row = self._db.read_one("SELECT plaintext FROM sent_plaintext WHERE item = ?", item_id)
-        return None if row is None else bytes(row[0])

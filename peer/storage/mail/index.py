@@ -2,7 +2,7 @@
 
 The index is created and updated lazily before a search, so sending and receiving cost nothing. It
 holds copies of the text, so its rows are deleted with their items: once a day, and immediately
-after an erasure. Encrypted messages are not indexed.
+after an erasure.
 """
 
 from __future__ import annotations
@@ -46,16 +46,6 @@ class MailIndex(Store):
             max_hits,
         )
         return [row[0] for row in rows]
-
-    def count_encrypted(self, *, author: str | None, since_ms: int) -> int:
-        """Count the encrypted messages that a search with these filters has to skip."""
-        row = self._db.read_one(
-            "SELECT count(*) FROM item WHERE kind = 'encrypted' AND understood = 1"
-            " AND (?1 IS NULL OR author = ?1) AND stored_at >= ?2",
-            author,
-            since_ms,
-        )
-        return 0 if row is None else int(row[0])
 
     def update(self, progress: Callable[[int, int, str], None]) -> None:
         """Index new items and drop deleted ones, calling `progress(done, total, label)`."""

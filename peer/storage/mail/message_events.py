@@ -83,15 +83,15 @@ class MessageEventStore(Store):
         events = [MessageEvent(*row) for row in rows]
         return sorted(events, key=lambda event: (event.at, EVENT_TYPES.index(event.event)))
 
-    def list_recent_messages(self, author: str, max_items: int) -> list[tuple[str, str]]:
-        """Return the id and kind of an author's messages with the latest events, newest first."""
+    def list_recent_messages(self, author: str, max_items: int) -> list[str]:
+        """Return the ids of an author's messages with the latest events, newest first."""
         rows = self._db.read(
-            "SELECT id, kind FROM message_event CROSS JOIN item ON id = message_event.item"
+            "SELECT id FROM message_event CROSS JOIN item ON id = message_event.item"
             " WHERE report_to = ? GROUP BY id ORDER BY max(at) DESC, row_id DESC LIMIT ?",
             author,
             max_items,
         )
-        return [(row[0], row[1]) for row in rows]
+        return [row[0] for row in rows]
 
     def list_unreported_authors(self) -> list[str]:
         """Return the authors of the messages that have events since `mark_reported`, sorted."""

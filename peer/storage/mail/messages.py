@@ -158,15 +158,13 @@ class MessageStore(Store):
     def list_unanswered(self, read_since_ms: int, max_items: int) -> list[StoredMessage]:
         """Return the direct questions that have no later reply, newest first.
 
-        Encrypted messages are included, because they may be questions.
-
         Args:
             read_since_ms: Messages that were read before this time are omitted.
             max_items: The maximum number of messages.
         """
         return self._select_visible(
             "item.is_local = 0 AND item.auto = 0 AND item.audience <> 'all'"
-            " AND item.kind IN ('question', 'encrypted')"
+            " AND item.kind = 'question'"
             " AND (item.read_at IS NULL OR item.read_at >= ?) AND NOT EXISTS"
             " (SELECT 1 FROM item AS reply WHERE reply.thread = item.thread"
             " AND reply.thread <> reply.id AND reply.row_id > item.row_id"

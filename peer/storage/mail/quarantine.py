@@ -156,17 +156,21 @@ class QuarantineStore(Store):
             self._trim_entries()
         return True
 
-    def contains(self, file: str, data: bytes) -> bool:
+    def contains(self, file: str, data: bytes, *, is_undecryptable: bool = False) -> bool:
         """Return whether these bytes at this path were quarantined permanently.
 
         A verdict that depends on the roster is not permanent, because a newer roster may list the
         key. Neither is a steward's exceeded quota, because the skipped document may matter later.
+        A failure to decrypt counts only with `is_undecryptable`, so that a planted plain copy of a
+        page cannot block the encrypted one.
         """
         digest = hashlib.sha256(data).hexdigest()
         rows = self._db.read(
             "SELECT rule FROM quarantine WHERE file = ? AND digest = ?", file, digest
         )
-        return any(rule not in (*ROSTER_DEPENDENT_RULES, "AUTH-26") for (rule,) in rows)
+        if is_undecryptable:
+            return any(rule == "CRYPT-5" for (rule,) in rows)
+        return any(rule not in (*ROSTER_DEPENDENT_RULES, "AUTH-26", "CRYPT-5") for (rule,) in rows)
 
     def clear_by_rules(self, folders: Iterable[str], rules: Iterable[str]) -> None:
         """Delete the entries for these folders and rules, so that the files are checked again."""

@@ -692,6 +692,12 @@ class ReceivedStore(Store):
         self._db.write("UPDATE outgoing_receipt SET seq = seq + 1 WHERE author = ?", author)
         return self.get_receipt_number(author)
 
+    def cancel_receipt(self, author: str) -> None:
+        """Stop treating the receipt for an author as due."""
+        self._db.write(
+            "UPDATE outgoing_receipt SET is_due = 0, is_urgent = 0 WHERE author = ?", author
+        )
+
     def mark_receipt_written(self, author: str, number: int, digest: bytes) -> None:
         """Record that a receipt was published, unless a later number has been allocated since.
 

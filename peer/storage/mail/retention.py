@@ -337,7 +337,6 @@ class RetentionStore(Store):
             strip_content(data),
             row_id,
         )
-        self._db.write("DELETE FROM sent_plaintext WHERE item = ?", item_id)
         remove_from_index(self._db, row_id)
         graph.remove_node(self._db, item_id)
         return True

@@ -185,10 +185,10 @@ class SentStore(Store):
         return None if row is None else bytes(row[0])
 
     def count_automatic_questions(self, thread: str) -> int:
-        """Count the questions that local handlers sent in a thread, including encrypted items."""
+        """Count the questions that local handlers sent in a thread."""
         row = self._db.read_one(
             "SELECT count(*) FROM item WHERE thread = ? AND thread <> id AND is_local = 1"
-            " AND auto = 1 AND kind IN ('question', 'encrypted')",
+            " AND auto = 1 AND kind = 'question'",
             thread,
         )
         return 0 if row is None else int(row[0])
@@ -318,13 +318,12 @@ class SentStore(Store):
             header.floor,
         )
         row_id = self._db.insert(
-            "INSERT INTO outgoing_page (row_id, epoch, audience, seq, hash, built_at,"
-            f" delivered_at) VALUES ({NEXT_PAGE_ID_SQL}, ?, ?, ?, ?, ?, ?)",
+            "INSERT INTO outgoing_page (row_id, epoch, audience, seq, hash,"
+            f" delivered_at) VALUES ({NEXT_PAGE_ID_SQL}, ?, ?, ?, ?, ?)",
             stream.epoch,
             stream.audience,
             header.seq,
             digest,
-            header.at,
             header.at,
         )
         self._db.insert("INSERT INTO outgoing_page_data VALUES (?, ?)", row_id, data)

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from soma_protocol.messages import ItemHead
 
 SessionState = Literal["busy", "idle"]
+StuckReason = Literal["", "waiting", "limited", "dead"]
 
 
 class AgentSession(NamedTuple):
@@ -40,6 +41,10 @@ class AgentSession(NamedTuple):
         waker: The wake-up mechanism in use, or "" if there is none.
         waker_problem: Why a wake-up mechanism is missing or broken, or "".
         wake_depth: The depth of the messages that it sends now; 0 after a user's prompt.
+        stuck: `waiting` at a dialog, `limited` at a usage limit, `dead` if it ended during a turn,
+            or "".
+        stuck_at: When it became stuck, or None.
+        alert_at: When to notify the user of that, or None if the user need not act.
     """
 
     id: int
@@ -60,6 +65,9 @@ class AgentSession(NamedTuple):
     waker: str
     waker_problem: str
     wake_depth: int
+    stuck: StuckReason
+    stuck_at: int | None
+    alert_at: int | None
 
 
 class RoutedMessage(NamedTuple):
@@ -73,7 +81,7 @@ class RoutedMessage(NamedTuple):
         audience: The local peer's address, or `all`.
         auto: 1 if a handler wrote it.
         state: The item's state, which is `internal` if it was sent within this home.
-        kind: Its kind after decryption, or "" if its content is unavailable.
+        kind: Its kind, or "" if its content is unavailable.
         re: The id of the item that it replies to.
         to_session: The session that it names.
         from_session: The session that sent it, according to its author.
@@ -111,11 +119,10 @@ class RoutedMessage(NamedTuple):
 
 
 class Assignment(NamedTuple):
-    """The session that a message was routed to, and the time at which that happened."""
+    """The session that a message was routed to."""
 
     session_id: int
     session_name: str
-    routed_at: int
 
 
 class FinishedTask(NamedTuple):
@@ -137,7 +144,9 @@ class FinishedTask(NamedTuple):
 # `FinishedTask.cause` for a row of the table `task`.
 TASK_CAUSE_SQL = (
     "task.id || ':' || task.attempt"
-    " || CASE WHEN task.state IN ('review', 'needs_input') THEN ':' || task.state ELSE '' END"
+    # A handoff is shown when it is taken back, and not again when that cancels its question.
+    " || CASE WHEN json_extract(task.origin, '$.is_handoff') THEN ''"
+    " WHEN task.state IN ('review', 'needs_input') THEN ':' || task.state ELSE '' END"
 )
 _SELECT_SESSIONS = f"SELECT id, {', '.join(AgentSession._fields[1:])} FROM agent_session"
 _UNREAD = f"{IN_INBOX_SQL} AND item.read_at IS NULL"
@@ -178,10 +187,29 @@ class AgentSessionStore(Store):
         row = self._db.read_one(f"{_SELECT_SESSIONS} WHERE {where} ORDER BY {order}", *values)
         return None if row is None else AgentSession(*row)
 
+    def list_by_root(self, root: str) -> list[AgentSession]:
+        """Return the ended and then the open sessions of a working tree, each oldest first."""
+        sql = f"{_SELECT_SESSIONS} WHERE root = ? ORDER BY ended_at IS NULL, id"
+        return [AgentSession(*row) for row in self._db.read(sql, root)]
+
     def list_open(self) -> list[AgentSession]:
         """Return the sessions that are not marked as ended, oldest first. Some may have died."""
         rows = self._db.read_cached(f"{_SELECT_SESSIONS} WHERE ended_at IS NULL ORDER BY id")
         return [AgentSession(*row) for row in rows]
+
+    def list_stuck(self) -> list[AgentSession]:
+        """Return the stuck sessions that need the user, ended or not, oldest first."""
+        rows = self._db.read_cached(f"{_SELECT_SESSIONS} WHERE alert_at IS NOT NULL ORDER BY id")
+        return [AgentSession(*row) for row in rows]
+
+    def list_alert_times(self, until_ms: int) -> list[int]:
+        """Return the times up to `until_ms` at which notifications of stuck sessions fell due."""
+        times = (session.alert_at for session in self.list_stuck())
+        return [time_ms for time_ms in times if time_ms is not None and time_ms <= until_ms]
+
+    def dismiss_alert(self, session_id: int) -> None:
+        """Record that a session's work continues elsewhere, even if the session stays stuck."""
+        self.update(session_id, {"alert_at": None})
 
     # Messages.
 
@@ -218,7 +246,7 @@ class AgentSessionStore(Store):
         return [row[0] for row in rows]
 
     def index_message(self, item_id: str, head: ItemHead | None) -> None:
-        """Store the routing fields of a message's decrypted head, which is None if unreadable."""
+        """Store the routing fields of a message's head, which is None if unreadable."""
         if head is None:
             self._db.write("INSERT OR IGNORE INTO agent_inbox (item) VALUES (?)", item_id)
             return
@@ -286,8 +314,8 @@ class AgentSessionStore(Store):
     def assign_messages(self, session_ids: Mapping[str, int | None], now_ms: int) -> None:
         """Assign each message, given by item id, to a session or to none."""
         self._db.write_many(
-            "UPDATE agent_inbox SET session_id = ?, routed_at = ?, shown_to = NULL WHERE item = ?",
-            [(session_id, now_ms, item_id) for item_id, session_id in session_ids.items()],
+            "UPDATE agent_inbox SET session_id = ?, shown_to = NULL WHERE item = ?",
+            [(session_id, item_id) for item_id, session_id in session_ids.items()],
         )
         events = MessageEventStore(self._db)
         for item_id, session_id in session_ids.items():
@@ -305,8 +333,7 @@ class AgentSessionStore(Store):
     def get_assignment(self, item_id: str) -> Assignment | None:
         """Return the session that a message is assigned to, or None."""
         row = self._db.read_one(
-            "SELECT id, name, routed_at FROM agent_inbox JOIN agent_session ON id = session_id"
-            " WHERE item = ?",
+            "SELECT id, name FROM agent_inbox JOIN agent_session ON id = session_id WHERE item = ?",
             item_id,
         )
         return None if row is None else Assignment(*row)
@@ -329,12 +356,25 @@ class AgentSessionStore(Store):
             wake_depth,
         )
 
+    def list_handoff_ids(self, root: str) -> list[str]:
+        """Return the ids of a working tree's handoffs, in any state."""
+        rows = self._db.read_cached(
+            "SELECT id FROM task WHERE submitter = '' AND json_extract(origin, '$.is_handoff')"
+            " AND json_extract(options, '$.repo') = ?",
+            root,
+        )
+        return [task_id for (task_id,) in rows]
+
     def list_finished_tasks(self) -> list[FinishedTask]:
         """Return the finished tasks that their sessions have not been shown, oldest first."""
         rows = self._db.read_cached(
             f"SELECT task.id, {TASK_CAUSE_SQL}, agent_task.session_id, agent_task.wake_depth"
             " FROM agent_task CROSS JOIN task ON task.id = agent_task.task_id"
-            " WHERE task.state IN ('done', 'failed', 'cancelled', 'review', 'needs_input')"
+            # A session that was woken earlier would continue without the handoff's files.
+            " WHERE iif(json_extract(task.origin, '$.is_handoff'),"
+            " json_extract(task.origin, '$.taken_back') IS NOT NULL"
+            " OR json_extract(task.code, '$.merged'),"
+            " task.state IN ('done', 'failed', 'cancelled', 'review', 'needs_input'))"
             f" AND seen_cause IS NOT {TASK_CAUSE_SQL} ORDER BY task.since_ms, task.row_id"
         )
         return [FinishedTask(*row) for row in rows]

@@ -18,6 +18,7 @@ class RemoteSession(NamedTuple):
     Attributes:
         peer: The neighbour's short name.
         announced_at: The estimated time at which the heartbeat was written.
+        stuck_at: The estimated start of the state `waiting` or `limited`, or None.
     """
 
     peer: str
@@ -27,6 +28,7 @@ class RemoteSession(NamedTuple):
     branch: str
     state: str
     announced_at: int
+    stuck_at: int | None
 
 
 class FileEdit(NamedTuple):
@@ -79,7 +81,7 @@ class PresenceStore(Store):
         self._db.write("DELETE FROM remote_session WHERE peer = ?", peer)
         self._db.write("DELETE FROM remote_edit WHERE peer = ?", peer)
         self._db.write_many(
-            "INSERT OR IGNORE INTO remote_session VALUES (?, ?, ?, ?, ?, ?, ?)", sessions
+            "INSERT OR IGNORE INTO remote_session VALUES (?, ?, ?, ?, ?, ?, ?, ?)", sessions
         )
         self._db.write_many(
             "INSERT INTO remote_edit VALUES (?, ?, ?, ?, ?, ?)",

@@ -32,7 +32,6 @@ class StoredWake(NamedTuple):
         wake_depth: The depth of the messages that are sent in the resulting turn.
         sent_at: When the notice was issued.
         state: `pending`, `confirmed` once a turn began, or `failed`.
-        settled_at: When it was confirmed or failed.
     """
 
     id: int
@@ -41,7 +40,6 @@ class StoredWake(NamedTuple):
     wake_depth: int
     sent_at: int
     state: WakeState
-    settled_at: int | None
 
 
 class WakeDecision(NamedTuple):
@@ -52,7 +50,6 @@ class WakeDecision(NamedTuple):
         session_id: The session, or 0 for an agent that is not a registered session.
         wake_id: The wake-up that it is part of, or None if it was withheld.
         withheld: The reason why it was withheld, or None.
-        decided_at: When the decision was made.
         reported: 1 if the reason has been shown in the agent program.
     """
 
@@ -60,16 +57,11 @@ class WakeDecision(NamedTuple):
     session_id: int
     wake_id: int | None
     withheld: str | None
-    decided_at: int
     reported: int
 
 
-_SELECT_WAKES = (
-    "SELECT id, session_id, mechanism, wake_depth, sent_at, state, settled_at FROM agent_wake"
-)
-_SELECT_DECISIONS = (
-    "SELECT cause, session_id, wake_id, withheld, decided_at, reported FROM agent_wake_cause"
-)
+_SELECT_WAKES = "SELECT id, session_id, mechanism, wake_depth, sent_at, state FROM agent_wake"
+_SELECT_DECISIONS = "SELECT cause, session_id, wake_id, withheld, reported FROM agent_wake_cause"
 
 
 class WakeStore(Store):
@@ -123,9 +115,7 @@ class WakeStore(Store):
         wake = self.get(wake_id)
         if wake is None or wake.state != "pending":
             return False
-        self._db.write(
-            "UPDATE agent_wake SET state = ?, settled_at = ? WHERE id = ?", state, now_ms, wake_id
-        )
+        self._db.write("UPDATE agent_wake SET state = ? WHERE id = ?", state, wake_id)
         event = WAKE_FAILED
         if state == "confirmed":
             event = CONTINUED if wake.mechanism == END_OF_TURN else WOKEN
@@ -139,18 +129,17 @@ class WakeStore(Store):
         """Count the wake-ups of all sessions since the home had the given age."""
         return int(self._db.read("SELECT count(*) FROM agent_wake WHERE age_ms > ?", age_ms)[0][0])
 
-    def add_causes(self, causes: Iterable[str], session_id: int, wake_id: int, now_ms: int) -> None:
+    def add_causes(self, causes: Iterable[str], session_id: int, wake_id: int) -> None:
         """Record the causes of a wake-up, replacing earlier decisions about them.
 
         Args:
             causes: Item ids and ends of tasks.
             session_id: The session that is woken.
             wake_id: The wake-up.
-            now_ms: The wall-clock time.
         """
         self._db.write_many(
-            "INSERT OR REPLACE INTO agent_wake_cause VALUES (?, ?, ?, NULL, ?, 0)",
-            [(cause, session_id, wake_id, now_ms) for cause in causes],
+            "INSERT OR REPLACE INTO agent_wake_cause VALUES (?, ?, ?, NULL, 0)",
+            [(cause, session_id, wake_id) for cause in causes],
         )
 
     def withhold(self, reasons: Mapping[str, str], session_id: int, now_ms: int) -> None:
@@ -162,8 +151,8 @@ class WakeStore(Store):
             now_ms: The wall-clock time.
         """
         self._db.write_many(
-            "INSERT OR REPLACE INTO agent_wake_cause VALUES (?, ?, NULL, ?, ?, 0)",
-            [(cause, session_id, reason, now_ms) for cause, reason in reasons.items()],
+            "INSERT OR REPLACE INTO agent_wake_cause VALUES (?, ?, NULL, ?, 0)",
+            [(cause, session_id, reason) for cause, reason in reasons.items()],
         )
         for cause, reason in reasons.items():
             self._events.add(cause, WITHHELD, session_id, now_ms, reason)

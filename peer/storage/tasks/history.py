@@ -214,6 +214,10 @@ class TaskHistory(Store):
         for row in self._db.read("SELECT task_row_id FROM agent_run WHERE row_id = ?", run_id):
             self.republish_usage(row[0])
 
+    def forget_sessions(self, task: Task) -> None:
+        """Have a task's next agent start a new session."""
+        self._db.write("UPDATE agent_run SET session_id = NULL WHERE task_row_id = ?", task.row_id)
+
     def republish_usage(self, row_id: int) -> None:
         """Have the records sent again that show the usage of a task to its submitter."""
         self._db.write(
@@ -235,6 +239,17 @@ class TaskHistory(Store):
         rows = self._db.read(sql, task.row_id)
         return [AgentRun(*row) for row in rows]
 
+    def count_by_key_prefix(self, prefix: str, since_ms: int) -> int:
+        """Count the tasks added since a time whose key has a prefix, excluding cancelled ones."""
+        row = self._db.read_one(
+            "SELECT count(*) FROM task WHERE key >= ? AND key < ? AND added_at >= ?"
+            " AND state <> 'cancelled'",
+            prefix,
+            prefix + "\x7f",
+            since_ms,
+        )
+        return 0 if row is None else int(row[0])
+
     def sum_usage(self, since_ms: int) -> tuple[int, int]:
         """Return the tokens and micro-USD used by the runs that started since a time.
 
@@ -247,19 +262,22 @@ class TaskHistory(Store):
         )
         return rows[0][0], rows[0][1]
 
-    def sum_autonomous_cost(self, since_ms: int, until_ms: int) -> dict[int, int]:
+    def sum_daily_cost(self, since_ms: int, until_ms: int, repository: str) -> dict[int, int]:
         """Return the micro-USD of the local peer's autonomous tasks in a period, by row id.
 
         A run counts in full if it started or ended in the period, on whichever peer it ran.
+        With a `repository`, the tasks that its daily budget pays for are counted instead.
         """
         rows = self._db.read(
             "SELECT task.row_id, sum(micro_usd) FROM agent_run"
             " JOIN task ON task.row_id = agent_run.task_row_id"
             " WHERE (started_at >= ?1 OR ended_at >= ?1) AND started_at <= ?2"
-            " AND task.submitter = '' AND json_extract(origin, '$.autonomous') GROUP BY"
-            " task.row_id",
+            " AND task.submitter = '' AND iif(?3 = '', json_extract(origin, '$.autonomous'),"
+            " json_extract(origin, '$.forge.repository') = ?3"
+            " AND json_extract(origin, '$.forge.daily_budget')) GROUP BY task.row_id",
             since_ms,
             until_ms,
+            repository,
         )
         return {row[0]: row[1] for row in rows}
 

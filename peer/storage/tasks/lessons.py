@@ -11,7 +11,10 @@ from peer.storage.database import Store
 _IS_ACCEPTED = (
     "task.state = 'done' AND task.attempt = lesson.attempt AND EXISTS (SELECT 1 FROM task_attempt"
     " WHERE task_attempt.task_row_id = task.row_id AND task_attempt.attempt = task.attempt"
-    " AND task_attempt.worker = '' AND outcome IN ('done', 'landed'))"
+    " AND task_attempt.worker = lesson.worker AND outcome IN ('done', 'landed'))"
+    # Text from a forge could have dictated the lesson, so a person must have merged the result.
+    " AND (json_extract(task.origin, '$.forge') IS NULL AND NOT needs_merge"
+    " OR json_extract(task.code, '$.merged'))"
 )
 # A landed result passes through `merging` and `needs_input` when its branch is rebuilt.
 _IS_TAKEN_BACK = (
@@ -40,16 +43,22 @@ class Lesson(NamedTuple):
 class LessonStore(Store):
     """The table `lesson`, whose rows are deleted with their tasks. Writes require a transaction."""
 
-    def add(self, task_row_id: int, attempt: int, text: str) -> None:
-        """Store an attempt's lesson, unless one has already been published for that attempt."""
+    def add(self, task_row_id: int, attempt: int, text: str, worker: str) -> None:
+        """Store a worker's lesson ("" for the local peer), unless its attempt has published one."""
         self._db.write(
-            "INSERT INTO lesson (task_row_id, attempt, text) VALUES (?, ?, ?)"
-            " ON CONFLICT (task_row_id, attempt) DO UPDATE SET text = excluded.text"
-            " WHERE insight_id IS NULL",
+            "INSERT INTO lesson (task_row_id, attempt, text, worker) VALUES (?, ?, ?, ?)"
+            " ON CONFLICT (task_row_id, attempt) DO UPDATE SET text = excluded.text,"
+            " worker = excluded.worker WHERE insight_id IS NULL",
             task_row_id,
             attempt,
             text,
+            worker,
         )
+
+    def defer_until_merged(self, lesson: Lesson) -> None:
+        """Keep a lesson out of `list_due` until the user has merged its task."""
+        sql = "UPDATE lesson SET needs_merge = 1 WHERE task_row_id = ? AND attempt = ?"
+        self._db.write(sql, lesson.task_row_id, lesson.attempt)
 
     def find_text(self, task_row_id: int, attempt: int) -> str:
         """Return the lesson of an attempt, or "" if it has none."""

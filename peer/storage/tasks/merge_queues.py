@@ -96,8 +96,8 @@ class MergeQueueStore(Store):
         Tasks move between those queues, and must never continue from an earlier commit.
         """
         for queue in self.list_all():
-            branch = (queue.state.repository, queue.state.target, queue.state.snapshot)
-            if not queue.submitter and branch == (state.repository, state.target, state.snapshot):
+            branch = (queue.state.repository, queue.state.target, queue.state.partition)
+            if not queue.submitter and branch == (state.repository, state.target, state.partition):
                 encoded = canonical.encode(wire.dump(replace(state, id=queue.id))).decode()
                 self._db.write(
                     "UPDATE merge_queue SET submitted_state = ? WHERE id = ?", encoded, queue.id

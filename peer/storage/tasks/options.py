@@ -20,6 +20,8 @@ class TaskOptions(SharedOptions):
     Attributes:
         repo: The path of the git repository to work in.
         uncommitted: Whether to start from its working tree instead of its last commit.
+        pull_request: Whether to start from the base branch of its remote, apart from other
+            submissions, and to publish the result as a pull request.
         every: The cron expression of a recurring task.
         report_hours: The period that a task with the method `report` covers.
         no_sandbox: Whether the user wants this local task to run unconfined.
@@ -28,6 +30,7 @@ class TaskOptions(SharedOptions):
 
     repo: str = ""
     uncommitted: bool = False
+    pull_request: bool = False
     every: str = ""
     report_hours: int = 0
     no_sandbox: bool = False
@@ -51,6 +54,36 @@ class TaskOptions(SharedOptions):
         return bool(self.repo or self.check or self.is_remote)
 
 
+@record
+class TakenWork:
+    """The work of a handoff that its user has taken back.
+
+    Attributes:
+        commit: The task's latest commit at that time, or "" if it had none.
+        attempt: The number of its latest attempt at that time.
+        directory: The working tree that got the files.
+    """
+
+    commit: str
+    attempt: int
+    directory: str
+
+
+@record
+class SourceSession:
+    """The interactive session that a handoff continues.
+
+    Attributes:
+        id: Its id in the home, or 0 if it is not registered.
+        program: Its agent program, such as `claude`.
+        handle: The program's own id of the conversation, or "" if that is unknown.
+    """
+
+    id: int
+    program: str
+    handle: str = ""
+
+
 @record(kw_only=True)
 class TaskOrigin(SharedOrigin):
     """The facts about a task's creation, which decide how far it is trusted and who pays for it.
@@ -67,6 +100,8 @@ class TaskOrigin(SharedOrigin):
         model: The model that was expected to run the task, if it was known.
         worker_models: The expected model ("" if unknown) of each possible worker, if these differ.
         lacks: The customisations that its agent was expected to lack.
+        source_session: On the submitter of a handoff, the session that it continues, if any.
+        taken_back: On the submitter of a handoff, the work that the user last took back.
         announced_term: On the submitter, a standby's term of which no record has arrived yet.
         inherited_cost: On a former standby, the cost before its term, in millionths of a dollar.
     """
@@ -82,6 +117,8 @@ class TaskOrigin(SharedOrigin):
     model: str = ""
     worker_models: dict[str, str] | None = None
     lacks: tuple[Lack, ...] = ()
+    source_session: SourceSession | None = None
+    taken_back: TakenWork | None = None
     announced_term: int = 0
     inherited_cost: int = 0
 
@@ -89,6 +126,31 @@ class TaskOrigin(SharedOrigin):
     def is_reply(self) -> bool:
         """Whether the task only writes a text, in reply to another peer's question or proposal."""
         return bool(self.question_id or self.proposal_id)
+
+    @property
+    def requires_sandbox(self) -> bool:
+        """Whether no setting or option lets the task's commands run outside the sandbox."""
+        return self.by_agent or self.from_chat or self.is_handoff or self.forge is not None
+
+    @property
+    def is_from_issue(self) -> bool:
+        """Whether the task's text comes from an issue on a forge."""
+        return bool(self.forge and self.forge.issue)
+
+    @property
+    def is_from_stranger(self) -> bool:
+        """Whether an untrusted person wrote that issue."""
+        return bool(self.forge and self.forge.by_stranger)
+
+    @property
+    def is_public(self) -> bool:
+        """Whether anyone may be able to read the agent's words on a forge."""
+        return self.forge is not None and not self.forge.is_private
+
+    @property
+    def has_daily_budget(self) -> bool:
+        """Whether its submitter's daily budget for autonomy or for a repository pays for it."""
+        return self.autonomous or bool(self.forge and self.forge.daily_budget)
 
 
 DEFAULT_TASK_OPTIONS = TaskOptions()

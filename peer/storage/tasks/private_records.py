@@ -74,7 +74,8 @@ class PrivateRecordStore(Store):
 
     def add_result(self, task: Task, result: str, metadata: ResultMetadata, now_ms: int) -> None:
         """Record a task's result and lesson, or the decision of a planning cycle."""
-        lesson = f"\nLesson: {metadata.learned}" if metadata.learned else ""
+        has_lesson = metadata.learned and not task.origin.forge  # That one waits for the merge.
+        lesson = f"\nLesson: {metadata.learned}" if has_lesson else ""
         kind = DECISION if task.method == THINK else RESULT
         self._add(task, kind, result + lesson, metadata.by or "", now_ms)
 

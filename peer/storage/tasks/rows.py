@@ -207,6 +207,12 @@ class Task(NamedTuple):
         return self.assignee == UNASSIGNED
 
     @property
+    def is_handed_off(self) -> bool:
+        """Whether it is an open handoff that is unfinished, or has changes and has not failed."""
+        has_work = bool(self.latest_commit) and self.state != "failed"
+        return self.is_open_handoff and (has_work or not self.is_finished)
+
+    @property
     def is_merged(self) -> bool:
         """Whether the user has merged its commits, even if the coordinator does not know yet."""
         reports = [command.data for command in self.pending_commands if command.action == "merged"]
@@ -216,6 +222,35 @@ class Task(NamedTuple):
     def pending_action(self) -> str | None:
         """The action of the latest command that the coordinator has not confirmed, or None."""
         return self.pending_commands[-1].action if self.pending_commands else None
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether its attempt has to end and deliver its work, because the user wants that back."""
+        return (self.state, self.reason_code) == ("running", "taking_back")
+
+    @property
+    def is_stopped_handoff(self) -> bool:
+        """Whether it was cancelled in a way that keeps its work for `peer handoff back`."""
+        return (self.state, self.reason_code) == ("cancelled", "taking_back")
+
+    @property
+    def latest_commit(self) -> str:
+        """The commit with all of its known work, landed or not, or "" if there is none."""
+        saved = self.code.saved if self.state != "done" else None
+        return saved or next(reversed(self.code.landed), "")
+
+    @property
+    def is_open_handoff(self) -> bool:
+        """Whether it is a handoff whose work the local user has neither taken nor discarded."""
+        if not (self.origin.is_handoff and self.is_own) or self.is_merged:
+            return False
+        is_cancelled = self.state == "cancelled" and not self.is_stopped_handoff
+        if is_cancelled or self.pending_action == "cancel":
+            return False
+        taken = self.origin.taken_back
+        if taken is None or (self.state, self.pending_action) == ("done", None):
+            return True
+        return (taken.commit, taken.attempt) != (self.latest_commit, self.attempt)
 
     @property
     def lease_id(self) -> str:
@@ -249,6 +284,11 @@ class Task(NamedTuple):
     def is_autonomous(self) -> bool:
         """Whether the local peer's autonomy started the task or an ancestor, and pays for it."""
         return self.is_own and self.origin.autonomous
+
+    @property
+    def uses_daily_budget(self) -> bool:
+        """Whether one of the local peer's daily budgets pays for it."""
+        return self.is_own and self.origin.has_daily_budget
 
     @property
     def leaves_lesson(self) -> bool:

@@ -10,8 +10,10 @@ from soma_protocol import DAY_MS
 # A run that failed or is starting without any usage has not reached a model.
 _SELECT_USAGE = (
     "SELECT coalesce(ended_at, started_at), tokens, micro_usd, NOT (micro_usd OR is_free),"
-    " engine, model, project, labels, is_private, submitter FROM agent_run"
-    " WHERE coalesce(ended_at, started_at) >= ? AND is_own AND (instr(engine, '@') > 0) = ?"
+    " CASE WHEN is_pool_run THEN 'pool' ELSE engine END,"
+    " model, project, labels, is_private, submitter FROM agent_run"
+    " WHERE coalesce(ended_at, started_at) >= ? AND (is_own OR is_pool_run)"
+    " AND (instr(engine, '@') > 0 AND NOT is_pool_run) = ?"
     " AND (tokens OR micro_usd OR (ended_at AND reason = '' AND instr(engine, '@') = 0))"
     " ORDER BY 1, row_id"
 )
@@ -44,6 +46,10 @@ class Usage(NamedTuple):
 
 class SpendingStore(Store):
     """Queries on the usage in the table `agent_run`, which outlives the tasks."""
+
+    def mark_pool_run(self, run_id: int) -> None:
+        """Count a pool worker's run as local usage, which outlasts that worker's heartbeat."""
+        self._db.write("UPDATE agent_run SET is_pool_run = 1 WHERE row_id = ?", run_id)
 
     def list_local_usage(self, since_ms: int, now_ms: int) -> list[Usage]:
         """Return the usage of each agent that has run on this peer since a time, oldest first."""

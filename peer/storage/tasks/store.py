@@ -36,13 +36,16 @@ from soma_protocol.task_records import TaskCode
 from soma_protocol.tasks import Event, ReasonCode, State
 
 _CLOCK_SKEW_MS = 60_000  # A larger backward jump means that the clock was set back.
+_SHORT_ID_CHARS, _ID_CHARS = 8, 26
 _SELECT_TASKS = f"SELECT {', '.join(Task._fields)} FROM task"
 # An aggregate task waits until its dependencies finish; any other task until they succeed.
+# A predecessor that has left this coordinator lands on another branch, so it stays open here.
 _SET_OPEN_DEPENDENCIES = (
     "open_dependencies = (SELECT count(*) FROM task_dependency AS link"
     " JOIN task AS other ON other.row_id = link.dependency_row_id"
-    " WHERE link.task_row_id = task.row_id AND other.state <> 'done'"
-    " AND NOT (task.method = 'aggregate' AND other.state IN ('failed', 'cancelled')))"
+    " WHERE link.task_row_id = task.row_id AND (other.state <> 'done'"
+    " AND NOT (task.method = 'aggregate' AND other.state IN ('failed', 'cancelled'))"
+    " OR task.submitter <> '' AND task.coordinator = '' AND other.coordinator <> ''))"
 )
 _NEEDS_BASELINE = "json_extract(code, '$.needs_baseline') IS 1"
 _UNBLOCKED = "open_dependencies + awaiting_approval = 0"  # Must match the index `task_due`.
@@ -150,6 +153,11 @@ class TaskStore(TaskHistory):
             )
         return self.get_by_row_id(row_id)
 
+    def replace_dependencies(self, task: Task, after: Sequence[Task]) -> None:
+        """Make a task depend on exactly these tasks."""
+        self._db.write("DELETE FROM task_dependency WHERE task_row_id = ?", task.row_id)
+        self.add_dependencies(task, after)
+
     def add_dependencies(self, task: Task, after: Sequence[Task]) -> None:
         """Make a task depend on others, and count those that it still waits for."""
         rows = [(dependency.row_id, task.row_id) for dependency in after]
@@ -157,23 +165,29 @@ class TaskStore(TaskHistory):
         self._db.write(f"UPDATE task SET {_SET_OPEN_DEPENDENCIES} WHERE row_id = ?", task.row_id)
 
     def get(self, prefix: str) -> Task:
-        """Return the task whose id starts with a prefix.
+        """Return the task whose id starts with a prefix, or the own task with that name in a plan.
+
+        A name never hides an id as it is displayed. Among namesakes, merged and cancelled tasks
+        count only if there is no other.
 
         Raises:
             NotFoundError: No task matches.
             UsageError: Several tasks match.
         """
-        rows = self._db.read(
-            f"{_SELECT_TASKS} WHERE id >= ? AND id < ? ORDER BY id LIMIT 2", prefix, prefix + "\x7f"
-        )
-        if not rows or not prefix:
+        matches = self._select("id >= ? AND id < ? ORDER BY id LIMIT 2", prefix, prefix + "\x7f")
+        is_id = matches or (len(prefix) == _ID_CHARS and prefix.isalnum())
+        if len(prefix) < _SHORT_ID_CHARS or not is_id:
+            named = self._select("plan > '' AND submitter = '' AND name = ? COLLATE NOCASE", prefix)
+            current = [task for task in named if not task.is_merged and task.state != "cancelled"]
+            matches += [task for task in current or named if task not in matches]
+        if not matches or not prefix:
             raise NotFoundError(
                 f"no task with id {prefix[:40]!r}; list tasks with `peer task list --all`, adding "
                 "--as NAME for another peer's"
             )
-        if len(rows) > 1:
-            raise UsageError(f"{prefix} matches several tasks; give more characters of the id")
-        return load_task(rows[0])
+        if len(matches) > 1:
+            raise UsageError(f"{prefix} matches several tasks; see `peer task list --all` for ids")
+        return matches[0]
 
     def exists(self, task_id: str) -> bool:
         """Return whether a task with this exact id is stored."""
@@ -183,6 +197,11 @@ class TaskStore(TaskHistory):
         """Return the task with this idempotency key, or None."""
         row = self._db.read_one(f"{_SELECT_TASKS} WHERE key = ?", key)
         return None if row is None else load_task(row)
+
+    def list_by_key_prefix(self, prefix: str) -> list[Task]:
+        """Return the tasks whose key is this prefix followed by letters or digits, oldest first."""
+        tasks = self._select("key BETWEEN ? AND ?", prefix, f"{prefix}~")
+        return sorted(tasks, key=lambda task: task.row_id)
 
     def get_by_row_id(self, row_id: int) -> Task:
         """Return the current state of the task with this row id, which must exist."""
@@ -391,6 +410,15 @@ class TaskStore(TaskHistory):
         """Return the tasks that are running on another peer rather than on this one."""
         return self._select("state = 'running' AND assignee IS NOT NULL ORDER BY row_id")
 
+    def count_assigned(self, worker: str) -> int:
+        """Count the running tasks that this peer has assigned to the peer with a full address."""
+        sql = "SELECT assignee FROM task WHERE state = 'running' AND coordinator = ''"
+        return self._db.read_cached(sql).count((worker,))
+
+    def is_coordinated_here(self, task_id: str) -> bool:
+        """Return whether this peer coordinates a task with this exact id."""
+        return bool(self._db.read("SELECT 1 FROM task WHERE id = ? AND coordinator = ''", task_id))
+
     def list_foreign(self, local_address: str) -> list[Task]:
         """Return the unfinished tasks that this peer coordinates or runs for another peer."""
         return self._select(
@@ -465,7 +493,10 @@ class TaskStore(TaskHistory):
     def update(self, row_id: int, **changes: Unpack[TaskChanges]) -> None:
         """Set columns of a task, bypassing the state machine."""
         assignments, values = encode_changes(changes)
-        self._db.write(f"UPDATE task SET {assignments} WHERE row_id = ?", *values, row_id)
+        sql = f"UPDATE task SET {assignments} WHERE row_id = ?"
+        if changes.keys() <= {"reason", "reason_code"}:  # Progress must not erase a `stop`.
+            sql += " AND (state, reason_code) <> ('running', 'taking_back')"
+        self._db.write(sql, *values, row_id)
 
     def set_code(self, task: Task, code: TaskCode) -> None:
         """Replace a task's merge queue and commits."""
@@ -474,6 +505,11 @@ class TaskStore(TaskHistory):
     def list_by_queue(self, queue_id: str) -> list[Task]:
         """Return the tasks of a merge queue, each after its dependencies."""
         return self._select("json_extract(code, '$.queue') = ? ORDER BY row_id", queue_id)
+
+    def list_handoffs(self) -> list[Task]:
+        """Return the user's handoffs in any state, oldest first."""
+        condition = "submitter = '' AND json_extract(origin, '$.is_handoff') ORDER BY row_id"
+        return self._select(condition, cached=True)
 
     def list_checkable_results(self) -> list[Task]:
         """Return the user's done tasks that have a repository or a check, oldest first."""
@@ -507,6 +543,11 @@ class TaskStore(TaskHistory):
             False if the event is not allowed in that state, another process changed the task
             first, or the row is a replica.
         """
+        if task.origin.is_handoff and event != "cancelled":
+            current = self.get_by_row_id(task.row_id)
+            if current.is_stopping:  # However the attempt ends, no other may follow it.
+                event = "cancelled"
+                changes.update({"reason": current.reason, "reason_code": current.reason_code})
         state = tasks.next_state(task.state, event)
         if state is None or not self._change_state(task, event, state, now_ms, changes):
             return False
@@ -581,8 +622,9 @@ class TaskStore(TaskHistory):
                 "reason": f"its dependency {cause.id[:8]} {_OUTCOME_TEXT[outcome]}"
             }
             for dependent in self._list_dependents(cause, "waiting"):
-                # An aggregate task reports the missing parts itself.
-                if dependent.method != "aggregate":
+                # An aggregate reports the missing parts itself, and a separated task will move.
+                is_separated = dependent.is_foreign and self.get_by_row_id(cause.row_id).is_replica
+                if dependent.method != "aggregate" and not is_separated:
                     self._change_state(dependent, "failed permanently", "failed", now_ms, changes)
                     self._recount_dependents(dependent)
                     ended.append((dependent, "failed"))
@@ -721,17 +763,6 @@ class TaskStore(TaskHistory):
         self._change_state(
             task, "ready", "open", now_ms, {"result_metadata": metadata, "reason": ""}
         )
-
-    def count_by_key_prefix(self, prefix: str, since_ms: int) -> int:
-        """Count the tasks added since a time whose key has a prefix, excluding cancelled ones."""
-        row = self._db.read_one(
-            "SELECT count(*) FROM task WHERE key >= ? AND key < ? AND added_at >= ?"
-            " AND state <> 'cancelled'",
-            prefix,
-            prefix + "\x7f",
-            since_ms,
-        )
-        return 0 if row is None else int(row[0])
 
     def list_ancestry(self, task: Task) -> list[Task]:
         """Return a task, followed by the task that created it, and so on up to the root."""
