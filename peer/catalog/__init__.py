@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 # In order of preference for tasks. The first also gets the hook calls that no other one claims.
 PROGRAM_NAMES: tuple[str, ...] = ("claude", "codex", "gemini", "agy", "opencode")
 _SHARED_REPOSITORY_PATHS = {"rules": ("AGENTS.md",), "skills": (".agents/skills",)}
+_BORROWED_RULES = {"opencode": "claude"}  # Without its own, it loads the other's main rule file.
 _SHARED_PERSONAL_PATHS = {"skills": ("~/.agents/skills",)}
 
 
@@ -57,6 +58,12 @@ def list_equipment_paths(kind: str, *, personal: bool = False) -> list[str]:
             paths += program.repository_paths.get(kind, ())
     shared = _SHARED_PERSONAL_PATHS if personal else _SHARED_REPOSITORY_PATHS
     return list(dict.fromkeys([*paths, *shared.get(kind, ())]))
+
+
+def list_fallback_rules(program: AgentProgram) -> list[str]:
+    """Return the files that a program loads where it finds none of its `session_rules`."""
+    lender = get_program(_BORROWED_RULES.get(program.name, ""))
+    return [*program.fallback_rules, *lender.session_rules[:1]]
 
 
 def find_marked_program(environment: Mapping[str, str]) -> str:

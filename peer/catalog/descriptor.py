@@ -24,7 +24,9 @@ class AgentProgram:
     waker = ""  # The subclass of `Waker`, for open sessions and their hooks.
     engine = ""  # The `Engine`, for tasks.
     terminal = ""  # Returns the `Interface` of a task, given the task's folder.
+    conversation = ""  # The subclass of `SessionReader`, for handing off a session.
     memory = ""  # The `AgentMemory`, for importing its files as insights.
+    project_notes = ""  # The `ProjectNotes`, which are followed with the user's consent.
     credential_check = ""  # Returns whether the login for a given model includes a credential.
 
     # The variables that it sets for its child processes.
@@ -33,6 +35,7 @@ class AgentProgram:
     shell_variable = ""  # Shows only that no person is at the shell's terminal.
     pid_variable = ""  # Holds the session's process id, which a sandbox may hide otherwise.
     project_variable = ""  # Stands for the top of the repository in `.mcp.json`.
+    resume_command = ""  # Reopens the session whose id follows it.
     session_id_variable = ""  # Holds the session's id, if one process runs several sessions.
     session_variable_prefixes: Sequence[str] = ()  # A shared daemon must not inherit these.
 
@@ -59,6 +62,18 @@ class AgentProgram:
     repository_paths: Mapping[str, Sequence[str]] = {}
     personal_paths: Mapping[str, Sequence[str]] = {}  # Relative to `personal_directory`.
     personal_directory = ("", "")  # With the entry of `login_path_variables` that moves it.
+
+    note_directories: Sequence[str] = ()  # Those in its own directory that only agents write.
+
+    # The rules that its sessions load by themselves, from the working directory upwards.
+    session_rules: Sequence[str] = ()
+    fallback_rules: Sequence[str] = ()  # Added if the project has no file of `session_rules`.
+    falls_back_per_directory = False  # Whether it decides that for each directory instead.
+    memory_index = ""  # In `personal_directory`. `{project}` is a path with `-` for punctuation.
+    loads_rules_above_root = False  # Whether it continues above the top of the repository.
+    loads_nested_rules = False  # Whether it adds those of a subdirectory when it works there.
+    expands_references = False  # Whether `@path` includes another file.
+    max_rule_bytes = 0  # The total size at which it cuts them off, or 0.
 
     def __init__(self, name: str) -> None:
         self.name = name

@@ -16,7 +16,7 @@ SECRET_FILES = ("stewards/*/key*", "peers/*/key*", "connections/**")
 # These files decide which commands run outside any sandbox.
 CONFIGURATION_FILES = ("stewards/**", "peers/*/settings.toml", "plugins/**")
 
-_CLOSED_FOLDERS = ("peers", "stewards", "connections", "plugins", "git", FORMER_HOME)
+_CLOSED_FOLDERS = ("peers", "stewards", "connections", "plugins", "git", "nats", FORMER_HOME)
 # In a peer's directory, a task's agent also uses these.
 _TASK_FOLDERS = ("brain", "checks", "mirrors", "repositories")
 

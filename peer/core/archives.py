@@ -18,16 +18,17 @@ def pack_archive(members: Mapping[str, bytes]) -> bytes:
     return zlib.compress(b"".join([index, b"\n", *members.values()]))
 
 
-def unpack_archive(data: bytes) -> dict[str, bytes]:
+def unpack_archive(data: bytes, max_bytes: int | None = None) -> dict[str, bytes]:
     """Return the files of another peer's `pack_archive`, by their untrusted names.
 
     Raises:
-        SomaError: The archive is damaged or too large.
+        SomaError: The archive is damaged, or has more than `max_bytes` before compression.
     """
     members = {}
     try:
         stream = zlib.decompressobj()
-        index, _, contents = stream.decompress(data, MAX_ARCHIVE_BYTES).partition(b"\n")
+        unpacked = stream.decompress(data, max_bytes or MAX_ARCHIVE_BYTES)
+        index, _, contents = unpacked.partition(b"\n")
         offset = 0
         for member, size in json.loads(index[:_MAX_INDEX_BYTES]).items():
             if size < 0:

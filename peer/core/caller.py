@@ -33,10 +33,12 @@ class CallingTask:
     Attributes:
         repository: The identifier of the task's repository, or None if it has none.
         wake_depth: The wake depth of the turn in which a session submitted it or its ancestor.
+        id: The task's id.
     """
 
     repository: str | None
     wake_depth: int
+    id: str
 
 
 @record

@@ -1,4 +1,4 @@
-"""Post JSON over HTTP without leaking secrets into redirects or error messages."""
+"""Exchange JSON over HTTP without leaking secrets into redirects or error messages."""
 
 from __future__ import annotations
 
@@ -41,6 +41,10 @@ class HttpResponse:
     headers: Mapping[str, str]
     text: str
     secrets: Sequence[str]
+
+    def header(self, name: str) -> str:
+        """Return a header's value, whatever the case of its name, or "" if it is absent."""
+        return {key.lower(): value for key, value in self.headers.items()}.get(name.lower(), "")
 
     def redact(self, text: str) -> str:
         """Remove the request's secrets from a text, because a server may echo a key."""
@@ -91,6 +95,7 @@ def send_request(
     timeout_s: int,
     *,
     use_proxy: bool = True,
+    method: str | None = None,
 ) -> HttpResponse:
     """Send a request and return the response, whatever its status.
 
@@ -100,6 +105,7 @@ def send_request(
         headers: Additional request headers.
         timeout_s: The socket timeout.
         use_proxy: Whether the proxy in the environment applies.
+        method: The method, if it is neither POST nor GET.
 
     Raises:
         HttpRequestError: The request is invalid, the connection failed or the body is too large.
@@ -111,7 +117,7 @@ def send_request(
     proxies = urllib.request.ProxyHandler(None if use_proxy else {})
     try:
         try:
-            request = urllib.request.Request(url, data, all_headers)
+            request = urllib.request.Request(url, data, all_headers, method=method)
             response = urllib.request.build_opener(_NoRedirects, proxies).open(
                 request, None, timeout_s
             )

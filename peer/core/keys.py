@@ -31,7 +31,7 @@ from soma_protocol.records import record
 from soma_protocol.signing import Signer
 
 if TYPE_CHECKING:
-    from soma_protocol.encryption import DecryptionKey
+    from soma_protocol.file_encryption import DecryptionKey
 
 _ARGON2 = {"iterations": 3, "lanes": 4, "memory_kib": 64 * 1024}
 _ASSOCIATED_DATA = b"soma/steward-key/1"
@@ -252,14 +252,15 @@ def complete_key_rotation(folder: str, key: str) -> None:
         os.unlink(os.path.join(folder, NEXT_KEY_FILE))
 
 
-def load_decryption_keys(folder: str) -> list[DecryptionKey]:
-    """Derive a decryption key from each key file, newest first, skipping unreadable files."""
-    from soma_protocol.encryption import derive_decryption_key
+def load_decryption_keys(folder: str) -> dict[str, DecryptionKey]:
+    """Derive a decryption key from each readable key file, newest first, by public signing key."""
+    from soma_protocol.file_encryption import derive_decryption_key
 
-    decryption_keys = []
+    decryption_keys = {}
     for name in list_key_files(folder):
         with suppress(HomeError):
-            decryption_keys.append(derive_decryption_key(load_key(folder, name)))
+            signer = load_key(folder, name)
+            decryption_keys[signer.key] = derive_decryption_key(signer)
     return decryption_keys
 
 

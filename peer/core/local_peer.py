@@ -15,6 +15,7 @@ from peer.core import keys
 from peer.core.caller import Caller, get_agent_name
 from peer.core.clock import Clock, Entropy, SystemClock, SystemEntropy
 from peer.core.config.settings import SETTINGS_FILE, Settings, load_settings
+from peer.core.encryption.file_keys import PeerKeys
 from peer.core.shared_folder import (
     DeadlineShare,
     call_with_timeout,
@@ -28,6 +29,7 @@ from soma_protocol import DAY_MS, HOUR_MS, canonical
 from soma_protocol.names import to_full_address, to_short_name
 from soma_protocol.records import record, replace
 from soma_protocol.signing import Signer, compute_fingerprint, format_fingerprint
+from soma_registry.encrypted import EncryptedShare
 from soma_registry.interface import Share
 
 if TYPE_CHECKING:
@@ -65,7 +67,7 @@ class LocalPeer:
     Attributes:
         identity: The peer's name, cluster, network and public key.
         home: The peer's local database.
-        share: The shared folder.
+        raw_share: The shared folder as its host sees it. Read and write through `share`.
         signer: The current signing key.
         clock: The source of time.
         entropy: The source of random bytes.
@@ -95,7 +97,7 @@ class LocalPeer:
 
     identity: Identity
     home: Home
-    share: Share
+    raw_share: Share
     signer: Signer
     clock: Clock
     entropy: Entropy
@@ -133,10 +135,26 @@ class LocalPeer:
     def with_deadline(self, deadline_ms: int) -> LocalPeer:
         """Return a copy whose shared-folder operations fail after a monotonic deadline."""
         deadline_ms += get_extra_time_ms(self.share)
-        share = DeadlineShare(self.share, self.clock, deadline_ms)
+        share = DeadlineShare(self.raw_share, self.clock, deadline_ms)
         return replace(
-            self, share=share, should_continue=lambda: self.clock.monotonic_ms() < deadline_ms
+            self, raw_share=share, should_continue=lambda: self.clock.monotonic_ms() < deadline_ms
         )
+
+    @property
+    def share(self) -> EncryptedShare:
+        """The shared folder in plaintext. Its private files need the database's thread."""
+        return EncryptedShare(self.raw_share, PeerKeys(self))
+
+    @property
+    def share_stamp(self) -> str:
+        """A text that changes daily, and with the shared folder's location or cluster key."""
+        key = PeerKeys(self).select_key(None) if self.is_encrypted else None
+        return f"{self.home.state.age_days} {key.id.hex() if key else ''} {self.identity.share}"
+
+    @property
+    def is_encrypted(self) -> bool:
+        """Whether the first root asks for encryption. True while the home lacks it (CRYPT-1)."""
+        return self.home.documents.is_encrypted(self.identity.network)
 
     @property
     def home_root(self) -> str | None:
@@ -270,7 +288,7 @@ def open_peer(
     peer = LocalPeer(
         identity=identity if key is None else replace(identity, key=key),
         home=home,
-        share=watchdog_share or share,
+        raw_share=watchdog_share or share,
         signer=keys.DeferredSigner(key or identity.key, load_signer)
         if defer_key
         else load_signer(),

@@ -40,9 +40,9 @@ def has_targets(peer: LocalPeer) -> bool:
     return has_own_targets(peer) or bool(peer.home.state.get(state_keys.NOTIFIER_UPDATES))
 
 
-def awaits_chat_answer(peer: LocalPeer, state: str, delegates: Sequence[str]) -> bool:
-    """Return whether a task with this state and delegates can resume without its submitter."""
-    is_asking = state == "needs_input" and bool(delegates)
+def awaits_chat_answer(peer: LocalPeer, state: str, notifiers: Sequence[str]) -> bool:
+    """Return whether a task with this state and notifiers can resume without its submitter."""
+    is_asking = state == "needs_input" and bool(notifiers)
     return is_asking and bool(peer.home.state.get(state_keys.HAS_SHARED_BOT))
 
 
@@ -83,6 +83,9 @@ def _list_target_settings(peer: LocalPeer) -> tuple[str, ...]:
 
 
 def _summarize_home(peer: LocalPeer) -> str:
-    targets = zlib.crc32(ascii(_list_target_settings(peer)).encode())
+    targets = zlib.crc32(
+        ascii((*_list_target_settings(peer), *peer.settings.repositories)).encode()
+    )
     updates = peer.home.state.get(state_keys.NOTIFIER_UPDATES)
-    return f"{targets} {updates} {statistics.summarize_pending_actions(peer.home.db)}"
+    alerts = sum(peer.home.agent_sessions.list_alert_times(peer.clock.wall_ms()))
+    return f"{targets} {updates} {alerts} {statistics.summarize_pending_actions(peer.home.db)}"

@@ -18,7 +18,6 @@ from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta, tzinfo
 from hashlib import sha256
 from typing import NoReturn
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from soma_protocol import DAY_MS
 from soma_protocol.records import record
@@ -227,6 +226,8 @@ def check_hours(text: str) -> None:
 
 def check_zone(text: str) -> None:
     """Raise ValueError unless the text is empty or the name of a time zone."""
+    from zoneinfo import ZoneInfoNotFoundError
+
     try:
         load_zone(text)
     except (ZoneInfoNotFoundError, ValueError) as error:
@@ -247,6 +248,8 @@ def parse_active_hours(text: str) -> tuple[int, int] | None:
 
 def load_zone(name: str) -> tzinfo | None:
     """Return the named time zone, or None, meaning the machine's zone, if the name is empty."""
+    from zoneinfo import ZoneInfo
+
     return ZoneInfo(name) if name else None
 
 

@@ -20,13 +20,19 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TextIO, TypeVar
 
 from peer.core.clock import Clock, Entropy, SystemClock, SystemEntropy
-from peer.storage.paths import is_git_url, is_nats_url
+from peer.storage.paths import (
+    is_git_url,
+    is_nats_url,
+    make_private_folder,
+    read_private,
+    write_private,
+)
 from soma_protocol import canonical
-from soma_protocol.errors import ShareError, ShareUnavailableError, UsageError
-from soma_registry import steward_documents
+from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError, UsageError
+from soma_registry import layout, steward_documents
 from soma_registry.batch import get_batching
 from soma_registry.folder import FolderShare
-from soma_registry.interface import Entry, Rank, ReportsProgress, Share
+from soma_registry.interface import Entry, Rank, ReportsProgress, Share, content_digest
 
 if TYPE_CHECKING:
     from soma_registry.nats import NatsShare, StreamWatcher
@@ -73,6 +79,27 @@ def call_with_timeout(
     raise errors[0] if errors else ShareUnavailableError("the shared folder is not responding")
 
 
+class _StreamCacheFiles:
+    """The files in which a home caches a NATS stream's records; see `CacheStore`."""
+
+    def __init__(self, home: str, url: str) -> None:
+        self._folder = os.path.join(home, "nats")
+        self._url = url
+
+    def load(self, key: str) -> bytes:
+        with suppress(HomeError, OSError):
+            return read_private(self._get_path(key))
+        return b""
+
+    def save(self, key: str, data: bytes) -> None:
+        with suppress(HomeError, OSError):  # The home may be read-only, as in an agent's sandbox.
+            make_private_folder(self._folder)
+            write_private(self._get_path(key), data)
+
+    def _get_path(self, key: str) -> str:
+        return os.path.join(self._folder, content_digest(f"{self._url} {key}".encode()).hex()[:16])
+
+
 def open_share(
     path: str, writer: str, entropy: Entropy | None = None, *, home: str | None = None
 ) -> Share:
@@ -82,8 +109,8 @@ def open_share(
         path: A directory, a NATS URL or a git URL.
         writer: The local peer's name, which is used in the names of temporary files.
         entropy: The source of those names' random part. The default is the operating system.
-        home: The `PEER_HOME` directory, which holds the mirror of a git remote. Without it, the
-            process fetches everything into a temporary directory.
+        home: The `PEER_HOME` directory, which holds the mirror of a git remote or the cache of a
+            NATS stream. Without it, the process fetches everything again.
 
     Raises:
         UsageError: The URL is invalid.
@@ -94,7 +121,7 @@ def open_share(
 
         return GitShare(open_mirror(path, home), SystemClock())
     if is_nats_url(path):
-        return _import_nats_backend()(path)
+        return _import_nats_backend()(path, _StreamCacheFiles(home, path) if home else None)
     source = entropy or SystemEntropy()
     return FolderShare(path, writer, lambda: canonical.encode_base32(source.random_bytes(10)))
 
@@ -122,15 +149,20 @@ def create_share(path: str, writer: str, entropy: Entropy, home: str) -> Share:
 
 
 def watch_stream(path: str, on_change: Callable[[], None]) -> StreamWatcher:
-    """Return a watcher that calls `on_change` when the NATS stream at `path` is written to."""
+    """Return a watcher of the NATS stream at `path` that calls `on_change`, and tracks feeds."""
     from soma_registry.nats import StreamWatcher
 
-    return StreamWatcher(path, on_change)
+    return StreamWatcher(path, on_change, tracked=layout.feed_folder("*"))
 
 
 def get_stream_info(path: str) -> dict[str, Any]:
     """Return the configuration, state and servers of the NATS stream at the URL `path`."""
     return _import_nats_backend()(path).info()
+
+
+def probe_stream_consumers(path: str) -> None:
+    """Try a consumer of the NATS stream at the URL `path`; see `NatsShare.probe_consumers`."""
+    _import_nats_backend()(path).probe_consumers()
 
 
 def _import_nats_backend() -> type[NatsShare]:
@@ -171,6 +203,7 @@ class WatchdogShare:
 
     Attributes:
         batching: The backend's snapshots and batches, whose requests have their own timeout.
+        reads_in_bulk: Whether the backend needs all paths of `read_many` in one call.
         completed_operations: The number of operations that have returned or raised.
         stall_hint: The advice to print if the watchdog ends the process.
         current_operation: A description of the latest operation.
@@ -215,6 +248,7 @@ class WatchdogShare:
         """Replace the wrapped shared folder, keeping this wrapper and its watchdog in place."""
         self._inner = inner
         self.batching = get_batching(inner)
+        self.reads_in_bulk: bool = getattr(inner, "reads_in_bulk", False)
         if isinstance(inner, ReportsProgress):
             inner.on_progress = self.on_progress
 
@@ -230,7 +264,7 @@ class WatchdogShare:
         See `Share.read_many`.
         """
         results: list[bytes | ShareError | None] = []
-        batch_size = 1
+        batch_size = len(paths) if self.reads_in_bulk else 1
         while len(results) < len(paths):
             batch = slice(len(results), len(results) + batch_size)
             batch_paths = paths[batch]

@@ -53,3 +53,8 @@ def list_worker_slots(peer: LocalPeer) -> range:
     Each agent that waits for its subtasks adds a slot, so that it cannot starve them.
     """
     return range(peer.settings.work.slots + peer.home.tasks.count_waiting_for_subtasks())
+
+
+def name_merge_lock(queue_id: str) -> str:
+    """Return the name of the lock file that a worker holds while it runs a merge queue's step."""
+    return f"merge-{queue_id}.lock"

@@ -11,6 +11,7 @@ TASKS_DIR = "tasks"  # In the identity's directory: one subdirectory per task.
 GIT_PIN_FILE = "peer-checkout"  # In a checkout's `.git`. Sandboxes keep it in its place.
 MIRRORS = "mirrors"  # Also in the identity's directory: bare git repositories.
 FILES = "files"  # In a task's directory: its input files.
+CONVERSATION = "conversation.md"  # Among those of a handoff: the conversation of its session.
 INPUTS = "inputs"  # In a task's directory: the copies that its agent may read.
 EQUIPMENT = "equipment"  # Among those: its rules, skills and subagents.
 RESULT_DIR = "result"  # In a task's directory: the files submitted with its result.

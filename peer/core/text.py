@@ -64,6 +64,11 @@ def format_count(
     return f"{number:,} {noun}" if group_digits else f"{number} {noun}"
 
 
+def format_task_cost(dollars: float, has_daily_budget: bool) -> str:
+    """Format a task's cost. A daily budget is charged even if the engine reports none."""
+    return format_usd(dollars) + (" estimated for the daily budget" if has_daily_budget else "")
+
+
 def format_usd(dollars: float) -> str:
     """Format US dollars as `$0.42`, or as `$0.0042` for less than a cent."""
     return f"${dollars:.2f}" if dollars >= 0.01 or not dollars else f"${max(dollars, 0.0001):.4f}"

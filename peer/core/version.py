@@ -9,7 +9,7 @@ from importlib.util import find_spec
 from peer.platform.programs import get_console_python
 from peer.platform.shell import join_command
 
-VERSION = "0.4.0.dev0"
+VERSION = "0.4.0"
 NAME = f"soma-network {VERSION}"
 PACKAGE_ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 # -E ignores PYTHONPATH and -P the current directory, so a project's `protocol.py` or

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import stat
 import sys
 
 TYPE_CHECKING = False  # The hook imports this module, and `typing` is slow to load.
@@ -45,6 +46,18 @@ def is_terminal(stream: IO[Any] | IOBase | None) -> bool:
         return _configure_console(stream.fileno())  # `isatty` is true for any device, even NUL.
     else:
         return True
+
+
+def is_world_readable_file(stream: IO[Any] | None) -> bool:
+    """Return whether a stream is redirected to a file whose mode lets every account read it."""
+    if sys.platform == "win32":
+        return False  # Modes do not reflect access control lists.
+    else:
+        try:
+            mode = os.fstat(stream.fileno()).st_mode if stream else 0
+        except (OSError, ValueError):
+            return False
+        return stat.S_ISREG(mode) and bool(mode & stat.S_IROTH)
 
 
 def enable_escape_sequences() -> None:

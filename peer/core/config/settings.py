@@ -29,6 +29,7 @@ from peer.core.config.setting_checks import (
     check_labels,
     check_postgres_url,
     check_price,
+    check_repository_path,
     check_required_command,
     check_textfile_path,
     check_time_zone,
@@ -62,6 +63,10 @@ def define_setting(
     return field(default=default, metadata={"description": description, "check": check})
 
 
+def _define_switch(default: str, description: str) -> Any:
+    return define_setting(default, description, one_of("yes", "no"))
+
+
 # In these sections the user chooses the keys.
 CUSTOM_SECTIONS = {
     "methods": define_setting(
@@ -78,6 +83,9 @@ CUSTOM_SECTIONS = {
         "",
         "command that starts an agent which speaks the Agent Client Protocol on stdin and stdout",
         check_required_command,
+    ),
+    "repositories": define_setting(
+        "", "path of a repository in which the Telegram bot may start tasks", check_repository_path
     ),
 }
 _PROVIDERS = "providers"  # This section has a table for each name that the user chooses.
@@ -317,18 +325,14 @@ class WorkSettings:
         "Bash Edit Write WebFetch WebSearch",
         "tools that Claude Code, ACP agents and model APIs may use without asking, besides reading",
     )
-    shell: str = define_setting(
-        "no", "yes enables shell tasks: `peer do --method shell COMMAND`", one_of("yes", "no")
-    )
+    shell: str = _define_switch("no", "yes enables shell tasks: `peer do --method shell COMMAND`")
     labels: str = define_setting(
         "",
         "accept labelled squad tasks only if they have one of these labels; empty accepts all",
         check_labels,
     )
-    announce: str = define_setting(
-        "yes",
-        "no keeps the first line and labels of your agent tasks from other peers",
-        one_of("yes", "no"),
+    announce: str = _define_switch(
+        "yes", "no keeps the first line and labels of your agent tasks from other peers"
     )
     trusted_squads: str = define_setting(
         "", "squads whose tasks may send messages and add tasks, like your own tasks"
@@ -362,9 +366,7 @@ class WorkSettings:
         "command that wraps every agent and command, such as your own sandbox",
         check_command,
     )
-    awake: str = define_setting(
-        "yes", "no lets the machine sleep on idle while it has tasks", one_of("yes", "no")
-    )
+    awake: str = _define_switch("yes", "no lets the machine sleep on idle while it has tasks")
     routing: str = define_setting(
         "record",
         "record prefers the squad member with the best results on a task's topics; load does not",
@@ -398,16 +400,12 @@ class AnswerSettings:
 class SessionSettings:
     """The `[sessions]` settings for publishing and waking the open sessions of agent programs."""
 
-    publish: str = define_setting(
-        "yes",
-        "no keeps the list of sessions, repositories and edited paths from other peers",
-        one_of("yes", "no"),
+    publish: str = _define_switch(
+        "yes", "no keeps sessions, repositories, edited paths and uses of insights from other peers"
     )
-    wake: str = define_setting(
-        "yes", "no stops messages from starting or continuing a turn", one_of("yes", "no")
-    )
-    wake_unattended: str = define_setting(
-        "no", "yes also wakes sessions that bypass permission prompts", one_of("yes", "no")
+    wake: str = _define_switch("yes", "no stops messages from starting or continuing a turn")
+    wake_unattended: str = _define_switch(
+        "no", "yes also wakes sessions that bypass permission prompts"
     )
     wakes_per_hour: int = define_setting(
         60, "maximum number of wake-ups per hour, for all sessions", in_range(0, 10_000)
@@ -426,9 +424,7 @@ class SessionSettings:
 class MemorySettings:
     """The `[memory]` settings for the insights that agents are shown and leave behind."""
 
-    inject: str = define_setting(
-        "yes", "yes adds relevant insights to the prompts of agents", one_of("yes", "no")
-    )
+    inject: str = _define_switch("yes", "yes adds relevant insights to the prompts of agents")
     semantic: str = define_setting(
         "auto",
         "auto uses the embedding model for agents and answers if it is installed; no never does",
@@ -439,10 +435,14 @@ class MemorySettings:
         "URL of a PostgreSQL database in which the cluster shares embeddings",
         check_postgres_url,
     )
-    feedback: str = define_setting(
-        "yes",
-        "yes publishes which insights helped an agent and which were wrong",
-        one_of("yes", "no"),
+    feedback: str = _define_switch(
+        "yes", "yes publishes which insights helped an agent and which were wrong"
+    )
+    learn: str = define_setting(
+        "no",
+        "yes asks sessions for lessons, and publishes the agents' memory of repositories unless "
+        "the cluster has guests; with-guests does so even then",
+        one_of("no", "yes", "with-guests"),
     )
 
 
@@ -471,9 +471,7 @@ class NotifySettings:
 class ApiSettings:
     """The `[api]` settings for the built-in agent that calls a pay-per-token model API."""
 
-    paid: str = define_setting(
-        "no", "yes allows tasks to use an API that charges per token", one_of("yes", "no")
-    )
+    paid: str = _define_switch("no", "yes allows tasks to use an API that charges per token")
     format: str = define_setting(
         "anthropic",
         "API format: anthropic, or openai (also for Ollama, vLLM and OpenRouter)",
@@ -522,6 +520,7 @@ class Settings:
         engines: The commands of user-defined agent engines, by name.
         providers: The model APIs besides `api`, by name.
         acp: The commands of user-defined agents that speak the Agent Client Protocol, by name.
+        repositories: The paths in which the Telegram bot may start tasks, by name.
     """
 
     schedule: ScheduleSettings = ScheduleSettings()
@@ -544,6 +543,7 @@ class Settings:
     engines: Mapping[str, str] = field(default_factory=dict)
     providers: Mapping[str, ProviderSettings] = field(default_factory=dict)
     acp: Mapping[str, str] = field(default_factory=dict)
+    repositories: Mapping[str, str] = field(default_factory=dict)
 
 
 _DEFAULTS = Settings()

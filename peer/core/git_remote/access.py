@@ -43,7 +43,7 @@ def require_private(location: GitLocation) -> None:
     """
     if is_public(location):
         raise UsageError(
-            f"anyone can read {location.url} without logging in, and messages are plain text",
+            f"anyone can read {location.url} without logging in, and see who writes to whom",
             "use a private repository",
         )
 
