@@ -35,7 +35,6 @@ from soma_protocol.governance.effective import RUN_EFFECT
 from soma_protocol.messages import (
     Attachment,
     Body,
-    Encrypted,
     Escalation,
     Insight,
     Item,
@@ -277,9 +276,7 @@ def _apply_decision(peer: LocalPeer, auth: Authorization, request: ApprovalRecor
             peer.home.approvals.drop_item(request.item, "approved", "", now)
             peer.home.tasks.approve(get_task_id(peer, request), now)
         return
-    evaluation = evaluate_policy(
-        peer, _get_policy_kinds(peer, peer.home.messages.get(request.item).data), request.audience
-    )
+    evaluation = evaluate_policy(peer, peer.home.messages.get(request.item).kind, request.audience)
     if evaluation.verdict == "forbidden":
         forbid_request(peer, request, evaluation.rule)
     elif request.state == "open" and is_approved:
@@ -348,8 +345,7 @@ def _reevaluate_queued_item(peer: LocalPeer, item: UnpagedItem) -> None:
     head = load_stored_item(item.data, understood=True).head
     # An agent's tasks were checked when it submitted them.
     by_user = head.is_by_user or head.kind.startswith("task")
-    kinds = _get_policy_kinds(peer, item.data)
-    evaluation = evaluate_policy(peer, kinds, item.audience, by_user=by_user)
+    evaluation = evaluate_policy(peer, head.kind, item.audience, by_user=by_user)
     now = peer.clock.wall_ms()
     if evaluation.verdict == "forbidden":
         peer.home.approvals.drop_item(item.id, "forbidden", evaluation.rule, now)
@@ -382,18 +378,6 @@ def _is_denied(peer: LocalPeer, item: UnpagedItem) -> bool:
     )
     decision = get_authorization(peer).get_decision(digest, peer.address)
     return decision is not None and decision.decision == "deny"
-
-
-def _get_policy_kinds(peer: LocalPeer, data: bytes) -> list[str]:
-    """Return the kinds to check against policy, including the inner kind of an encrypted item."""
-    from soma_protocol.encryption import parse_plaintext
-
-    stored = load_stored_item(data, understood=True)
-    if stored.head.kind != Encrypted.kind:
-        return [stored.head.kind]
-    plaintext = peer.home.attachments.get_plaintext(stored.id)
-    decrypted = None if plaintext is None else parse_plaintext(stored, plaintext)
-    return [Encrypted.kind] if decrypted is None else [Encrypted.kind, decrypted.item.head.kind]
 
 
 def expire_requests(peer: LocalPeer) -> None:

@@ -12,13 +12,23 @@ module neither accesses the shared folder nor imports pydantic: `refresh` reads 
 from __future__ import annotations
 
 from itertools import chain
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
+from peer.core.effective_documents import apply_revocations as apply_revocations  # noqa: PLC0414
+from peer.core.effective_documents import (
+    is_outdated,
+    load_effective_documents,
+    load_roster_and_expiry,
+    load_signed_roster,
+    parse_readable_body,
+    parse_stored_body,
+    summarize_document,
+    summarize_documents,
+)
 from peer.storage import Home, state_keys
 from peer.storage.governance.documents import StoredDocument
-from soma_protocol import canonical, limits, wire
-from soma_protocol.cache import intern_bytes, memoized
-from soma_protocol.errors import HomeError
+from soma_protocol import canonical, limits
+from soma_protocol.cache import intern_bytes
 from soma_protocol.governance.documents import (
     CHARTER,
     DECISION,
@@ -37,11 +47,9 @@ from soma_protocol.governance.documents import (
     scope_contains,
 )
 from soma_protocol.governance.effective import (
-    DocumentSummary,
     EffectiveDocuments,
     Policy,
     build_policy,
-    compute_effective_documents,
     find_voting_dependencies,
     is_authorized,
     is_void,
@@ -49,7 +57,6 @@ from soma_protocol.governance.effective import (
 from soma_protocol.governance.trust import (
     BODY_TYPES,
     SIGNING_RULES,
-    StewardBody,
     Trust,
 )
 from soma_protocol.records import record, replace
@@ -59,93 +66,13 @@ if TYPE_CHECKING:
     from peer.core.local_peer import LocalPeer
     from peer.storage.neighbours import Neighbour
 
-T = TypeVar("T")
 _MAX_SKIPPED_PATHS = 20_000
-
-
-def load_effective_documents(home: Home, network: str, now_ms: int = 0) -> EffectiveDocuments:
-    """Return the steward documents that are currently effective in a home, using a cache.
-
-    Args:
-        home: The home that stores the documents.
-        network: The network id.
-        now_ms: The wall-clock time, if known. The latest time recorded in the home is used if it is
-            later.
-
-    Raises:
-        HomeError: The home does not contain the network's root document.
-    """
-    effective = home.documents.get_derived(
-        "effective", lambda: _compute_effective_documents(home, network, now_ms)
-    )
-    if is_outdated(home, effective, now_ms):
-        home.documents.invalidate_derived()
-        effective = home.documents.get_derived(
-            "effective", lambda: _compute_effective_documents(home, network, now_ms)
-        )
-    return effective
-
-
-def is_outdated(home: Home, effective: EffectiveDocuments, now_ms: int) -> bool:
-    """Return whether a cached set of effective documents must be recomputed because time passed.
-
-    Args:
-        home: The home, whose latest recorded time is used if it is later than `now_ms`.
-        effective: The cached result.
-        now_ms: The wall-clock time.
-    """
-    return (
-        effective.recompute_at_ms is not None
-        and _latest_time_ms(home, now_ms) >= effective.recompute_at_ms
-    )
-
-
-def _latest_time_ms(home: Home, now_ms: int) -> int:
-    """Return the later of `now_ms` and the last recorded time, so that time never goes back."""
-    return max(now_ms, home.state.get(state_keys.LAST_WALL_MS))
-
-
-def _compute_effective_documents(home: Home, network: str, now_ms: int) -> EffectiveDocuments:
-    """Compute the effective documents without using the cache."""
-    effective = compute_effective_documents(
-        network, summarize_documents(home), _latest_time_ms(home, now_ms)
-    )
-    if effective is None:
-        raise HomeError(
-            "the network's root document is missing from this home; run `peer tick` while the "
-            "shared folder is available"
-        )
-    return effective
-
-
-def _summarize_document(home: Home, stored: StoredDocument) -> DocumentSummary:
-    """Wrap a document's metadata in a summary that loads the body on demand."""
-
-    def load_body() -> StewardBody:
-        document = home.documents.get(stored.hash)
-        assert document is not None
-        return parse_stored_body(BODY_TYPES[stored.type], document.data)
-
-    return DocumentSummary(
-        stored.type,
-        stored.scope,
-        stored.number,
-        stored.hash,
-        frozenset(stored.keys.split()),
-        load_body,
-    )
 
 
 def is_still_valid(stored: StoredDocument, trust: Trust) -> bool:
     """Return whether a stored document's signers are still authorized to sign it under `trust`."""
     body = parse_stored_body(BODY_TYPES[stored.type], stored.data)
     return trust.authorizes(stored.hash, body, frozenset(stored.keys.split()))
-
-
-@memoized
-def parse_stored_body(body_type: type[T], data: bytes) -> T:
-    """Parse the signed body of an already verified steward document, skipping validation."""
-    return wire.trusted(body_type, canonical.decode(data)["signed"])
 
 
 def get_known_paths(home: Home) -> set[str]:
@@ -198,45 +125,18 @@ def skip_void_file(home: Home, path: str, digest: str) -> bool:
     return True
 
 
-def get_effective_document(
-    home: Home, network: str, type_: str, scope: str
-) -> StoredDocument | None:
-    """Return the steward document of a type that currently applies to a scope, or None.
-
-    Args:
-        home: The home that stores the documents.
-        network: The network id.
-        type_: The document type, such as `CHARTER`.
-        scope: The document's exact scope, such as `*` or a cluster name.
-    """
-    digest = load_effective_documents(home, network).newest.get((type_, scope))
-    return None if digest is None else home.documents.get(digest)
-
-
-def load_effective_roster(home: Home, network: str, cluster: str) -> Roster | None:
-    """Return a cluster's current roster with revoked keys marked as compromised, or None.
-
-    Args:
-        home: The home that stores the documents.
-        network: The network id.
-        cluster: The cluster's name.
-    """
-    trust = load_effective_documents(home, network).trust
-    return home.documents.get_derived(
-        f"roster:{cluster}", lambda: _load_roster(home, trust, cluster)
-    )
-
-
 def cache_roster_digest(peer: LocalPeer) -> None:
     """Store the effective roster's digest, so that listing messages need not evaluate documents.
 
-    The value is left empty if any key has been revoked. Saving a new document clears it.
+    The value is left empty if any key has been revoked or the roster has tickets or pools. Saving a
+    new document clears it.
     """
     effective = get_effective_documents(peer)
     digest = effective.newest.get((ROSTER, peer.identity.cluster))
+    signed = load_signed_roster(peer.home, peer.identity.network, peer.identity.cluster)
     value = (
         ""
-        if digest is None or effective.trust.revoked
+        if signed is None or signed.tickets or signed.pools or effective.trust.revoked
         else f"{digest} {effective.recompute_at_ms or ''}"
     )
     if peer.home.state.get(state_keys.ROSTER_CACHE) != value:
@@ -308,45 +208,9 @@ def _find_reissue_candidates(
             or stored.hash in voting_digests
         )
         and stored.type != ROOT
-        and not is_authorized(_summarize_document(home, stored), effective.trust)
+        and not is_authorized(summarize_document(home, stored), effective.trust)
     ]
     return urgent, outranked
-
-
-def summarize_documents(home: Home) -> list[DocumentSummary]:
-    """Return a summary of every stored steward document."""
-    return [_summarize_document(home, stored) for stored in home.documents.list_metadata()]
-
-
-def _load_roster(home: Home, trust: Trust, cluster: str) -> Roster | None:
-    """Parse a cluster's effective roster and apply revocations to it."""
-    stored = get_effective_document(home, trust.network, ROSTER, cluster)
-    if stored is None:
-        return None
-    roster = trust.resolve_location(parse_stored_body(Roster, stored.data))
-    return apply_revocations(trust, roster) if trust.revoked else roster
-
-
-def apply_revocations(trust: Trust, roster: Roster) -> Roster:
-    """Return a copy of a roster in which every revoked key is marked as compromised."""
-    return replace(
-        roster,
-        members=tuple(
-            _mark_revoked_keys(trust, member, roster.cluster) for member in roster.members
-        ),
-    )
-
-
-def _mark_revoked_keys(trust: Trust, member: Member, cluster: str) -> Member:
-    """Return the member with its revoked keys marked as compromised."""
-    address = f"{member.name}@{cluster}"
-    if not any(trust.is_revoked(entry.key, address) for entry in member.keys):
-        return member
-    keys = [
-        replace(entry, state="compromised") if trust.is_revoked(entry.key, address) else entry
-        for entry in member.keys
-    ]
-    return replace(member, keys=tuple(keys))
 
 
 # Heads grow with the number of signers, and a heartbeat needs space for other fields too.
@@ -364,14 +228,15 @@ class Authorization:
         address: The local peer's full address.
         all_halts: The active halts and pauses of every scope, by digest.
         withheld_orders: The number of binding orders that are known to exist but cannot be read.
-        other_members: The names of all members except mailboxes and the local peer, in roster
-            order.
+        other_members: The names of all members except mailboxes, pool workers and the local peer,
+            in roster order.
         mailboxes: The names of the active steward mailboxes except the local peer, in roster order.
         active_members: The names of all members with an active key.
         policy: The rules of the charters that apply to the local peer.
         decisions: The valid approvals and denials of every scope, by request hash. Use
             `get_decision` to find the one that applies to a peer.
         next_pause_end_ms: The home's monotonic age at which the next pause ends, or None.
+        next_lease_end_ms: The wall-clock time at which the next pool worker's lease ends, or None.
     """
 
     trust: Trust
@@ -386,6 +251,7 @@ class Authorization:
     policy: Policy
     decisions: dict[str, tuple[Decision, ...]]
     next_pause_end_ms: int | None
+    next_lease_end_ms: int | None = None
 
     def find_member(self, name: str) -> Member | None:
         """Return the roster entry with this short name, or None if there is none."""
@@ -465,8 +331,12 @@ def get_authorization(peer: LocalPeer) -> Authorization:
     documents = peer.home.documents
     effective, auth = documents.get_derived("authorization", lambda: _compute_authorization(peer))
     pause_end_ms = auth.next_pause_end_ms
-    if is_outdated(peer.home, effective, peer.clock.wall_ms()) or (
-        pause_end_ms is not None and peer.age_ms >= pause_end_ms
+    lease_end_ms = auth.next_lease_end_ms
+    now_ms = peer.clock.wall_ms()
+    if (
+        is_outdated(peer.home, effective, now_ms)
+        or (lease_end_ms is not None and now_ms >= lease_end_ms)
+        or (pause_end_ms is not None and peer.age_ms >= pause_end_ms)
     ):
         documents.invalidate_derived()
         _, auth = documents.get_derived("authorization", lambda: _compute_authorization(peer))
@@ -499,7 +369,9 @@ def _compute_authorization(peer: LocalPeer) -> tuple[EffectiveDocuments, Authori
     """Compute the authorization snapshot, together with the documents it is based on."""
     documents = peer.home.documents
     effective = get_effective_documents(peer)
-    roster = load_effective_roster(peer.home, peer.identity.network, peer.identity.cluster)
+    roster, lease_end_ms = load_roster_and_expiry(
+        peer.home, peer.identity.network, peer.identity.cluster, peer.clock.wall_ms()
+    )
     member = None if roster is None else roster.get_member(peer.name)
     # Another process may have rotated the key since this one loaded its signer.
     key = peer.home.state.get(state_keys.SIGNING_KEY) or peer.signer.key
@@ -523,7 +395,9 @@ def _compute_authorization(peer: LocalPeer) -> tuple[EffectiveDocuments, Authori
             for stored in documents.list_withheld()
             if is_binding_withheld_order(stored, peer.address, effective.trust)
         ),
-        other_members=tuple(entry.name for entry in others if STEWARD_ROLE not in entry.roles),
+        other_members=tuple(
+            entry.name for entry in others if STEWARD_ROLE not in entry.roles and not entry.pool
+        ),
         mailboxes=tuple(
             entry.name for entry in others if STEWARD_ROLE in entry.roles and entry.active
         ),
@@ -532,6 +406,7 @@ def _compute_authorization(peer: LocalPeer) -> tuple[EffectiveDocuments, Authori
         ),
         policy=build_policy(_load_applicable_charters(peer, effective, peer.address)),
         decisions=_load_valid_decisions(peer, effective.trust),
+        next_lease_end_ms=lease_end_ms,
         next_pause_end_ms=min(
             (end for end in active_halts.values() if end is not None), default=None
         ),
@@ -602,14 +477,14 @@ def _load_applicable_charters(
         for (type_, scope), digest in effective.newest.items()
         if type_ == CHARTER and scope_contains(scope, address)
     ]
-    return [parse_stored_body(Charter, stored.data) for stored in charters if stored is not None]
+    return [parse_readable_body(Charter, stored) for stored in charters if stored is not None]
 
 
 def _load_valid_decisions(peer: LocalPeer, trust: Trust) -> dict[str, tuple[Decision, ...]]:
     """Group all denials, and the approvals whose signers are still authorized, by request hash."""
     by_request: dict[str, list[Decision]] = {}
     for stored in peer.home.documents.list_by_type(DECISION):
-        body = parse_stored_body(Decision, stored.data)
+        body = parse_readable_body(Decision, stored)
         if body.decision == "deny" or is_still_valid(stored, trust):
             by_request.setdefault(body.subject, []).append(body)
     return {request_hash: tuple(bodies) for request_hash, bodies in by_request.items()}

@@ -10,8 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from peer.core.effective_documents import (
+    load_effective_documents,
+    parse_readable_body,
+)
 from peer.core.local_peer import LocalPeer
-from peer.governance import authorization
 from peer.storage import Home, state_keys
 from peer.storage.mail.messages import StoredMessage
 from soma_protocol.errors import NotFoundError
@@ -30,7 +33,7 @@ def load_effective_charters(
         network: The network id.
         address: If given, return only the charters that apply to this peer.
     """
-    effective = authorization.load_effective_documents(home, network)
+    effective = load_effective_documents(home, network)
     charters = home.documents.get_derived("charters", lambda: _parse_charters(home, effective))
     if address is None:
         return charters
@@ -55,11 +58,7 @@ def _parse_charters(home: Home, effective: EffectiveDocuments) -> tuple[Charter,
         for (type_, _), digest in effective.newest.items()
         if type_ == CHARTER
     ]
-    bodies = [
-        authorization.parse_stored_body(Charter, stored.data)
-        for stored in documents
-        if stored is not None
-    ]
+    bodies = [parse_readable_body(Charter, stored) for stored in documents if stored is not None]
     return build_policy(bodies).charters
 
 

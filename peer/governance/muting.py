@@ -8,9 +8,12 @@ to the home.
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from typing import TYPE_CHECKING
 
 from peer.storage import Home, state_keys
-from peer.storage.knowledge.graph import KnowledgeNode
+
+if TYPE_CHECKING:
+    from peer.storage.knowledge.graph import KnowledgeNode
 
 
 def list_muted(home: Home) -> list[str]:

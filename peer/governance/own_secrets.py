@@ -1,8 +1,8 @@
 """Keep this software's own keys, codes and tokens from leaving through an agent (SECRET-2).
 
-Unlike other credentials, these are refused in encrypted messages and tasks too, because the
+Unlike other credentials, these are refused with `--encrypt` and in tasks too, because the
 recipient may be the one who talked the agent into sending them. A model may drop the prefix, so the
-home's keys are also matched literally, and invitation codes by their shape.
+home's keys and forge tokens are also matched literally, and invitation codes by their shape.
 """
 
 from __future__ import annotations
@@ -15,26 +15,37 @@ from peer.core.agent_access import is_closed_in_any_home, list_identity_folders
 from peer.core.caller import Caller, get_agent_name
 from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import MASK, mask_prefixed_secrets
+from peer.governance.forge_tokens import list_forge_tokens
 from peer.storage.paths import get_home_root
 from soma_protocol import canonical
 from soma_protocol.errors import HomeError, HumanNeededError, SecretError
 
 _WORD = r"[A-Za-z0-9_+/-]{20,}"
-# A code has 50 characters, of which the last six encode an expiry between 2025 and 2075.
+# A code has a checksum of 4 characters and 50 more, which suffice to use it. The last six encode
+# an expiry between 2025 and 2075.
 _BARE_CODE = r"[\w-]{44}A[b-z][\w-]{3}[AQgw]"
 _FRAGMENT_BYTES = 9  # A multiple of three, so that its base64 is part of the whole key's.
 
 
-def mask_own_secrets(peer: LocalPeer, text: str) -> str:
-    """Return a text in which this software's keys, codes and tokens are masked."""
+def list_own_fragments(peer: LocalPeer) -> list[str]:
+    """Return the strings that reveal one of the home's keys or forge tokens in a word."""
+    return [*_list_key_fragments(peer), *list_forge_tokens(peer.folder)]
+
+
+def mask_own_secrets(peer: LocalPeer, text: str, known: list[str] | None = None) -> str:
+    """Return a text in which this software's keys, codes and tokens are masked.
+
+    Pass `list_own_fragments` as `known` to read the key files only once for many texts.
+    """
     text = mask_prefixed_secrets(text)
     if not re.search(_WORD, text):
         return text
-    fragments = [fragment for fragment in _list_key_fragments(peer) if fragment in text]
+    secrets = list_own_fragments(peer) if known is None else known
+    fragments = [fragment for fragment in secrets if fragment in text]
 
     def mask_word(match: re.Match[str]) -> str:
         word = match[0]
-        is_code = len(word) == 50 and re.fullmatch(_BARE_CODE, word)
+        is_code = len(word) in (50, 54) and re.fullmatch(_BARE_CODE, word[-50:])
         return MASK if is_code or any(map(word.__contains__, fragments)) else word
 
     return re.sub(_WORD, mask_word, text)

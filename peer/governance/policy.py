@@ -71,27 +71,27 @@ class PolicyDecision:
 
 
 def evaluate_policy(
-    peer: LocalPeer, kinds: Collection[str], audience: str, *, by_user: bool = False
+    peer: LocalPeer, kind: str, audience: str, *, by_user: bool = False
 ) -> PolicyDecision:
     """Decide whether the charters allow the local peer to send a message to one peer or to all.
 
     Args:
         peer: The local peer.
-        kinds: All kinds that the item counts as. The strictest verdict is returned.
+        kind: The item's kind.
         audience: The recipient's full address, or `ALL` for a broadcast.
         by_user: Whether the user is writing in person, and not an agent or a handler.
     """
-    return evaluate_policy_batch(peer, [tuple(kinds)], audience, by_user=by_user)[0]
+    return evaluate_policy_batch(peer, [kind], audience, by_user=by_user)[0]
 
 
 def evaluate_policy_batch(
-    peer: LocalPeer, items: Sequence[tuple[str, ...]], audience: str, *, by_user: bool = False
+    peer: LocalPeer, kinds: Sequence[str], audience: str, *, by_user: bool = False
 ) -> list[PolicyDecision]:
     """Decide for each message whether the charters allow it, checking equal kinds only once.
 
     Args:
         peer: The local peer.
-        items: For each item, all kinds that it counts as.
+        kinds: The kind of each item.
         audience: The recipient's full address, or `ALL` for a broadcast.
         by_user: Whether the user is writing in person, and not an agent or a handler.
     """
@@ -99,16 +99,13 @@ def evaluate_policy_batch(
     auth = get_authorization(peer)
     if by_user and auth.is_mailbox:
         effect = effect_for_audience(audience, peer.address)
-        return [PolicyDecision("allowed", effect, kinds[0], exempt=True) for kinds in items]
-    by_audience = peer.home.documents.get_derived(
-        "verdicts", dict[str, dict[tuple[str, ...], PolicyDecision]]
-    )
+        return [PolicyDecision("allowed", effect, kind, exempt=True) for kind in kinds]
+    by_audience = peer.home.documents.get_derived("verdicts", dict[str, dict[str, PolicyDecision]])
     cache = by_audience.setdefault(audience, {})
-    for kinds in items:
-        if kinds not in cache:
-            decisions = [_evaluate_kind(peer, auth, kind, audience) for kind in kinds]
-            cache[kinds] = max(decisions, key=lambda decision: STRICTNESS.index(decision.verdict))
-    return [cache[kinds] for kinds in items]
+    for kind in kinds:
+        if kind not in cache:
+            cache[kind] = _evaluate_kind(peer, auth, kind, audience)
+    return [cache[kind] for kind in kinds]
 
 
 def _evaluate_kind(

@@ -20,8 +20,9 @@ from functools import partial
 from os.path import join
 from typing import TYPE_CHECKING
 
+from peer.core.effective_documents import get_effective_document, load_effective_documents
 from peer.core.local_peer import LocalPeer
-from peer.governance import authorization, quotas, scan, withheld
+from peer.governance import admissions, authorization, document_texts, quotas, scan, withheld
 from peer.governance.authorization import (
     find_orphaned_documents,
     get_authorization,
@@ -133,7 +134,18 @@ def read_local_documents(peer: LocalPeer) -> list[str]:
                 if _may_change_trust(trust, document):
                     trust = get_authorization(peer).trust
         problems += round_problems
+    _decrypt_with_local_keys(peer)
     return problems
+
+
+def _decrypt_with_local_keys(peer: LocalPeer) -> None:
+    """Decrypt the texts of new documents without accessing the shared folder."""
+
+    def may_cross(stored: StoredDocument, folder: str) -> bool:
+        return scope_contains(stored.scope, peer.address) or _is_in_transit(peer, stored, folder)
+
+    document_texts.decrypt_with_own_keys(peer)
+    document_texts.decrypt_with_sibling_keys(peer, may_cross)
 
 
 def _find_documents_in_other_home(peer: LocalPeer, folder: str) -> dict[str, Callable[[], bytes]]:
@@ -274,11 +286,16 @@ def read_shared_documents(peer: LocalPeer, heads: Iterable[DocumentHead] = ()) -
         ):
             break  # Another round is needed only if a rejected document may now be accepted.
     withheld.prune_withheld(peer)
+    admissions.sync_admissions(peer)
+    admissions.read_lease_lists(peer)
     problems += [*round_problems, *document_scan.finish()]
+    _decrypt_with_local_keys(peer)
+    document_texts.decrypt_with_key_files(peer)
     auth = get_authorization(peer)
     if auth.member is not None and not auth.withheld_orders:
         with get_batching(peer.share).batch():
             _restore_missing_documents(peer, set(paths))
+            document_texts.restore_key_files(peer)
     _report_conflicting_versions(peer)
     _report_root_expiry(peer, auth.trust)
     return problems
@@ -347,6 +364,8 @@ def _ingest_bytes(peer: LocalPeer, trust: Trust, path: str, data: bytes) -> Inge
         document = verify_document_at(data, path, trust)
         quotas.check_quota(peer, document, trust)
     except RuleError as error:
+        if path in authorization.get_known_paths(peer.home):
+            return len(data), [], None  # Another process has stored it since the caller looked.
         # Void documents stay in the folder for audits, so finding one is not a problem.
         is_void = error.rule == "AUTH-28"
         digest = find_obsolete_digest(data, path, trust) if is_void else None
@@ -390,7 +409,7 @@ def _report_conflicting_root(peer: LocalPeer, data: bytes, error: RuleError) -> 
         return
     from peer.governance.verify_documents import find_conflicting_root
 
-    chain = authorization.load_effective_documents(peer.home, peer.identity.network).roots
+    chain = load_effective_documents(peer.home, peer.identity.network).roots
     conflicting = find_conflicting_root(
         data, [(digest, peer.home.documents.get(digest)) for digest in chain]
     )
@@ -471,9 +490,7 @@ def _report_conflicting_versions(peer: LocalPeer) -> None:
     """Open a problem for each document that lost to another with the same version number."""
     for type_, scope, number, digest in peer.home.documents.list_conflicts():
         type_name = type_.split("/")[1]
-        newest = authorization.get_effective_document(
-            peer.home, peer.identity.network, type_, scope
-        )
+        newest = get_effective_document(peer.home, peer.identity.network, type_, scope)
         if newest is None or newest.number != number or newest.hash == digest:
             continue
         with peer.home.transaction(durable=False):

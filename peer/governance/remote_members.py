@@ -13,11 +13,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from peer.governance.authorization import (
+from peer.core.effective_documents import (
     apply_revocations,
-    get_authorization,
     load_effective_documents,
+    load_signed_roster,
 )
+from peer.governance.authorization import get_authorization
 from peer.storage import state_keys
 from peer.storage.knowledge.relays import AlertProblem
 from soma_protocol import canonical, limits
@@ -29,7 +30,8 @@ from soma_protocol.governance.documents import (
     ROSTER,
     scope_contains,
 )
-from soma_registry import peer_folder
+from soma_protocol.governance.tickets import parse_admission
+from soma_registry import layout, peer_folder
 from soma_registry.batch import get_batching
 from soma_registry.interface import content_digest
 
@@ -47,6 +49,24 @@ def get_remote_member(peer: LocalPeer, address: str) -> Member | None:
     name, _, cluster = address.partition("@")
     roster = get_remote_roster(peer, cluster)
     return None if roster is None else roster.get_member(name)
+
+
+def find_encryption_key(peer: LocalPeer, address: str) -> str | None:
+    """Return the newest active encryption key of a local or remote member, if one is known.
+
+    Only signed rosters count, because a bridge could substitute any other key.
+    """
+    # Deferred: the prompt hook imports this module, and must not load `cryptography`.
+    from peer.core.encryption.keyring import find_member_key
+    from soma_protocol.file_encryption import can_encrypt
+
+    name = peer.short_name(address)
+    if "@" not in name:
+        own_cluster_key = find_member_key(peer, name)
+        return own_cluster_key if own_cluster_key and can_encrypt(own_cluster_key) else None
+    member = get_remote_member(peer, address)
+    keys = [key.encryption for key in (member.keys if member else ()) if key.state == "active"]
+    return next((key for key in reversed(keys) if key and can_encrypt(key)), None)
 
 
 def get_remote_roster(peer: LocalPeer, cluster: str) -> Roster | None:
@@ -256,6 +276,8 @@ def publish_remote_rosters(
     """
     state = peer.home.state
     source = remote.identity.cluster
+    if not peer.share.can_write(layout.roster_chain_path(peer.name, source)):
+        return
     routes = (
         route.split(">") for route in (state.get(state_keys.BRIDGE_ROUTES[peer.name]) or "").split()
     )
@@ -269,17 +291,18 @@ def publish_remote_rosters(
         peer.identity.cluster,
     }
     documents = _collect_chain_documents(remote)
-    documents_digest = content_digest(b"".join(documents))
+    admissions = _collect_admissions(remote)
+    documents_digest = content_digest(b"".join((*documents, *admissions)))
     publications: dict[state_keys.Key[str | None], str] = {}
     for cluster in (source, *sorted(indirect_clusters)):
         onward_chain = (
             None if cluster == source else remote.home.state.get(state_keys.REMOTE_ROSTER[cluster])
         )
         digest = content_digest(documents_digest + (onward_chain or b""))
-        publication = f"{digest.hex()} {state.age_days} {peer.identity.share}"
+        publication = f"{digest.hex()} {peer.share_stamp}"
         key = state_keys.PUBLISHED_ROSTER[f"{cluster} {source}"]
         if state.get(key) != publication:
-            _write_chain(peer, cluster, source, documents, onward_chain)
+            _write_chain(peer, cluster, source, documents, admissions, onward_chain)
             publications[key] = publication
 
     def record_outcome(is_durable: bool) -> None:
@@ -292,16 +315,29 @@ def publish_remote_rosters(
 
 
 def _write_chain(
-    peer: LocalPeer, cluster: str, source: str, documents: list[bytes], onward_chain: bytes | None
+    peer: LocalPeer,
+    cluster: str,
+    source: str,
+    documents: list[bytes],
+    admissions: list[bytes],
+    onward_chain: bytes | None,
 ) -> None:
     """Publish a cluster's chain, unless it is too large or leads back through the local cluster."""
     from soma_protocol.governance.remote_roster import build_roster_chain
 
     proofs = canonical.decode(onward_chain)["clusters"] if onward_chain else ()
     if all(proof["cluster"] != peer.identity.cluster for proof in proofs):
-        data = build_roster_chain(source, documents, onward_chain)
-        if len(data) <= limits.steward_bytes_max:
+        data = build_roster_chain(source, documents, onward_chain, admissions)
+        if len(data) <= limits.roster_chain_bytes_max:
             peer_folder.write_roster_chain(peer.share, peer.name, cluster, data)
+
+
+def _collect_admissions(peer: LocalPeer) -> list[bytes]:
+    """Return one admission of each peer that has used a ticket of the local roster."""
+    roster = load_signed_roster(peer.home, peer.identity.network, peer.identity.cluster)
+    tickets = roster.tickets if roster else None
+    stored = peer.home.documents.list_admissions(ticket.key for ticket in tickets or ())
+    return list({parse_admission(entry.data).joiner: entry.data for entry in stored}.values())
 
 
 def _collect_chain_documents(peer: LocalPeer) -> list[bytes]:

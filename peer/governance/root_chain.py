@@ -61,7 +61,7 @@ def fetch_root_chain(
     if pin is not None and not any(_matches_pin(root.hash, pin) for root in chain):
         raise WrongShareError(
             f"this network's root fingerprint is {format_root_fingerprint(last)}, not {pin}; check "
-            "the path or ask a steward"
+            "the path and the fingerprint for typos, or ask a steward"
         )
     return chain
 

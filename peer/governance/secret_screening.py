@@ -1,8 +1,8 @@
 """Keep secrets in known formats out of the items that other peers can read (SECRET-1).
 
-Everything in the shared folder that is not encrypted can be read by all members and by the folder's
-host. An item that a user or an agent writes is refused, so that it can be rewritten. An automatic
-item cannot be rewritten, so it is sent with its secrets masked.
+Encryption hides an item from the folder's host, but its readers keep it, show it to their agents
+and may pass it on. An item that a user or an agent writes is refused, so that it can be rewritten.
+An automatic item cannot be rewritten, so it is sent with its secrets masked.
 
 Only the local peer's own words are screened. Relays, votes and certificates repeat signed content
 that is already public, and task messages carry the user's code and commands unchanged.
@@ -19,7 +19,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import find_secret, mask_secrets
 from peer.governance.own_secrets import mask_own_secrets, refuse_own_secrets
 from soma_protocol.errors import SecretError
-from soma_protocol.messages import Body
+from soma_protocol.messages import Body, Insight
 from soma_protocol.records import replace
 
 BodyT = TypeVar("BodyT", bound=Body)
@@ -46,7 +46,7 @@ def refuse_secrets(caller: Caller, text: str, label: str) -> None:
     if is_user:
         remedy += " (--allow-secret overrides this check)"
     raise SecretError(
-        f"{label} seems to contain {description}, which anyone with access to the shared folder "
+        f"{label} seems to contain {description}, which other peers and their agents "
         "could read, so nothing was sent",
         remedy,
     )
@@ -61,7 +61,7 @@ def screen_body(
         peer: The sender, with its caller.
         body: The body.
         is_automatic: Whether to mask secrets instead of refusing them.
-        is_public: Whether it enters the shared folder unencrypted. Otherwise only this software's
+        is_public: Whether it leaves the home without `encrypt`. Otherwise only this software's
             own secrets count.
 
     Raises:
@@ -75,6 +75,9 @@ def screen_body(
     texts = [getattr(body, name, None) or "" for name in _TEXT_FIELDS]
     for name in _LIST_FIELDS:
         texts += getattr(body, name, ())
+    if isinstance(body, Insight):
+        texts += [*body.triggers.paths, *body.triggers.errors] if body.triggers else []
+        texts += [body.source.path or ""] if body.source else []
     label = "the message" if body.kind == "note" else f"the {body.kind}"
     refuse_own_secrets(peer, "\n".join(texts), label)
     if is_public:
@@ -98,6 +101,13 @@ def mask_body_secrets(body: BodyT, mask: Callable[[str], str] = mask_secrets) ->
         kept = tuple(entry for entry in entries if mask(entry) == entry)
         if len(kept) < len(entries):
             changes[name] = kept
+    if isinstance(body, Insight):
+        if triggers := body.triggers:
+            paths = tuple(glob for glob in triggers.paths if mask(glob) == glob)
+            errors = tuple(line for line in triggers.errors if mask(line) == line)
+            changes["triggers"] = replace(triggers, paths=paths, errors=errors)
+        if body.source and body.source.path and mask(body.source.path) != body.source.path:
+            changes["source"] = replace(body.source, path=None)
     return replace(body, **changes) if changes else body
 
 

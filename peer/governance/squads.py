@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from peer.core.effective_documents import load_effective_roster
 from peer.core.local_peer import LocalPeer
-from peer.governance.authorization import get_authorization, load_effective_roster
+from peer.governance.authorization import get_authorization
 from peer.storage import Home
 from peer.storage.paths import Identity
+from soma_protocol.governance.pools import derive_worker_prefix
+from soma_protocol.names import get_worker_pool
 
 
 def list_own_squads(peer: LocalPeer) -> tuple[str, ...]:
@@ -23,12 +26,21 @@ def load_own_squads(home: Home, identity: Identity) -> tuple[str, ...]:
 
 
 def list_squads_of(peer: LocalPeer, address: str) -> tuple[str, ...]:
-    """Return the squads of the peer with a full address; none unless it is an active member."""
+    """Return the squads of the peer with a full address; none unless it is an active member.
+
+    A former pool worker keeps its squad until the pool is cancelled, because other tasks build on
+    its commits (POOL-26).
+    """
     authorization = get_authorization(peer)
-    if not authorization.admits(address):
+    name = peer.short_name(address)
+    member = authorization.find_member(name)
+    if member is not None:
+        return member.squads if authorization.admits(address) else ()
+    roster = authorization.roster
+    pool = roster.get_pool(get_worker_pool(name)) if roster and "@" not in name else None
+    if pool is None or not name.startswith(derive_worker_prefix(pool.name, pool.key)):
         return ()
-    member = authorization.find_member(peer.short_name(address))
-    return () if member is None else member.squads
+    return (pool.squad,)
 
 
 def list_common_squads(peer: LocalPeer, addresses: Iterable[str]) -> tuple[str, ...]:
@@ -39,8 +51,29 @@ def list_common_squads(peer: LocalPeer, addresses: Iterable[str]) -> tuple[str, 
     )
 
 
+def is_pool_worker(address: str) -> bool:
+    """Return whether a short name or full address is that of a present or former pool worker."""
+    return bool(get_worker_pool(address))
+
+
+def list_squad_pools(peer: LocalPeer, squad: str) -> list[str]:
+    """Return the names of the unexpired pools whose workers run a squad's tasks."""
+    roster = get_authorization(peer).roster
+    pools = roster.pools if roster else None
+    return [
+        pool.name
+        for pool in pools or ()
+        if pool.squad == squad and peer.clock.wall_ms() < pool.until
+    ]
+
+
 def list_squad_members(peer: LocalPeer, squad: str) -> list[str]:
-    """Return the short names of a squad's active members, including the local peer."""
+    """Return the short names of a squad's active permanent members, including the local peer."""
+    return [name for name in list_squad_workers(peer, squad) if not is_pool_worker(name)]
+
+
+def list_squad_workers(peer: LocalPeer, squad: str) -> list[str]:
+    """Return the same as `list_squad_members`, together with the workers of the squad's pools."""
     roster = get_authorization(peer).roster
     members = roster.members if roster else ()
     return [member.name for member in members if member.active and squad in member.squads]

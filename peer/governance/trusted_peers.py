@@ -101,10 +101,7 @@ class TrustCircle:
             return address == self._address
         if key is not None:
             return member.get_key_state(key) in ("active", "retired")
-        return not any(
-            entry.state == "compromised" and not member.is_invitation_key(entry.key)
-            for entry in member.keys
-        )
+        return not any(entry.state == "compromised" for entry in member.keys)
 
 
 def is_trusted_name(peer: LocalPeer, name: str) -> bool:
@@ -146,22 +143,7 @@ def is_asked_for_untrusted_peer(peer: LocalPeer, item_id: str) -> bool:
     asker = None
     if item is not None and item.kind == "question":
         asker = canonical.decode(item.data).get("body", {}).get("asker")
-    elif item is not None and item.kind == "encrypted":
-        asker = _decrypt_asker(peer, peer.home.messages.get(item_id))
     return asker is not None and not is_trusted_name(peer, peer.short_name(asker))
-
-
-def _decrypt_asker(peer: LocalPeer, message: StoredMessage) -> str | None:
-    from peer.core.decryption import decrypt_for_peer
-    from soma_protocol.messages import Question, load_stored_item
-
-    if message.understood and message.has_content:
-        item = load_stored_item(message.data, understood=True)
-        with suppress(HomeError):  # A caller without the key cannot read the question either.
-            decrypted = decrypt_for_peer(peer, item, message.audience)
-            if decrypted and isinstance(decrypted.item.body, Question):
-                return decrypted.item.body.asker
-    return None
 
 
 def is_for_steward_only(peer: LocalPeer, author: str, audience: str, kind: str) -> bool:

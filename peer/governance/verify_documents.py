@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any
 
-from peer.governance.authorization import parse_stored_body
+from peer.core.effective_documents import parse_stored_body
 from peer.governance.quotas import UNVERSIONED_TYPES
 from peer.storage.governance.documents import StoredDocument
 from peer.storage.paths import START_AGAIN_REMEDY

@@ -17,8 +17,8 @@ from contextlib import suppress
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from peer.core.effective_documents import get_effective_document
 from peer.core.local_peer import LocalPeer
-from peer.governance import authorization
 from peer.governance.authorization import (
     get_authorization,
     get_head_signers,
@@ -83,7 +83,7 @@ def is_superseded(peer: LocalPeer, head: DocumentHead) -> bool:
     """Return whether the effective document is at least as new as the one that a head names."""
     if head.document_type == ORDER:
         return False
-    current = authorization.get_effective_document(
+    current = get_effective_document(
         peer.home, peer.identity.network, head.document_type, head.scope
     )
     return current is not None and current.number >= head.number

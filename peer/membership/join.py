@@ -1,24 +1,25 @@
 """Join or leave a network, and request a new key.
 
 These are the steps that a peer takes itself. A steward completes a join or a key change by
-admitting the key (`peer.stewards.admission`).
+admitting the key (`peer.stewards.admission`). With an invitation code, the ticket's admitter does
+so instead (`peer.membership.pending_join`).
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 
 from peer.core import keys, lock
 from peer.core.clock import Clock, Entropy
+from peer.core.effective_documents import apply_revocations
 from peer.core.git_remote.access import require_private
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.shared_folder import open_share
 from peer.delivery import key_state
 from peer.delivery.card import publish_card
 from peer.delivery.write_heartbeat import publish_heartbeat
-from peer.governance import authorization
 from peer.governance.authorization import get_authorization
 from peer.governance.pinning import (
     check_pinned_root,
@@ -28,12 +29,16 @@ from peer.governance.refresh import refresh_documents, verify_marker
 from peer.governance.relocation import NewLocation, find_new_location
 from peer.governance.root_chain import fetch_root_chain
 from peer.governance.verify_documents import verify_network_marker
+from peer.membership import pending_join
+from peer.membership.pending_join import JoinRefusedError, PendingJoin
+from peer.membership.tickets import build_request
 from peer.platform.shell import quote_argument
 from peer.stewards.catalog import build_catalog
 from peer.stewards.create_network import CreatedNetwork, create_cluster, create_network
-from peer.stewards.invitations import find_code_usage, parse_code
+from peer.stewards.invitations import InvitationCode, parse_code
 from peer.stewards.signing import SigningSession
 from peer.storage import Home, create_home, state_keys
+from peer.storage.join_files import REQUEST_FILE, is_joining
 from peer.storage.location import check_home_location
 from peer.storage.mail.quarantine import TRUST_DEPENDENT_RULES
 from peer.storage.paths import (
@@ -47,18 +52,18 @@ from peer.storage.paths import (
     normalize_share_path,
     read_identity,
     save_identity,
+    write_private,
 )
 from soma_protocol import limits, names
 from soma_protocol.errors import (
     HomeError,
-    HumanNeededError,
     RuleError,
     ShareError,
     ShareUnavailableError,
     UsageError,
     WrongShareError,
 )
-from soma_protocol.governance.documents import ROOT, ROSTER, Roster
+from soma_protocol.governance.documents import ROOT, ROSTER, Roster, Ticket
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.peer_documents import verify_card
 from soma_protocol.records import record, replace
@@ -80,9 +85,10 @@ class JoinResult:
         root: The fingerprint of the network's root.
         pinned: Whether the root was given by the user or already trusted by this peer, instead of
             being trusted on first use.
-        admit_command: The command that a steward must run, or None if the key is already admitted.
+        admit_command: The command that a steward must run, or None if there is no need for one.
         warning: A warning about the location of the home or the shared folder, if any.
         links: The clusters from which the invitation lets the peer forward knowledge.
+        pending: Set while the admitter of the invitation has not decided.
     """
 
     identity: Identity
@@ -92,6 +98,22 @@ class JoinResult:
     admit_command: str | None
     warning: str | None
     links: tuple[str, ...] = ()
+    pending: PendingJoin | None = None
+
+
+@record
+class VerifiedNetwork:
+    """A network that has been read from its shared folder, before anything is written.
+
+    Attributes:
+        identity: The joiner, with the folder's current location but without a key.
+    """
+
+    identity: Identity
+    share: Share
+    roots: Sequence[StewardDocument]
+    roster: Roster
+    warning: str | None
 
 
 def create_network_with_mailbox(
@@ -102,6 +124,8 @@ def create_network_with_mailbox(
     secret: keys.KeySecret,
     clock: Clock,
     entropy: Entropy,
+    *,
+    encrypted: bool = True,
 ) -> CreatedNetwork:
     """Create a network and join it with a mailbox: a peer that receives the steward's messages.
 
@@ -116,6 +140,7 @@ def create_network_with_mailbox(
         secret: The keychain secret or passphrase that encrypts the steward's key, if any.
         clock: The source of time.
         entropy: The source of randomness for the keys.
+        encrypted: Whether the network encrypts its files. This cannot be changed later.
     """
     created = create_network(
         home,
@@ -126,6 +151,7 @@ def create_network_with_mailbox(
         clock,
         entropy,
         mailbox_seed=entropy.random_bytes(limits.seed_bytes),
+        encrypted=encrypted,
     )
     join_network(home, share_path, steward, created.network, clock, entropy)
     return created
@@ -168,7 +194,6 @@ def join_network(
     seed: bytes | None = None,
     *,
     rekey: bool = False,
-    by_code: bool = False,
     for_link: bool = False,
 ) -> JoinResult:
     """Create a local identity and publish its join request in the shared folder. Idempotent.
@@ -182,7 +207,6 @@ def join_network(
         entropy: The source of randomness for new keys.
         seed: The seed of the peer's key, or None for a random one.
         rekey: Claim a name that is in use, because its home and key were lost.
-        by_code: `seed` comes from an invitation code, so the card also requests a new private key.
         for_link: Mark a new identity as the remote end of a link. An existing identity is
             unchanged.
 
@@ -191,6 +215,41 @@ def join_network(
         WrongShareError: The folder is not a network, or its root does not match `root`.
         ShareError: The shared folder cannot be written.
     """
+    if names.get_worker_pool(name):
+        raise UsageError(f"names like {name} are reserved for pool workers", "choose another")
+    network = verify_network(home, share_path, name, root, clock, entropy)
+    share = network.share
+    roster = network.roster
+    if not rekey:
+        _check_name_available(home, network.identity.share, share, roster, name, roster.network)
+    identity, folder = ensure_identity(home, network, entropy, seed, for_link=for_link)
+    signer = keys.load_key(folder)
+    with closing(create_database(folder, network, clock, entropy)) as database:
+        has_ticked = database.state.get(state_keys.TICK) > 0
+        register_peer(identity, database, share, signer, clock, keys.load_next_key(folder))
+        if rekey or is_joining(folder):
+            peer = open_peer(folder, identity, clock=clock, entropy=entropy, home=database)
+            # The home must learn that the name has another key to suggest the right command.
+            refresh_documents(peer)
+            try:
+                pending_join.check_join(peer)
+            except JoinRefusedError:
+                pending_join.forget_request(peer)
+    fingerprint = format_fingerprint(compute_fingerprint(signer.public))
+    return JoinResult(
+        identity,
+        fingerprint,
+        format_root_fingerprint(network.roots[-1].hash),
+        pinned=root is not None or has_ticked,
+        admit_command=_build_admit_command(roster, name, signer.key, fingerprint),
+        warning=network.warning,
+    )
+
+
+def verify_network(
+    home: str, share_path: str, name: str, root: str | None, clock: Clock, entropy: Entropy
+) -> VerifiedNetwork:
+    """Verify a shared folder against a root fingerprint, and follow a move."""
     _check_peer_name(name)
     path = normalize_share_path(share_path)
     share = open_share(path, name, entropy, home=home)
@@ -210,39 +269,14 @@ def join_network(
         share = relocated.share
         warning = check_home_location(home, path)
         roster = replace(_load_verified_roster(share, roots, cluster, clock), share=path)
-    if by_code:
-        _check_code_unused(
-            home, share, roster, relocated.identity if relocated else requested, seed
-        )
-    elif not rekey:
-        _check_name_available(home, path, share, roster, name, first_root.hash)
-    identity, folder = _ensure_identity(
-        home, path, name, roster, first_root.hash, entropy, seed, for_link=for_link
-    )
-    signer = keys.load_key(folder)
-    invited = by_code and seed is not None and signer.key == Signer(seed).key
-    if invited and keys.load_next_key(folder) is None:
-        keys.store_key(folder, entropy.random_bytes(limits.seed_bytes), keys.NEXT_KEY_FILE)
-    _relocate_mailbox_steward(home, identity, path, roster)
-    peer_home = create_home(os.path.join(folder, DATABASE_FILE), entropy.random_bytes)
-    has_ticked = peer_home.state.get(state_keys.TICK) > 0
-    _store_roots(peer_home, roots, clock)
-    if invited:
-        with peer_home.transaction():
-            peer_home.state.put_all({state_keys.USES_INVITATION_KEY: 1, state_keys.WAS_INVITED: 1})
-    register_peer(identity, peer_home, share, signer, clock, keys.load_next_key(folder))
-    if rekey:  # The home must learn that the name has another key to suggest the right command.
-        refresh_documents(open_peer(folder, identity, clock=clock, entropy=entropy, home=peer_home))
-    peer_home.close()
-    fingerprint = format_fingerprint(compute_fingerprint(signer.public))
-    return JoinResult(
-        identity,
-        fingerprint,
-        format_root_fingerprint(roots[-1].hash),
-        pinned=root is not None or has_ticked,
-        admit_command=_build_admit_command(roster, name, signer.key, fingerprint),
-        warning=warning,
-    )
+    return VerifiedNetwork(replace(requested, share=path), share, roots, roster, warning)
+
+
+def create_database(folder: str, network: VerifiedNetwork, clock: Clock, entropy: Entropy) -> Home:
+    """Create or open the database in a peer's directory, and pin the network's roots in it."""
+    database = create_home(os.path.join(folder, DATABASE_FILE), entropy.random_bytes)
+    _store_roots(database, network.roots, clock)
+    return database
 
 
 def _store_roots(home: Home, roots: Sequence[StewardDocument], clock: Clock) -> None:
@@ -307,67 +341,91 @@ def _build_admit_command(roster: Roster, name: str, key: str, key_fingerprint: s
 
 
 def join_by_code(
-    home: str, share_path: str, text: str, clock: Clock, entropy: Entropy
+    home: str,
+    share_path: str,
+    text: str,
+    clock: Clock,
+    entropy: Entropy,
+    on_wait: Callable[[str], object] = str,
 ) -> JoinResult:
-    """Join a network as the member that an invitation code from `peer member invite` stands for.
+    """Ask to join with an invitation code, and wait briefly if its admitter runs. Idempotent.
+
+    The peer's first tick after its admission completes the join. Peers of this home whose earlier
+    codes were refused are deleted.
 
     Args:
         home: The `PEER_HOME` directory.
         share_path: The location of the shared folder, whose root must match the code.
         text: The invitation code.
         clock: The source of time.
-        entropy: The source of randomness for the peer's own key.
+        entropy: The source of randomness for the peer's key.
+        on_wait: Receives a progress text while the function waits.
 
     Raises:
         UsageError: The code is malformed.
-        HumanNeededError: The code has expired or was used by another home.
+        JoinRefusedError: The code has expired, was cancelled or was used by another home.
     """
     code = parse_code(text)
-    if clock.wall_ms() >= code.expires_ms and not list_identities(home, "peers", code.name):
-        raise HumanNeededError(
-            f"the invitation code for {code.name} has expired; ask a steward to run `peer member "
-            f"invite {code.name}` again"
-        )
-    joined = join_network(
-        home, share_path, code.name, code.root, clock, entropy, code.seed, by_code=True
+    network = verify_network(home, share_path, code.name, code.root, clock, entropy)
+    folder = get_identity_dir(home, "peers", network.identity.address, network.identity.network)
+    member = network.roster.get_member(code.name)
+    own_keys = keys.list_public_keys(folder) if os.path.exists(folder) else []
+    if member is not None and "active" in map(member.get_key_state, own_keys):
+        joined = join_network(home, share_path, code.name, code.root, clock, entropy)
+        return replace(joined, admit_command=None, links=linked_clusters(member.roles))
+    links = linked_clusters(_find_usable_ticket(network, code, clock.wall_ms()).roles)
+    for refused in pending_join.list_refused_peers(home):
+        if refused[0] != folder:
+            pending_join.discard_peer(*refused)
+    # The identity comes last, so that a kill never leaves a peer without its request or database.
+    signer = _store_request(folder, network, code, entropy)
+    with closing(create_database(folder, network, clock, entropy)) as database:
+        with database.transaction():
+            database.state.delete(state_keys.HAS_LEFT)
+        identity, _ = ensure_identity(home, network, entropy, None, for_link=bool(links))
+        peer = open_peer(folder, identity, clock=clock, entropy=entropy, home=database)
+        pending = pending_join.wait_for_admission(peer, on_wait)
+    return JoinResult(
+        identity,
+        format_fingerprint(compute_fingerprint(signer.public)),
+        format_root_fingerprint(network.roots[-1].hash),
+        pinned=True,
+        admit_command=None,
+        warning=network.warning,
+        links=links,
+        pending=pending,
     )
-    folder = get_identity_dir(home, "peers", joined.identity.address, joined.identity.network)
-    peer = open_peer(folder, joined.identity, clock=clock, entropy=entropy)
-    with closing(peer.home):
-        refresh_documents(peer)  # The home should know before its first tick that it is admitted.
-        member = get_authorization(peer).member
-    links = linked_clusters(member.roles if member else ())
-    if links:
-        save_identity(home, "peers", replace(joined.identity, for_link=True))
-    return replace(joined, links=links)
 
 
-def _check_code_unused(
-    home: str, share: Share, roster: Roster, invitee: Identity, seed: bytes | None
-) -> None:
-    """Check that an invitation key is active and that no other home has used it.
+def _find_usable_ticket(network: VerifiedNetwork, code: InvitationCode, now_ms: int) -> Ticket:
+    """Return a code's ticket, or raise `JoinRefusedError` if a request would be in vain."""
+    member = network.roster.get_member(code.name)
+    if member is not None and member.active:
+        raise JoinRefusedError(code.name, "used")
+    ticket = network.roster.get_ticket(code.name)
+    if ticket is None or ticket.key != code.signer.key:
+        raise JoinRefusedError(code.name, "expired" if now_ms >= code.expires_ms else "unknown")
+    admitter = network.roster.get_member(ticket.admitter)
+    if admitter is None or admitter.get_key_state(ticket.admitter_key) != "active":
+        raise JoinRefusedError(code.name, "cancelled")
+    pending_join.check_ticket(network.share, network.identity, ticket, now_ms)
+    return ticket
 
-    Raises:
-        HumanNeededError: The roster does not list the key, or another home has used it.
-    """
-    assert seed is not None
-    name = invitee.name
-    key = Signer(seed).key
-    folder = get_identity_dir(home, "peers", invitee.address, invitee.network)
-    if os.path.exists(folder) and key in keys.list_public_keys(folder):
-        return  # This home used the code earlier.
-    member = roster.get_member(name)
-    state = None if member is None else member.get_key_state(key)
-    if state is None:
-        raise HumanNeededError(
-            f"the invitation code for {name} has expired or still needs other stewards' "
-            f"signatures; ask a steward, who can issue a new one with `peer member invite {name}`"
-        )
-    if state != "active" or find_code_usage(share, replace(invitee, key=key)) is not None:
-        raise HumanNeededError(
-            f"this invitation code was already used to join as {name}; if that was not you, ask a "
-            f"steward to run `peer member revoke {name}` and invite you again"
-        )
+
+def _store_request(
+    folder: str, network: VerifiedNetwork, code: InvitationCode, entropy: Entropy
+) -> Signer:
+    """Sign and store a request, and return its key. A removed member asks for a new key."""
+    signer = _ensure_key(folder, entropy, None)
+    former = network.roster.get_member(code.name)
+    if former is not None and former.get_key_state(signer.key) is not None:
+        # An older pending key may have been stolen together with the current one.
+        signer = keys.load_next_key(folder) or signer
+        if pending_join.load_request(folder) != build_request(code, network.identity, signer):
+            seed = entropy.random_bytes(limits.seed_bytes)
+            signer = keys.store_key(folder, seed, keys.NEXT_KEY_FILE)
+    write_private(os.path.join(folder, REQUEST_FILE), build_request(code, network.identity, signer))
+    return signer
 
 
 def _find_name_conflict(
@@ -531,47 +589,34 @@ def _load_verified_roster(
             f"NETWORK.json names the cluster {cluster}, but the folder has no signed roster for "
             "it; ask a steward"
         )
-    assert isinstance(document.body, Roster)
-    roster = catalog.trust.resolve_location(document.body)
-    return authorization.apply_revocations(catalog.trust, roster)
+    roster = catalog.trust.resolve_location(catalog.apply_admissions(document.body))
+    return apply_revocations(catalog.trust, roster)
 
 
-def _ensure_identity(
-    home: str,
-    path: str,
-    name: str,
-    roster: Roster,
-    network: str,
-    entropy: Entropy,
-    seed: bytes | None,
-    *,
-    for_link: bool = False,
+def ensure_identity(
+    home: str, network: VerifiedNetwork, entropy: Entropy, seed: bytes | None, *, for_link: bool
 ) -> tuple[Identity, str]:
     """Load or create an identity and return it with its directory. Never replaces a key."""
-    folder = get_identity_dir(home, "peers", f"{name}@{roster.cluster}", network)
+    requested = network.identity
+    folder = get_identity_dir(home, "peers", requested.address, requested.network)
     existing = _read_existing_identity(folder)
-    if existing is not None:
-        signer = keys.load_key(folder)
-        if existing.network != network or existing.key != signer.key:
-            raise HomeError(f"{folder} belongs to another network or key; use another --home")
-    else:
-        make_private_folder(folder)
-        if os.path.exists(os.path.join(folder, "key")):
-            signer = keys.load_key(folder)  # An earlier join was interrupted.
-        else:
-            signer = keys.store_key(folder, seed or entropy.random_bytes(32))
+    signer = _ensure_key(folder, entropy, seed)
     if existing is None:
-        existing = Identity(
-            name=name,
-            cluster=roster.cluster,
-            network=network,
-            share=path,
-            key=signer.key,
-            for_link=for_link,
-        )
-    identity = existing.with_share(path, roster.share)
+        existing = replace(requested, key=signer.key, for_link=for_link)
+    elif (existing.network, existing.key) != (requested.network, signer.key):
+        raise HomeError(f"{folder} belongs to another network or key; use another --home")
+    identity = existing.with_share(requested.share, network.roster.share)
     save_identity(home, "peers", identity)
+    _relocate_mailbox_steward(home, identity, requested.share, network.roster)
     return identity, folder
+
+
+def _ensure_key(folder: str, entropy: Entropy, seed: bytes | None) -> Signer:
+    """Return the key of an existing peer or of an interrupted join, or else create one."""
+    if any(os.path.exists(os.path.join(folder, name)) for name in ("key", "identity.json")):
+        return keys.load_key(folder)
+    make_private_folder(folder)
+    return keys.store_key(folder, seed or entropy.random_bytes(limits.seed_bytes))
 
 
 def _read_existing_identity(folder: str) -> Identity | None:

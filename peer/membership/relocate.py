@@ -12,6 +12,7 @@ from peer.delivery.card import publish_card
 from peer.delivery.key_state import load_pending_key
 from peer.governance.authorization import get_authorization
 from peer.governance.relocation import find_new_location, relocate_stewards
+from peer.storage.join_files import is_joining
 from peer.storage.paths import get_home_root, save_identity
 from soma_protocol.errors import ShareUnavailableError
 from soma_registry import peer_folder
@@ -42,18 +43,19 @@ def follow_relocation(peer: LocalPeer) -> bool:
         peer.home.problems.resolve("relocation", now)
     if location is None or peer.folder is None:
         return False
-    # The card must repeat a pending key request. Without it, an invited peer disputes its own code.
+    # The card must repeat a pending key request.
     pending_key = load_pending_key(peer)
-    with get_batching(location.share).batch():
-        peer_folder.ensure_peer_folders(location.share, peer.name)
-        publish_card(location.identity, location.share, peer.signer, peer.clock, pending_key)
+    if not is_joining(peer.folder):
+        with get_batching(location.share).batch():
+            peer_folder.ensure_peer_folders(location.share, peer.name)
+            publish_card(location.identity, location.share, peer.signer, peer.clock, pending_key)
     home = get_home_root(peer.folder)
     relocate_stewards(home, previous, location.identity.share)
     save_identity(home, "peers", location.identity)
     peer.identity = location.identity
-    if isinstance(peer.share, WatchdogShare):
-        peer.share.switch_backend(location.share)
+    if isinstance(peer.raw_share, WatchdogShare):
+        peer.raw_share.switch_backend(location.share)
     else:
-        peer.share = location.share
+        peer.raw_share = location.share
     peer.last_polled_ms.clear()
     return True

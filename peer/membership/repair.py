@@ -12,7 +12,8 @@ from __future__ import annotations
 import os
 import sqlite3
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 
 from peer.core import keys, lock
@@ -26,7 +27,7 @@ from peer.delivery.key_state import load_pending_key
 from peer.delivery.local_epochs import EpochHistory, load_epoch_history, start_new_epoch
 from peer.governance.refresh import refresh_documents
 from peer.governance.verify_documents import verify_network_marker
-from peer.storage import create_home, open_home, state_keys
+from peer.storage import Home, create_home, open_home, state_keys
 from peer.storage.database import Database
 from peer.storage.paths import (
     DATABASE_FILE,
@@ -42,6 +43,7 @@ from soma_protocol.errors import (
     HomeError,
     MissingError,
     OversizedError,
+    ShareError,
     SpecialFileError,
     UsageError,
     WrongShareError,
@@ -49,6 +51,7 @@ from soma_protocol.errors import (
 from soma_protocol.records import record
 from soma_registry import layout, peer_folder, steward_documents
 from soma_registry.batch import get_batching
+from soma_registry.read_only import ReadOnlyShare
 
 _RESCUED_SUFFIX = ".rescued"
 # These errors may go away on a retry, so they never justify discarding data.
@@ -153,23 +156,37 @@ def _restore_marker(peer: LocalPeer, *, may_replace_network: bool) -> None:
     peer.share.write(layout.MARKER, marker)
 
 
+def _fetch_history(
+    folder: str, identity: Identity, home: Home, clock: Clock, entropy: Entropy
+) -> EpochHistory:
+    """Read the peer's own files, after loading the rosters whose keys the home may lack."""
+    share = open_share(identity.share, identity.name, entropy, home=get_home_root(folder))
+    signer = keys.DeferredSigner(identity.key, partial(keys.load_key, folder))
+    reader = LocalPeer(identity, home, ReadOnlyShare(share), signer, clock, entropy, folder)
+    with get_batching(share).snapshot():
+        with suppress(ShareError):
+            refresh_documents(reader)
+        return load_epoch_history(reader.share, identity, keys.list_public_keys(folder))
+
+
 def _repair_database(
     folder: str, identity: Identity, clock: Clock, entropy: Entropy
 ) -> RepairResult:
     """Start a new epoch in the existing database, or rebuild it if it is corrupt."""
     path = os.path.join(folder, DATABASE_FILE)
-    share = open_share(identity.share, identity.name, entropy, home=get_home_root(folder))
-    history = load_epoch_history(share, identity, keys.list_public_keys(folder))
     try:
         if not os.path.exists(path) and os.path.exists(path + _RESCUED_SUFFIX):
             # An earlier repair crashed between two renames; its copy is complete.
             _swap_in_rescued(path)
         with closing(open_home(path)) as home:
             home.db.check_integrity()
+            history = _fetch_history(folder, identity, home, clock, entropy)
             epoch, requeued = start_new_epoch(home, history, clock, entropy)
             return RepairResult(epoch, requeued, None, None)
     except DamagedHomeError:
         pass  # Release the exception first: Windows cannot rename a file that it keeps open.
+    with closing(create_home(":memory:", bytes)) as scratch:
+        history = _fetch_history(folder, identity, scratch, clock, entropy)
     return _rebuild_database(path, history, clock, entropy)
 
 

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from typing import Any, Literal
 
 from peer.core import keys
-from peer.governance.authorization import apply_revocations
+from peer.core.effective_documents import apply_revocations
 from peer.platform.shell import quote_argument
 from peer.stewards.catalog import DocumentCatalog
 from peer.stewards.describe import format_key_fingerprint
-from peer.stewards.signing import SigningSession, get_roster_and_draft
+from peer.stewards.known_admissions import iter_local_peers
+from peer.stewards.signing import SigningSession, get_roster_and_draft, load_admitted_roster
 from peer.storage.paths import list_identities
 from soma_protocol import limits, names
 from soma_protocol.errors import (
@@ -31,8 +32,10 @@ from soma_protocol.governance.documents import (
     Member,
     MemberKey,
     Roster,
+    Ticket,
     scope_contains,
 )
+from soma_protocol.governance.tickets import get_admitter_state
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.peer_documents import Card, find_predecessor_key, verify_card
 from soma_protocol.signing import is_same_fingerprint, normalize_fingerprint
@@ -69,6 +72,18 @@ def fetch_applicant_card(signing: SigningSession, name: str) -> Card:
         raise NotFoundError(
             f"the identity card of {name} is invalid ({error}); have it run `peer join` again"
         ) from error
+
+
+def _find_card(signing: SigningSession, name: str, member: Member | None) -> Card:
+    """Return a peer's card, or a stand-in for an invited member that has not published one yet."""
+    try:
+        return fetch_applicant_card(signing, name)
+    except NotFoundError as error:
+        if member is None or not member.active or not isinstance(error.__cause__, MissingError):
+            raise
+    key = next(entry.key for entry in member.keys if entry.state == "active")
+    steward = signing.identity
+    return Card(network=steward.network, name=name, cluster=steward.cluster, key=key, at=0)
 
 
 def admit_peer(
@@ -115,7 +130,9 @@ def admit_peer(
     """
     # This rejects a shared folder of another network before the card is read.
     catalog = signing.load_catalog()
-    card = fetch_applicant_card(signing, name)
+    current, draft = get_roster_and_draft(signing, catalog)
+    member = get_valid_member(catalog, draft, name)
+    card = _find_card(signing, name, None if reuse or rekey or compromised else member)
     fingerprint = format_key_fingerprint(card.key)
     if expected_fingerprint is not None and not is_same_fingerprint(
         expected_fingerprint, fingerprint
@@ -124,8 +141,6 @@ def admit_peer(
             f"the identity card of {name} has the fingerprint {fingerprint}, not "
             f"{expected_fingerprint}; ask its owner for the correct one"
         )
-    current, draft = get_roster_and_draft(signing, catalog)
-    member = get_valid_member(catalog, draft, name)
     if member is None:
         _check_name_distinct(name, draft, confirm_similar_name)
     key_change: KeyChange = None
@@ -149,11 +164,8 @@ def admit_peer(
         linked = linked if root is None else add_linked_root(draft, link, root)
     if (updated, linked) == (member, draft.linked):
         signing.restore_missing()
-        assert isinstance(current.body, Roster)
-        if (get_valid_member(catalog, current.body, name), current.body.linked) != (
-            updated,
-            linked,
-        ):
+        effective = catalog.apply_admissions(current.body)
+        if (get_valid_member(catalog, effective, name), effective.linked) != (updated, linked):
             raise signing.make_waiting_error(draft)
         return draft, False
     draft = replace(draft, linked=linked)
@@ -197,23 +209,51 @@ def unlink_cluster(signing: SigningSession, cluster: str) -> tuple[list[str], bo
     return change_roles(signing, lambda member: remove_role(member, role), unlinked=cluster)
 
 
+def list_foreign_guests(signing: SigningSession, candidates: Collection[str]) -> list[str]:
+    """Return those candidates that are active members of another home, and have no role."""
+    roster = apply_revocations(signing.load_catalog().trust, load_admitted_roster(signing))
+    return [
+        member.name
+        for member in roster.members
+        if member.name in candidates and member.active and not member.roles
+        if not any(_is_local_key(signing, entry.key) for entry in member.keys)
+    ]
+
+
 def change_roles(
     signing: SigningSession, change: Callable[[Member], Member], *, unlinked: str = ""
 ) -> tuple[list[str], bool]:
-    """Sign the result of applying `change` to every member; return the changed names and a flag."""
-    current, draft = get_roster_and_draft(signing, signing.load_catalog())
-    changed = {
-        member.name: updated for member in draft.members if (updated := change(member)) != member
-    }
+    """Apply `change` to every member and invitation, and sign; return the names and a flag."""
+    catalog = signing.load_catalog()
+    current, draft = get_roster_and_draft(signing, catalog)
+    updated, changed = _apply_role_change(draft, change)
     if changed:
+        if unlinked:  # The invitation of a mere bridge would still admit the other cluster's peer.
+            kept = [
+                each for each in updated.tickets or () if each.roles or each.name not in changed
+            ]
+            updated = replace(updated, tickets=tuple(kept) or None)
         links = tuple(link for link in draft.linked or () if link.cluster != unlinked)
-        sign_member_changes(signing, current, replace(draft, linked=links or None), changed)
+        sign_next_roster(signing, current, updated, linked=links or None)
     else:
         signing.restore_missing()
-        assert isinstance(current.body, Roster)
-        if any(change(member) != member for member in current.body.members):
+        if _apply_role_change(catalog.apply_admissions(current.body), change)[1]:
             raise signing.make_waiting_error(draft)
-    return list(changed), bool(changed)
+    return changed, bool(changed)
+
+
+def _apply_role_change(
+    roster: Roster, change: Callable[[Member], Member]
+) -> tuple[Roster, list[str]]:
+    """Return a roster with changed roles, and the names of the affected members and invitations."""
+    members = tuple(map(change, roster.members))
+    tickets = tuple(
+        replace(ticket, roles=change(Member(name=ticket.name, keys=(), roles=ticket.roles)).roles)
+        for ticket in roster.tickets or ()
+    )
+    changed = {member.name for member in set(members).difference(roster.members)}
+    changed |= {ticket.name for ticket in set(tickets).difference(roster.tickets or ())}
+    return replace(roster, members=members, tickets=tickets or None), sorted(changed)
 
 
 def get_valid_member(catalog: DocumentCatalog, roster: Roster, name: str) -> Member | None:
@@ -248,6 +288,26 @@ def sign_member_changes(
     )
 
 
+def absorb_admissions(signing: SigningSession) -> None:
+    """Sign a roster that lists the peers that have joined by invitation, if there are any.
+
+    Raises:
+        WaitingError: Other stewards must also sign.
+    """
+
+    def attempt() -> tuple[None, bool]:
+        catalog = signing.load_catalog()
+        current, draft = get_roster_and_draft(signing, catalog)
+        if (current.type, current.scope) in catalog.effective.unauthorized:
+            return None, False  # A revoked steward's members must not gain another signature.
+        has_joiners = catalog.apply_admissions(current.body) != current.body
+        if has_joiners:
+            sign_next_roster(signing, current, draft)
+        return None, has_joiners
+
+    signing.retry_on_conflict(attempt)
+
+
 def sign_next_roster(
     signing: SigningSession, current: StewardDocument, draft: Roster, **changes: Any
 ) -> Roster:
@@ -280,7 +340,31 @@ def build_next_roster(
             "the roster was written by a newer release; upgrade soma-network before changing it"
         )
     version, prev = signing.get_next_version(current)
-    return replace(draft, version=version, prev=prev, at=signing.clock.wall_ms(), **changes)
+    roster = replace(draft, version=version, prev=prev, at=signing.clock.wall_ms(), **changes)
+    pools = tuple(pool for pool in roster.pools or () if roster.at < pool.until)
+    return replace(
+        roster, tickets=_list_usable_tickets(signing, roster) or None, pools=pools or None
+    )
+
+
+def _list_usable_tickets(signing: SigningSession, roster: Roster) -> tuple[Ticket, ...]:
+    """Return the tickets that a new roster keeps open.
+
+    An expired ticket is closed only in its admitter's home. Elsewhere, its admission may merely
+    not have arrived, and closing it would remove a member.
+    """
+    if not roster.tickets:
+        return ()
+    trust = signing.load_catalog().trust
+    local_keys = {identity.key for identity, _ in iter_local_peers(signing.home, roster)}
+    active_names = {member.name for member in roster.members if member.active}
+    return tuple(
+        ticket
+        for ticket in roster.tickets
+        if ticket.name not in active_names
+        and get_admitter_state(ticket, roster, trust) == "active"
+        and (roster.at < ticket.until or ticket.admitter_key not in local_keys)
+    )
 
 
 def _check_name_distinct(

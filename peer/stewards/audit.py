@@ -25,10 +25,16 @@ from peer.stewards.catalog import (
     build_catalog,
     signing_order_key,
 )
-from peer.stewards.describe import collect_labels, describe_document, describe_new_version
+from peer.stewards.describe import (
+    collect_labels,
+    describe_admissions,
+    describe_document,
+    describe_new_version,
+)
 from peer.stewards.document_cache import DocumentCache, VerifiedDocuments
 from peer.stewards.history import decode_pack_at
 from peer.stewards.store import FolderArchive
+from peer.stewards.texts import TextKeys
 from peer.storage import Home, open_home_in
 from peer.storage.paths import Identity, list_identities
 from soma_protocol.errors import HomeError, NotFoundError, RuleError, ShareError
@@ -92,7 +98,13 @@ def read_steward_archives(folder: str, network: str) -> Iterator[bytes]:
 
 
 def read_history(
-    share: Share, network: str, now_ms: int, homes: OpenHomes = (), archived: Iterable[bytes] = ()
+    share: Share,
+    network: str,
+    now_ms: int,
+    homes: OpenHomes = (),
+    archived: Iterable[bytes] = (),
+    *,
+    home_root: str = "",
 ) -> AuditHistory:
     """Verify every steward document in the shared folder and return the audit history.
 
@@ -102,6 +114,7 @@ def read_history(
         now_ms: The wall-clock time.
         homes: Local homes, used to describe decisions and to detect deleted documents.
         archived: Documents from local stewards' archives, also used to detect deletions.
+        home_root: The `PEER_HOME` directory whose peers' keys decrypt goals and reasons.
 
     Raises:
         ShareError: The shared folder cannot be read or belongs to another network.
@@ -115,6 +128,7 @@ def read_history(
     catalog = build_catalog(roots, share, first_root, now_ms)
     trusts = catalog.list_former_trusts()
     reader = _HistoryReader(share, trusts)
+    reader.documents.cache.decrypt = TextKeys(catalog, home_root, share, ()).decrypt
     reader.add_file(lambda: first_root.data)
     paths = list(steward_documents.iter_document_paths(share))
     problems = [
@@ -367,6 +381,11 @@ def _format_row(
 ) -> dict[str, Any]:
     """Return the JSON row that describes one document."""
     subject = subjects.get(document.body.subject) if isinstance(document.body, Decision) else None
+    if (
+        isinstance(roster := document.body, Roster)
+        and document.hash in catalog.effective.newest.values()
+    ):
+        lines = [*lines, *describe_admissions(roster, catalog.apply_admissions(roster))]
     return {
         "at": format_timestamp(document.body.at),
         "document": document.type.split("/")[1],

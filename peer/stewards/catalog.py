@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from peer.governance.quotas import StewardQuota
 from peer.stewards.document_cache import CachedFile, DocumentCache, VerifiedDocuments
+from peer.stewards.known_admissions import KnownAdmissions
 from soma_protocol import limits
 from soma_protocol.errors import RuleError, ShareError, ShareUnavailableError
 from soma_protocol.governance.documents import (
@@ -27,6 +28,7 @@ from soma_protocol.governance.documents import (
     ROOT,
     Delegation,
     Root,
+    Roster,
     scope_contains,
 )
 from soma_protocol.governance.effective import (
@@ -35,8 +37,10 @@ from soma_protocol.governance.effective import (
     EffectiveDocuments,
     compute_effective_documents,
 )
+from soma_protocol.governance.tickets import apply_admissions
 from soma_protocol.governance.trust import (
     SignedDelegation,
+    StewardBody,
     Trust,
     build_historical_trust,
     build_root_trust,
@@ -69,6 +73,7 @@ class DocumentCatalog:
         effective: The documents that are effective now.
         files: Every readable file, including partially signed documents.
         cache: The bytes of those files.
+        admissions: The admissions for the rosters' tickets.
         unconfirmed_halts: The digests of halts and pauses whose signers are no longer authorized,
             and that this steward did not see while they were. Peers may be obeying them, so they
             can be lifted, but no root keeps them.
@@ -78,6 +83,7 @@ class DocumentCatalog:
     effective: EffectiveDocuments
     files: tuple[CachedFile, ...]
     cache: DocumentCache
+    admissions: KnownAdmissions
     unconfirmed_halts: frozenset[str] = frozenset()
     _merged: list[_MergedParts] = field(init=False, default_factory=list, compare=False)
 
@@ -114,6 +120,11 @@ class DocumentCatalog:
         digest = self.effective.newest.get((type_, scope))
         return None if digest is None else self.documents[digest]
 
+    def apply_admissions(self, roster: StewardBody) -> Roster:
+        """Return a roster's body with the peers that have used its tickets as members."""
+        assert isinstance(roster, Roster)
+        return apply_admissions(roster, self.admissions.list_for(roster), self.trust)
+
     def iter_cluster_documents(self, cluster: str) -> Iterator[StewardDocument]:
         """Iterate over the verified documents whose scope covers a whole cluster."""
         summaries = self.documents.list_summaries()
@@ -144,7 +155,9 @@ def _classify_parts(catalog: DocumentCatalog, trust: Trust) -> _MergedParts:
         else:
             is_relevant = part.hash not in trust.kept and part.keys != keys_by_digest.get(part.hash)
         if is_relevant and quota.try_charge(part.keys, len(part.data)):
-            (merged.incomplete if is_incomplete else merged.ready).append(part)
+            (merged.incomplete if is_incomplete else merged.ready).append(
+                catalog.cache.decrypt(part)
+            )
     merged.incomplete.sort(key=signing_order_key)
     merged.ready.sort(key=signing_order_key)
     return merged
@@ -191,6 +204,7 @@ def build_catalog(
     files: Iterable[bytes] = (),
     *,
     previous: DocumentCache | None = None,
+    home: str = "",
 ) -> DocumentCatalog:
     """Verify all steward documents in an archive, the shared folder and extra files.
 
@@ -202,6 +216,7 @@ def build_catalog(
         now_ms: The wall-clock time.
         files: Documents that arrived by other means, such as a USB stick.
         previous: An earlier catalog's cache, so that unchanged rosters are not verified again.
+        home: A `PEER_HOME` whose peers may know admissions that the shared folder lacks.
     """
     cache = DocumentCache(previous)
     paths = iter(()) if share is None else steward_documents.iter_document_paths(share)
@@ -257,15 +272,11 @@ def build_catalog(
         if file.is_halt:  # Peers that saw a halt obey it even after its signer lost authority.
             add_if_formerly_valid(documents, file, former_trusts)
     effective = _compute_effective(documents, first_root.hash, now_ms)
-    part_files = (
-        ()
-        if share is None
-        else _cache_shared_files(share, steward_documents.iter_partial_document_paths(share), cache)
-    )
+    part_paths = () if share is None else steward_documents.iter_partial_document_paths(share)
+    part_files = _cache_shared_files(share, part_paths, cache)
     all_files = (*shared_files.values(), *archived_files.values(), *part_files)
-    return DocumentCatalog(
-        documents, effective, all_files, cache, frozenset(documents.keys() - confirmed)
-    )
+    admissions, unconfirmed = KnownAdmissions(share, home), frozenset(documents.keys() - confirmed)
+    return DocumentCatalog(documents, effective, all_files, cache, admissions, unconfirmed)
 
 
 def _file_sort_key(file: CachedFile) -> tuple[str, bytes]:

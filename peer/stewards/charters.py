@@ -7,21 +7,32 @@ goal id is never reused for a different goal, because announcements refer to goa
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+from peer.stewards.admission import absorb_admissions
 from peer.stewards.catalog import DocumentCatalog
 from peer.stewards.charter_toml import CharterDraft
 from peer.stewards.describe import describe_document
 from peer.stewards.signing import SigningSession, get_pending_draft
 from soma_protocol import canonical, limits, wire
-from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.governance.documents import CHARTER, Charter, Goal, SquadSkill
+from soma_protocol.errors import NotFoundError, UsageError, WaitingError
+from soma_protocol.governance.documents import (
+    CHARTER,
+    ROSTER,
+    Charter,
+    Goal,
+    SquadSkill,
+    VotableKey,
+)
 from soma_protocol.governance.effective import build_policy
+from soma_protocol.governance.texts import is_unreadable
 from soma_protocol.governance.verify import StewardDocument, has_unknown_fields
 from soma_protocol.names import describe_scope
 
-_MAX_SIGNATURES_BYTES = 64 * 1024  # Reserved for the signatures and the head.
+# Signatures, boxes and the head need up to 64 KiB, and encrypted texts grow by a third.
+_MAX_CHARTER_BYTES = (limits.steward_bytes_max - 64 * 1024) * 3 // 4
 
 
 def list_charters(catalog: DocumentCatalog) -> list[Charter]:
@@ -33,7 +44,7 @@ def list_charters(catalog: DocumentCatalog) -> list[Charter]:
 
 def read_charters(signing: SigningSession) -> list[Charter]:
     """Load the effective charters from the shared folder and the steward's archive."""
-    return list_charters(signing.load_catalog())
+    return list_charters(signing.load_readable_catalog())
 
 
 def build_next_charter(
@@ -53,38 +64,51 @@ def build_next_charter(
     """
     version, prev = signing.get_next_version(base)
     skills = base.body.skills if base and isinstance(base.body, Charter) else None
+    sections = {"skills": skills, **sections}
     body = Charter(
         network=signing.identity.network,
         scope=scope,
         version=version,
         prev=prev,
         at=signing.clock.wall_ms(),
-        **{"skills": skills, **sections},
+        **sections,
     )
     size = len(canonical.encode(wire.dump(body)))
-    if size > limits.steward_bytes_max - _MAX_SIGNATURES_BYTES:
+    if size > _MAX_CHARTER_BYTES:
         raise UsageError(
-            f"the charter has {size} bytes but the limit is "
-            f"{limits.steward_bytes_max - _MAX_SIGNATURES_BYTES}; shorten its texts"
+            f"the charter has {size} bytes but the limit is {_MAX_CHARTER_BYTES}; shorten its texts"
         )
     return body
 
 
-def get_base_charter(signing: SigningSession, scope: str) -> StewardDocument | None:
+def get_base_charter(
+    signing: SigningSession, scope: str, *, is_replaced: bool = False
+) -> StewardDocument | None:
     """Return the charter on which the next version of a scope is based, or None if it has none.
 
     Its body includes this steward's earlier changes that still await other signatures.
 
+    Args:
+        signing: The steward's session.
+        scope: The scope that the charter applies to.
+        is_replaced: Whether the next version may drop texts that the steward cannot read.
+
     Raises:
-        UsageError: The charter has fields that this release does not know.
+        UsageError: The charter has fields that this release does not know, or is unreadable.
     """
-    catalog = signing.load_catalog()
+    catalog = signing.load_readable_catalog()
     base = signing.get_base_document(catalog, CHARTER, scope)
     if base is None:
         return None
     if has_unknown_fields(base):
         raise UsageError(
             "the charter was written by a newer release; upgrade soma-network before changing it"
+        )
+    if is_unreadable(base.body) and not is_replaced:
+        raise UsageError(
+            "you have no key to the charter's goals, values and skills",
+            "wait until a bridge has synced, or replace them all with `peer charter sign FILE` and "
+            "a file without `replaces`",
         )
     return replace(base, body=get_pending_draft(signing, catalog, base))
 
@@ -103,9 +127,44 @@ def sign_draft(signing: SigningSession, scope: str, draft: CharterDraft) -> tupl
     Raises:
         WaitingError: Other stewards must also sign.
     """
-    return _sign_if_changed(
-        signing, scope, draft, get_base_charter(signing, scope), lambda charter: False
-    )
+    base = get_base_charter(signing, scope, is_replaced=draft.replaces is None)
+    draft = _include_invited_voters(signing, draft, base)
+    return _sign_if_changed(signing, scope, draft, base, lambda charter: False)
+
+
+def _include_invited_voters(
+    signing: SigningSession, draft: CharterDraft, base: StewardDocument | None
+) -> CharterDraft:
+    """Make new votable keys that name the current roster include its invited members.
+
+    Only the members that a roster lists can vote, so the keys name a new version that lists them.
+    """
+    declared = base.body.votable if base and isinstance(base.body, Charter) else ()
+    added = [entry for entry in draft.votable if entry not in declared and not entry.regional]
+    if not added:
+        return draft
+    catalog = signing.load_catalog()
+    cluster = signing.identity.cluster
+    current = catalog.get_effective(ROSTER, cluster)
+    versions = {entry.roster for entry in added if entry.cluster == cluster}
+    updates: dict[VotableKey, VotableKey] = {}
+    for summary in catalog.documents.select_type(ROSTER).list_summaries():
+        if summary.scope != cluster or summary.number not in versions:
+            continue
+        roster = summary.load_body()
+        if catalog.apply_admissions(roster) == roster:
+            continue
+        is_current = current is not None and summary.hash == current.hash
+        if is_current:
+            with suppress(WaitingError):  # The other stewards sign it along with the charter.
+                absorb_admissions(signing)
+        for entry in added:
+            updated = replace(entry, roster=entry.roster + 1)
+            names_roster = (entry.cluster, entry.roster) == (cluster, summary.number)
+            # Signing the same draft again must not undo the update.
+            if names_roster and (is_current or updated in declared):
+                updates[entry] = updated
+    return replace(draft, votable=tuple(updates.get(entry, entry) for entry in draft.votable))
 
 
 def _sign_if_changed(
@@ -149,7 +208,7 @@ def build_charter_from_draft(
         UsageError: The draft is based on another version and would undo later changes.
     """
     body = build_next_charter(signing, scope, draft.sections, base)
-    if base is not None and _get_sections(base) == draft.sections:
+    if base is not None and _get_sections(base) == draft.sections and not is_unreadable(base.body):
         return None
     number = base.number if base else 0
     if draft.replaces is not None and draft.replaces != number:

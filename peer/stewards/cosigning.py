@@ -12,10 +12,13 @@ from typing import Any, NamedTuple
 from peer.stewards.catalog import DocumentCatalog
 from peer.stewards.describe import format_title
 from peer.stewards.keep_list import check_pending_reset, describe_for_signing, may_sign
+from peer.stewards.key_rotation import update_cluster_keys
+from peer.stewards.roster_keys import has_removed_holder
 from peer.stewards.signing import SigningSession
-from soma_protocol.errors import UsageError, WaitingError
-from soma_protocol.governance.documents import ROOT, Decision, Order, Root
+from soma_protocol.errors import HumanNeededError, UsageError, WaitingError
+from soma_protocol.governance.documents import CHARTER, ROOT, ROSTER, Decision, Order, Root
 from soma_protocol.governance.effective import TRUST_DOCUMENT_TYPES
+from soma_protocol.governance.texts import is_unreadable
 from soma_protocol.governance.trust import Trust
 from soma_protocol.governance.verify import (
     MissingSignatures,
@@ -118,7 +121,7 @@ def cosign_pending(
     done: dict[str, CosignResult | None] = {}  # None means that the user declined.
     signing.archive_effective(signing.load_catalog())
     while True:
-        catalog = signing.load_catalog()
+        catalog = signing.load_readable_catalog()
         now = signing.clock.wall_ms()
         pending = next(
             (
@@ -145,11 +148,16 @@ def cosign_pending(
             waits_for = str(error)
         done[document.hash] = CosignResult(document, waits_for)
     completed = assemble_ready_documents(signing)
-    return [
+    results = [
         result._replace(waits_for=None) if digest in completed else result
         for digest, result in done.items()
         if result is not None
     ]
+    effective_types = {result.document.type for result in results if result.waits_for is None}
+    # A document that was only assembled may be a thief's, so no roster is signed on top of it.
+    if not effective_types.isdisjoint((*TRUST_DOCUMENT_TYPES, ROSTER)):
+        update_cluster_keys(signing)
+    return results
 
 
 def _prepare_if_reset(
@@ -173,9 +181,9 @@ def cosign_file(signing: SigningSession, data: bytes) -> tuple[StewardDocument, 
         HumanNeededError: This steward may not sign it.
     """
     signing.files.append(data)
-    catalog = signing.load_catalog()
+    catalog = signing.load_readable_catalog()
     trust = catalog.trust
-    part = verify_partial_document(data, trust)
+    part = catalog.cache.decrypt(verify_partial_document(data, trust))
     _check_fully_understood(part)
     signing.preview(part.body, catalog)
     parts = signing.sign_parts(part.body, trust, [signing.get_signer(part.body)])
@@ -189,6 +197,11 @@ def _check_fully_understood(document: StewardDocument) -> None:
     if has_unknown_fields(document):
         raise UsageError(
             "the pending document was written by a newer release; upgrade soma-network to sign it"
+        )
+    if document.type == CHARTER and is_unreadable(document.body):
+        raise UsageError(
+            "you have no key to the pending charter's goals, values and skills",
+            "ask its signer to draft it again; select other documents with --only HASH",
         )
 
 
@@ -250,12 +263,18 @@ def publish_signed_file(signing: SigningSession, data: bytes) -> tuple[StewardDo
     _prepare_if_reset(signing, part, catalog)
     for single_part in split_by_signer(part, trust):
         steward_documents.publish_partial_document(signing.share, single_part)
-    return part, part.hash in assemble_ready_documents(signing) or part.hash in catalog.documents
+    is_complete = part.hash in assemble_ready_documents(signing) or part.hash in catalog.documents
+    if is_complete and has_removed_holder(signing.load_catalog(), signing.identity.cluster):
+        update_cluster_keys(signing)
+    return part, is_complete
 
 
 def list_pending_rows(signing: SigningSession) -> list[dict[str, Any]]:
     """Return the documents that need signatures, as printed by `peer charter pending --json`."""
-    catalog = signing.load_catalog()
+    try:
+        catalog = signing.load_readable_catalog()
+    except HumanNeededError:  # Without the passphrase, the rest can still be listed.
+        catalog = signing.load_catalog()
     signing.archive_effective(catalog)
     rows = []
     for pending in list_pending_documents(catalog, signing.clock.wall_ms()):

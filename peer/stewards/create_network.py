@@ -16,8 +16,10 @@ from peer.core.shared_folder import create_share, fetch_marker, open_share
 from peer.governance.verify_documents import refuse_old_marker, verify_network_marker
 from peer.platform.shell import quote_argument
 from peer.stewards.history import copy_packs, iter_former_versions
+from peer.stewards.roster_keys import attach_cluster_key, attach_first_key
 from peer.stewards.signing import SigningSession
 from peer.stewards.store import DocumentArchive, FolderArchive
+from peer.stewards.texts import TextKeys
 from peer.storage.location import check_home_location
 from peer.storage.paths import (
     Identity,
@@ -28,8 +30,8 @@ from peer.storage.paths import (
     save_identity,
 )
 from soma_protocol import limits, names
-from soma_protocol.encryption import derive_decryption_key
 from soma_protocol.errors import HumanNeededError, MissingError, RuleError, ShareError, UsageError
+from soma_protocol.file_encryption import derive_decryption_key
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import (
     ROSTER,
@@ -79,6 +81,7 @@ def create_network(
     seed: bytes | None = None,
     *,
     mailbox_seed: bytes | None = None,
+    encrypted: bool = True,
 ) -> CreatedNetwork:
     """Create a network in an empty folder, with a single steward whose key is stored in `home`.
 
@@ -93,6 +96,7 @@ def create_network(
         seed: The seed of the steward's key, or None for a random one.
         mailbox_seed: The key seed for a mailbox peer with the steward's name. The first roster
             admits it, but it still has to join (see `peer.membership.join`).
+        encrypted: Whether the network encrypts its files. This cannot be changed later.
 
     Raises:
         UsageError: A name is invalid, or the folder is not empty.
@@ -103,7 +107,8 @@ def create_network(
     seed = seed or entropy.random_bytes(limits.seed_bytes)
     signer = Signer(seed)
     now = clock.wall_ms()
-    signed_root = verify.sign_document(build_first_root(steward, signer, now), "", signer)
+    root = build_first_root(steward, signer, now, encrypted=encrypted)
+    signed_root = verify.sign_document(root, "", signer)
     network = verify.verify_first_root(signed_root).hash
     identity = Identity(name=steward, cluster=cluster, network=network, share=path, key=signer.key)
     folder = get_identity_dir(home, "stewards", identity.address, network)
@@ -147,6 +152,7 @@ def create_cluster(
     members = (_make_mailbox_member(steward, Signer(mailbox_seed)),)
     body = Roster(network=network, cluster=cluster, version=1, at=now, members=members)
     signing.preview(body, catalog)
+    body = attach_cluster_key(body, catalog, [signing.unlock()], signing.entropy)
     parts = signing.sign_parts(body, catalog.trust, [signing.unlock()])
     try:
         roster = verify.verify_document(parts[0].data, catalog.trust)
@@ -161,6 +167,8 @@ def create_cluster(
         steward_documents.create_network_folders(share)
         steward_documents.publish_document(share, roster)
         steward_documents.publish_missing_documents(share, catalog.iter_cluster_documents(cluster))
+        text_keys = TextKeys(catalog, signing.home, signing.share, [signing.unlock()])
+        text_keys.publish_key_files(catalog.iter_cluster_documents(cluster), body, share)
     share.write(layout.MARKER, build_marker(cluster, catalog.documents[network].data))
     signing.publish(parts, catalog)
 
@@ -270,19 +278,21 @@ def find_marker(path: str) -> bytes | None:
     return None if is_url(path) else b""
 
 
-def build_first_root(steward: str, signer: Signer, now_ms: int) -> Root:
+def build_first_root(steward: str, signer: Signer, now_ms: int, *, encrypted: bool = True) -> Root:
     """Build version 1 of a root, in which a single steward holds every role.
 
     Args:
         steward: The steward's name.
         signer: The steward's key.
         now_ms: The time of signing.
+        encrypted: Whether the network encrypts its files. This cannot be changed later.
     """
     return Root(
         version=1,
         at=now_ms,
         stewards=(Steward(name=steward, key=signer.key),),
         roles=tuple(Role(role=role, keys=(signer.key,)) for role in ROLES),
+        encrypted=encrypted or None,
     )
 
 
@@ -309,15 +319,17 @@ def initialize_share(
     root = verify.verify_first_root(signed_root)
     assert isinstance(root.body, Root)
     steward_documents.create_network_folders(share)
+    trust = build_root_trust(root.hash, root.body, root.hash)
+    roster = Roster(network=root.hash, cluster=cluster, version=1, at=now_ms, members=members)
     bodies = (
         Charter(network=root.hash, version=1, at=now_ms),
-        Roster(network=root.hash, cluster=cluster, version=1, at=now_ms, members=members),
+        attach_first_key(roster, trust, signer),
     )
     signed_documents = [signed_root] + [
         verify.sign_document(body, root.hash, signer) for body in bodies
     ]
     for data in signed_documents:
-        document = verify.verify_document(data, build_root_trust(root.hash, root.body, root.hash))
+        document = verify.verify_document(data, trust)
         archive.store(document)
         steward_documents.publish_document(share, document)
     share.write(layout.MARKER, build_marker(cluster, signed_root))

@@ -6,18 +6,25 @@ lists them as valid (`keep_list`). Recovery from a stolen key is in `reset`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import field, replace
 
 from peer.stewards import keep_list
+from peer.stewards.admission import absorb_admissions
 from peer.stewards.catalog import DocumentCatalog
-from peer.stewards.signing import SigningSession, load_current_roster
+from peer.stewards.key_rotation import (
+    draft_rotation_if_pending,
+    share_with_new_stewards,
+    update_cluster_keys,
+)
+from peer.stewards.signing import SigningSession, load_admitted_roster
 from soma_protocol import limits
-from soma_protocol.errors import NotFoundError, UsageError, WaitingError
+from soma_protocol.errors import NotFoundError, SomaError, UsageError, WaitingError
 from soma_protocol.governance.documents import (
     DELEGATION,
     REVOCATION,
+    ROSTER,
     Delegation,
     Location,
     Revocation,
@@ -184,8 +191,17 @@ def sign_next_root(
     catalog = signing.load_catalog()
     signing.require_root_role(catalog.trust, "change the stewards")
     signing.archive_effective(catalog)
-    body = draft_next_root(signing, catalog, change)
-    signing.sign_all([body], new_signer)
+    trust = catalog.trust
+    share_with_new_stewards(
+        signing, build_next_root(trust.root, trust.hash, trust.network, change, 0)
+    )
+    body = draft_next_root(signing, signing.load_catalog(), change)
+    with draft_rotation_if_pending(signing, body):
+        signing.sign_all([body], new_signer)
+    if new_signer is not None:
+        identity = replace(signing.identity, key=new_signer.key)
+        signing = replace(signing, identity=identity, unlock=lambda: new_signer)
+    update_cluster_keys(signing)
     return body
 
 
@@ -257,11 +273,14 @@ def delegate_roles(
         raise UsageError(f"the delegation would be invalid: {inconsistency}")
     signing.archive_effective(catalog)
     root = _draft_keeping_root(signing, catalog, body) if current else None
-    if root is None:
-        return signing.sign(body)
-    signing.require_root_role(catalog.trust, "keep the documents that the former delegates signed")
-    # The root goes first, so that those documents are never invalid.
-    return signing.sign_all([root, body])[-1]
+    if root is not None:
+        action = "keep the documents that the former delegates signed"
+        signing.require_root_role(catalog.trust, action)
+    with draft_rotation_if_pending(signing, body):
+        # The root goes first, so that those documents are never invalid.
+        document = signing.sign_all([body] if root is None else [root, body])[-1]
+    update_cluster_keys(signing, scope)
+    return document
 
 
 def _get_member_limit(trust: Trust, scope: str, key: str) -> int:
@@ -271,7 +290,7 @@ def _get_member_limit(trust: Trust, scope: str, key: str) -> int:
 
 
 def revoke_key(signing: SigningSession, key: str, scope: str, reason: str) -> StewardDocument:
-    """Revoke the key of a member or a delegated steward. Idempotent.
+    """Revoke the key of a member or a delegated steward, and replace the cluster key. Idempotent.
 
     Args:
         signing: The steward's session.
@@ -293,6 +312,7 @@ def revoke_key(signing: SigningSession, key: str, scope: str, reason: str) -> St
         existing := _find_existing_revocation(catalog, key, scope, signing.identity.key)
     ) is not None:
         signing.restore_missing()
+        update_cluster_keys(signing, scope)
         return existing
     body = Revocation(
         network=signing.identity.network,
@@ -301,8 +321,10 @@ def revoke_key(signing: SigningSession, key: str, scope: str, reason: str) -> St
         at=signing.clock.wall_ms(),
         reason=reason,
     )
+    _keep_admitted_members(signing, catalog, key)
     # The revocation goes first, so that the key's holder gains no time.
-    document = signing.sign(body)
+    with draft_rotation_if_pending(signing, body):
+        document = signing.sign(body)
     trust = catalog.trust
     is_steward = any(key in grant.keys for grant in trust.grants)
     if is_steward and trust.may_sign("root", "*", signing.root_key):
@@ -310,7 +332,37 @@ def revoke_key(signing: SigningSession, key: str, scope: str, reason: str) -> St
         if root is not None:
             with suppress(WaitingError):
                 signing.sign(root)
+    update_cluster_keys(signing, scope)
     return document
+
+
+def revoke_keys(signing: SigningSession, keys: Iterable[str], scope: str, reason: str) -> list[str]:
+    """Apply `revoke_key`, which describes the arguments, to each key; return the digests.
+
+    Raises:
+        WaitingError: Other stewards must also sign. Every revocation has still been drafted.
+    """
+    digests = []
+    waiting_errors = []
+    for key in keys:
+        try:
+            digests.append(revoke_key(signing, key, scope, reason).hash)
+        except WaitingError as error:
+            waiting_errors.append(error)
+    if waiting_errors:
+        raise waiting_errors[0]
+    return digests
+
+
+def _keep_admitted_members(signing: SigningSession, catalog: DocumentCatalog, key: str) -> None:
+    """Absorb the peers that a key has admitted, which its revocation would otherwise remove."""
+    current = catalog.get_effective(ROSTER, signing.identity.cluster)
+    if current is None:
+        return
+    assert isinstance(current.body, Roster)
+    with suppress(SomaError):  # Nothing may prevent the revocation.
+        if any(entry.key == key for entry in catalog.admissions.list_for(current.body)):
+            absorb_admissions(signing)
 
 
 def _find_existing_revocation(
@@ -350,8 +402,7 @@ def resolve_keys(
         UsageError: The name refers to several stewards, or to a steward and a member.
         NotFoundError: Nothing has this name.
     """
-    roster = load_current_roster(signing).body
-    assert isinstance(roster, Roster)
+    roster = load_admitted_roster(signing)
     member = roster.get_member(name_or_key.partition("@")[0])
     keys = list(
         dict.fromkeys(

@@ -23,7 +23,6 @@ from soma_protocol.effect import Effect
 from soma_protocol.governance.documents import (
     CLUSTER_RESOURCES,
     COORDINATOR_ROLE_PREFIX,
-    INVITED_ROLE,
     LINK_ROLE_PREFIX,
     OWNER_ROLE,
     SQUAD_ROLE_PREFIX,
@@ -40,8 +39,10 @@ from soma_protocol.governance.documents import (
     Root,
     Roster,
     Rule,
+    Ticket,
 )
 from soma_protocol.governance.effective import RUN_EFFECT, STRICTNESS, Verdict
+from soma_protocol.governance.texts import is_unreadable
 from soma_protocol.governance.trust import StewardBody, get_document_scope
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.messages import BODY_TYPES_BY_KIND
@@ -82,7 +83,6 @@ _STATES: Final[dict[KeyState, str]] = {
 _MEMBER_ROLE_NOTES: Final = {
     STEWARD_ROLE: ", so it is exempt from the charter",
     OWNER_ROLE: ", so it can have machines of its own",
-    INVITED_ROLE: ": its first key comes from an invitation code",
 }
 _KEY_STATES_BY_PRIVILEGE: Final[tuple[KeyState, ...]] = ("compromised", "retired", "active")
 
@@ -154,12 +154,34 @@ def describe_document(
         return [title, *(lines or ["the document is empty"]), *_warn_about_unknown_terms(body)]
     new, old = _drop_unchanged_members(body, previous)
     lines = [
-        *_diff_statements(_index_statements(new), _index_statements(old)),
+        *_diff_statements(
+            _index_statements(new), _index_statements(old), is_ordered=not isinstance(body, Roster)
+        ),
         *_warn_about_unknown_terms(body),
         *_warn_about_relaxed_rules(body, previous),
     ]
     lines += _warn_about_similar_names(body, previous)
+    if isinstance(body, Roster) and isinstance(previous, Roster):
+        lines += _describe_cluster_key(body, previous)
     return [title, *(lines or [f"no changes from version {getattr(previous, 'version', 0)}"])]
+
+
+def _describe_cluster_key(new: Roster, old: Roster) -> Iterator[str]:
+    """Describe a change of the cluster key, and of its holders other than by membership."""
+    if new.cluster_key is None or old.cluster_key is None:
+        return
+    if new.cluster_key.id != old.cluster_key.id:
+        yield "replaces the cluster key"
+    known = {entry.key for member in new.members for entry in member.keys}
+    known.update(entry.key for entry in old.cluster_key.boxes)
+    for entry in new.cluster_key.boxes:
+        if entry.key not in known:
+            yield f"gives the cluster key to {format_key_fingerprint(entry.key)}"
+    former = {entry.key for entry in old.cluster_key.boxes}
+    former.difference_update(entry.key for entry in new.cluster_key.boxes)
+    for member in new.members:
+        if any(entry.state == "active" and entry.key in former for entry in member.keys):
+            yield f"withholds the cluster key from {member.name}"
 
 
 def _drop_unchanged_members(new: StewardBody, old: StewardBody) -> tuple[StewardBody, StewardBody]:
@@ -201,6 +223,22 @@ def describe_new_version(
         case Order(lifts=lifts) if lifts:
             labels = collect_labels(set(lifts), documents)
     return describe_document(body, previous.body if previous else None, labels)
+
+
+def describe_admissions(signed: Roster, effective: Roster) -> Iterator[str]:
+    """Describe the uses of a signed roster's tickets, given that roster with its admissions."""
+    for ticket in signed.tickets or ():
+        member = effective.get_member(ticket.name)
+        if member is None or effective.get_ticket(ticket.name) is not None:
+            continue
+        if member.active:
+            fingerprint = format_key_fingerprint(member.keys[-1].key)
+            yield f"{ticket.admitter} has admitted {ticket.name} with the key {fingerprint}"
+        else:
+            yield format_warning(
+                f"the admission of {ticket.name} is void, because {ticket.admitter} was removed "
+                "or accepted the code twice"
+            )
 
 
 def collect_labels(wanted: set[str], documents: Iterable[StewardDocument]) -> dict[str, str]:
@@ -252,7 +290,7 @@ def _describe_unversioned(body: Revocation | Order | Decision, labels: Labels) -
                 f"revokes the key {format_key_fingerprint(key)}{owner} for {target}",
                 "its signatures are no longer valid in that scope; only a reset can undo this",
                 (
-                    "documents that it signed as a steward become invalid, including its"
+                    "if it is a steward's key, its documents become invalid, including its"
                     " revocations; its halts and denials stay in effect, as does a charter or"
                     " roster with no earlier version by another steward"
                 ),
@@ -288,7 +326,9 @@ def _index_statements(body: StewardBody) -> Statements:
     return indexed
 
 
-def _diff_statements(current: Statements, previous: Statements) -> Iterator[str]:
+def _diff_statements(
+    current: Statements, previous: Statements, *, is_ordered: bool
+) -> Iterator[str]:
     """Yield a line for each statement that was added, changed, removed or reordered."""
     for key, statement in current.items():
         old = previous.get(key)
@@ -302,7 +342,8 @@ def _diff_statements(current: Statements, previous: Statements) -> Iterator[str]
         elif statement.text != old.text:
             yield mark(f"changed: {statement.label}: {statement.text}; before: {old.text}")
     yield from (f"removed: {old}" for key, old in previous.items() if key not in current)
-    if [key for key in current if key in previous] != [key for key in previous if key in current]:
+    order = [key for key in current if key in previous]
+    if is_ordered and order != [key for key in previous if key in current]:
         yield "the order of the entries has changed; the first matching rule applies"
 
 
@@ -325,9 +366,20 @@ def _iter_statements(body: StewardBody) -> Iterator[Statement]:
         case Charter():
             yield from _iter_charter_statements(body)
         case Roster(members=members, share=share):
+            if body.cluster_key is not None:
+                yield Statement(("cluster_key",), "has a cluster key")
             if share is not None:
                 yield Statement(("share",), "the shared folder", share)
             yield from chain.from_iterable(_iter_member_statements(each, body) for each in members)
+            for ticket in body.tickets or ():
+                yield from _iter_ticket_statements(ticket, body)
+            for pool in body.pools or ():
+                label = f"pool {pool.name} of {pool.size} workers for the tasks of {pool.squad}"
+                terms = (
+                    f"{pool.lease_ms // 60_000}-minute admission until {_format_expiry(pool.until)}"
+                )
+                key = (pool.name, pool.key, pool.squad, str(pool.size))
+                yield Statement(key, label, terms, pool.until)
             for link in body.linked or ():
                 label = f"root of the stewards who define the members of {link.cluster}"
                 yield Statement(("linked", link.cluster), label, format_fingerprint(link.root))
@@ -388,6 +440,32 @@ def _list_delegated_roles(body: Delegation) -> list[Role]:
     return [Role(role=role, keys=keys, threshold=body.threshold) for role in body.roles]
 
 
+def _iter_ticket_statements(ticket: Ticket, roster: Roster) -> Iterator[Statement]:
+    """Yield an invitation and the roles that it grants."""
+    terms = f"{ticket.admitter} admits it until {_format_expiry(ticket.until)}"
+    key = (ticket.name, ticket.key, ticket.admitter_key, ticket.admitter_epoch)
+    yield Statement(key, f"invitation for {ticket.name}", terms, ticket.until)
+    yield from _iter_role_statements(ticket.name, ticket.roles, roster)
+
+
+def _iter_role_statements(name: str, roles: Iterable[str], roster: Roster) -> Iterator[Statement]:
+    """Yield the roles of a member or an invited peer."""
+    for role in roles:
+        note = _MEMBER_ROLE_NOTES.get(role, "")
+        if role.startswith(LINK_ROLE_PREFIX):
+            note = f", so it forwards knowledge from {role.removeprefix(LINK_ROLE_PREFIX)}"
+        elif role.startswith(COORDINATOR_ROLE_PREFIX):
+            note = ", so it assigns and merges that squad's tasks"
+        permission = frozenset((role,)) & {STEWARD_ROLE}
+        label = f"{name} has the role {role}{note}"
+        owner = role.partition("/")[2]
+        if role.startswith(SQUAD_ROLE_PREFIX) and roster.is_owner(owner):
+            label = f"{name} is one of {owner}'s machines, which trust each other"
+        elif role.startswith(COORDINATOR_ROLE_PREFIX) and roster.is_owner(owner):
+            label = f"{name} coordinates {owner}'s tasks"
+        yield Statement((name, role), label, allows=permission)
+
+
 def _iter_member_statements(member: Member, roster: Roster) -> Iterator[Statement]:
     """Yield the keys, roles and ownership changes of one member."""
     name = member.name
@@ -401,28 +479,8 @@ def _iter_member_statements(member: Member, roster: Roster) -> Iterator[Statemen
         )
         label = f"{name} with the key {format_key_fingerprint(entry.key)}"
         privilege = _KEY_STATES_BY_PRIVILEGE.index(entry.state)
-        # Invitation keys are marked as compromised routinely, which should not look alarming.
-        if entry.state == "compromised" and member.is_invitation_key(entry.key):
-            text = f"{name}: its invitation key is no longer valid"
-            yield Statement((name, entry.key), text, allows=privilege)
-            continue
         yield Statement((name, entry.key), label, _STATES[entry.state], privilege, encryption)
-    for role in member.roles:
-        note = _MEMBER_ROLE_NOTES.get(role, "")
-        if role.startswith(LINK_ROLE_PREFIX):
-            note = f", so it forwards knowledge from {role.removeprefix(LINK_ROLE_PREFIX)}"
-        elif role.startswith(f"{INVITED_ROLE}/"):
-            note = _MEMBER_ROLE_NOTES[INVITED_ROLE]
-        elif role.startswith(COORDINATOR_ROLE_PREFIX):
-            note = ", so it assigns and merges that squad's tasks"
-        permission = frozenset((role,)) & {STEWARD_ROLE}
-        label = f"{name} has the role {role}{note}"
-        owner = role.partition("/")[2]
-        if role.startswith(SQUAD_ROLE_PREFIX) and roster.is_owner(owner):
-            label = f"{name} is one of {owner}'s machines, which trust each other"
-        elif role.startswith(COORDINATOR_ROLE_PREFIX) and roster.is_owner(owner):
-            label = f"{name} coordinates {owner}'s tasks"
-        yield Statement((name, role), label, allows=permission)
+    yield from _iter_role_statements(name, member.roles, roster)
     if member.reuse_count:
         label = f"number of times the name {name} changed owner"
         yield Statement((name, "reuse_count"), label, f"{member.reuse_count}")
@@ -430,6 +488,10 @@ def _iter_member_statements(member: Member, roster: Roster) -> Iterator[Statemen
 
 def _iter_charter_statements(body: Charter) -> Iterator[Statement]:
     """Yield the goals, values, rules, budgets, votable keys and skills of a charter."""
+    if is_unreadable(body):
+        yield Statement(
+            ("encrypted",), "goals, values and skills", f"encrypted (version {body.version})"
+        )
     for goal in body.goals:
         reason = f" because {collapse_whitespace(goal.reason)}" if goal.reason else ""
         state = f" ({goal.state}{reason})" if reason or goal.state != "active" else ""

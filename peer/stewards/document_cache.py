@@ -55,10 +55,15 @@ class CachedFile(NamedTuple):
 
 
 class DocumentCache:
-    """A size-limited, deduplicating cache of the bytes of steward document files."""
+    """A size-limited, deduplicating cache of the bytes of steward document files.
+
+    Attributes:
+        decrypt: Adds the encrypted texts to a document, if possible; see `peer.stewards.texts`.
+    """
 
     def __init__(self, previous: DocumentCache | None = None) -> None:
         """Create a cache without files, which reuses the work that `previous` did on equal ones."""
+        self.decrypt: Callable[[StewardDocument], StewardDocument] = lambda document: document
         self._metadata: dict[bytes, CachedFile] = {}
         self._previous_metadata: dict[bytes, CachedFile] = previous._metadata if previous else {}
         self._rosters: dict[tuple[bytes, Trust], StewardDocument] = (
@@ -190,7 +195,10 @@ class VerifiedDocuments(Mapping[str, StewardDocument]):
         if document is None:
             entry = self._entries[digest]
             document = self.cache.verify(entry.file.key, entry.trust)
-        return document
+        decrypted = self.cache.decrypt(document)
+        if digest in self._parsed:
+            self._parsed[digest] = decrypted
+        return decrypted
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._entries)

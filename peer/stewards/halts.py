@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import chain
 
-from peer.stewards.signing import SigningSession, load_current_roster
+from peer.stewards.signing import SigningSession, load_admitted_roster
 from soma_protocol import canonical, limits
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import (
@@ -13,7 +13,6 @@ from soma_protocol.governance.documents import (
     ORDER,
     ROSTER,
     Order,
-    Roster,
     scope_contains,
 )
 from soma_protocol.governance.verify import StewardDocument
@@ -38,8 +37,7 @@ def resolve_scope(signing: SigningSession, target: str | None, clusters: Iterabl
     if target in (None, "*"):
         return "*"
     assert target is not None
-    roster = load_current_roster(signing).body
-    assert isinstance(roster, Roster)
+    roster = load_admitted_roster(signing)
     name, separator, target_cluster = target.partition("@")
     member = roster.get_member(name)
     if member is not None and target_cluster in ("", cluster):
@@ -137,8 +135,7 @@ def sign_resume(signing: SigningSession, scope: str) -> list[StewardDocument]:
 
 def covers_linked_clusters(signing: SigningSession, scope: str) -> bool:
     """Return whether an order may have to cross a link to reach all peers in its scope."""
-    roster = load_current_roster(signing).body
-    assert isinstance(roster, Roster)
+    roster = load_admitted_roster(signing)
     if scope == roster.cluster:
         return any(scope_contains(scope, link.cluster) for link in roster.linked or ())
     return "@" not in scope and bool(roster.linked)

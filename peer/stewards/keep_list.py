@@ -13,7 +13,13 @@ from math import inf
 
 from peer.governance.quotas import StewardQuota
 from peer.stewards.catalog import DocumentCatalog
-from peer.stewards.describe import describe_document, describe_new_version, format_warning
+from peer.stewards.describe import (
+    describe_admissions,
+    describe_document,
+    describe_new_version,
+    format_warning,
+)
+from peer.stewards.roster_keys import list_holders
 from soma_protocol import limits
 from soma_protocol.errors import HumanNeededError, RuleError, UsageError
 from soma_protocol.governance.documents import (
@@ -26,6 +32,7 @@ from soma_protocol.governance.documents import (
     Order,
     Revocation,
     Root,
+    Roster,
 )
 from soma_protocol.governance.effective import (
     DocumentSummary,
@@ -191,7 +198,7 @@ def keep_effective_documents(
         return replace(root, keep=build_keep_list(signers | _select_inherited(catalog, kept)))
 
     def list_invalidated(kept: list[DocumentSummary]) -> list[DocumentSummary]:
-        after = _predict_trust(catalog, [build_root(kept), *drafts], now_ms)
+        after = predict_trust(catalog, [build_root(kept), *drafts], now_ms)
         return [document for document in live if not _is_accepted(document, after)]
 
     # A kept delegation goes on authorizing its delegates' documents, which then need no entry.
@@ -218,8 +225,14 @@ def _select_inherited(
     return inherited
 
 
-def _predict_trust(catalog: DocumentCatalog, drafts: Iterable[StewardBody], now_ms: int) -> Trust:
-    """Return the signing authority once the root's stewards have signed some drafts."""
+def predict_trust(catalog: DocumentCatalog, drafts: Iterable[StewardBody], now_ms: int) -> Trust:
+    """Return the signing authority once the root's stewards have signed some drafts.
+
+    Args:
+        catalog: The verified documents.
+        drafts: The unsigned documents, at most one of each type.
+        now_ms: The wall-clock time.
+    """
     keys = frozenset(steward.key for steward in catalog.trust.root.stewards)
 
     def summarize(body: StewardBody) -> DocumentSummary:
@@ -284,7 +297,7 @@ def check_pending_reset(root: Root, catalog: DocumentCatalog) -> list[StewardDoc
             raise HumanNeededError(f"the reset keeps the missing document {digest[:8]}", remedy)
         kept.append(document)
     # The thief and the thief's delegates may not sign after the reset, so they cannot delay it.
-    after = _predict_trust(catalog, [root], root.at)
+    after = predict_trust(catalog, [root], root.at)
     for entry in list_live_documents(catalog.list_confirmed(), catalog.effective, root.at):
         body = entry.load_body()
         revokes = isinstance(body, Revocation) and body.key not in (root.revoked or ())
@@ -303,15 +316,38 @@ def check_pending_reset(root: Root, catalog: DocumentCatalog) -> list[StewardDoc
 
 def describe_for_signing(body: StewardBody, catalog: DocumentCatalog) -> list[str]:
     """Describe a document that is about to be signed, and a root's effect on other documents."""
+    current = catalog.get_effective(body.type, body.cluster) if isinstance(body, Roster) else None
+    if current is not None and getattr(body, "prev", None) == current.hash:
+        assert isinstance(current.body, Roster)
+        before = catalog.apply_admissions(current.body)
+        after = catalog.apply_admissions(body)
+        is_pending = any(part.body == body for part in catalog.incomplete)
+        return [
+            *describe_document(after, before),
+            *describe_admissions(current.body, before),
+            *(_describe_early_readers(after, before) if is_pending else ()),
+        ]
     lines = describe_new_version(body, catalog.documents.values())
     if isinstance(body, Root):
         lines += _describe_keep_list(body, catalog)
     return lines
 
 
+def _describe_early_readers(draft: Roster, before: Roster) -> list[str]:
+    """Warn that the applicants in a partly signed roster can already open their boxes."""
+    new_keys = list_holders(draft) - {key.key for member in before.members for key in member.keys}
+    names = [member.name for member in draft.members if new_keys & {key.key for key in member.keys}]
+    if not names:
+        return []
+    return [
+        f"this draft already lets {', '.join(names)} read what the cluster publishes",
+        "to decline, a steward who has not signed runs `peer steward rotate --cluster-key`",
+    ]
+
+
 def _describe_keep_list(root: Root, catalog: DocumentCatalog) -> Iterator[str]:
     """Describe the documents that a root newly keeps, and the live ones that it invalidates."""
-    after = _predict_trust(catalog, [root], 0)
+    after = predict_trust(catalog, [root], 0)
     live = list_live_documents(catalog.list_confirmed(), catalog.effective, 0)
     newly_kept = after.kept - catalog.trust.kept
     live_digests = {document.hash for document in live}
@@ -355,7 +391,8 @@ def find_document(
         trusts: The signing authorities under one of which it must verify.
     """
     files = (catalog.cache.read(file.key) for file in catalog.files if file.hash == digest)
-    return find_valid_copy(files, digest, trusts)
+    document = find_valid_copy(files, digest, trusts)
+    return document and catalog.cache.decrypt(document)
 
 
 def find_valid_copy(

@@ -13,7 +13,11 @@ from peer.stewards.admission import build_next_roster
 from peer.stewards.confirmations import read_member_heads
 from peer.stewards.create_network import prepare_new_location
 from peer.stewards.delegation import RootChange, draft_next_root
-from peer.stewards.signing import SigningSession, get_roster_and_draft, load_current_roster
+from peer.stewards.signing import (
+    SigningSession,
+    get_roster_and_draft,
+    load_admitted_roster,
+)
 from soma_protocol.errors import ShareError, UsageError
 from soma_protocol.governance.documents import ROSTER, Root, Roster
 from soma_protocol.records import record
@@ -89,8 +93,7 @@ def _sign_new_location(signing: SigningSession, destination: str) -> bool:
 def have_all_followed(signing: SigningSession) -> bool:
     """Return whether every active member is known to use the cluster's current shared folder."""
     try:
-        roster = load_current_roster(signing).body
-        assert isinstance(roster, Roster)
+        roster = load_admitted_roster(signing)
         bodies = (entry.body for entry in reversed(signing.list_documents(ROSTER)))
         earlier = (entry for entry in bodies if isinstance(entry, Roster))
         return not (roster.share and list_unmoved_members(signing.share, roster, earlier))

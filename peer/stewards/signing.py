@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from hashlib import sha256
+from itertools import chain
 from math import inf
 from typing import TypeVar
 
@@ -23,10 +24,12 @@ from peer.governance.verify_documents import verify_network_marker
 from peer.stewards import history
 from peer.stewards.catalog import DocumentCatalog, build_catalog
 from peer.stewards.describe import format_title
-from peer.stewards.document_cache import DocumentCache
 from peer.stewards.first_seen import FirstSeenLog
 from peer.stewards.keep_list import MAX_VERSION, describe_for_signing, may_sign
+from peer.stewards.known_admissions import read_local_revocations
+from peer.stewards.roster_keys import attach_cluster_key, is_encrypted
 from peer.stewards.store import DocumentArchive, load_first_root
+from peer.stewards.texts import TextKeys
 from peer.storage.paths import Identity, list_identities
 from soma_protocol.errors import (
     HomeError,
@@ -43,9 +46,10 @@ from soma_protocol.errors import (
     WrongShareError,
 )
 from soma_protocol.governance import verify
-from soma_protocol.governance.documents import ORDER, ROOT, ROSTER, Charter, Root, Roster
+from soma_protocol.governance.documents import CHARTER, ORDER, ROOT, ROSTER, Charter, Root, Roster
 from soma_protocol.governance.effective import find_voting_dependencies
 from soma_protocol.governance.remote_roster import scope_overlaps
+from soma_protocol.governance.texts import TextBody, has_texts, is_unreadable
 from soma_protocol.governance.trust import StewardBody, Trust
 from soma_protocol.governance.verify import (
     StewardDocument,
@@ -86,6 +90,7 @@ class SigningSession:
         is_offline: Whether the last document may not have reached the cluster's shared folder.
         has_read_share: Whether the last catalog includes the shared folder.
         history_error: The reason why the roster history could not be compacted, if any.
+        key_warnings: A message for each cluster whose key should be replaced, but was not.
         unreachable_locations: Other shared folders to which an order or root could not be copied.
     """
 
@@ -101,12 +106,14 @@ class SigningSession:
     allow_offline: bool = False
     first_seen: FirstSeenLog = field(default_factory=FirstSeenLog)
     root_signer: Signer | None = None
+    key_warnings: list[str] = field(default_factory=list)
     signed_root: StewardDocument | None = field(default=None, init=False)
     is_offline: bool = field(default=False, init=False)
     has_read_share: bool = field(default=False, init=False)
     unreachable_locations: set[str] = field(default_factory=set, init=False)
     history_error: ShareError | HomeError | None = field(default=None, init=False)
-    _cache: DocumentCache | None = field(default=None, init=False, repr=False)
+    _last_catalog: DocumentCatalog | None = field(default=None, init=False, repr=False)
+    _unlocked: list[Signer] = field(default_factory=list, init=False, repr=False)
     _signed_digests: set[str] = field(default_factory=set, init=False, repr=False)
     # Current or new locations whose marker could not be verified.
     _unverified_locations: set[str] = field(default_factory=set, init=False, repr=False)
@@ -115,11 +122,6 @@ class SigningSession:
     _conflicting: StewardDocument | None = field(default=None, init=False, repr=False)
     # The last catalog archived, so that it is not compared again for every document.
     _archived_catalog: DocumentCatalog | None = field(default=None, init=False, repr=False)
-
-    @property
-    def has_signed(self) -> bool:
-        """Whether this session has published a fully signed document."""
-        return self._last_published is not None
 
     def load_catalog(self) -> DocumentCatalog:
         """Read and verify all steward documents, following the shared folder if it has moved.
@@ -137,6 +139,17 @@ class SigningSession:
                 with suppress(HomeError):  # A full disk must not prevent a halt.
                     self.archive.store(catalog.documents[digest])
         return catalog
+
+    def load_readable_catalog(self) -> DocumentCatalog:
+        """Load the catalog, and unlock the steward's key if no local peer can read a charter."""
+        catalog = self.load_catalog()
+        newest = catalog.effective.newest.items()
+        charters = [catalog.documents[digest] for (type_, _), digest in newest if type_ == CHARTER]
+        charters += [part for part in catalog.incomplete if part.type == CHARTER]
+        if self._unlocked or not any(is_unreadable(charter.body) for charter in charters):
+            return catalog
+        self._unlocked = [self.unlock()]
+        return self.load_catalog()
 
     def _follow_relocation(self, catalog: DocumentCatalog) -> bool:
         """Switch to the roster's location, where peers will look; return whether it changed."""
@@ -240,11 +253,18 @@ class SigningSession:
                 self._unverified_locations.add(identity.share)
             share = None
             first_root = load_first_root(self.archive, self.identity.network)
-        archived = self.archive.read_all()
+        archived = chain(self.archive.read_all(), read_local_revocations(self.home, self.identity))
         catalog = build_catalog(
-            archived, share, first_root, self.clock.wall_ms(), self.files, previous=self._cache
+            archived,
+            share,
+            first_root,
+            self.clock.wall_ms(),
+            self.files,
+            home=self.home,
+            previous=self._last_catalog.cache if self._last_catalog else None,
         )
-        self._cache = catalog.cache
+        TextKeys(catalog, self.home, share, self._unlocked).decrypt_catalog()
+        self._last_catalog = catalog
         self.has_read_share = share is not None
         return catalog
 
@@ -427,7 +447,15 @@ class SigningSession:
                 signers = [self.get_signer(body)]
                 if extra_signer and may_sign(body, catalog.trust, extra_signer.key):
                     signers.append(extra_signer)
-                parts = self.sign_parts(body, catalog.trust, signers)
+                complete = body
+                if isinstance(body, Roster):
+                    # An applicant may have opened its box in a draft, and then deleted that draft.
+                    keys = frozenset(signer.key for signer in signers)
+                    is_draft = not catalog.trust.find_grant("roster", body.cluster, keys)
+                    complete = attach_cluster_key(
+                        body, catalog, signers, self.entropy, rotate=is_draft
+                    )
+                parts = self.sign_parts(complete, catalog.trust, signers)
                 published.append(self.publish(parts, catalog))
             except WaitingError as error:
                 waiting_errors.append(error)
@@ -474,6 +502,9 @@ class SigningSession:
         network = self.identity.network
         if not isinstance(body, Root):
             body = replace(body, generation=trust.root.generation)
+            self._unlocked = list(signers)
+        if isinstance(body, TextBody) and has_texts(body):
+            body = self._encrypt_texts(body, signers)
         try:
             parts = [
                 verify_partial_document(verify.sign_document(body, network, signer), trust)
@@ -486,6 +517,16 @@ class SigningSession:
             ) from error
         self._signed_digests.update(part.hash for part in parts)
         return parts
+
+    def _encrypt_texts(self, body: TextBody, signers: Sequence[Signer]) -> TextBody:
+        """Encrypt a body's goals, values, skills or reason, unless the network is unencrypted."""
+        catalog = self._last_catalog or self.load_catalog()
+        if not is_encrypted(catalog):
+            return body
+        encrypted = TextKeys(catalog, self.home, None, signers).encrypt(body, self.identity.cluster)
+        if encrypted.encrypted is None and self.show is not None:
+            self.show(["without its reason, because you have no current key to encrypt it"])
+        return encrypted
 
     def publish(
         self, own_parts: Sequence[StewardDocument], catalog: DocumentCatalog
@@ -537,7 +578,7 @@ class SigningSession:
         if document.type == ROOT:
             self.signed_root = document
             self._distribute_root()
-        return document
+        return TextKeys(catalog, self.home, None, self._unlocked).decrypt(document)
 
     def publish_if_reachable(self, documents: Iterable[StewardDocument]) -> None:
         """Write complete documents to the shared folder, or set `is_offline` if that is allowed."""
@@ -616,6 +657,7 @@ class SigningSession:
             verify.find_missing_signatures(part, catalog.trust)
             for part in catalog.incomplete
             if part.body == body
+            or (part.type == ROSTER and catalog.apply_admissions(part.body) == body)
         ]
         signers = _describe_missing_signers(missing[0]) if missing else "other stewards"
         return WaitingError(
@@ -665,6 +707,12 @@ def load_current_roster(signing: SigningSession) -> StewardDocument:
     return _get_current_roster(signing, signing.load_catalog())
 
 
+def load_admitted_roster(signing: SigningSession) -> Roster:
+    """Load the members of the steward's cluster, including those who joined by invitation."""
+    catalog = signing.load_catalog()
+    return catalog.apply_admissions(_get_current_roster(signing, catalog).body)
+
+
 def _get_current_roster(signing: SigningSession, catalog: DocumentCatalog) -> StewardDocument:
     """Return the cluster's roster from a catalog, or raise NotFoundError."""
     cluster = signing.identity.cluster
@@ -687,7 +735,7 @@ def get_roster_and_draft(
     """Return the effective roster document and the roster on which to base the next version.
 
     The latter is this steward's pending draft if there is one, so that other stewards co-sign
-    several admissions as one document.
+    several admissions as one document. It includes the peers that have joined by invitation.
     """
     current = _get_current_roster(signing, catalog)
     draft = get_pending_draft(signing, catalog, current)
@@ -695,7 +743,7 @@ def get_roster_and_draft(
     if draft.version == current.number:
         # A location that a delegate wrote must not gain this steward's signature (PLACE-2).
         draft = catalog.trust.resolve_location(draft)
-    return current, draft
+    return current, catalog.apply_admissions(draft)
 
 
 def get_pending_draft(

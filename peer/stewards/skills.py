@@ -68,10 +68,7 @@ def _check_text(text: str) -> None:
         if unicodedata.category(char) in ("Cc", "Cf") and char not in f"\n\t{_JOINERS}":
             raise UsageError(f"the skill has the invisible character U+{ord(char):04X}; remove it")
     if secret := find_secret(text):
-        raise UsageError(
-            f"the skill contains {secret}, which everyone with access to the shared folder could "
-            "read; remove it"
-        )
+        raise UsageError(f"the skill contains {secret}, which every member could read; remove it")
 
 
 def approve_skill(signing: SigningSession, skill: SquadSkill) -> bool:

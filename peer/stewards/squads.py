@@ -13,8 +13,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
+from peer.core.effective_documents import apply_revocations
 from peer.core.text import format_duration
-from peer.governance.authorization import apply_revocations
 from peer.stewards.admission import add_role, change_roles, remove_role
 from peer.stewards.signing import SigningSession, get_roster_and_draft
 from soma_protocol import names
@@ -25,9 +25,12 @@ from soma_protocol.governance.documents import (
     SQUAD_ROLE_PREFIX,
     STEWARD_ROLE,
     Member,
+    MemberKey,
     Roster,
 )
+from soma_protocol.governance.tickets import build_invited_member
 from soma_protocol.peer_documents import Heartbeat, verify_heartbeat
+from soma_protocol.records import replace
 from soma_registry import peer_folder
 
 # Ten minutes, plus the minute by which the default `schedule.spread_s` may delay a tick.
@@ -46,6 +49,15 @@ def load_draft_roster(signing: SigningSession) -> Roster:
     """Return the roster on which the steward's next change builds, with revocations applied."""
     catalog = signing.load_catalog()
     return apply_revocations(catalog.trust, get_roster_and_draft(signing, catalog)[1])
+
+
+def include_invited(roster: Roster) -> Roster:
+    """Predict the members and roles once every open invitation is used. Never sign the result."""
+    members = {member.name: member for member in roster.members}
+    for ticket in roster.tickets or ():
+        placeholder = MemberKey(key=ticket.key)
+        members[ticket.name] = build_invited_member(ticket, [placeholder], members.values())
+    return replace(roster, members=tuple(members[name] for name in sorted(members)), tickets=None)
 
 
 def describe_squads(roster: Roster) -> dict[str, dict[str, Any]]:
@@ -82,7 +94,7 @@ def update_squad(
         NotFoundError: A peer to add is not an active member.
     """
     check_squad_name(squad)
-    roster = load_draft_roster(signing)
+    roster = include_invited(load_draft_roster(signing))
     if add:
         check_not_reserved(roster, squad)
     active_names = {member.name for member in roster.members if member.active}
@@ -118,7 +130,7 @@ def set_coordinator(signing: SigningSession, squad: str, name: str) -> tuple[lis
         NotFoundError: The peer is not an active member of the squad.
     """
     check_squad_name(squad)
-    member = load_draft_roster(signing).get_member(name)
+    member = include_invited(load_draft_roster(signing)).get_member(name)
     if member is None or not member.active:
         raise NotFoundError(
             f"{name} is not a member of this cluster; list the members with `peer network show`"
@@ -193,7 +205,8 @@ def enrol_own_machine(
             f"the members of the squad {owner} would count as your machines; first run `peer squad "
             f"remove {owner} {' '.join(squad['members'])}`"
         )
-    if STEWARD_ROLE in machine.roles or any(map(draft.is_owner, {*machine.squads} - {owner})):
+    is_other_steward = STEWARD_ROLE in machine.roles and machine.name != owner
+    if is_other_steward or any(map(draft.is_owner, {*machine.squads} - {owner})):
         raise UsageError(f"{machine.name} already has an owner; name another member")
     changed = enrol_invited_member(draft, valid_roster, machine, owner, owner)
     return changed | {owner: add_role(changed.get(owner, mailbox), OWNER_ROLE)}
@@ -209,16 +222,20 @@ def add_own_machine(signing: SigningSession, name: str) -> tuple[list[str], bool
         UsageError: As for `enrol_own_machine`.
     """
     _, draft = get_roster_and_draft(signing, signing.load_catalog())
+    if name == signing.identity.name:
+        raise UsageError(f"{name} already has an owner; name another member")
     machine = draft.get_member(name)
     assert machine is not None
-    changed = enrol_own_machine(draft, load_draft_roster(signing), machine, signing.identity.name)
+    changed = enrol_own_machine(
+        draft, include_invited(load_draft_roster(signing)), machine, signing.identity.name
+    )
     return change_roles(signing, lambda member: changed.get(member.name, member))
 
 
 def describe_unsuitable_coordinator(signing: SigningSession, name: str) -> str | None:
     """Return a warning unless a peer ticks at least every ten minutes."""
     remedy = 'on its machine, run `peer config schedule install --cron "*/5 * * * *"`'
-    heartbeat = _read_heartbeat(signing, name)
+    heartbeat = read_member_heartbeat(signing, name)
     if heartbeat is None:
         return f"{name} has no valid heartbeat, so it may not be running; {remedy}"
     if heartbeat.next_tick_ms > _MAX_COORDINATOR_INTERVAL_MS:
@@ -227,7 +244,7 @@ def describe_unsuitable_coordinator(signing: SigningSession, name: str) -> str |
     return None
 
 
-def _read_heartbeat(signing: SigningSession, name: str) -> Heartbeat | None:
+def read_member_heartbeat(signing: SigningSession, name: str) -> Heartbeat | None:
     """Return a member's heartbeat, or None if it has no valid one."""
     roster = load_draft_roster(signing)
     member = roster.get_member(name)
@@ -238,7 +255,7 @@ def _read_heartbeat(signing: SigningSession, name: str) -> Heartbeat | None:
         heartbeat = verify_heartbeat(data, roster.network, f"{name}@{roster.cluster}")
     except RuleError:
         return None
-    # A peer signs with its invitation key until its first tick after that key was replaced.
+    # A peer signs with its former key until its first tick after that key was replaced.
     is_known_key = member.get_key_state(heartbeat.key) is not None
     return heartbeat if is_known_key else None
 

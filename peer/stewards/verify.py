@@ -12,13 +12,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from peer.core.effective_documents import parse_readable_body, parse_stored_body
 from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel, Row, format_timestamp
-from peer.governance.authorization import (
-    get_authorization,
-    get_effective_documents,
-    parse_stored_body,
-)
+from peer.governance.authorization import get_authorization, get_effective_documents
+from peer.governance.document_texts import decrypt_body
 from peer.governance.goals import list_goals
 from peer.governance.pinning import format_root_fingerprint
 from soma_protocol.errors import NotFoundError, RuleError, UsageError
@@ -221,13 +219,16 @@ def _build_proof(
         chain = _verify_chain(peer, digest)
         if chain[-1].hash != digest:
             raise RuleError("AUTH-13", "a different document is stored under its digest")
+        body = decrypt_body(peer, digest, chain[-1].body)
+        stored = peer.home.documents.get(digest)
+        if stored and stored.texts and parse_readable_body(type(body), stored) != body:
+            raise RuleError("PROOF-1", "its decrypted texts were changed")
     except RuleError as error:
         return _make_negative_proof(
             peer,
             subject_id,
             f"the copy in this home does not match what the stewards signed ({error})",
         )
-    body = chain[-1].body
     if summary is None:
         subjects = (
             dict(describe_decision_subjects(peer.home, peer.identity))
@@ -374,7 +375,7 @@ def _find_decision_digest(peer: LocalPeer, decision: Decision) -> str:
     return next(
         stored.hash
         for stored in peer.home.documents.list_by_type(DECISION)
-        if parse_stored_body(Decision, stored.data) == decision
+        if parse_readable_body(Decision, stored) == decision
     )
 
 

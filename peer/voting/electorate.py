@@ -6,8 +6,9 @@ module only reads the documents stored in the home. Ballots are counted in `peer
 
 from __future__ import annotations
 
+from peer.core.effective_documents import parse_readable_body, parse_stored_body
 from peer.core.local_peer import LocalPeer
-from peer.governance.authorization import get_authorization, parse_stored_body
+from peer.governance.authorization import get_authorization
 from soma_protocol.governance.documents import (
     CHARTER,
     DECISION,
@@ -128,7 +129,7 @@ def get_vetoed_hashes(peer: LocalPeer) -> frozenset[str]:
 def _load_vetoed_hashes(peer: LocalPeer) -> frozenset[str]:
     """Compute the result of `get_vetoed_hashes` without using the cache."""
     decisions = [
-        parse_stored_body(Decision, stored.data)
+        parse_readable_body(Decision, stored)
         for stored in peer.home.documents.list_by_type(DECISION)
     ]
     return frozenset(

@@ -13,12 +13,8 @@ from peer.core.local_peer import LocalPeer
 from peer.governance import approval_requests
 from peer.mail.cancel import Cancelled, cancel_message
 from peer.mail.replies import retract_item
-from peer.stewards.decisions import (
-    DecisionResult,
-    find_decision_subject,
-    list_approval_requests,
-    sign_decision,
-)
+from peer.stewards.decisions import DecisionResult, find_decision_subject, sign_decision
+from peer.stewards.requests import list_approval_requests
 from peer.storage.governance.approvals import ApprovalRecord
 from peer.tick import routing
 from soma_protocol import canonical, limits
@@ -503,27 +499,26 @@ def test_approval_request_reaches_each_steward_once_including_those_added_later(
         assert sum(message.kind == "request" for message in network.messages(name)) == 1
 
 
-def test_plain_and_encrypted_messages_wait_for_approval_and_can_be_cancelled() -> None:
+def test_messages_wait_for_approval_and_can_be_cancelled() -> None:
     """ASK-1."""
     network = make_governed_network(Rule(effect="send", kind="note", verdict="approve"))
     item_id = network.send("core", "scout", "hello").ids[0]
-    encrypted = network.send("core", "scout", "secret", encrypt=True).ids[0]
+    second_id = network.send("core", "scout", "second").ids[0]
     network.run_rounds(2)
     assert network.processed("scout") == []
     rows = {row["id"]: row for row in list_approval_requests(get_mailbox(network))}
-    assert rows[encrypted]["encrypted"]
-    assert rows[encrypted]["text"] == ""
+    assert rows[second_id]["text"] == "second"
     cancel_message(network.peers["core"].home, item_id, network.clock.wall_ms())
     sign_verdict(network, item_id)
-    sign_verdict(network, encrypted)
+    sign_verdict(network, second_id)
     network.run_rounds(2)
     assert {
         approval.state: approval.item for approval in homes.list_approvals(network.peers["core"])
     } == {
         "withdrawn": item_id,
-        "approved": encrypted,
+        "approved": second_id,
     }
-    assert [message.id for message in network.messages("scout")] == [encrypted]
+    assert [message.id for message in network.messages("scout")] == [second_id]
 
 
 def test_approval_requests_are_limited_in_size_and_number() -> None:

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from peer.core.effective_documents import get_effective_document
 from peer.delivery.write_heartbeat import build_heartbeat
 from peer.governance import authorization
-from peer.governance.authorization import get_effective_document
 from peer.membership.join import join_network
 from peer.stewards.admission import admit_peer
 from peer.stewards.halts import sign_halt, sign_resume

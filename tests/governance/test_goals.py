@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 import pytest
 
@@ -212,12 +213,14 @@ def test_goal_changes_bump_charter_version_and_ids_cannot_be_reused(network: Net
     signing = network.signing
     charter, changed = add_goal(signing, "*", "a", "A.")
     assert (charter.version, changed) == (2, True)
-    assert add_goal(signing, "*", "a", "A.") == (charter, False)
+    repeated, changed = add_goal(signing, "*", "a", "A.")
+    assert (replace(repeated, encrypted=None), changed) == (charter, False)
     with pytest.raises(UsageError, match=r"'A\.'"):
         add_goal(signing, "*", "a", "B.")
     retired, changed = retire_goal(signing, "*", "a", "done")
     assert retired.goals == (Goal(id="a", text="A.", state="retired", reason="done"),)
-    assert retire_goal(signing, "*", "a", "") == (retired, False)
+    repeated, changed = retire_goal(signing, "*", "a", "")
+    assert (replace(repeated, encrypted=None), changed) == (retired, False)
     with pytest.raises(UsageError, match=r"'A\.'"):
         add_goal(signing, "*", "a", "B.")
     reactivated, changed = add_goal(signing, "*", "a", "A.")
@@ -242,7 +245,7 @@ def test_add_goal_rejects_charter_over_goal_count_or_size_limit(network: Network
     )
     with pytest.raises(UsageError, match=f"{limits.goals_max} goals"):
         add_goal(network.signing, "*", "more", "x")
-    long = tuple(Goal(id=f"g{number}", text="x" * limits.text_chars_max) for number in range(15))
+    long = tuple(Goal(id=f"g{number}", text="x" * limits.text_chars_max) for number in range(11))
     network.signing.sign(Charter(network=network.network, scope="eu", version=1, at=0, goals=long))
     add_goal(network.signing, "eu", "last", "x" * limits.text_chars_max)
     with pytest.raises(UsageError, match=r"\d+ bytes"):

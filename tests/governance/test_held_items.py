@@ -68,7 +68,6 @@ def run_overview_commands(cli: PeerCli, item_id: str) -> list[dict[str, str]]:
         (("knowledge", "add", TEXT), ("knowledge", "retract")),
         (("knowledge", "add", TEXT), ("message", "cancel")),
         (("send", "scout", TEXT), ("message", "cancel")),
-        (("send", "scout", TEXT, "--encrypt"), ("message", "cancel")),
     ],
 )
 def test_withdrawn_item_is_listed_without_content_and_not_sent_after_approval(

@@ -8,6 +8,7 @@ from __future__ import annotations
 import tracemalloc
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -114,7 +115,9 @@ def test_flood_from_one_steward_does_not_block_others_from_signing(
         assert count_order_files(flooded) == before + 1
     elif action == "charter":
         signed = kay.sign(flooded.charter())
-        assert flooded.signing("lee").load_catalog().get_effective(signed.type, "*") == signed
+        effective = flooded.signing("lee").load_catalog().get_effective(signed.type, "*")
+        assert effective is not None
+        assert effective.data == signed.data  # Lee has no key with which to decrypt the body.
     else:
         list_work: Any = cosign_pending if action == "charter sign" else list_pending_rows
         assert not list_work(kay)
@@ -210,7 +213,7 @@ def test_flood_of_half_signed_documents_does_not_hide_those_of_other_stewards(
             delegated.network.memory, verify_partial_document(data, trust)
         )
     with pytest.raises(WaitingError):
-        delegated.signing("fay").sign(delegated.charter(scope="b.eu"))
+        delegated.signing("fay").sign(replace(delegated.charter(scope="b.eu"), goals=()))
     assert [result.document.scope for result in cosign_pending(delegated.signing("max"))] == [
         "b.eu"
     ]

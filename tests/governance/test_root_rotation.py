@@ -13,6 +13,8 @@ from dataclasses import replace
 import pytest
 
 from peer.delivery.write_heartbeat import build_heartbeat
+from peer.governance import refresh
+from peer.governance.authorization import get_authorization
 from peer.stewards.delegation import RootChange, sign_next_root
 from peer.storage.mail.quarantine import TRUST_DEPENDENT_RULES
 from soma_protocol import limits
@@ -158,7 +160,7 @@ def test_peer_keeps_first_seen_of_two_conflicting_roots(stewards: Stewards, firs
         assert ("ROOT-7", paths[1 - first][0]) in network.quarantined(name)
     late = network.copy().peers["warden"]
     network.peers["warden"] = late
-    late.share = network.memory
+    late.raw_share = network.memory
     network.tick("warden")
     lower = min(digest for _, digest in paths)
     assert stewards.get_effective_digest("warden", "soma/root/1") == lower
@@ -809,3 +811,12 @@ def test_heartbeat_stays_within_size_limit_with_many_multisigned_orders(stewards
     assert {roster, stewards.hash} <= hashes
     assert len(hashes) > 20
     assert last_halt in homes.get_documents(network.peers["core"])
+
+
+def test_root_that_another_process_has_just_stored_is_not_quarantined(stewards: Stewards) -> None:
+    data = stewards.sign_to_bytes(stewards.next_root(("lee",)), "kay", "lee")
+    path = stewards.publish(data)
+    stewards.network.tick("core")
+    core = stewards.network.peers["core"]
+    refresh._ingest_bytes(core, get_authorization(core).trust, path, data)
+    assert not stewards.network.quarantined("core")

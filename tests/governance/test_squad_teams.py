@@ -231,7 +231,7 @@ def test_labels_route_a_task_and_keep_heartbeats_valid_for_old_peers(
     options = TaskOptions(squad="dev", labels=("pillar:Memory", "department:sales"))
     task = submit.add_task(core, "Call the customer", options=options)
     assert assign.select_assignee(core, task) == "scout"
-    assert b"department:" not in network.read_file("peers/scout/heartbeat.json")
+    assert "department:" not in str(network.read_heartbeat("scout"))
 
 
 @pytest.mark.integration

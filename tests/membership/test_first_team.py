@@ -1,25 +1,18 @@
-"""End-to-end tests of creating a network and joining it by invitation, including stolen codes."""
+"""End-to-end tests of creating a network and joining it by invitation."""
 
 from __future__ import annotations
 
-import re
 import shutil
 from pathlib import Path
 
 import pytest
 
-from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.keys import load_key
-from peer.core.shared_folder import open_share
-from peer.membership.join import join_by_code
-from peer.stewards.invitations import finalize_invitations
-from peer.stewards.signing import SigningSession
-from peer.stewards.store import FolderArchive
-from peer.storage.paths import select_identity
-from soma_protocol import canonical
-from soma_protocol.errors import HumanNeededError
-from tests.support.network import FakeClock
+from peer.scheduling.service import read_service_status
+from peer.stewards.invitations import parse_code
+from peer.stewards.pools import parse_token
+from soma_protocol.records import replace
 from tests.support.peer_cli import PeerCli
+from tests.support.polling import wait_until
 from tests.support.scheduler_tools import FakeSchedulerTools
 
 
@@ -64,7 +57,7 @@ def test_two_machines_exchange_messages_after_init_invite_and_join(tmp_path: Pat
     assert "peer member invite NAME" in init_output
     code = invite_peer(kay, "codex")
     joined = laptop("join", share, "--code", "-", "--json", stdin=code + "\n").json
-    assert (joined["admitted"], joined["pinned"]) == (True, True)
+    assert (joined["admitted"], joined["pinned"]) == (False, True)
 
     sent = kay("send", "codex", "why?", "--kind", "question").stdout.strip()
     [item] = laptop("status", "--json").json["action_items"]
@@ -89,9 +82,9 @@ def test_join_with_code_installs_periodic_sync(kay: Machine, tmp_path: Path) -> 
     assert "5 minutes" in output
     assert "peer setup\n" in output, "one invitation covers all agents of a machine"
     assert laptop("config", "schedule", "show", "--json").json["cron"] == "*/5 * * * *"
-    assert (kay.share / "peers" / "codex" / "heartbeat.json").exists(), (
-        "the first tick must have run"
-    )
+    kay("tick")
+    laptop("tick")
+    assert (kay.share / "peers" / "codex" / "heartbeat.json").exists()
     assert laptop("join", share, "--code", code, "--every", "never", "--json").json["every"] is None
     assert not laptop("config", "schedule", "show", "--json").json["installed"]
 
@@ -108,6 +101,21 @@ def test_init_installs_periodic_sync_for_the_stewards_own_peer(tmp_path: Path) -
 
 
 @pytest.mark.integration
+def test_scheduled_inviter_runs_its_service_until_the_code_is_used(tmp_path: Path) -> None:
+    """JOIN-6: the next scheduled tick may be minutes away."""
+    kay = PeerCli(tmp_path, FakeSchedulerTools(tmp_path / "tools").environment)
+    kay("init", str(kay.share), "--as", "kay", "--no-passphrase")
+    try:
+        code = kay("member", "invite", "codex", "--json").json["code"]
+        joined = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", code, "--json")
+        assert joined.json["admitted"]
+        assert (kay.share / "peers" / "codex" / "heartbeat.json").exists()
+        wait_until(lambda: read_service_status(str(kay.get_peer_dir("kay"))).state == "stopped")
+    finally:
+        kay("config", "schedule", "remove")
+
+
+@pytest.mark.integration
 def test_join_without_available_scheduler_succeeds_with_warning(
     kay: Machine, tmp_path: Path
 ) -> None:
@@ -118,7 +126,7 @@ def test_join_without_available_scheduler_succeeds_with_warning(
     assert result.stderr.count("\n") == 1
     assert "codex" in result.stderr
     assert "`peer run`" in result.stderr
-    assert (result.json["admitted"], result.json["every"]) == (True, None)
+    assert (result.json["admitted"], result.json["every"]) == (False, None)
 
 
 @pytest.mark.integration
@@ -159,7 +167,7 @@ def test_doctor_asks_for_key_backup_until_a_restorable_one_exists(
     assert not has_reminder()
     shutil.rmtree(tmp_path / "desk")
     shutil.copytree(copy, tmp_path / "desk" / "stewards" / copy.name)
-    kay("member", "invite", "codex")  # The restored key can sign.
+    kay("halt")  # The restored key can sign.
 
 
 @pytest.mark.integration
@@ -169,9 +177,7 @@ def test_backup_done_option_clears_doctor_reminder(kay: Machine) -> None:
 
 
 @pytest.mark.integration
-def test_invited_peer_gets_a_mentor_after_it_has_switched_keys(
-    kay: Machine, tmp_path: Path
-) -> None:
+def test_invited_peer_gets_a_mentor(kay: Machine, tmp_path: Path) -> None:
     """MENTOR-1."""
     laptop = Machine(tmp_path, "laptop")
     laptop("join", str(kay.share), "--code", invite_peer(kay, "codex"))
@@ -179,150 +185,13 @@ def test_invited_peer_gets_a_mentor_after_it_has_switched_keys(
     laptop("tick")
     third = Machine(tmp_path, "third")
     third("join", str(kay.share), "--code", invite_peer(kay, "third"))
+    kay("tick")
     third("knowledge", "add", "The valves fail when it is damp.")
     for _ in range(8):
         third("tick")
     for machine in (laptop, third, laptop):
         machine("tick")
     assert laptop("knowledge", "mentor", "--json").json["mentor"]["name"] == "third"
-
-
-@pytest.mark.integration
-def test_invited_peer_switches_to_its_own_key_when_steward_next_signs_anything(
-    kay: Machine, tmp_path: Path
-) -> None:
-    """JOIN-6, JOIN-8."""
-    laptop = Machine(tmp_path, "laptop")
-    code = invite_peer(kay, "codex")
-    laptop("join", str(kay.share), "--code", code)
-    laptop("send", "kay", "received at once")
-    assert len(kay("inbox", "--json").json) == 1
-    laptop("send", "kay", "on its way")
-    before = get_fingerprints(kay)["codex"]
-    output = kay("member", "invite", "other").stderr
-    after = get_fingerprints(kay)["codex"]
-    assert before != after
-    assert f"key: {after}" in output
-    assert "\n  codex: its invitation key is no longer valid\n" in output
-    assert "compromised" not in output, "the routine change must not look alarming"
-    assert kay("tick", "--json").json["quarantined"] == 0, "codex resends it under its own key"
-    third = Machine(tmp_path, "third")
-    third("join", str(kay.share), "--code", invite_peer(kay, "third"))
-    assert third("message", "quarantine", "list", "--json").json == [], (
-        "codex has not switched keys yet"
-    )
-    laptop("tick")
-    laptop("send", "kay", "under its own")
-    kay("tick")
-    trust = {message["text"]: message["trust"] for message in kay("inbox", "--json").json}
-    assert (trust["received at once"], trust["under its own"]) == ("invited", "admitted")
-    assert sorted(message["text"] for message in kay("inbox", "--json").json) == [
-        "on its way",
-        "received at once",
-        "under its own",
-    ]
-    # Joining again is idempotent.
-    assert laptop("join", str(kay.share), "--code", code, "--json").json["admitted"]
-
-
-@pytest.mark.integration
-def test_used_invitation_code_is_refused_in_second_home(kay: Machine, tmp_path: Path) -> None:
-    """JOIN-7."""
-    code = invite_peer(kay, "codex")
-    Machine(tmp_path, "first")("join", str(kay.share), "--code", code)
-    second = Machine(tmp_path, "second")
-    for _ in range(2):
-        output = second("join", str(kay.share), "--code", code, code=6).stderr
-        assert "peer member revoke codex" in output
-        kay("member", "invite", "other")  # Any signature invalidates the code's key.
-    assert not (tmp_path / "second" / "peers").exists()
-
-
-@pytest.mark.integration
-def test_code_used_twice_pauses_both_homes_until_one_fingerprint_is_admitted(
-    kay: Machine, tmp_path: Path
-) -> None:
-    """JOIN-9."""
-    code = invite_peer(kay, "codex")
-    card = kay.share / "peers" / "codex" / "card.json"
-    invitee = Machine(tmp_path, "true")
-    thief = Machine(tmp_path, "thief")
-    invitee("join", str(kay.share), "--code", code)
-    invitee("tick")
-    for file in (kay.share / "peers" / "codex").rglob("*.json"):
-        file.unlink()  # This makes the code look unused to the thief.
-    thief("join", str(kay.share), "--code", code)
-    assert card.exists()
-    assert "another peer also joined" in invitee("tick", code=6).stderr
-    assert "another peer also joined" in thief("tick", code=6).stderr
-    invitee("doctor", "--fix", code=1)  # The doctor must not rewrite a disputed card.
-    invitee("send", "kay", "x", code=6)
-
-    assert "`peer tick --as codex`" in kay("halt").stderr
-    assert "codex" not in get_fingerprints(kay)
-    output = invitee("tick", code=6).stderr
-    fingerprint = output.partition("--fingerprint ")[2].strip(" `\n")
-    kay("member", "admit", "codex", code=6)
-    assert fingerprint in kay("network", "show").stdout
-    assert fingerprint in invitee("status").stdout
-    kay("member", "admit", "codex", "--fingerprint", fingerprint)
-    kay("resume")
-    invitee("tick")
-    thief("tick", code=6)
-    invitee("send", "kay", "it is me")
-    assert [message["text"] for message in kay("inbox", "--json").json] == ["it is me"]
-
-
-@pytest.mark.integration
-def test_second_use_of_invitation_code_is_detected_even_if_thief_hides_the_traces(
-    kay: Machine, tmp_path: Path
-) -> None:
-    """JOIN-9."""
-    code = invite_peer(kay, "codex")
-    folder = kay.share / "peers" / "codex"
-    invitee = Machine(tmp_path, "true")
-    thief = Machine(tmp_path, "thief")
-    invitee("join", str(kay.share), "--code", code)
-    shutil.move(folder, tmp_path / "kept")
-    thief("join", str(kay.share), "--code", code)
-    shutil.copy(tmp_path / "kept" / "card.json", folder)
-    for machine in (invitee, thief):
-        assert "another peer also joined" in machine("tick", code=6).stderr
-    assert "`peer tick --as codex`" in kay("halt").stderr
-    assert "codex" not in get_fingerprints(kay)
-
-
-@pytest.mark.integration
-def test_repairing_invited_home_does_not_count_as_second_use_of_code(
-    kay: Machine, tmp_path: Path
-) -> None:
-    """JOIN-9."""
-    laptop = Machine(tmp_path, "laptop")
-    laptop("join", str(kay.share), "--code", invite_peer(kay, "codex"))
-    for command in ("tick", "member repair", "tick"):
-        laptop(*command.split())
-    invitation_fingerprint = get_fingerprints(kay)["codex"]
-    kay("member", "invite", "other")
-    assert get_fingerprints(kay)["codex"] not in (invitation_fingerprint, None)
-
-
-@pytest.mark.integration
-def test_invitee_regains_name_from_thief_with_revoke_and_new_code(
-    kay: Machine, tmp_path: Path
-) -> None:
-    """JOIN-7."""
-    code = invite_peer(kay, "codex")
-    invitee = Machine(tmp_path, "true")
-    thief = Machine(tmp_path, "thief")
-    thief("join", str(kay.share), "--code", code)
-    assert (
-        "peer member revoke codex" in invitee("join", str(kay.share), "--code", code, code=6).stderr
-    )
-    kay("member", "revoke", "codex")
-    invitee("join", str(kay.share), "--code", invite_peer(kay, "codex"))
-    thief("send", "kay", "trust me", code=6)
-    invitee("send", "kay", "it is me")
-    assert [message["text"] for message in kay("inbox", "--json").json] == ["it is me"]
 
 
 @pytest.mark.integration
@@ -338,80 +207,8 @@ def test_cancelled_or_replaced_invitation_code_is_refused(kay: Machine, tmp_path
     newest = invite_peer(kay, "codex")
     laptop("join", str(kay.share), "--code", newer, code=6)
     laptop("join", str(kay.share), "--code", newest)
+    kay("tick")
     assert "peer member revoke codex" in kay("member", "invite", "--cancel", "codex", code=6).stderr
-
-
-@pytest.mark.integration
-def test_expiry_removes_unused_invitation_but_keeps_joined_member(
-    kay: Machine, tmp_path: Path
-) -> None:
-    """JOIN-7, JOIN-8."""
-    late = invite_peer(kay, "late", "--for", "2h")
-    laptop = Machine(tmp_path, "laptop")
-    laptop("join", str(kay.share), "--code", invite_peer(kay, "codex"))
-    laptop("tick")
-    folder, identity = select_identity(str(tmp_path / "desk"), "stewards", "kay", None)
-    later = FakeClock()
-    later.wall = SystemClock().wall_ms() + 30 * 86_400_000
-    with pytest.raises(HumanNeededError, match=r"expired.*`peer member invite late`"):
-        join_by_code(str(tmp_path / "x"), str(kay.share), late, later, SystemEntropy())
-    signing = SigningSession(
-        home=str(tmp_path / "desk"),
-        identity=identity,
-        archive=FolderArchive(folder),
-        share=open_share(identity.share, "kay"),
-        clock=later,
-        entropy=SystemEntropy(),
-        unlock=lambda: load_key(folder),
-    )
-    assert len(finalize_invitations(signing, folder)) == 2
-    assert get_fingerprints(kay).keys() == {"codex"}
-    assert finalize_invitations(signing, folder) == []
-    assert (
-        "`peer member invite late`" in laptop("join", str(kay.share), "--code", late, code=6).stderr
-    )
-
-
-@pytest.mark.integration
-def test_deleting_invitees_folder_does_not_make_its_code_count_as_unused(
-    kay: Machine, tmp_path: Path
-) -> None:
-    """The steward's home has seen the invitee's heartbeat and remembers it (JOIN-8)."""
-    laptop = Machine(tmp_path, "laptop")
-    laptop("join", str(kay.share), "--code", invite_peer(kay, "codex"))
-    for machine in (laptop, kay):
-        machine("tick")
-    [invitations] = (tmp_path / "desk" / "stewards").glob("*/invitations.*.json")
-    invitations.write_text(re.sub('"until":[0-9]+', '"until":1', invitations.read_text()))
-    shutil.rmtree(kay.share / "peers" / "codex")
-    assert "codex" not in kay("member", "invite", "other").stderr
-    assert "codex" in get_fingerprints(kay)
-    laptop("tick")
-    invitation_fingerprint = get_fingerprints(kay)["codex"]
-    kay("member", "invite", "--cancel", "other")
-    assert get_fingerprints(kay)["codex"] not in (invitation_fingerprint, None)
-
-
-@pytest.mark.integration
-def test_steward_is_reminded_of_invitation_code_that_expired_unused(
-    kay: Machine, tmp_path: Path
-) -> None:
-    """JOIN-8."""
-
-    def get_levels() -> dict[str, str]:
-        return {
-            item["text"]: item["severity"] for item in kay("status", "attention", "--json").json
-        }
-
-    invite_peer(kay, "late")
-    Machine(tmp_path, "laptop")("join", str(kay.share), "--code", invite_peer(kay, "codex"))
-    assert [*get_levels().values()] == ["info"], "an unexpired code needs no reminder"
-    [invitations] = (tmp_path / "desk" / "stewards").glob("*/invitations.*.json")
-    invitations.write_text(re.sub('"until":[0-9]+', '"until":1', invitations.read_text()))
-    assert get_levels()["the invitation code for late expired unused"] == "critical"
-    kay("member", "invite", "--cancel", "late")
-    assert get_levels() == {}
-    assert get_fingerprints(kay).keys() == {"codex"}
 
 
 @pytest.mark.integration
@@ -426,6 +223,8 @@ def test_messages_survive_folder_outage_and_agent_hook_announces_each_once(
         return laptop("hook", event, *options, stdin='{"stop_hook_active": false}').stdout
 
     laptop("join", str(kay.share), "--code", invite_peer(kay, "codex", "--mine"))
+    for machine in (kay, laptop):
+        machine("tick")
     kay("send", "codex", "in the evening", "--kind", "question")
     kay.share.rename(away)
     for machine, recipient in ((kay, "codex"), (laptop, "kay")):
@@ -436,7 +235,7 @@ def test_messages_survive_folder_outage_and_agent_hook_announces_each_once(
     assert run_hook("PreToolUse") == run_hook("Stop") == ""
     away.rename(kay.share)
     assert "1 unread message" in run_hook("Stop")
-    kay("member", "invite", "other")  # This also replaces the invitation key.
+    kay("member", "invite", "other")  # This roster also absorbs the admission.
     for machine in (laptop, kay, laptop):
         machine("tick")
     assert "2 unread messages" in run_hook("Stop")
@@ -458,8 +257,7 @@ def test_join_explains_wrong_folder_or_missing_code_option(kay: Machine, tmp_pat
 @pytest.mark.integration
 def test_join_rejects_truncated_or_altered_invitation_code(kay: Machine, tmp_path: Path) -> None:
     code = invite_peer(kay, "codex")
-    longer = canonical.decode_base64(code.partition(".")[2], 37)[:-4] + b"\xff" * 4
-    other = f"codex.{canonical.encode_base64(longer)}"
+    other = str(replace(parse_code(code), expires_ms=0xFFFFFFFF * 60_000))
     ended = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", other, code=6)
     assert "`peer member invite codex`" in ended.stderr, "changing the expiry changes the key"
     for text in ("codex", code[:-3], code + "aaaa", "."):
@@ -470,3 +268,18 @@ def test_join_rejects_truncated_or_altered_invitation_code(kay: Machine, tmp_pat
 def test_invitation_pasted_outside_the_shared_folder_asks_for_the_folder(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path, {})
     assert "peer join DIR --code" in peer("join", "--code", "any", code=5).stderr
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("ending", [("invite", "--cancel"), ("revoke",)])
+def test_pool_is_shown_until_its_token_is_cancelled(kay: Machine, ending: tuple[str, ...]) -> None:
+    invite = ("member", "invite", "ci", "--workers")
+    kay(*invite, "0", code=2)
+    assert parse_token(kay(*invite, "3").stdout).share == str(kay.share)
+    kay(*invite, "5", code=2)
+    kay("member", "revoke", "ci-w01234567abcd", code=2)
+    [pool] = kay("status", "--json").json["pools"]
+    assert (pool["size"], pool["workers"], pool["coordinator"]) == (3, [], "kay")
+    kay("member", *ending, "ci")
+    kay("tick")
+    assert kay("status", "--json").json["pools"] == []

@@ -462,7 +462,7 @@ def test_corrupt_broadcast_from_before_home_repair_is_rewritten_and_received() -
     network.send("core", "all", make_insight("one"))
     network.send("core", "all", make_insight("two"))
     path = network.list_files("peers/core/outbox/feed")[1]
-    network.memory.write(path, b"{")
+    network.files.write(path, b"{")
     network.tick("scout")
     assert network.processed("scout") == ["core: one"]
     network.repair("core")
@@ -764,7 +764,7 @@ def test_random_restores_on_unreliable_drive_lose_no_message(seed: int) -> None:
         name = rng.choice(names)
         network.clock.advance(rng.randrange(3_600_000))
         peer = network.peers[name]
-        peer.share = UnreliableShare(
+        peer.raw_share = UnreliableShare(
             network, rng, rng.choice([None, None, *(other for other in names if other != name)])
         )
         try:
@@ -786,7 +786,7 @@ def test_random_restores_on_unreliable_drive_lose_no_message(seed: int) -> None:
         except HumanNeededError:
             pass  # The user repairs below.
         finally:
-            network.peers[name].share = network.memory
+            network.peers[name].raw_share = network.memory
         _repair_if_requested(network, name, handled)
     for _ in range(12):
         for report in network.run_rounds():

@@ -18,16 +18,20 @@ from soma_protocol.governance import verify
 from soma_protocol.governance.documents import (
     Budget,
     Charter,
+    ClusterKey,
     Goal,
     KeptDocument,
+    KeyBox,
     LinkedCluster,
     Location,
     Member,
     MemberKey,
+    Pool,
     Role,
     Rule,
     SquadSkill,
     Steward,
+    Ticket,
     VotableKey,
 )
 from soma_protocol.governance.effective import STRICTNESS, Policy
@@ -81,7 +85,8 @@ def list_warnings(lines: list[str]) -> list[str]:
 
 # Completeness
 
-OMITTED_FIELDS = {"type", "network", "at", "salt", "prev", "generation"}
+# `encrypted` is the ciphertext of other fields, or a flag that only the first root can set.
+OMITTED_FIELDS = {"encrypted", "type", "network", "at", "salt", "prev", "generation"}
 ALTERNATIVE_VALUES: dict[str, Any] = {
     "key": LIBRARIAN.key,
     "encryption": LIBRARIAN.key,
@@ -99,6 +104,18 @@ ALTERNATIVE_VALUES: dict[str, Any] = {
     "stewards": ROOT.stewards[:1],
     "linked": (LinkedCluster(cluster="eu", root="a" * 26),),
     "keep": (KeptDocument(hash="1" * 64, keys=BOTH),),
+    "cluster_key": ClusterKey(id=HASH, boxes=()),
+    "tickets": (
+        Ticket(
+            name="nova",
+            key=DEPUTY.key,
+            until=AT,
+            admitter="core",
+            admitter_key=CORE.key,
+            admitter_epoch="a" * 26,
+        ),
+    ),
+    "pools": (Pool(name="ci", key=DEPUTY.key, squad="dev", size=2, lease_ms=600_000, until=AT),),
     "revoked": (LIBRARIAN.key,),
     "locations": (Location(cluster="lab", share="/mnt/new"),),
 }
@@ -142,6 +159,20 @@ def test_signing_preview_changes_when_any_document_field_changes(body: StewardBo
         assert describe_document(variant) != lines, name
         if hasattr(body, "version") and name not in ("version", "scope", "cluster"):
             assert describe_changes(variant, body) != describe_changes(body, body), name
+
+
+def test_signing_preview_shows_a_new_cluster_key_and_unexpected_holders() -> None:
+    box = KeyBox(key=CORE.key, box="A" * 107)
+    key = ClusterKey(id=HASH, boxes=(box,))
+    old = replace(ROSTER, cluster_key=key)
+    variants = [
+        key,
+        replace(key, id="1" * 64),
+        replace(key, boxes=()),
+        replace(key, boxes=(box, replace(box, key=DEPUTY.key))),
+    ]
+    previews = {tuple(describe_changes(replace(old, cluster_key=new), old)) for new in variants}
+    assert len(previews) == len(variants)
 
 
 def test_signing_preview_shows_that_a_root_is_a_reset() -> None:

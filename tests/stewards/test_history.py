@@ -67,8 +67,9 @@ def admit_members(signing: SigningSession, number: int) -> None:
 
 def write_unpacked_rosters(stewards: Stewards, number: int, signer: str = "kay") -> None:
     """Publish rosters without compacting them."""
+    cluster_key = stewards.roster().cluster_key
     for _ in range(number):
-        stewards.sign(stewards.roster(), signer)
+        stewards.sign(stewards.roster(cluster_key=cluster_key), signer)
 
 
 def list_versions(network: Network) -> list[int]:
@@ -169,7 +170,8 @@ def test_revoking_a_delegate_does_not_bring_back_a_removed_member_or_retired_key
     kay.sign(stewards.charter(votable=(VotableKey(key="pace", cluster=CLUSTER, roster=2),)))
     change_member(kay, "scout", None)
     retired = MemberKey(key=network.peers["core"].signer.key, state="retired")
-    expected = change_member(kay, "core", Member(name="core", keys=(retired,)))
+    change_member(kay, "core", Member(name="core", keys=(retired,)))
+    expected = load_current_roster(kay).body
     kay.sign(stewards.delegation(CLUSTER, "lee"))
     admit_members(stewards.signing("lee"), 6)
     assert list_versions(network) == [2, 4, 9, 10]

@@ -1,13 +1,21 @@
-"""Invitations across a move of the shared folder, and files signed with an invitation key."""
+"""Invitations across a move of the shared folder, and the steward's commands on them."""
 
 from __future__ import annotations
 
-import re
 import shutil
 from pathlib import Path
 
 import pytest
 
+from peer.core.clock import SystemClock, SystemEntropy
+from peer.core.keys import load_key
+from peer.core.shared_folder import open_share
+from peer.demo.fixture import OffsetClock
+from peer.stewards.admission import build_next_roster
+from peer.stewards.signing import SigningSession, get_roster_and_draft
+from peer.stewards.store import FolderArchive
+from peer.storage.paths import select_identity
+from soma_protocol import DAY_MS
 from tests.support.peer_cli import PeerCli
 from tests.support.servers.nats_servers import get_shared_server
 
@@ -32,6 +40,7 @@ def invite_peer(steward: PeerCli, name: str) -> str:
 def join_with_code(steward: PeerCli, code: str, home: str, share: Path | None = None) -> PeerCli:
     machine = create_machine(steward.base, home)
     machine("join", str(share or steward.share), "--code", code, "--every", "never")
+    steward("tick")
     return machine
 
 
@@ -48,15 +57,8 @@ def list_quarantine_rules(machine: PeerCli) -> list[str]:
     return [entry["rule"] for entry in machine("message", "quarantine", "list", "--json").json]
 
 
-def hide_steward(tmp_path: Path) -> PeerCli:
-    """Move the steward's key to a home of its own, so that its mailbox plays no part."""
-    (tmp_path / "keys").mkdir(mode=0o700)
-    (tmp_path / "kay" / "stewards").rename(tmp_path / "keys" / "stewards")
-    return create_machine(tmp_path, "keys")
-
-
 @pytest.mark.parametrize("destination", ["folder", "nats"])
-def test_invited_peers_follow_network_to_new_folder_and_get_their_own_keys(
+def test_invited_peers_follow_network_to_new_folder_and_keep_their_keys(
     kay: PeerCli, destination: str
 ) -> None:
     """JOIN-10."""
@@ -71,8 +73,7 @@ def test_invited_peers_follow_network_to_new_folder_and_get_their_own_keys(
         "move",
         get_shared_server().share_url("invited") if destination == "nats" else "new",
     )
-    after = get_fingerprints(kay)
-    assert {name for name in before if before[name] != after[name]} == {"ann", "bob"}
+    assert get_fingerprints(kay) == before
 
     machines["late"] = join_with_code(kay, codes["late"], "late")
     for machine in machines.values():
@@ -86,62 +87,52 @@ def test_invited_peers_follow_network_to_new_folder_and_get_their_own_keys(
     assert list_quarantine_rules(kay) == []
 
 
-def test_invited_peer_following_a_network_move_is_not_mistaken_for_code_reuse(
-    kay: PeerCli, tmp_path: Path
-) -> None:
-    """JOIN-10: the steward who moves the folder may not be the one who invited."""
-    ann = join_with_code(kay, invite_peer(kay, "ann"), "ann")
-    [invitations] = tmp_path.glob("kay/stewards/*/invitations.*.json")
-    invitations.rename(tmp_path / "invitations")
-    kay("network", "move", "new")
-    (tmp_path / "invitations").rename(invitations)
-    ann("tick")
-    kay("charter", "goal", "add", "next", "Anything.")
-    ann("tick")
-    assert "ann" in get_fingerprints(kay)
-
-
-def test_network_move_keeps_member_whose_invitation_code_expired_after_it_joined(
-    kay: PeerCli, tmp_path: Path
-) -> None:
-    """JOIN-8, JOIN-10: only the former folder shows that the code was used."""
+def test_late_roster_keeps_a_hidden_admission_and_closes_an_expired_ticket(kay: PeerCli) -> None:
+    """JOIN-8."""
     invite_peer(kay, "absent")
-    ann = join_with_code(kay, invite_peer(kay, "ann"), "ann")
-    steward = hide_steward(tmp_path)
-    [invitations] = tmp_path.glob("keys/stewards/*/invitations.*.json")
-    invitations.write_text(re.sub('"until":[0-9]+', '"until":1', invitations.read_text()))
-    steward("network", "move", "new")
-    assert get_fingerprints(steward).keys() == {"ann"}
-    ann("tick")
+    join_with_code(kay, invite_peer(kay, "ann"), "ann")
+    [admission] = kay.share.glob("charter/admission.*")
+    admission.unlink()
+    home = str(kay.base / "kay")
+    folder, identity = select_identity(home, "stewards", "kay", str(kay.share))
+    signing = SigningSession(
+        home,
+        identity,
+        FolderArchive(folder),
+        open_share(identity.share, "kay"),
+        OffsetClock(SystemClock(), -2 * DAY_MS),
+        lambda: load_key(folder),
+        SystemEntropy(),
+    )
+    roster = build_next_roster(signing, *get_roster_and_draft(signing, signing.load_catalog()))
+    assert ([member.name for member in roster.members], roster.tickets) == (["ann", "kay"], None)
 
 
-def test_reusing_invitation_code_after_network_move_locks_out_the_second_home(
-    kay: PeerCli, tmp_path: Path
-) -> None:
-    """JOIN-7, JOIN-9, JOIN-10."""
+def test_used_code_is_refused_in_both_locations_after_a_move(kay: PeerCli, tmp_path: Path) -> None:
+    """JOIN-7, JOIN-10."""
     code = invite_peer(kay, "ann")
-    join_with_code(kay, code, "ann")
-    [invitations] = tmp_path.glob("kay/stewards/*/invitations.*.json")
-    invitations.rename(tmp_path / "invitations")
+    ann = join_with_code(kay, code, "ann")
     kay("network", "move", "new")
-    (tmp_path / "invitations").rename(invitations)
-
-    create_machine(tmp_path, "thief")("join", str(kay.share), "--code", code, code=6)
-    thief = join_with_code(kay, code, "thief", tmp_path / "new")
-    kay("charter", "goal", "add", "next", "Anything.")
-    assert "ann" not in get_fingerprints(kay)
-    thief("tick", code=6)
+    for share in (kay.share, tmp_path / "new"):
+        create_machine(tmp_path, "thief")("join", str(share), "--code", code, code=6)
+    ann("tick")
+    ann("send", "kay", "still here")
 
 
-def test_invited_peer_gets_its_own_key_even_if_the_old_shared_folder_is_gone(kay: PeerCli) -> None:
+def test_code_works_even_if_the_old_shared_folder_is_gone(kay: PeerCli) -> None:
     """JOIN-10."""
     code = invite_peer(kay, "ann")
     kay("network", "move", "new")
+    kay("tick")
     shutil.rmtree(kay.share)
     join_with_code(kay, code, "ann", kay.base / "new")
-    before = get_fingerprints(kay)["ann"]
-    kay("charter", "goal", "add", "next", "Anything.")
-    assert get_fingerprints(kay)["ann"] not in (before, None)
+    assert "ann" in get_fingerprints(kay)
+
+
+def test_revoking_an_invited_name_cancels_its_code(kay: PeerCli) -> None:
+    code = invite_peer(kay, "ann")
+    assert kay("member", "revoke", "ann", "--json").json["fingerprints"] == []
+    create_machine(kay.base, "ann")("join", str(kay.share), "--code", code, code=6)
 
 
 def test_pending_request_for_a_new_key_survives_a_network_move(kay: PeerCli) -> None:
@@ -157,10 +148,10 @@ def test_pending_request_for_a_new_key_survives_a_network_move(kay: PeerCli) -> 
 
 
 @pytest.mark.parametrize("is_reassigned", [False, True])
-def test_closing_an_invitation_quarantines_nothing_and_loses_nothing(
+def test_absorbing_an_admission_quarantines_nothing_and_loses_nothing(
     kay: PeerCli, is_reassigned: bool
 ) -> None:
-    """JOIN-11: a feed page, a message, a receipt and a heartbeat are under way."""
+    """TICKET-7: a feed page, a message, a receipt and a heartbeat are under way."""
     if is_reassigned:
         join_with_code(kay, invite_peer(kay, "ann"), "lost")("tick")
         kay("tick")
@@ -181,29 +172,3 @@ def test_closing_an_invitation_quarantines_nothing_and_loses_nothing(
         hits = machine("knowledge", "search", "valves", "--keywords-only", "--json").json["hits"]
         assert [hit["text"] for hit in hits] == ["valves stick when cold"]
     assert list_inbox(kay) == ["under way"]
-
-
-@pytest.mark.parametrize("new_epoch", [False, True])
-def test_invitation_key_signs_nothing_after_the_invitation_is_closed(
-    kay: PeerCli, tmp_path: Path, new_epoch: bool
-) -> None:
-    """JOIN-11, PAGE-12: the forger signs in a copy of the folder that has the old roster."""
-    ann = join_with_code(kay, invite_peer(kay, "ann"), "ann")
-    ann("tick")
-    kay("tick")
-    shutil.copytree(tmp_path / "ann", tmp_path / "forger")
-    shutil.copytree(kay.share, tmp_path / "copy")
-    [identity] = tmp_path.glob("forger/peers/*/identity.json")
-    identity.write_text(identity.read_text().replace(str(kay.share), str(tmp_path / "copy")))
-    forger = create_machine(tmp_path, "forger")
-    if new_epoch:
-        forger("member", "repair")
-    forger("send", "kay", "forged")
-
-    kay("charter", "goal", "add", "next", "Anything.")
-    ann("tick")
-    [page] = tmp_path.glob("copy/peers/kay/inbox/*.page")
-    shutil.copy(page, kay.share / "peers" / "kay" / "inbox")
-    kay("tick")
-    assert list_inbox(kay) == []
-    assert list_quarantine_rules(kay) == (["PAGE-12"] if new_epoch else [])

@@ -98,6 +98,8 @@ def test_joining_through_old_folder_registers_peer_in_new_folder(cli: PeerCli) -
     cli("network", "move", str(new))
     joined = cli("join", str(cli.share), "--code", code, env={"PEER_HOME": "other"}).stdout
     assert "late" in joined
+    cli.tick_all()
+    cli("tick", env={"PEER_HOME": "other"})
     assert (new / "peers" / "late" / "card.json").exists()
     assert "late" not in list_unmoved(cli)
 
@@ -140,7 +142,7 @@ def test_old_heartbeats_do_not_count_peers_as_moved_when_network_returns_to_a_fo
     cli("network", "move", "share")
     cli("tick", "--as", "core")
     cli("member", "invite", "late")  # A later roster does not change who has moved.
-    assert list_unmoved(cli) == ["late", "librarian", "scout"]
+    assert list_unmoved(cli) == ["librarian", "scout"]
 
 
 @pytest.mark.integration

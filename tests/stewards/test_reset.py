@@ -58,7 +58,7 @@ def test_linked_cluster_applies_reset_and_cannot_be_rolled_back(
         stewards.tick()
         publish_remote_rosters(ada, network.peers["core"], ())
         if chain is not None:
-            peer_folder.write_roster_chain(remote.memory, "ada", CLUSTER, chain)
+            peer_folder.write_roster_chain(remote.files, "ada", CLUSTER, chain)
         fetch_remote_roster(ada, CLUSTER, "ada")
         members = (get_remote_member(ada, f"{name}@{CLUSTER}") for name in network.peers)
         return {member.name for member in members if member and member.active}
@@ -68,7 +68,7 @@ def test_linked_cluster_applies_reset_and_cannot_be_rolled_back(
     stewards.sign(stewards.roster("mallory", version=version), "max")
     stewards.sign(stewards.revocation(network.peers["scout"].signer.key), "max")
     assert list_remote_members() == {"core", "mallory"}
-    stale = peer_folder.fetch_roster_chain(remote.memory, "ada", CLUSTER)
+    stale = peer_folder.fetch_roster_chain(remote.files, "ada", CLUSTER)
     revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
     stewards.reset(kay, "max", theft_ms)
     assert list_remote_members() == {"core", "scout"}

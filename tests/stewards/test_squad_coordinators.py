@@ -108,15 +108,25 @@ def test_naming_coordinator_warns_if_it_ticks_rarely(kay: PeerCli, cron: str, wa
 @pytest.mark.integration
 def test_first_peer_invited_to_squad_coordinates_it(laptop: PeerCli) -> None:
     """SQUAD-3, SQUAD-4."""
-    for name in ("server", "desktop"):
-        assert (
-            laptop("member", "invite", name, "--squad", "dev", "--json").json["coordinator"]
-            == "server"
+    invitations = {
+        name: laptop("member", "invite", name, "--squad", "dev", "--json").json
+        for name in ("server", "desktop")
+    }
+    for name, invitation in reversed(invitations.items()):
+        assert invitation["coordinator"] == "server"
+        laptop(
+            "join",
+            "share",
+            "--code",
+            invitation["code"],
+            "--every",
+            "never",
+            env={"PEER_HOME": name},
         )
     laptop("member", "invite", "server", "--squad", "not/valid", code=2)
     assert get_squad(laptop) == {"members": ["desktop", "kay", "server"], "coordinator": "server"}
 
-    laptop("member", "invite", "--cancel", "server")
+    laptop("member", "revoke", "server")
     assert get_squad(laptop) == {"members": ["desktop", "kay"], "coordinator": None}
     assert laptop("squad", "coordinator", "dev", "desktop", "--json").json["warning"]
 
@@ -134,14 +144,14 @@ def test_peer_invited_to_squad_needs_no_settings(
     server = PeerCli(tmp_path, environment | {"PEER_HOME": str(tmp_path / "server")})
     code = laptop("member", "invite", "server", "--squad", "dev", "--json").json["code"]
 
+    server("join", "share", "--code", code)
+    laptop("tick")
     readiness = server("join", "share", "--code", code, "--json").json["work"]
 
     assert (readiness["squads"], readiness["coordinates"]) == (["dev"], ["dev"])
     assert "codex" in readiness["engines"]
     assert laptop("squad", "coordinator", "dev", "server", "--json").json["warning"] is None
-    laptop(
-        "member", "invite", "desktop"
-    )  # This signature replaces the key of the server's invitation.
+    laptop("member", "invite", "desktop")  # This signature absorbs the server's admission.
     assert get_squad(laptop)["coordinator"] == "server"
     monkeypatch.setenv("PATH", str(tmp_path / "empty"))  # Schedulers use a short PATH.
     with Peer.open(home=str(tmp_path / "server")) as peer:

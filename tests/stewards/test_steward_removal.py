@@ -7,9 +7,9 @@ import pytest
 from peer.governance.refresh import MAX_REISSUE_CHECKS
 from peer.stewards.delegation import RootChange, delegate_roles, sign_next_root
 from peer.tick.phases import run_tick
-from soma_protocol.governance.documents import CHARTER, ROSTER
+from soma_protocol.governance.documents import CHARTER
 from tests.support.governance.stewards import Stewards, get_path_and_digest
-from tests.support.network import CLUSTER, make_network
+from tests.support.network import make_network
 
 
 @pytest.fixture
@@ -35,7 +35,7 @@ def test_documents_of_removed_steward_stay_effective(stewards: Stewards, how: st
         delegate_roles(kay, "*", {}, ())
     assert set(stewards.tick().values()) == {"idle"}
     assert stewards.is_effective_everywhere(CHARTER, "*", digest)
-    assert stewards.is_effective_everywhere(ROSTER, CLUSTER, roster)
+    assert stewards.is_roster_effective(roster)
 
 
 def test_charter_declared_forged_by_stewards_is_replaced_by_previous_version(

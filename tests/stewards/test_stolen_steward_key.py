@@ -7,6 +7,7 @@ from contextlib import suppress
 
 import pytest
 
+from peer.core.encryption.keyring import get_writing_key
 from peer.governance.authorization import get_authorization
 from peer.stewards.catalog import build_catalog
 from peer.stewards.charters import build_next_charter, get_base_charter
@@ -19,10 +20,18 @@ from peer.stewards.delegation import (
     revoke_key,
     sign_next_root,
 )
+from peer.stewards.key_rotation import update_cluster_keys
 from peer.stewards.signing import SigningSession
 from soma_protocol import limits
 from soma_protocol.errors import UsageError, WaitingError
-from soma_protocol.governance.documents import CHARTER, ROOT, ROSTER, Steward, VotableKey
+from soma_protocol.governance.documents import (
+    CHARTER,
+    ROOT,
+    ROSTER,
+    Revocation,
+    Steward,
+    VotableKey,
+)
 from soma_protocol.governance.effective import EffectiveDocuments
 from soma_protocol.governance.verify import verify_partial_document
 from soma_registry import steward_documents
@@ -144,7 +153,7 @@ def test_thiefs_roster_is_not_adopted_even_if_a_charter_names_it_for_votes(
     votable = VotableKey(key="pace", cluster=CLUSTER, roster=stewards.last[ROSTER, CLUSTER][0])
     stewards.sign(stewards.charter(scope=CLUSTER, votable=(votable,)), "max")
     revoked()
-    assert stewards.is_effective_everywhere(ROSTER, CLUSTER, good)
+    assert stewards.is_roster_effective(good)
 
 
 def test_withdrawing_delegation_without_revocation_keeps_its_documents(stewards: Stewards) -> None:
@@ -394,7 +403,9 @@ def test_abandoned_half_signed_delegation_does_not_block_keeping_the_roster() ->
     with pytest.raises(WaitingError):
         sign_next_root(max_, RootChange(remove=("kay",), thresholds={"root": 2}))
     cosign_in_turn(lee, kay, max_)
-    assert get_newcomer_view(stewards).newest[ROSTER, CLUSTER] == roster
+    assert roster in get_newcomer_view(stewards).trust.kept
+    stewards.tick()
+    assert stewards.is_roster_effective(roster)
 
 
 def test_halt_lifted_by_expired_delegate_is_lifted_again_when_the_delegation_is_renewed() -> None:
@@ -410,3 +421,53 @@ def test_halt_lifted_by_expired_delegate_is_lifted_again_when_the_delegation_is_
     stewards.network.clock.advance(4 * DAY_MS)
     delegate_roles(kay, CLUSTER, {}, ["order"])
     assert halt not in get_newcomer_view(stewards).halts
+
+
+@pytest.mark.parametrize("signer", ["eve", "fay"])
+@pytest.mark.parametrize("is_reappointed", [False, True])
+def test_revocation_by_a_delegate_of_the_thief_is_void_unless_the_root_appointed_it_too(
+    stewards: Stewards, signer: str, is_reappointed: bool
+) -> None:
+    """AUTH-19."""
+    address = f"core@{CLUSTER}"
+    core, scout = (stewards.network.peers[name] for name in NAMES)
+    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
+    stewards.sign(stewards.delegation(address, "fay"), "eve")
+    stewards.sign(stewards.revocation(core.signer.key, address), signer)
+    if is_reappointed:
+        stewards.sign(stewards.delegation(CLUSTER, "eve"), "kay")
+    stewards.tick()
+    assert not get_authorization(scout).admits(address)
+    update_cluster_keys(stewards.signing("kay"))
+    revoke_key(stewards.signing("kay"), stewards.keys["max"].key, "*", "stolen")
+    stewards.tick()
+    assert get_authorization(scout).admits(address) != is_reappointed
+    if not is_reappointed:
+        assert get_writing_key(core) == get_writing_key(scout) is not None
+
+
+@pytest.mark.parametrize("signer", ["max", "kay"])
+def test_revocation_keeps_its_reason_if_it_restores_every_removed_holder(
+    stewards: Stewards, signer: str
+) -> None:
+    """TEXT-1."""
+    stewards.sign(stewards.revocation(stewards.network.peers["core"].signer.key), signer)
+    body = revoke_key(stewards.signing("kay"), stewards.keys["max"].key, "*", "stolen").body
+    assert isinstance(body, Revocation)
+    assert (body.encrypted is not None) == (signer == "max")
+
+
+def test_revocation_by_a_former_delegate_survives_the_theft_of_an_unrelated_key(
+    stewards: Stewards,
+) -> None:
+    """AUTH-19."""
+    core, scout = (stewards.network.peers[name] for name in NAMES)
+    stewards.sign(stewards.delegation(CLUSTER, "lee"), "kay")
+    stewards.sign(stewards.revocation(core.signer.key, CLUSTER), "lee")
+    stewards.tick()
+    stewards.sign(stewards.delegation(CLUSTER, "fay"), "kay")
+    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
+    stewards.tick()
+    revoke_key(stewards.signing("kay"), stewards.keys["max"].key, "*", "stolen")
+    stewards.tick()
+    assert not get_authorization(scout).admits(core.address)

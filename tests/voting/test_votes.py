@@ -10,6 +10,7 @@ from peer.mail.erase import erase_item
 from peer.tick import routing
 from peer.voting import proposals
 from peer.voting.electorate import get_votable_keys
+from peer.voting.publishing import cast_vote, publish_proposal
 from soma_protocol import DAY_MS, canonical, voting
 from soma_protocol.effect import Effect, Publish
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
@@ -122,15 +123,15 @@ def test_invalid_proposal_or_ineligible_vote_raises_specific_error() -> None:
     network = make_voting_network()
     core = network.peers["core"]
     with pytest.raises(UsageError, match=r"'colour'.*: pace"):
-        proposals.publish_proposal(core, "colour", "red")
+        publish_proposal(core, "colour", "red")
     slow = propose_value(network, "core", "slow")
     with pytest.raises(SomaError, match=f"`peer charter vote cast {slow[:8]} yes`"):
         propose_value(network, "core", "slow")
     with pytest.raises(NotFoundError):
-        proposals.cast_vote(core, "zzzzzzzz", True)
+        cast_vote(core, "zzzzzzzz", True)
     note = network.send("core", "all", "hello").ids[0]
     with pytest.raises(UsageError, match=f"{note[:8]} .*`peer charter vote list`"):
-        proposals.cast_vote(core, note, True)
+        cast_vote(core, note, True)
     members = network.members()
     members["late"] = {network.add_peer("late").signer.key: "active"}
     network.sign_roster(members)
@@ -375,7 +376,6 @@ def test_ballot_sent_as_direct_message_is_not_counted() -> None:
         others = [other for other in FIVE_PEERS if other != name]
         ballot = forge_vote(network, name, slow, "slow")
         network.send(name, others, ballot)
-        network.send(name, others, ballot, encrypt=True)
     network.run_rounds(3)
     assert_all_agree(network)
     assert get_proposal_row(network, "core", slow)["yes"] == []
@@ -428,8 +428,11 @@ def test_automatically_cast_ballot_counts_but_stewards_ballot_does_not() -> None
     )
     body = current.body
     assert isinstance(body, Roster)
+    key = network.add_peer("kay").signer.key
     kay = Member(
-        name="kay", keys=(MemberKey(key=network.add_peer("kay").signer.key),), roles=("steward",)
+        name="kay",
+        keys=(MemberKey(key=key, encryption=network.encryption[key]),),
+        roles=("steward",),
     )
 
     members = tuple(sorted((*body.members, kay), key=lambda member: member.name))

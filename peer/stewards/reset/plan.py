@@ -28,8 +28,10 @@ from peer.stewards.keep_list import (
     is_restrictive,
     list_live_documents,
 )
-from peer.stewards.reset_changes import Change, RosterChanges, replay_key_handovers
-from peer.stewards.reset_evidence import ResetEvidence
+from peer.stewards.known_admissions import iter_local_peers
+from peer.stewards.reset.changes import Change, RosterChanges
+from peer.stewards.reset.evidence import ResetEvidence
+from peer.stewards.roster_keys import attach_cluster_key, is_encrypted
 from peer.stewards.signing import SigningSession
 from soma_protocol import limits
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
@@ -44,6 +46,7 @@ from soma_protocol.governance.documents import (
     Revocation,
     Root,
     Roster,
+    Ticket,
 )
 from soma_protocol.governance.effective import (
     DocumentSummary,
@@ -51,7 +54,8 @@ from soma_protocol.governance.effective import (
     find_voting_dependencies,
     is_authorized,
 )
-from soma_protocol.governance.trust import BODY_TYPES, build_root_trust
+from soma_protocol.governance.tickets import apply_admissions, parse_admission
+from soma_protocol.governance.trust import BODY_TYPES, Trust, build_root_trust
 from soma_protocol.governance.verify import sign_document, verify_document
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer, parse_envelope
@@ -210,7 +214,7 @@ class ResetPlan:
         ]
 
     def build_rosters(self, kept: Collection[str]) -> Iterator[Roster]:
-        """Yield a new version of each roster that has changed since the cut."""
+        """Yield a new version of each roster that has changed since the cut, or needs a new key."""
         locations = self._get_restored_locations(kept)
         for cluster, changes in self._rosters.items():
             slot = (ROSTER, cluster)
@@ -223,8 +227,9 @@ class ResetPlan:
             ]
             is_unchanged = (
                 prev == self._current.newest[slot]
-                and roster == changes.before
+                and roster == self._load_roster(self._current.newest[slot])
                 and cluster not in locations
+                and not is_encrypted(self.evidence.catalog)
             )
             if (
                 is_unchanged
@@ -246,6 +251,22 @@ class ResetPlan:
                 at=self._now_ms,
                 share=share,
             )
+
+    def iter_later_rosters(self, cluster: str) -> Iterator[Roster]:
+        """Yield a cluster's rosters since the cut, whose keys its peers may have used."""
+        for entry in self._later:
+            if (entry.type, entry.scope) == (ROSTER, cluster):
+                yield self._load_roster(entry.hash)
+
+    def predict_trust(self, root: Root, kept: Collection[str]) -> Trust:
+        """Return the signing authority after a reset, given the ids of the kept changes."""
+        documents = self.select_documents(kept)
+        body = replace(root, keep=build_keep_list({entry.hash: entry.keys for entry in documents}))
+        draft = DocumentSummary(ROOT, "*", root.version, ROOT, frozenset(), lambda: body)
+        roots = (
+            self.evidence.documents[digest] for digest in self.evidence.catalog.effective.roots
+        )
+        return self._compute_state([*roots, draft, *documents]).trust
 
     def build_root(self, kept: Collection[str], change: RootChange) -> Root:
         """Return the reset without its `keep` list, given the kept changes and further ones."""
@@ -283,7 +304,11 @@ class ResetPlan:
         slot = (ROSTER, cluster)
         latest = self._load_roster(self._current.newest[slot])
         digest = self._before.newest.get(slot)
-        before = self._load_roster(digest) if digest else replace(latest, members=(), linked=None)
+        before = (
+            self._load_roster(digest)
+            if digest
+            else replace(latest, members=(), tickets=None, linked=None)
+        )
         later = [entry for entry in self._later if (entry.type, entry.scope) == slot]
         if all(entry.hash != self._current.newest[slot] for entry in later):
             latest = before  # Revoking a key may have brought back an even older roster.
@@ -294,12 +319,47 @@ class ResetPlan:
             and (not entry.keys <= self.stolen or self.evidence.is_signed_here(entry.hash))
             and is_authorized(entry, self._before.trust)
         ]
-        settled = before
-        for roster in map(self._load_roster, honest):
-            previous = self.evidence.documents.get(roster.prev or "")
-            if previous is not None and previous.type == ROSTER and latest is not before:
-                settled = replay_key_handovers(settled, self._load_roster(previous.hash), roster)
-        return RosterChanges(settled, latest, map(self._load_roster, honest))
+        admitted = self.evidence.catalog.apply_admissions
+        before = self._add_trusted_admissions(before)
+        before = replace(before, tickets=self._list_own_tickets(digest) or None)
+        return RosterChanges(
+            before, admitted(latest), map(admitted, map(self._load_roster, honest))
+        )
+
+    def _list_own_tickets(self, digest: str | None) -> tuple[Ticket, ...]:
+        """Return those of a roster's tickets that this home issued, unless its key was stolen."""
+        if digest is None or self._signing.identity.key in self.stolen:
+            return ()
+        roster = self._load_roster(digest)
+        tickets = roster.tickets or ()
+        inherited, own = set(tickets), set[Ticket]()
+        while inherited and (previous := self.evidence.documents.get(roster.prev or "")):
+            if previous.type != ROSTER:
+                break
+            roster = self._load_roster(previous.hash)
+            if self.evidence.is_signed_here(digest) and self.stolen.isdisjoint(
+                self.evidence.documents[digest].keys
+            ):
+                own |= inherited.difference(roster.tickets or ())
+            inherited.intersection_update(roster.tickets or ())
+            digest = previous.hash
+        return tuple(ticket for ticket in tickets if ticket in own)
+
+    def _add_trusted_admissions(self, roster: Roster) -> Roster:
+        """Apply the admissions that this home saw before the cut, or that its own peers signed.
+
+        The thief of this steward's key may also have those peers' keys and the codes.
+        """
+        trusts_local_peers = self._signing.identity.key not in self.stolen
+        ticket_keys = [ticket.key for ticket in roster.tickets or ()]
+        admissions = []
+        for identity, home in iter_local_peers(self._signing.home, roster) if ticket_keys else ():
+            for stored in home.documents.list_admissions(ticket_keys):
+                admission = parse_admission(stored.data)
+                is_own = trusts_local_peers and admission.key == identity.key
+                if is_own or stored.stored_at < self.cut_ms:
+                    admissions.append(admission)
+        return apply_admissions(roster, admissions, self._before.trust)
 
     def _list_candidates(self) -> list[DocumentSummary]:
         """Return the documents other than roots and rosters that need a decision, oldest first."""
@@ -505,6 +565,19 @@ def sign_reset(
     revocations = [
         Revocation(network=root.network, scope="*", key=key, at=root.at, reason="stolen")
         for key in sorted(plan.stolen)
+    ]
+    next_trust = plan.predict_trust(root, kept)
+    rosters = [
+        attach_cluster_key(
+            roster,
+            plan.evidence.catalog,
+            [signing.unlock(), signing.get_signer(root)],
+            signing.entropy,
+            trust=next_trust,
+            rotate=True,
+            others=plan.iter_later_rosters(roster.cluster),
+        )
+        for roster in rosters
     ]
     bodies: list[Roster | Revocation] = [*rosters, *revocations]
     signer = new_signer or signing.unlock()

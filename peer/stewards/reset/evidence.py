@@ -10,13 +10,14 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from functools import cached_property, partial
 
+from peer.core.effective_documents import summarize_documents
 from peer.core.shared_folder import call_with_timeout, open_share
-from peer.governance.authorization import summarize_documents
 from peer.stewards.audit import open_network_homes
 from peer.stewards.catalog import DocumentCatalog, build_catalog
 from peer.stewards.history import iter_packed_rosters
 from peer.stewards.keep_list import find_document, find_valid_copy
 from peer.stewards.signing import SigningSession
+from peer.stewards.texts import TextKeys
 from peer.storage import Home
 from soma_protocol.errors import ShareError, UsageError
 from soma_protocol.governance.documents import ROOT, ROSTER, Root
@@ -36,7 +37,7 @@ class ResetEvidence:
     """
 
     def __init__(self, signing: SigningSession) -> None:
-        self.catalog = signing.load_catalog()
+        self.catalog = signing.load_readable_catalog()
         self.documents: dict[str, DocumentSummary] = {}
         self.clusters = {signing.identity.cluster} if signing.has_read_share else set()
         self._signing = signing
@@ -75,7 +76,9 @@ class ResetEvidence:
                 first_root,
                 signing.clock.wall_ms(),
             )
-            self._add_catalog(call_with_timeout(build, share=share))
+            catalog = call_with_timeout(build, share=share)
+            TextKeys(catalog, signing.home, None, ()).decrypt_catalog()
+            self._add_catalog(catalog)
             self.clusters.add(cluster)
 
     def get_generation_start_ms(self) -> int:

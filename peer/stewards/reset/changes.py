@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
-from peer.stewards.describe import describe_document, format_key_fingerprint, format_warning
+from peer.stewards.describe import describe_document, format_key_fingerprint
 from soma_protocol.governance.documents import Member, Roster
 from soma_protocol.records import record, replace
 from soma_protocol.signing import format_fingerprint
@@ -37,7 +37,7 @@ class RosterChanges:
         """Compare rosters.
 
         Args:
-            before: The roster at the cut.
+            before: The roster at the cut, with only the tickets that need no decision.
             latest: The roster in effect now.
             between: Other rosters since the cut, whose removals the thief may have undone.
         """
@@ -45,18 +45,13 @@ class RosterChanges:
         self._latest = latest
         valid_keys = _list_valid_keys(before)
         self._removed_keys = valid_keys - _list_valid_keys(latest)
+        self._own_tickets = set(before.tickets or ())
         for roster in between:
-            # A roster from before a replayed handover does not remove the member's own key.
-            later_keys = {
-                entry.key
-                for member in before.members
-                if _uses_invitation_key(roster.get_member(member.name))
-                for entry in member.keys
-            }
-            self._removed_keys |= valid_keys - _list_valid_keys(roster) - later_keys
+            self._own_tickets.intersection_update(roster.tickets or ())
+            self._removed_keys |= valid_keys - _list_valid_keys(roster)
 
     def __iter__(self) -> Iterator[Change]:
-        """Yield the changed members, the members that lost keys, and the changed links."""
+        """Yield the changed members, open invitations, pools, removed keys and changed links."""
         for member in self._latest.members:
             old = self.before.get_member(member.name)
             if member.active and (
@@ -66,15 +61,20 @@ class RosterChanges:
                     replace(self.before, members=(member,)),
                     replace(self.before, members=() if old is None else (old,)),
                 )
-                if _uses_invitation_key(old) and not _uses_invitation_key(member):
-                    details.append(
-                        format_warning(
-                            f"if {member.name} confirms this key, keep this change and "
-                            f"removal:{member.name}, or the member is locked out"
-                        )
-                    )
                 summary = f"{'changes' if old else 'admits'} the member {member.name}"
                 yield Change(self._get_id("", member.name), (summary, *details))
+        for ticket in self._latest.tickets or ():
+            if ticket in self._own_tickets:
+                continue
+            _, *details = describe_document(
+                replace(self.before, tickets=(ticket,)), replace(self.before, tickets=None)
+            )
+            yield Change(self._get_id("", ticket.name), (f"invites {ticket.name}", *details))
+        for pool in self._latest.pools or ():  # The thief may have copied even an older token.
+            _, *details = describe_document(
+                replace(self.before, pools=(pool,)), replace(self.before, pools=None)
+            )
+            yield Change(self._get_id("pool:", pool.name), (f"has the pool {pool.name}", *details))
         for member in self.before.members:
             if keys := [entry.key for entry in member.keys if entry.key in self._removed_keys]:
                 lines = (
@@ -94,7 +94,7 @@ class RosterChanges:
         """Return the roster at the cut with the changes whose ids are in `kept`."""
         members = {member.name: member for member in self.before.members}
         for member in self._latest.members:
-            if self._get_id("", member.name) in kept:
+            if member.active and self._get_id("", member.name) in kept:
                 members[member.name] = self._restore_keys(member)
         for name, member in members.items():
             if self._get_id("removal:", name) in kept:
@@ -103,9 +103,19 @@ class RosterChanges:
         for cluster in self._list_linked_clusters():
             source = self._latest if self._get_id("link:", cluster) in kept else self.before
             links += [link for link in source.linked or () if link.cluster == cluster]
+        tickets = tuple(
+            ticket
+            for ticket in self._latest.tickets or ()
+            if ticket in self._own_tickets or self._get_id("", ticket.name) in kept
+        )
+        pools = tuple(
+            pool for pool in self._latest.pools or () if self._get_id("pool:", pool.name) in kept
+        )
         return replace(
             self.before,
+            pools=pools or None,
             members=tuple(members[name] for name in sorted(members)),
+            tickets=tickets or None,
             linked=tuple(links) or None,
         )
 
@@ -133,41 +143,6 @@ class RosterChanges:
             if entry.key in self._removed_keys
         }
         return replace(member, keys=tuple(removed.get(entry.key, entry) for entry in member.keys))
-
-
-def replay_key_handovers(before: Roster, previous: Roster, honest: Roster) -> Roster:
-    """Return the roster at the cut, with the keys that have replaced its invitation codes.
-
-    Undoing such a handover would lock the member out, and make its code valid for good.
-
-    Args:
-        before: The roster at the cut.
-        previous: The predecessor of `honest`, which may be the thief's.
-        honest: A later roster that the thief did not sign.
-    """
-
-    def replay(member: Member) -> Member:
-        if not _uses_invitation_key(member):
-            return member
-        old = previous.get_member(member.name)
-        new = honest.get_member(member.name)
-        if (
-            old
-            and new
-            and old.keys == member.keys
-            and new.active
-            and new.reuse_count == member.reuse_count
-        ):
-            return replace(member, keys=new.keys)
-        return member
-
-    return replace(before, members=tuple(map(replay, before.members)))
-
-
-def _uses_invitation_key(member: Member | None) -> bool:
-    return member is not None and any(
-        entry.state == "active" and member.is_invitation_key(entry.key) for entry in member.keys
-    )
 
 
 def _list_valid_keys(roster: Roster) -> set[str]:

@@ -1,0 +1,62 @@
+"""Decide which items are accepted from a pool worker (POOL-7).
+
+Any holder of the token can become a worker, so the receiver applies this allowlist before it stores
+an item. A new kind or action is refused until it is listed here. The task handlers then check that
+the attempt in question is that worker's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from soma_protocol.errors import RuleError, UsageError
+from soma_protocol.messages import Body, Item
+from soma_protocol.names import get_worker_pool
+from soma_protocol.page import ALL, Page
+from soma_protocol.records import replace
+
+_ALLOWED_ACTIONS = frozenset(
+    (
+        *("start", "hold", "note", "output", "usage", "offer", "sync"),
+        *("result", "question", "error", "give-up", "refuse", "decline"),
+    )
+)
+
+
+def _is_allowed(kind: str, body: object) -> bool:
+    """Return whether an item only reports on an attempt at a task, or transfers its commits."""
+    if kind == "task-event":
+        return getattr(body, "action", None) in _ALLOWED_ACTIONS
+    return kind == "task-commits"
+
+
+def restrict_worker_page(page: Page) -> Page:
+    """Return a pool worker's page with a violation in the place of each forbidden item.
+
+    Raises:
+        RuleError: The page is addressed to the whole cluster.
+    """
+    if page.header.audience == ALL:
+        raise RuleError("POOL-7", "a pool worker may not publish")
+    violation = RuleError("POOL-7", "a pool worker may only report on its tasks")
+    items = tuple(
+        violation if isinstance(item, Item) and not _is_allowed(item.head.kind, item.body) else item
+        for item in page.items
+    )
+    return replace(page, items=items)
+
+
+def check_pool_mail(sender: str, recipients: Iterable[str], bodies: Iterable[Body]) -> None:
+    """Raise UsageError for mail from or to a pool worker, which would be refused or never read.
+
+    Args:
+        sender: The local peer's name.
+        recipients: The recipients' addresses.
+        bodies: The items to send.
+    """
+    worker = next(filter(get_worker_pool, (sender, *recipients)), None)
+    if worker and not all(_is_allowed(body.kind, body) for body in bodies):
+        raise UsageError(
+            f"{worker} is a pool worker, which exchanges nothing but tasks",
+            "put the text in the task's result" if worker == sender else "use `peer task tell`",
+        )

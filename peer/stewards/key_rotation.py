@@ -1,0 +1,214 @@
+"""Sign the roster that a root, delegation or revocation makes necessary.
+
+These documents change who may hold a cluster key, but only a roster can replace the key or add a
+box. The roster follows the document. If the command is killed in between, writers hold back
+(KEY-6) until it is repeated, or any other roster is signed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+
+from peer.core.shared_folder import call_with_timeout, open_share
+from peer.platform.shell import quote_argument
+from peer.stewards.admission import build_next_roster
+from peer.stewards.catalog import DocumentCatalog
+from peer.stewards.keep_list import predict_trust
+from peer.stewards.roster_keys import (
+    attach_cluster_key,
+    derive_steward_keys,
+    has_removed_holder,
+    is_encrypted,
+    list_holders,
+)
+from peer.stewards.signing import SigningSession, get_roster_and_draft
+from soma_protocol.errors import HumanNeededError, SomaError, UsageError, WaitingError
+from soma_protocol.governance.cluster_keys import list_recipients, open_all_keys
+from soma_protocol.governance.documents import ROSTER, Delegation, Revocation, Root, Roster
+from soma_protocol.governance.effective import TRUST_DOCUMENT_TYPES
+from soma_protocol.governance.remote_roster import scope_overlaps
+from soma_protocol.governance.trust import Trust, build_root_trust
+from soma_registry import steward_documents
+
+
+def rotate_cluster_key(signing: SigningSession) -> Roster:
+    """Sign and return a roster whose only change is a fresh cluster key.
+
+    Raises:
+        UsageError: The network is not encrypted.
+        HumanNeededError: The effective roster may be the work of a thief.
+        WaitingError: Other stewards must also sign.
+    """
+    return signing.retry_on_conflict(lambda: (_sign_fresh_key(signing), True))[0]
+
+
+def _sign_fresh_key(signing: SigningSession) -> Roster:
+    catalog = signing.load_catalog()
+    if not is_encrypted(catalog):
+        raise UsageError(
+            "this network is not encrypted, so it has no cluster key",
+            "create an encrypted one with `peer network create DIR`",
+        )
+    if (ROSTER, signing.identity.cluster) in catalog.effective.unauthorized:
+        raise HumanNeededError(
+            "the steward who signed the list of members is no longer authorized",
+            "review its changes with `peer steward reset NAME`, which also replaces the key",
+        )
+    body = build_next_roster(signing, *get_roster_and_draft(signing, catalog))
+    body = attach_cluster_key(body, catalog, [signing.unlock()], signing.entropy, rotate=True)
+    _sign_with_attached_key(signing, catalog, body)
+    signing.compact_history(catalog)
+    return body
+
+
+def update_cluster_keys(signing: SigningSession, scope: str = "*") -> None:
+    """Make the key's holders match the members and stewards, in this home's clusters in a scope.
+
+    The caller's own document is already in effect, so nothing is raised. The clusters whose writers
+    still hold back are listed in `signing.key_warnings`.
+    """
+    signing.key_warnings.clear()
+    for session, catalog in _iter_clusters(signing, scope):
+        cluster = session.identity.cluster
+        remedy = f"a steward who may change its members must run {_format_command(session)}"
+        try:
+            if _update_key(session):
+                continue
+        except WaitingError as error:
+            remedy = f"the new key is {error}"
+        except SomaError as error:
+            remedy += f" ({error})"
+        if has_removed_holder(catalog, cluster):
+            signing.key_warnings.append(
+                f"{cluster} publishes nothing until its key is replaced; {remedy}"
+            )
+
+
+@contextmanager
+def draft_rotation_if_pending(
+    signing: SigningSession, change: Root | Delegation | Revocation
+) -> Iterator[None]:
+    """Draft the next roster if the block leaves a removal waiting for signatures.
+
+    The other stewards then sign both at once, and writers do not wait for a second round.
+    """
+    try:
+        yield
+    except WaitingError:
+        with suppress(SomaError):
+            _draft_rotation(signing, change)
+        raise
+
+
+def _draft_rotation(signing: SigningSession, change: Root | Delegation | Revocation) -> None:
+    catalog = signing.load_catalog()
+    if not is_encrypted(catalog) or _can_sign_alone(signing, catalog.trust):
+        return
+    change = replace(change, generation=catalog.trust.root.generation)
+    trust = predict_trust(catalog, [change], signing.clock.wall_ms())
+    _, draft = get_roster_and_draft(signing, catalog)
+    # The boxes of a draft can be opened at once, so it must not have any for proposed stewards.
+    if list_recipients(draft, trust).keys() < list_recipients(draft, catalog.trust).keys():
+        _update_key(signing, trust)
+
+
+def share_with_new_stewards(signing: SigningSession, root: Root) -> None:
+    """Give the cluster keys to the stewards that a root will add, if no other steward must agree.
+
+    Afterwards this steward may no longer be able to sign alone, or to open a box.
+    """
+    for session, catalog in _iter_clusters(signing, "*"):
+        trust = catalog.trust
+        if (
+            any(trust.root.get_steward_name(steward.key) is None for steward in root.stewards)
+            and trust.find_grant("root", "*", frozenset([signing.root_key]))
+            and _can_sign_alone(session, trust)
+        ):
+            grants = (*trust.grants, *build_root_trust(trust.network, root, "").grants)
+            with suppress(SomaError):  # A problem with a roster must not block a new root.
+                _update_key(session, replace(trust, root=root, grants=grants))
+
+
+def _can_sign_alone(signing: SigningSession, trust: Trust) -> bool:
+    identity = signing.identity
+    return trust.find_grant("roster", identity.cluster, frozenset([identity.key])) is not None
+
+
+def _format_command(signing: SigningSession) -> str:
+    return f"`peer steward rotate --cluster-key --network {quote_argument(signing.identity.share)}`"
+
+
+def _iter_clusters(
+    signing: SigningSession, scope: str
+) -> Iterator[tuple[SigningSession, DocumentCatalog]]:
+    """Yield a session and its catalog for each reachable cluster of an encrypted network."""
+    catalog = signing.load_catalog()
+    if not is_encrypted(catalog):
+        return
+    if scope_overlaps(scope, signing.identity.cluster):
+        yield signing, catalog
+    locations = {cluster: location for location, cluster in signing.list_locations().items()}
+    for cluster, location in locations.items():
+        if cluster == signing.identity.cluster or not scope_overlaps(scope, cluster):
+            continue
+        identity = replace(signing.identity, cluster=cluster, share=location, former_shares=())
+        session = replace(signing, identity=identity)
+        try:
+            session.share = open_share(location, identity.name, signing.entropy, home=signing.home)
+            other = call_with_timeout(session.load_catalog, share=session.share)
+            # Its peers would take a steward whose appointment they lack for a removed one.
+            appointments = (
+                document
+                for document in other.documents.iter_by_type(*TRUST_DOCUMENT_TYPES)
+                if scope_overlaps(document.scope, cluster)
+            )
+            steward_documents.publish_missing_documents(session.share, appointments)
+        except SomaError:
+            signing.key_warnings.append(
+                f"could not reach {cluster} to update its key; run {_format_command(session)}"
+            )
+        else:
+            yield session, other
+
+
+def _update_key(signing: SigningSession, trust: Trust | None = None) -> bool:
+    """Sign the next roster if its key would differ, now or under `trust`; return whether it did."""
+    return signing.retry_on_conflict(lambda: (None, _try_update_key(signing, trust)))[1]
+
+
+def _try_update_key(signing: SigningSession, trust: Trust | None) -> bool:
+    catalog = signing.load_catalog()
+    trust = trust or catalog.trust
+    cluster = signing.identity.cluster
+    if not trust.may_sign("roster", cluster, signing.identity.key):
+        return False
+    current, draft = get_roster_and_draft(signing, catalog)
+    assert isinstance(current.body, Roster)
+    if not trust.authorizes(current.hash, current.body, current.keys):
+        return False  # A revoked steward's members must not gain another signature.
+    signer = signing.unlock()
+    own_keys = derive_steward_keys([signer])
+    before = open_all_keys([current.body], own_keys)
+    if not before and not has_removed_holder(catalog, cluster):
+        return False  # A steward who has a box can keep the history.
+    body = build_next_roster(signing, current, draft)
+    body = attach_cluster_key(body, catalog, [signer], signing.entropy, trust=trust)
+    holders = list_holders(body)
+    current_holders = list_holders(catalog.apply_admissions(current.body))
+    if holders == current_holders and before == open_all_keys([body], own_keys):
+        return False
+    for part in catalog.incomplete:
+        is_rival = (part.type, part.scope, part.number) == (ROSTER, cluster, body.version)
+        if is_rival and isinstance(part.body, Roster) and list_holders(part.body) == holders:
+            raise WaitingError("waiting for signatures: `peer charter sign`")
+    _sign_with_attached_key(signing, catalog, body)
+    return True
+
+
+def _sign_with_attached_key(
+    signing: SigningSession, catalog: DocumentCatalog, body: Roster
+) -> None:
+    signing.preview(body, catalog)
+    signing.publish(signing.sign_parts(body, catalog.trust, [signing.unlock()]), catalog)
