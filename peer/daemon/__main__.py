@@ -51,7 +51,7 @@ def main(spec_json: str) -> int:
             peer = open_peer(spec["folder"], identity, clock=clock)
             enable_builtin_checks(peer)
             peer.settings.schedule.build_timetable(peer.address)
-        peer.share = share = WatchdogShare(peer.share, clock)
+        peer.raw_share = share = WatchdogShare(peer.raw_share, clock)
         peer.should_continue = lambda: not pipe.should_stop()
         if spec.get("kill_reason"):
             record_killed_daemon(peer, spec["kill_reason"])

@@ -1,17 +1,20 @@
-"""Notice critical alerts in the neighbours' feeds between ticks (RUN-3).
+"""Notice critical alerts and the lessons of errors in the neighbours' feeds between ticks (RUN-3).
 
 Other published items must not wake a daemon, because ticks publish too. The scanner therefore reads
 each feed's next page by name, which costs one failed read per idle neighbour. A match is only a
-hint: the tick verifies the page.
+hint: the tick verifies the page. If the notifier tracks writes, idle feeds are not read at all.
 """
 
 from __future__ import annotations
 
+from typing import Protocol, runtime_checkable
+
 from peer.core.local_peer import LocalPeer
 from peer.storage import state_keys
-from soma_protocol.errors import ShareError
+from soma_protocol.errors import MissingError, ShareError
+from soma_protocol.names import get_worker_pool
 from soma_protocol.page import ALL
-from soma_registry import outbox
+from soma_registry import layout, outbox
 from soma_registry.layout import PageName
 
 _MIN_INTERVAL_MS = 25_000  # Just below the interval of the daemon's slowest periodic scan.
@@ -19,23 +22,39 @@ _INTERVAL_PER_NEIGHBOUR_MS = 1_000
 _MAX_PAGES_PER_FEED = 16  # In one scan.
 # Pages are canonical JSON, also inside a relay, and a text would have its quotes escaped.
 _CRITICAL_FIELD = b'"severity":"critical"'
+# An open session may meet the error at any moment. Ticks do not write such triggers.
+_ERROR_TRIGGER_FIELD = b'"errors":["'
+
+
+@runtime_checkable
+class FeedTracker(Protocol):
+    """A change notifier that also knows which feeds were written to."""
+
+    def take_written_folders(self) -> set[str] | None:
+        """Return the feed folders with writes since the last call, or None if that is unknown."""
 
 
 class AlertScanner:
-    """Detector of critical alerts in the feed pages that no tick has read yet."""
+    """Detector of urgent items in the feed pages that no tick has read yet."""
 
-    def __init__(self, peer: LocalPeer) -> None:
+    def __init__(self, peer: LocalPeer, tracker: FeedTracker | None = None) -> None:
+        self._tracker = tracker
+        self._idle_epochs: dict[str, str] = {}  # By the folder of a feed that was read to its end.
         self._peer = peer
         self._scanned_ms = peer.clock.monotonic_ms()
         self._last_seqs: dict[tuple[str, str], int] = {}  # By author and epoch prefix.
 
     def flag_urgent_feeds(self) -> bool:
-        """Have the next tick read each feed with a new critical alert; return whether any has one.
+        """Have the next tick read each feed with a new urgent item; return whether any has one.
 
         The feeds are scanned only if the interval has passed.
         """
         peer = self._peer
-        neighbours = peer.home.neighbours.all().values()
+        if get_worker_pool(peer.name):
+            return False
+        neighbours = [
+            row for row in peer.home.neighbours.all().values() if not get_worker_pool(row.name)
+        ]
         interval_ms = max(_MIN_INTERVAL_MS, _INTERVAL_PER_NEIGHBOUR_MS * len(neighbours))
         if peer.clock.monotonic_ms() - self._scanned_ms < interval_ms:
             return False
@@ -43,6 +62,9 @@ class AlertScanner:
         for author, epoch8, _, seq in peer.home.received.list_stream_positions(ALL):
             stream = (peer.short_name(author), epoch8)
             self._last_seqs[stream] = max(self._last_seqs.get(stream, 0), seq)
+        written = self._tracker.take_written_folders() if self._tracker else None
+        for folder in list(self._idle_epochs) if written is None else written:
+            self._idle_epochs.pop(folder, None)
         names = [other.name for other in neighbours if self._scan_feed(other.name, other.epoch[:8])]
         for name in names:  # The author's heartbeat may not announce the page yet.
             with peer.home.transaction(durable=False):
@@ -50,13 +72,18 @@ class AlertScanner:
         return bool(names)
 
     def _scan_feed(self, name: str, epoch8: str) -> bool:
+        if self._idle_epochs.get(layout.feed_folder(name)) == epoch8:
+            return False
         first_seq = self._last_seqs.get((name, epoch8), 0) + 1
         for seq in range(first_seq, first_seq + _MAX_PAGES_PER_FEED):
             try:
                 page = outbox.read_page(self._peer.share, None, PageName(name, epoch8, seq))
-            except ShareError:  # The page does not exist yet, or a tick will report the problem.
+            except MissingError:
+                self._idle_epochs[layout.feed_folder(name)] = epoch8
+                break
+            except ShareError:  # A tick will report the problem.
                 break
             self._last_seqs[name, epoch8] = seq
-            if _CRITICAL_FIELD in page:
+            if _CRITICAL_FIELD in page or _ERROR_TRIGGER_FIELD in page:
                 return True
         return False

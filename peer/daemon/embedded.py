@@ -28,13 +28,13 @@ def run_embedded(peer: LocalPeer, stop: Event, emit: EmitEvent) -> bool:
     Raises:
         SomaError: Another daemon is running for this identity.
     """
-    if not isinstance(peer.share, WatchdogShare):
-        peer.share = WatchdogShare(peer.share, peer.clock)
+    if not isinstance(peer.raw_share, WatchdogShare):
+        peer.raw_share = WatchdogShare(peer.raw_share, peer.clock)
     previous_callback = peer.should_continue
     with hold_daemon_lock(peer.folder, peer.name):
         peer.should_continue = lambda: not stop.is_set()
         try:
-            return run_daemon(peer, peer.share, EventWaiter(), stop.is_set, emit)
+            return run_daemon(peer, peer.raw_share, EventWaiter(), stop.is_set, emit)
         finally:
             peer.should_continue = previous_callback
 

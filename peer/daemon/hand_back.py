@@ -29,25 +29,31 @@ _SAVE_TIMEOUT_MS = 20_000
 _TICK_LOCK_TIMEOUT_MS = 5_000
 
 
-def hand_back_work(peer: LocalPeer) -> None:
+def hand_back_work(peer: LocalPeer, save_timeout_ms: int = _SAVE_TIMEOUT_MS) -> None:
     """Release the peer's leases and give up its coordination, if it has either.
+
+    Args:
+        peer: The local peer.
+        save_timeout_ms: The time that running attempts get to save their work.
 
     Raises:
         SomaError: The home or the shared folder cannot be used. The leases then expire.
     """
     if peer.folder is None or not list_task_roles(peer.home.db) & {"coordinator", "worker"}:
         return
-    slot_locks = [slot_lock_name(slot) for slot in list_worker_slots(peer)]
     with announce_departure(peer.folder):
-        wait_until(
-            lambda: not any(lock.is_held(peer.folder, name) for name in slot_locks),
-            _SAVE_TIMEOUT_MS,
-        )
+        wait_for_attempts(peer, save_timeout_ms)
         _release_attempts(peer)
         dispatch_pending(peer)  # A tick does not pack commits.
         _run_last_tick(peer)
         if _release_attempts(peer):  # The tick has received an assignment.
             _run_last_tick(peer)
+
+
+def wait_for_attempts(peer: LocalPeer, timeout_ms: int) -> None:
+    """Wait until no worker process holds a slot, or until the timeout."""
+    slot_locks = [slot_lock_name(slot) for slot in list_worker_slots(peer)]
+    wait_until(lambda: not any(lock.is_held(peer.folder, name) for name in slot_locks), timeout_ms)
 
 
 def hand_back_work_in(folder: str) -> None:

@@ -2,7 +2,8 @@
 
 Ticks run one at a time in the calling thread. The first change triggers a tick immediately. A
 cooldown at least as long as that tick follows, with exponential backoff if the changes bring no
-work, so a flood of files cannot keep the peer ticking.
+work, so a flood of files cannot keep the peer ticking. While tasks are shared, the cooldown after a
+useful tick is capped, because workers are waiting for assignments and receipts.
 
 Shared-folder errors are emitted as events and retried with backoff. During an outage, each
 scheduled slot is recorded as one failed tick, and the retries in between are not recorded.
@@ -18,12 +19,15 @@ from peer.core.config.settings import RunSettings
 from peer.core.local_peer import LocalPeer, stat_identity_files
 from peer.core.task_environment import slot_lock_name
 from peer.core.tick_report import TickReport
+from peer.daemon.alerts import FeedTracker
 from peer.daemon.due_ticks import TickSchedule
 from peer.daemon.waiter import Waiter
 from peer.daemon.watcher import ChangeNotifier, FolderScanner
 from peer.delivery import pushes
-from peer.delivery.cadence import BUSY_TICK_INTERVAL_MS, is_ticking_often
+from peer.delivery.cadence import BUSY_TICK_INTERVAL_MS, awaits_first_heartbeat, is_ticking_often
 from peer.governance.squads import list_own_squads
+from peer.scheduling.forge_schedule import is_poll_due
+from peer.sessions.registry import list_unrecorded_deaths
 from peer.storage.mail.sent import UnsentMonitor
 from peer.storage.paths import is_git_url, is_nats_url
 from peer.storage.tasks.rows import AWAITING_SLOT
@@ -33,12 +37,14 @@ from soma_registry.batch import SNAPSHOT_LIFETIME_MS, get_batching
 
 EmitEvent = Callable[..., None]
 MIN_COOLDOWN_MS = 20
+MAX_TASK_COOLDOWN_MS = 2_000
 MAX_IDLE_BACKOFF_MS = 5_000
 FALLBACK_SCAN_INTERVAL_MS = 30_000  # Catches changes for which no notification arrived.
 MIN_SCAN_INTERVAL_MS = 5  # Rate limit for scans, because unrelated files may arrive in floods.
 HOME_POLL_INTERVAL_MS = 2_000
 TASK_SCAN_INTERVAL_MS = 1_000  # A handover takes two scans, and must take under five seconds.
 DEAD_WORKER_RETRY_MS = 5_000
+NEW_WORKER_RETRY_MS = 2_000
 BUSY_RETRY_MS = 1_000
 PROGRESS_DELAY_MS = 1_000  # Lets the events of one wake-up share a receipt.
 RATE_LIMITED_PROGRESS_DELAY_MS = 120_000  # Lets them travel with another push.
@@ -84,7 +90,7 @@ class DaemonLoop:
         self._should_stop = should_stop
         self._emit = emit
         self._polling_reason: str | None = None  # Set if change notifications have failed.
-        self._scanner = FolderScanner(peer)
+        self._scanner = FolderScanner(peer, notifier if isinstance(notifier, FeedTracker) else None)
         self._unsent = UnsentMonitor(peer.home.db)
         self._identity_files = stat_identity_files(self._peer.folder)
         self.change_notified = False  # Set by the notifier's callback before it wakes the waiter.
@@ -103,6 +109,7 @@ class DaemonLoop:
         self._last_tick_wall_ms = 0
         self._last_tick_ms = 0
         self._had_shared_tasks = False
+        self._awaits_worker = False
         self._scans_for_tasks = False
 
     def run(self) -> bool:
@@ -199,12 +206,25 @@ class DaemonLoop:
         except ShareError as error:
             self._handle_outage(error)
             return None
-        return self._get_send_reason() or self._get_task_reason()
+        return self._get_send_reason() or self._get_task_reason() or self._get_session_reason()
+
+    def _get_session_reason(self) -> str | None:
+        """Return a reason to tick if a session has died, or its notification has become due."""
+        if self._now_ms() - self._last_tick_ms < BUSY_TICK_INTERVAL_MS:
+            return None
+        home = self._peer.home
+        alert_times = home.agent_sessions.list_alert_times(self._peer.clock.wall_ms())
+        is_due = max(alert_times, default=0) > self._last_tick_wall_ms
+        return "home" if is_due or list_unrecorded_deaths(home) else None
 
     def _get_task_reason(self) -> str | None:
-        """Return a reason to tick if shared tasks are or were under way, or a worker has died."""
+        """Return a reason to tick for current or recent shared tasks, a poll or a dead worker."""
         is_due = self._now_ms() - self._last_tick_ms >= BUSY_TICK_INTERVAL_MS
         if is_due and (self._had_shared_tasks or is_ticking_often(self._peer)):
+            return "tasks"
+        if is_due and is_poll_due(self._peer):
+            return "tasks"
+        if self._awaits_worker and self._now_ms() - self._last_tick_ms >= NEW_WORKER_RETRY_MS:
             return "tasks"
         may_retry = self._now_ms() - self._last_tick_ms >= DEAD_WORKER_RETRY_MS
         if may_retry and _has_dead_worker(self._peer):
@@ -283,6 +303,7 @@ class DaemonLoop:
         self._last_tick_wall_ms = wall_ms
         self._last_tick_ms = started_ms
         self._had_shared_tasks = is_ticking_often(peer)
+        self._awaits_worker = awaits_first_heartbeat(peer)
         expects_tasks = self._had_shared_tasks or bool(list_own_squads(peer))
         self._scans_for_tasks = expects_tasks and _may_scan_often(peer)
         self._outage_backoff_ms = 0
@@ -303,6 +324,8 @@ class DaemonLoop:
             self._idle_backoff_ms = min(
                 max(2 * self._idle_backoff_ms, MIN_COOLDOWN_MS), MAX_IDLE_BACKOFF_MS
             )
+        if self._had_shared_tasks and (report.processed or reason != "change"):
+            duration_ms = min(duration_ms, MAX_TASK_COOLDOWN_MS)
         self._cooldown_until_ms = self._now_ms() + max(
             MIN_COOLDOWN_MS, duration_ms, self._idle_backoff_ms
         )

@@ -2,7 +2,7 @@
 
 Only well-formed file names count, and only in the peer's inbox, in neighbours' outboxes that hold
 mail for it, and in `charter/` and `orders/`. Neighbours' heartbeats and feeds are excluded: every
-tick writes them, so peers would wake each other forever. Only a critical alert in a feed counts;
+tick writes them, so peers would wake each other forever. Only an urgent item in a feed counts;
 see `peer.daemon.alerts`.
 
 A change notification only triggers a directory listing. Notifications can be lost, so the folders
@@ -17,7 +17,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol
 
 from peer.core.local_peer import LocalPeer
-from peer.daemon.alerts import AlertScanner
+from peer.daemon.alerts import AlertScanner, FeedTracker
 from soma_protocol.errors import MissingError, WrongShareError
 from soma_registry import inbox, layout
 from soma_registry.batch import get_batching
@@ -50,9 +50,9 @@ class ChangeNotifier(Protocol):
 class FolderScanner:
     """Detector of new files in the folders from which a peer receives mail and documents."""
 
-    def __init__(self, peer: LocalPeer) -> None:
+    def __init__(self, peer: LocalPeer, tracker: FeedTracker | None = None) -> None:
         self._peer = peer
-        self._alerts = AlertScanner(peer)
+        self._alerts = AlertScanner(peer, tracker)
         self._known: dict[str, set[str]] = {}
         self.folders: dict[str, NameFilter] = {}
         self.select_folders()
@@ -63,7 +63,7 @@ class FolderScanner:
         neighbours = self._peer.home.neighbours.all().values()
         self.folders = {
             layout.inbox_folder(own_name): layout.parse_inbox_file_name,
-            layout.CHARTER: layout.is_document_file,
+            layout.CHARTER: _is_charter_file,
             layout.ORDERS: layout.is_order_file,
         }
         for neighbour in neighbours:
@@ -106,6 +106,10 @@ class FolderScanner:
             raise WrongShareError(
                 "the shared folder contains no network; check that the drive is mounted"
             )
+
+
+def _is_charter_file(name: str) -> bool:
+    return layout.is_document_file(name) or layout.is_ticket_file(name)
 
 
 def _make_page_filter(author: str) -> NameFilter:

@@ -20,7 +20,7 @@ def is_announcing(peer: LocalPeer) -> bool:
     """Return whether the local peer's settings and the charter let it announce tasks."""
     if peer.settings.work.announce != "yes":
         return False
-    return evaluate_policy(peer, [Announcement.kind], ALL).verdict in ("allowed", "notice")
+    return evaluate_policy(peer, Announcement.kind, ALL).verdict in ("allowed", "notice")
 
 
 def load_tasks(peer: LocalPeer, name: str) -> list[AnnouncedTask]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
 
 from peer.core import lock
@@ -14,28 +13,17 @@ from peer.delivery.pending import send_messages
 from peer.delivery.read_heartbeats import read_member_heartbeats
 from peer.delivery.receive import receive_pages
 from peer.delivery.send import publish_feed
-from peer.delivery.write_heartbeat import publish_between_ticks
+from peer.delivery.tick_lock import LOCK_RETRY_MS, SHARE_TIMEOUT_MS, run_with_tick_lock
+from peer.delivery.write_heartbeat import publish_between_ticks, publish_current_heartbeat
 from peer.delivery.write_receipts import write_due_receipts
 from peer.governance import refresh
 from peer.governance.authorization import get_authorization
+from peer.storage import state_keys
 from soma_protocol.errors import HomeError, HumanNeededError, ShareError
 from soma_protocol.page import ALL
 from soma_registry.batch import get_batching
 
-SHARE_TIMEOUT_MS = 2_000
 _PUSH_LOCK_TIMEOUT_MS = 10_000
-_LOCK_RETRY_MS = 50
-
-
-def run_with_tick_lock(peer: LocalPeer, action: Callable[[LocalPeer], bool]) -> bool:
-    """Wait for a running tick and run an action, all within `SHARE_TIMEOUT_MS`."""
-    bounded_peer = peer.with_deadline(peer.clock.monotonic_ms() + SHARE_TIMEOUT_MS)
-    for _ in range(SHARE_TIMEOUT_MS // _LOCK_RETRY_MS):
-        with lock.try_acquire_briefly(peer.folder) as acquired:
-            if acquired:
-                return action(bounded_peer)
-        sleep_ms(_LOCK_RETRY_MS)
-    return False
 
 
 def fetch_orders(peer: LocalPeer) -> None:
@@ -47,6 +35,17 @@ def fetch_orders(peer: LocalPeer) -> None:
                 refresh.refresh_documents(bounded_peer)
 
 
+def send_and_announce(peer: LocalPeer, address: str) -> None:
+    """Deliver the messages for a full address, with a heartbeat if they stay in the outbox.
+
+    That happens if the recipient's inbox is not writable, or is missing because it has just joined.
+    """
+    was_written = send_messages(peer, address)
+    uses_outbox = peer.home.state.has(state_keys.HAS_OUTBOX_MAIL[address])
+    if was_written and uses_outbox and not peer.is_ticking:
+        publish_current_heartbeat(peer, halted=get_authorization(peer).halted)
+
+
 def push_urgent_items(peer: LocalPeer) -> None:
     """Push all queued items if one is urgent, unless a running tick does so first.
 
@@ -54,14 +53,14 @@ def push_urgent_items(peer: LocalPeer) -> None:
         ShareError: The push failed, and the items stay queued.
         HumanNeededError: The peer is paused.
     """
-    for _ in range(_PUSH_LOCK_TIMEOUT_MS // _LOCK_RETRY_MS):
+    for _ in range(_PUSH_LOCK_TIMEOUT_MS // LOCK_RETRY_MS):
         with lock.try_acquire_briefly(peer.folder) as acquired:
             if not pushes.has_urgent_items(peer):
                 return
             if acquired:
                 _push_items(peer, holds_tick_lock=True)
                 return
-        sleep_ms(_LOCK_RETRY_MS)
+        sleep_ms(LOCK_RETRY_MS)
     _push_items(peer, holds_tick_lock=False)
 
 

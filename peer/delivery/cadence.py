@@ -7,7 +7,9 @@ heartbeat is a push, so only coordinators make it there.
 
 from __future__ import annotations
 
+from peer.core.effective_documents import load_lease_list
 from peer.core.local_peer import LocalPeer
+from peer.governance.admissions import list_coordinated_pools
 from peer.storage import state_keys
 from peer.storage.statistics import list_task_roles
 from soma_registry.batch import get_batching
@@ -22,7 +24,13 @@ def is_ticking_often(peer: LocalPeer) -> bool:
         list_task_roles(peer.home.db)
         or peer.home.state.get(state_keys.IS_READING_REPLIES)
         or peer.home.problems.list_open("machine_fault")  # Only a tick notices the repair.
+        or _has_leases_to_renew(peer)
     )
+
+
+def _has_leases_to_renew(peer: LocalPeer) -> bool:
+    lists = (load_lease_list(peer.home, pool) for pool in list_coordinated_pools(peer))
+    return any(lease_list and lease_list.leases for lease_list in lists)
 
 
 def shorten_promised_interval(peer: LocalPeer) -> None:
@@ -31,3 +39,17 @@ def shorten_promised_interval(peer: LocalPeer) -> None:
     is_rate_limited = get_batching(peer.share).is_rate_limited
     if "coordinator" in roles or (roles & {"worker", "standby"} and not is_rate_limited):
         peer.next_tick_ms = min(peer.next_tick_ms, BUSY_HEARTBEAT_INTERVAL_MS)
+
+
+def awaits_first_heartbeat(peer: LocalPeer) -> bool:
+    """Return whether a worker that this peer has just admitted has yet to announce its slots.
+
+    Heartbeats wake no daemon, and the worker may exit if it gets no task soon.
+    """
+    lists = (load_lease_list(peer.home, pool) for pool in list_coordinated_pools(peer))
+    return any(
+        0 <= peer.clock.wall_ms() - lease.since < BUSY_TICK_INTERVAL_MS
+        and lease.name not in peer.home.neighbours.all()
+        for lease_list in filter(None, lists)
+        for lease in lease_list.leases
+    )

@@ -43,7 +43,7 @@ def build_card(
         clock: The source of the card's timestamp.
         previous_signer: The key that `signer` replaces, which signs the succession, or None.
     """
-    from soma_protocol.encryption import derive_decryption_key
+    from soma_protocol.file_encryption import derive_decryption_key
 
     card = Card(
         network=identity.network,

@@ -16,13 +16,17 @@ from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.governance.authorization import get_authorization
 from peer.storage import state_keys
+from soma_protocol import canonical, limits
 from soma_protocol.errors import (
     MissingError,
     OversizedError,
     RuleError,
     ShareError,
     SpecialFileError,
+    UndecryptableError,
+    UnknownKeyError,
 )
+from soma_protocol.file_encryption import read_key_id
 from soma_protocol.page import (
     ALL,
     Page,
@@ -106,6 +110,12 @@ def remove_if_foreign_page(
         return False
     except (OversizedError, SpecialFileError) as error:
         violation = RuleError("PAGE-13", str(error))
+    except UndecryptableError as error:
+        if isinstance(error, UnknownKeyError) and _may_be_own_key(
+            peer, recipient, path, error.data
+        ):
+            return None
+        data, violation = error.data, error.violation
     except ShareError:
         return None  # An unreadable file may be genuine.
     except RuleError as error:
@@ -127,6 +137,18 @@ def remove_if_foreign_page(
         report.problems.append(f"cannot remove {path}: {error}")
         return None
     return False
+
+
+def _may_be_own_key(peer: LocalPeer, recipient: str | None, path: str, data: bytes) -> bool:
+    """Return whether a file may use an awaited cluster key, or a retired key of a lost home."""
+    if recipient is None:
+        return not peer.share.can_write(path)
+    member = get_authorization(peer).member
+    return member is not None and any(
+        canonical.decode_base64(key.encryption, limits.key_bytes) in read_key_id(data)
+        for key in member.keys
+        if key.state == "retired" and key.encryption
+    )
 
 
 def _apply_own_erasures(peer: LocalPeer, name: PageName, page: Page, data: bytes) -> None:

@@ -1,10 +1,13 @@
 """Send and receive messages between clusters, from the author's and the recipient's side.
 
 A message for another cluster goes into a page in its own stream, like any other message. That page
-is wrapped in a `Relay` and sent to a *bridge*, a member that belongs to two clusters. The
-recipient's receipt comes back the same way.
+is encrypted for the recipient, wrapped in a `Relay` and sent to a *bridge*, a member that belongs
+to two clusters. The recipient's receipt comes back the same way.
 
-Only that receipt ends the retries. Without it, the page is given to the next bridge, with
+While the recipient's key is unknown, only the page's label is sent. It makes the bridges publish
+the roster with the key, and the page follows. A bridge that withholds a roster thus gains nothing.
+
+Only a receipt ends the retries. Without it, the page is given to the next bridge, with
 exponential backoff, until the message's time to live ends.
 
 A remote message or receipt is accepted only under a key that the stewards of its cluster signed.
@@ -19,6 +22,7 @@ from hashlib import sha256
 from typing import Any
 
 from peer.core import keys
+from peer.core.encryption.decryption import decrypt_pairwise_field
 from peer.core.local_peer import LocalPeer
 from peer.core.validation import MAX_DURATION_DAYS
 from peer.delivery import remote_epochs
@@ -27,22 +31,38 @@ from peer.delivery.read_receipts import apply_receipt
 from peer.delivery.send import build_pages, send_to_member
 from peer.delivery.store_pages import store_page
 from peer.governance.authorization import get_authorization
-from peer.governance.remote_members import fetch_remote_roster, get_remote_member, get_remote_roster
+from peer.governance.remote_members import (
+    fetch_remote_roster,
+    find_encryption_key,
+    get_remote_member,
+    get_remote_roster,
+)
 from peer.storage import state_keys
 from peer.storage.mail.sent import SentPage
-from peer.storage.remote_peers import RemotePeer, load_remote_peer, save_remote_peer
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import RuleError
-from soma_protocol.messages import Attachment, Item, ItemHead, Relay, build_item, load_stored_item
+from soma_protocol.file_encryption import derive_decryption_key
+from soma_protocol.messages import (
+    Attachment,
+    EncryptedMail,
+    Item,
+    ItemHead,
+    Relay,
+    build_item,
+    load_stored_item,
+)
 from soma_protocol.page import Page
 from soma_protocol.peer_documents import find_predecessor_key
 from soma_protocol.relay import (
     RelayedMail,
     cluster_of,
+    label_mail,
     linked_clusters,
     route_sort_key,
+    verify_decrypted_mail,
     verify_mail_relay,
 )
+from soma_protocol.relay_encryption import build_mail_context, encrypt_mail
 
 RECEIPT_TIMEOUT_TICKS = 2  # Local ticks to wait for a receipt before trying the next bridge.
 
@@ -87,7 +107,7 @@ def rank_bridges(
 def queue_relay(
     peer: LocalPeer,
     recipient: str,
-    page: dict[str, Any],
+    mail: EncryptedMail,
     *,
     path: tuple[str, ...] = (),
     card: dict[str, Any] | None = None,
@@ -103,11 +123,11 @@ def queue_relay(
     Args:
         peer: The local peer.
         recipient: The full address of the next hop.
-        page: The signed page or receipt, decoded.
+        mail: The encrypted page or receipt.
         path: The addresses of the bridges that it has passed through.
         card: The signed document that announces the author's public keys to remote recipients.
             Defaults to the local peer's.
-        files: The attachments that travel with it.
+        files: The attachments that travel with it. Their names and keys are left out.
         thread: The thread in which to file the relay.
         ttl_ms: The relay's time to live, or None for the default.
     """
@@ -122,9 +142,9 @@ def queue_relay(
         auto=True,
         thread=thread,
         expires=None if ttl_ms is None else now_ms + ttl_ms,
-        attachments=files,
+        attachments=tuple(Attachment(sha256=file.sha256, size=file.size) for file in files),
     )
-    relay = build_item(head, Relay(page=page, path=path, card=card or _build_local_card(peer)))
+    relay = build_item(head, Relay(mail=mail, path=path, card=card or _build_local_card(peer)))
     state = "processed" if recipient == peer.address else "waiting"
     due_ms = peer.expiry_age_ms(peer.resolve_ttl_ms(ttl_ms))
     peer.home.sent.add([relay], recipient, now_ms, due_ms=due_ms, state=state)
@@ -143,21 +163,26 @@ def _build_local_card(peer: LocalPeer) -> dict[str, Any]:
 
 def send_via_bridge(peer: LocalPeer, audience: str) -> int:
     """Send the pending pages for a remote address through a bridge, and return how many."""
+    refresh_remote_roster(peer, audience)  # The recipient's key may have been revoked.
+    key = find_encryption_key(peer, audience)
     with peer.home.transaction():
         build_pages(peer, audience)
-        bridge, pages = _select_bridge_and_pages(peer, audience)
+        bridge, pages = _select_bridge_and_pages(peer, audience, key or "")
         for page in pages:
-            _queue_page_relay(peer, bridge, canonical.decode(page.data))
+            _queue_page_relay(peer, bridge, page.data, key)
     if pages and bridge != peer.address:
         send_to_member(peer, bridge)
     return len(pages)
 
 
-def _select_bridge_and_pages(peer: LocalPeer, audience: str) -> tuple[str, list[SentPage]]:
+def _select_bridge_and_pages(
+    peer: LocalPeer, audience: str, key: str
+) -> tuple[str, list[SentPage]]:
     """Choose a bridge and the pages to give it now.
 
     New pages go out at once. If the receipt is late, all unacknowledged pages go to the next
-    bridge. The stored route state is the attempt count, the retry time and the last page sent.
+    bridge. They are also sent again when `key`, the recipient's encryption key, changes. The stored
+    route state is the attempt count, the retry time, the last page sent and that key.
     """
     state = peer.home.state
     route_key = state_keys.ROUTE_RETRY[audience]
@@ -165,7 +190,10 @@ def _select_bridge_and_pages(peer: LocalPeer, audience: str) -> tuple[str, list[
     bridges = rank_bridges(peer, audience, seed=peer.address)
     if not pages or not bridges:
         return "", []
-    attempts, due_ms, last_row_id = map(int, (state.get(route_key) or "0 0 0").split())
+    *numbers, last_key = (state.get(route_key) or "0 0 0 ").split(" ")
+    attempts, due_ms, last_row_id = map(int, numbers)
+    if key != last_key:
+        last_row_id = 0
     awaits_receipt = pages[0].row_id <= last_row_id
     is_late = peer.age_ms >= due_ms
     if not awaits_receipt:
@@ -178,26 +206,28 @@ def _select_bridge_and_pages(peer: LocalPeer, audience: str) -> tuple[str, list[
         due_ms = peer.age_ms + RECEIPT_TIMEOUT_TICKS * peer.next_tick_ms * backoff
     unsent = [page for page in pages if page.row_id > last_row_id]
     if unsent:
-        state.put(route_key, f"{attempts} {due_ms} {unsent[-1].row_id}")
+        state.put(route_key, f"{attempts} {due_ms} {unsent[-1].row_id} {key}")
     return bridges[attempts % len(bridges)], unsent
 
 
-def _queue_page_relay(peer: LocalPeer, bridge: str, page: dict[str, Any]) -> None:
-    """Queue the relay for a cross-cluster page, which contains at most one item."""
+def _queue_page_relay(peer: LocalPeer, bridge: str, data: bytes, key: str | None) -> None:
+    """Queue the relay for a page with at most one item, or only its label if there is no `key`."""
+    page = canonical.decode(data)
+    mail = encrypt_mail(data, derive_decryption_key(peer.signer), key) if key else label_mail(page)
     for value in page["items"]:
         item = load_stored_item(canonical.encode(value), understood=False)
         expires_ms = item.head.expires
         remaining_ms = None if expires_ms is None else max(expires_ms - peer.clock.wall_ms(), 1)
-        files = item.head.attachments
-        queue_relay(peer, bridge, page, files=files, thread=item.id, ttl_ms=remaining_ms)
+        files = item.head.attachments if key else ()
+        queue_relay(peer, bridge, mail, files=files, thread=item.id, ttl_ms=remaining_ms)
     if not page["items"]:
-        queue_relay(peer, bridge, page)
+        queue_relay(peer, bridge, mail)
 
 
 def queue_remote_receipt(peer: LocalPeer, author: str, receipt: bytes) -> str | None:
     """Queue a receipt for a remote author, preferring the bridge that its message came through.
 
-    Must be called inside a transaction.
+    An author without an active key gets none. Must be called inside a transaction.
 
     Args:
         peer: The local peer.
@@ -208,14 +238,10 @@ def queue_remote_receipt(peer: LocalPeer, author: str, receipt: bytes) -> str | 
         The address of the chosen bridge, or None if no bridge leads to that cluster.
     """
     bridges = rank_bridges(peer, author)
-    remote = load_remote_peer(peer.home.state, author)
-    bridge = (
-        remote.bridge
-        if remote is not None and remote.bridge in bridges
-        else next(iter(bridges), None)
-    )
-    if bridge is not None:
-        queue_relay(peer, bridge, canonical.decode(receipt))
+    last_bridge = peer.home.state.get(state_keys.LAST_BRIDGE[author])
+    bridge = last_bridge if last_bridge in bridges else next(iter(bridges), None)
+    if bridge is not None and (key := find_encryption_key(peer, author)):
+        queue_relay(peer, bridge, encrypt_mail(receipt, derive_decryption_key(peer.signer), key))
     return bridge
 
 
@@ -275,28 +301,41 @@ def ingest_remote_mail(peer: LocalPeer, mail: RelayedMail, relay: Item, bridge: 
         bridge: The full address of the local member that leads back to the author.
 
     Raises:
-        RuleError: The author's cluster did not admit the signing key.
+        RuleError: The author's cluster did not admit the signing key, or the mail is invalid.
     """
-    assert isinstance(relay.body, Relay)
-    document = mail.document
-    card = mail.card
     day = peer.home.state.age_days
     is_active = _verify_remote_key(peer, mail, bridge)
+    context = build_mail_context(mail.card.network, mail.author, peer.address)
+    ciphertext = mail.encrypted.ciphertext
+    data = decrypt_pairwise_field(peer, context, ciphertext) if ciphertext else None
     # A roster that revealed a stolen key must be kept even if the mail is rejected.
     with peer.home.db.savepoint():
-        save_remote_peer(
-            peer.home.state,
-            mail.author,
-            RemotePeer(mail.key, card.network, card.encryption or "", bridge),
-        )
+        peer.home.state.put(state_keys.LAST_BRIDGE[mail.author], bridge)
+        if data is None:
+            # The receipt acknowledges nothing new, but takes the current roster to the author.
+            if not mail.encrypted.is_receipt:
+                peer.home.received.schedule_receipt(mail.author)
+            return
+        document = verify_decrypted_mail(mail, data)
         if isinstance(document, Page):
+            _require_attachments(peer, document)
             store_page(peer, document)
             ids = [item.id for item in document.items if isinstance(item, Item)]
-            peer.home.relays.record_forwarded(ids, mail.key, relay.id, relay.head.author, "", day)
+            peer.home.relays.record_forwarded(
+                ids, mail.card.key, relay.id, relay.head.author, "", day
+            )
         elif is_active and document.reader_epoch not in remote_epochs.get_ended_epochs(
             peer, mail.author
         ):
-            apply_receipt(peer, document, canonical.encode(relay.body.page))
+            apply_receipt(peer, document, data)
+
+
+def _require_attachments(peer: LocalPeer, page: Page) -> None:
+    """Raise RuleError if a bridge has left out an attachment, so that the author retries."""
+    for item in page.items:
+        for file in item.head.attachments if isinstance(item, Item) else ():
+            if peer.blobs.get_size(file.sha256) != file.size:
+                raise RuleError("ATT-2", "the forwarded message came without its attachment")
 
 
 def _verify_remote_key(peer: LocalPeer, mail: RelayedMail, bridge: str) -> bool:
@@ -311,7 +350,7 @@ def _verify_remote_key(peer: LocalPeer, mail: RelayedMail, bridge: str) -> bool:
     member = get_remote_member(peer, address)
     states = [
         member.get_key_state(key)
-        for key in (mail.key, find_predecessor_key(mail.card))
+        for key in (mail.card.key, find_predecessor_key(mail.card))
         if member and key
     ]
     if next(filter(None, states), None) not in ("active", "retired"):
@@ -367,11 +406,3 @@ def describe_missing_root(peer: LocalPeer, bridge: str) -> str | None:
                 f"--root ROOT`, with the root that `peer network show` prints in {link}"
             )
     return None
-
-
-def describe_missing_encryption_key(peer: LocalPeer, address: str) -> str:
-    """Return the error text for a remote recipient whose encryption key is unknown."""
-    fix = describe_missing_root(peer, next(iter(rank_bridges(peer, address)), "")) or (
-        "check the name, and first send a message without --encrypt; its receipt includes the key"
-    )
-    return f"no steward-signed encryption key is known for {address}; {fix}"

@@ -69,3 +69,15 @@ def measure_ms_since_check(peer: LocalPeer, neighbour: Neighbour, now: ClockRead
     """Return the time since this machine last looked for a neighbour's next heartbeat."""
     since_tick_ms = abs(now.wall_ms - peer.home.state.get(state_keys.LAST_WALL_MS))
     return min(since_tick_ms, _measure_ms_since_seen(neighbour, now))
+
+
+def measure_heartbeat_age_ms(neighbour: Neighbour, now: ClockReading) -> int:
+    """Return the local time since a neighbour's latest heartbeat was first seen, at least 0."""
+    same_boot = now.boot_id == neighbour.seen_boot_id
+    age_ms = (
+        now.monotonic_ms - neighbour.seen_monotonic_ms
+        if same_boot
+        else now.wall_ms - neighbour.seen_wall_ms
+    )
+    # Avoiding `max` saves a call for each of 1,000 peers.
+    return age_ms if age_ms > 0 else 0  # noqa: FURB136

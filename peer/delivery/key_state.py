@@ -22,23 +22,21 @@ from peer.core import keys
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.platform.shell import quote_argument
-from peer.storage import Home, state_keys
+from peer.storage import state_keys
 from peer.storage.paths import get_home_root, read_identity, save_identity
 from soma_protocol import limits
 from soma_protocol.errors import (
+    INVALID_FILE_ERRORS,
     HomeError,
     HumanNeededError,
     MissingError,
-    OversizedError,
     RuleError,
     ShareDeniedError,
-    ShareError,
-    SpecialFileError,
 )
 from soma_protocol.page import ALL, verify_page_header
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer, compute_fingerprint, format_fingerprint
-from soma_registry import inbox, layout, outbox, peer_folder
+from soma_registry import inbox, layout, outbox
 from soma_registry.layout import PageName
 
 # The whole feed is republished, because heartbeats stop announcing pages under the old key.
@@ -122,24 +120,8 @@ def rotate_key(peer: LocalPeer) -> None:
         peer.entropy,
         key=signer.key,
         republish_days=REPUBLISH_DAYS,
-        keeps_tasks=_can_keep_tasks(peer),
     )
     _switch_signer(peer, signer)
-
-
-def _can_keep_tasks(peer: LocalPeer) -> bool:
-    """Return whether this home has its invitation key and wrote the peer's latest heartbeat.
-
-    Such a home has lost no task. The steward's next signed command replaces that key, often just
-    before the peer's first task.
-    """
-    if not peer.home.state.get(state_keys.USES_INVITATION_KEY):
-        return False
-    try:
-        published = peer.share.read(layout.heartbeat_path(peer.name), limits.document_bytes_max)
-    except ShareError:
-        return False
-    return published == peer.home.state.get(state_keys.HEARTBEAT)
 
 
 def try_rotate_key(peer: LocalPeer) -> bool:
@@ -182,19 +164,10 @@ def _switch_signer(peer: LocalPeer, signer: Signer) -> None:
 
 # These errors show that a path holds no local document. Any other error proves nothing and is
 # raised, because a peer that cannot check for clones must not sign.
-NOT_A_DOCUMENT_ERRORS = (MissingError, OversizedError, SpecialFileError, ShareDeniedError)
+NOT_A_DOCUMENT_ERRORS = (MissingError, ShareDeniedError, *INVALID_FILE_ERRORS)
 MAX_SUSPECT_PAGES = 64
 PageFetcher = Callable[[PageName], bytes]
-_CLONE_FIX = "stop the other copy of this home, if there is one, then run `peer member repair`"
-_SHARED_INVITATION_FIX = (
-    "ask a steward to sign any change, which cancels the reused invitation code, then run `peer "
-    "tick` again"
-)
-
-
-def describe_pause_fix(home: Home) -> str:
-    """Return the instructions for resuming a peer that paused itself."""
-    return _SHARED_INVITATION_FIX if home.state.get(state_keys.USES_INVITATION_KEY) else _CLONE_FIX
+CLONE_FIX = "stop the other copy of this home, if there is one, then run `peer member repair`"
 
 
 def require_not_paused(peer: LocalPeer) -> None:
@@ -211,7 +184,7 @@ def require_not_paused(peer: LocalPeer) -> None:
             f"{quote_argument(peer.identity.share)} --name {peer.name}`"
         )
     if (reason := state.get(state_keys.PAUSE_REASON)) is not None:
-        raise HumanNeededError(f"{reason}; {describe_pause_fix(peer.home)}")
+        raise HumanNeededError(f"{reason}; {CLONE_FIX}")
 
 
 def require_not_exported(peer: LocalPeer) -> None:
@@ -228,68 +201,6 @@ def require_not_exported(peer: LocalPeer) -> None:
             f"{peer.name} was exported and now runs wherever the export file is imported; if that "
             "file is lost, run `peer member export` again, or `peer member repair` to continue here"
         )
-
-
-def detect_invitation_reuse(peer: LocalPeer) -> None:
-    """Pause the local peer if another peer joined with the same invitation code.
-
-    Everyone who saw the code has the same key. On a conflict, this home signs only one more card,
-    which withdraws its key request and so shows the conflict to `peer.stewards.invitations`.
-
-    Raises:
-        HumanNeededError: The code was used twice.
-    """
-    if not peer.home.state.get(state_keys.USES_INVITATION_KEY):
-        return
-    from peer.delivery.card import publish_card
-    from soma_protocol.peer_documents import find_predecessor_key, verify_card
-
-    pending = load_pending_key(peer)
-    local_key = peer.signer.key
-    try:
-        data = peer_folder.fetch_card(peer.share, peer.name)
-        card = verify_card(data, peer.identity.network, peer.name, peer.identity.cluster)
-    except (RuleError, *NOT_A_DOCUMENT_ERRORS):
-        card = None
-    if card is not None and pending is not None and card.key == pending.key:
-        return
-    is_rival = card is not None and local_key in (card.key, find_predecessor_key(card))
-    if is_rival:
-        _pause_for_invitation_reuse(peer)
-    publish_card(peer.identity, peer.share, peer.signer, peer.clock, pending)
-
-
-def _pause_for_invitation_reuse(peer: LocalPeer) -> None:
-    """Withdraw the key request, pause the peer and raise HumanNeededError."""
-    from peer.delivery.card import publish_card
-
-    publish_card(peer.identity, peer.share, peer.signer, peer.clock, None)
-    reason = f"another peer also joined with the invitation code for {peer.name}"
-    with peer.home.transaction():
-        peer.home.state.put(state_keys.PAUSE_REASON, reason)
-        peer.home.problems.open(
-            "paused", "critical", reason, _SHARED_INVITATION_FIX, peer.clock.wall_ms()
-        )
-    require_not_paused(peer)
-
-
-def resume_if_invitation_revoked(peer: LocalPeer) -> None:
-    """Resume a peer that paused over a reused invitation, once the code's key is revoked.
-
-    The peer then requests its own key again, which a steward can admit by fingerprint.
-    """
-    state = peer.home.state
-    if not state.get(state_keys.USES_INVITATION_KEY) or not state.has(state_keys.PAUSE_REASON):
-        return
-    member = get_authorization(peer).find_member(peer.name)
-    if member is not None and member.get_key_state(peer.signer.key) == "active":
-        return
-    from peer.delivery.card import publish_card
-
-    publish_card(peer.identity, peer.share, peer.signer, peer.clock, load_pending_key(peer))
-    with peer.home.transaction():
-        state.delete(state_keys.PAUSE_REASON)
-        peer.home.problems.resolve("paused", peer.clock.wall_ms())
 
 
 def detect_clone_in_heartbeat(peer: LocalPeer) -> None:
@@ -314,11 +225,6 @@ def detect_clone_in_heartbeat(peer: LocalPeer) -> None:
     state = peer.home.state
     if heartbeat.key != peer.signer.key:
         return
-    if state.get(state_keys.USES_INVITATION_KEY) and heartbeat.epoch not in (
-        state.epoch,
-        *state.earlier_epochs,
-    ):
-        _pause_for_invitation_reuse(peer)
     is_ahead = heartbeat.epoch == state.epoch and heartbeat.seq > state.get(
         state_keys.HEARTBEAT_SEQ
     )
@@ -429,7 +335,7 @@ def pause_for_clone(peer: LocalPeer, evidence: str) -> None:
     )
     with peer.home.transaction():
         peer.home.state.put(state_keys.PAUSE_REASON, reason)
-        peer.home.problems.open("paused", "critical", reason, _CLONE_FIX, peer.clock.wall_ms())
+        peer.home.problems.open("paused", "critical", reason, CLONE_FIX, peer.clock.wall_ms())
     require_not_paused(peer)
 
 
@@ -446,4 +352,4 @@ def describe_revoked_key(peer: LocalPeer) -> tuple[str, str] | None:
     if member.active:
         problem = f"this home's key is {state}, and {peer.name} now has a different key"
         return problem, f"use the home that has the new key, or {fix}"
-    return f"a steward marked this home's key as {state}", fix
+    return f"a steward removed {peer.name}, so its key counts as {state}", f"to return, {fix}"

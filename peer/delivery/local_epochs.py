@@ -73,17 +73,6 @@ def find_published_epochs(share: Share, identity: Identity) -> tuple[str, ...]:
     )
 
 
-def count_active_epochs(share: Share, identity: Identity) -> int:
-    """Count the database instances (epochs) that use a peer's key and were not declared ended.
-
-    More than one means that several homes are using the key.
-    """
-    claims = _collect_epoch_claims(share, identity)
-    epochs = {epoch for _, epoch in claims}
-    active = epochs.difference(*(earlier for earlier, _ in claims))
-    return len(active or epochs)  # Epochs that declare each other ended are all active.
-
-
 def find_published_erasures(share: Share, identity: Identity) -> tuple[str, ...]:
     """Return the hashes of the items that an identity's published pages declare erased."""
     hashes: list[str] = []
@@ -111,7 +100,6 @@ def start_new_epoch(
     *,
     key: str | None = None,
     republish_days: int = REPUBLISH_DAYS,
-    keeps_tasks: bool = False,
 ) -> tuple[str, int]:
     """Give an intact home a new instance id (epoch), and requeue its undelivered items.
 
@@ -124,7 +112,6 @@ def start_new_epoch(
         entropy: The source of the new epoch id.
         key: A new signing key, which no earlier epoch used, or None to keep the current key.
         republish_days: Items published within this many days are published again.
-        keeps_tasks: Whether tasks that were sent to the ending epoch continue (TEAM-15).
 
     Returns:
         The new epoch and the number of requeued items.
@@ -134,8 +121,6 @@ def start_new_epoch(
         if (current := home.state.get(state_keys.EPOCH)) is not None:
             home.receipts.reopen_unproven(current, home.state.get(state_keys.AGE_MS))
         epoch = home.state.begin_epoch(entropy.random_bytes, history.epochs)
-        if keeps_tasks and current is not None:
-            home.state.put(state_keys.INVITATION_EPOCH, current)
         home.erasures.erase(history.author, history.erasures, day, is_local=True)
         home.sent.end_streams()
         requeued = home.sent.requeue_ended_epochs(home.state.earlier_epochs)
@@ -152,9 +137,6 @@ def start_new_epoch(
                     state_keys.KEY_FILES_PENDING: 1,
                 }
             )
-            home.state.delete(
-                state_keys.USES_INVITATION_KEY
-            )  # The invitation key is no longer in use.
             home.problems.resolve_all("rekey", clock.wall_ms())
         for stale_key in (state_keys.PAUSE_REASON, state_keys.HEARTBEAT, state_keys.EXPORTED_AT):
             home.state.delete(stale_key)

@@ -17,7 +17,6 @@ from peer.governance.trusted_peers import (
 from peer.storage import Home
 from peer.storage.mail.message_events import EVENT_TYPES, MessageEvent
 from soma_protocol import limits
-from soma_protocol.messages import Encrypted
 from soma_protocol.peer_documents import MessageProgress, ProgressEvent
 
 if TYPE_CHECKING:
@@ -43,13 +42,12 @@ def build_progress(peer: LocalPeer, author: str) -> tuple[MessageProgress, ...] 
     store = peer.home.message_events
     entries = []
     is_trusted = cache(partial(is_trusted_name, peer, peer.short_name(author)))
-    for item_id, kind in store.list_recent_messages(author, limits.progress_messages_max):
+    for item_id in store.list_recent_messages(author, limits.progress_messages_max):
         events = tuple(
             ProgressEvent(
                 event=event.event,
                 at=max(event.at, 0),
-                # An encrypted message hides the session that it names, and receipts are public.
-                session=event.session if event.session and kind != Encrypted.kind else None,
+                session=event.session or None,
                 reason=event.reason or None,
             )
             for event in store.list_events(item_id)[-limits.progress_events_max :]

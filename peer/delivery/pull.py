@@ -13,11 +13,11 @@ from typing import NamedTuple
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery.store_pages import PageFile, PageResult, PendingPage
-from peer.delivery.verify_pages import accept_page
+from peer.delivery.verify_pages import accept_page, reject_undecryptable_page
 from peer.governance.authorization import Authorization
 from peer.storage import state_keys
 from soma_protocol import limits
-from soma_protocol.errors import ShareError
+from soma_protocol.errors import ShareError, UndecryptableError
 from soma_protocol.page import ALL
 from soma_registry import outbox
 from soma_registry.layout import PageName
@@ -213,12 +213,15 @@ def _read_page(
     )
     try:
         data = outbox.read_page(peer.share, recipient, name)
+    except UndecryptableError as error:
+        result = reject_undecryptable_page(peer, page_file, error)
     except ShareError as error:
         report.problems.append(f"{page_file.path}: {error}")
         return PageResult(done=False)
-    if peer.home.quarantine.contains(page_file.path, data):
-        return PageResult(done=False)
-    result = accept_page(peer, authorization, page_file, data)
+    else:
+        if peer.home.quarantine.contains(page_file.path, data):
+            return PageResult(done=False)
+        result = accept_page(peer, authorization, page_file, data)
     add_result_to_report(report, result)
     return result
 

@@ -2,6 +2,9 @@
 
 An unchanged file costs one read and no verification. A stale heartbeat is ignored: sequence numbers
 never decrease within an epoch, and an ended epoch never returns.
+
+During a key rotation, a heartbeat's private fields can be omitted or need a key that has not
+arrived. The last known values then stay, and the file is read again once the key is there (HB-10).
 """
 
 from __future__ import annotations
@@ -9,30 +12,41 @@ from __future__ import annotations
 from contextlib import suppress
 from itertools import chain
 from operator import attrgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 from peer.core.clock import ClockReading, read_clock
+from peer.core.encryption.keyring import find_cluster_key
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
-from peer.delivery import announced_tasks, remote_epochs, spending
-from peer.delivery.heartbeat_age import date_heartbeat
+from peer.delivery import announced_tasks, insight_uses, remote_epochs, spending
+from peer.delivery.heartbeat_age import date_heartbeat, measure_heartbeat_age_ms
+from peer.delivery.pool_heartbeats import restrict_heartbeat, unwrap_heartbeat_key
 from peer.delivery.store_pages import freeze_stream, record_fork
 from peer.governance import quotas, refresh, withheld
-from peer.governance.authorization import Authorization
+from peer.governance.authorization import Authorization, get_authorization
 from peer.sessions.announcements import store_remote_sessions
 from peer.storage import state_keys
 from peer.storage.mail.quarantine import to_rule_violation
 from peer.storage.neighbours import Neighbour
 from soma_protocol import canonical, wire
+from soma_protocol.encrypted_fields import decrypt_heartbeat, read_heartbeat_key_id
 from soma_protocol.errors import MissingError, RuleError, ShareError
 from soma_protocol.failure_detector import classify_liveness, update_mean_interval
 from soma_protocol.governance.documents import ORDER, Member
+from soma_protocol.names import get_worker_pool
 from soma_protocol.page import ALL, Stream
 from soma_protocol.peer_documents import Heartbeat, verify_heartbeat
 from soma_registry import layout, peer_folder
 from soma_registry.interface import content_digest
 
 _get_heads = attrgetter("heads")
+
+
+class _Reading(NamedTuple):
+    """A verified heartbeat, and its value of `Neighbour.missing_key_id`."""
+
+    heartbeat: Heartbeat
+    missing_key_id: bytes | None
 
 
 def read_member_heartbeats(
@@ -48,33 +62,41 @@ def read_member_heartbeats(
     Returns:
         The short names of the members that have a new heartbeat.
     """
-    updates = _fetch_changed_heartbeats(peer, authorization)
+    names = authorization.active_members
+    if get_worker_pool(peer.name):  # Workers do not deal with each other.
+        names = frozenset(name for name in names if not get_worker_pool(name))
+    changed = _read_heartbeats(peer, authorization, names, report)
+    # A heartbeat can announce the very roster that holds its key.
+    if unlocked := frozenset(row.name for row in changed if _has_key_arrived(peer, row)):
+        _read_heartbeats(peer, get_authorization(peer), unlocked, report)
+    return [neighbour.name for neighbour in changed]
+
+
+def _has_key_arrived(peer: LocalPeer, neighbour: Neighbour) -> bool:
+    return bool(neighbour.missing_key_id and find_cluster_key(peer, neighbour.missing_key_id))
+
+
+def _read_heartbeats(
+    peer: LocalPeer, authorization: Authorization, names: frozenset[str], report: TickReport
+) -> list[Neighbour]:
+    """Read the heartbeats of some members, and return the rows that have changed."""
+    updates = _fetch_changed_heartbeats(peer, authorization, names)
     if not updates:
         return []
     now = read_clock(peer.clock)
     heartbeats: list[Heartbeat] = []
     changed: list[Neighbour] = []
-    compared: set[bytes] = set()  # Peers that tick in step witness the same pages.
     with peer.home.transaction(durable=False):
-        peers_with_spending = set(spending.list_reporters(peer))
-        peers_with_sessions = peer.home.presence.list_remote_peers()
-        peers_with_tasks = set(announced_tasks.list_announcers(peer))
+        private_fields = _PrivateFieldWriter(peer)
         for member, data, neighbour in updates:
             if isinstance(data, bytes):
-                heartbeat = _verify_heartbeat(peer, member, data, neighbour, report)
-                if heartbeat is not None:
-                    heartbeats.append(heartbeat)
-                    _apply_feed_head(peer, heartbeat, data)
-                    if heartbeat.witnessed_header is not None:
-                        _check_witnessed_page(peer, heartbeat.witnessed_header, compared)
-                    if heartbeat.sessions or member.name in peers_with_sessions:
-                        store_remote_sessions(peer, member.name, heartbeat, neighbour)
-                    if heartbeat.tasks or member.name in peers_with_tasks:
-                        announced_tasks.store_remote_tasks(peer, member.name, heartbeat)
-                    if heartbeat.spending or member.name in peers_with_spending:
-                        spending.store_remote_report(peer, member.name, heartbeat, neighbour)
+                reading = _verify_heartbeat(peer, member, data, neighbour, report)
+                if reading is not None:
+                    heartbeats.append(reading.heartbeat)
+                    _apply_feed_head(peer, reading.heartbeat, data)
+                    private_fields.store(member.name, reading, neighbour)
                     changed.append(
-                        _build_neighbour(peer, member.name, heartbeat, data, neighbour, now)
+                        _build_neighbour(peer, member.name, reading, data, neighbour, now)
                     )
             elif isinstance(data, ShareError) and not isinstance(data, MissingError):
                 _report_unreadable(peer, member.name, data, report)
@@ -89,7 +111,41 @@ def read_member_heartbeats(
         _fetch_announced_documents(peer, unknown, heartbeats, report)
         with peer.home.transaction(durable=False):
             peer.home.neighbours.put(changed)
-    return [neighbour.name for neighbour in changed]
+    return changed
+
+
+class _PrivateFieldWriter:
+    """Stores the sessions, tasks and spending of heartbeats, within one transaction."""
+
+    def __init__(self, peer: LocalPeer) -> None:
+        self._peer = peer
+        self._with_spending = set(spending.list_reporters(peer))
+        self._with_sessions = peer.home.presence.list_remote_peers()
+        self._with_tasks = set(announced_tasks.list_announcers(peer))
+        self._compared: set[bytes] = set()  # Peers that tick in step witness the same pages.
+
+    def store(self, name: str, reading: _Reading, previous: Neighbour | None) -> None:
+        peer = self._peer
+        heartbeat = reading.heartbeat
+        is_readable = reading.missing_key_id is None
+        if not is_readable and heartbeat.lifecycle != "left":
+            return
+        if heartbeat.witnessed_header is not None:
+            _check_witnessed_page(peer, heartbeat.witnessed_header, self._compared)
+        if heartbeat.sessions or name in self._with_sessions:
+            store_remote_sessions(peer, name, heartbeat, previous)
+        if heartbeat.tasks or name in self._with_tasks:
+            announced_tasks.store_remote_tasks(peer, name, heartbeat)
+        if heartbeat.insight_uses:
+            insight_uses.store_remote_report(peer, name, heartbeat)
+        if is_readable and (heartbeat.spending or name in self._with_spending):
+            # A heartbeat that is read again may predate the last tick, like the first one seen.
+            is_reread = previous is not None and _is_same_heartbeat(previous, heartbeat)
+            spending.store_remote_report(peer, name, heartbeat, None if is_reread else previous)
+
+
+def _is_same_heartbeat(neighbour: Neighbour, heartbeat: Heartbeat) -> bool:
+    return neighbour.seq == heartbeat.seq and neighbour.epoch == heartbeat.epoch
 
 
 def _store_cluster_reports(
@@ -126,15 +182,18 @@ def _list_announced_orders(heartbeat: Heartbeat) -> list[str]:
 
 
 def _fetch_changed_heartbeats(
-    peer: LocalPeer, authorization: Authorization
+    peer: LocalPeer, authorization: Authorization, names: frozenset[str]
 ) -> list[tuple[Member, bytes | ShareError | None, Neighbour | None]]:
     """Return each member whose file has changed, its content or error, and the previous record."""
-    active = authorization.active_members - {peer.name}
+    active = (authorization.active_members & names) - {peer.name}
     all_members = authorization.roster.members if authorization.roster else ()
     members = [member for member in all_members if member.name in active]
     neighbours = peer.home.neighbours.all()
     previous_rows = [neighbours.get(member.name) for member in members]
-    digests = [None if neighbour is None else neighbour.digest for neighbour in previous_rows]
+    digests = [
+        None if neighbour is None or _has_key_arrived(peer, neighbour) else neighbour.digest
+        for neighbour in previous_rows
+    ]
     results = peer_folder.fetch_heartbeats(peer.share, [member.name for member in members], digests)
     return [
         update
@@ -145,25 +204,27 @@ def _fetch_changed_heartbeats(
 
 def _verify_heartbeat(
     peer: LocalPeer, member: Member, data: bytes, previous: Neighbour | None, report: TickReport
-) -> Heartbeat | None:
-    """Return a heartbeat if it is genuine and new. An invalid one is quarantined."""
+) -> _Reading | None:
+    """Return a heartbeat if it is genuine, and new or newly readable. Quarantine an invalid one."""
     address = peer.full_address(member.name)
     try:
         heartbeat = verify_heartbeat(data, peer.identity.network, address)
         state = member.get_key_state(heartbeat.key)
         if state == "retired":
             return None  # It predates a key rotation, so it is merely stale.
-        if remote_epochs.is_invitation_leftover(peer, member, heartbeat.key, heartbeat.epoch):
-            return None  # The member has not yet seen that its own key was admitted.
         if state != "active":
             raise RuleError(
                 "HB-4", f"the signing key is not an active key of {address} in the roster"
             )
+        reading = _decrypt_if_possible(peer, heartbeat)
+        if member.pool:
+            reading = reading._replace(heartbeat=restrict_heartbeat(reading.heartbeat))
     except RuleError as error:
         _quarantine_heartbeat(peer, member.name, data, error, report)
         return None
     if previous is not None and previous.epoch == heartbeat.epoch:
-        return heartbeat if heartbeat.seq > previous.seq else None
+        is_usable = heartbeat.seq > previous.seq or content_digest(data) == previous.digest
+        return reading if is_usable else None
     if heartbeat.epoch in remote_epochs.get_ended_epochs(peer, address):
         remote_epochs.record_ended_epoch_heartbeat(peer, heartbeat)
         return None
@@ -173,7 +234,22 @@ def _verify_heartbeat(
         remote_epochs.record_ended_epochs(peer, address, (previous.epoch,))
         peer.home.state.put(state_keys.RECEIPT_RECHECK[address], heartbeat.epoch)
     remote_epochs.record_ended_epochs(peer, address, heartbeat.earlier_epochs)
-    return heartbeat
+    return reading
+
+
+def _decrypt_if_possible(peer: LocalPeer, heartbeat: Heartbeat) -> _Reading:
+    """Decrypt a heartbeat's private fields; raise RuleError if their author made them invalid."""
+    if not peer.is_encrypted:
+        return _Reading(heartbeat, None)
+    key_id = read_heartbeat_key_id(heartbeat)
+    if heartbeat.wrapped_keys is None:
+        key = find_cluster_key(peer, key_id) if key_id else None
+    else:
+        key = unwrap_heartbeat_key(peer, heartbeat)
+        key_id = b""  # No roster will bring this key.
+    if key is None:
+        return _Reading(heartbeat, key_id)
+    return _Reading(decrypt_heartbeat(heartbeat, key), None)
 
 
 def _quarantine_heartbeat(
@@ -205,12 +281,18 @@ def _report_unreadable(peer: LocalPeer, name: str, error: ShareError, report: Ti
 def _build_neighbour(
     peer: LocalPeer,
     name: str,
-    heartbeat: Heartbeat,
+    reading: _Reading,
     data: bytes,
     previous: Neighbour | None,
     now: ClockReading,
 ) -> Neighbour:
     """Build the neighbour row for a new heartbeat, updating the mean tick interval."""
+    heartbeat, missing_key_id = reading
+    work = _encode_capacity(heartbeat)
+    if previous is not None and missing_key_id is not None:
+        work = previous.work
+    if previous is not None and _is_same_heartbeat(previous, heartbeat):
+        return previous._replace(work=work, missing_key_id=missing_key_id)
     mean_ms = 0 if previous is None else previous.mean_interval_ms
     if (
         previous is not None
@@ -238,8 +320,9 @@ def _build_neighbour(
         now.wall_ms,
         has_mail,
         state,
-        _encode_capacity(heartbeat),
+        work,
         *date_heartbeat(peer, heartbeat, previous, now),
+        missing_key_id,
     )
 
 
@@ -290,18 +373,6 @@ def _check_witnessed_page(peer: LocalPeer, witnessed: dict[str, Any], compared: 
     if stored is not None and (stream := peer.home.received.get_stream(stream_key)):
         with suppress(RuleError):  # An invalid proof is ignored.
             record_fork(peer, stream, seq, stored, data)
-
-
-def measure_heartbeat_age_ms(neighbour: Neighbour, now: ClockReading) -> int:
-    """Return the local time since a neighbour's latest heartbeat was first seen, at least 0."""
-    same_boot = now.boot_id == neighbour.seen_boot_id
-    age_ms = (
-        now.monotonic_ms - neighbour.seen_monotonic_ms
-        if same_boot
-        else now.wall_ms - neighbour.seen_wall_ms
-    )
-    # Avoiding `max` saves a call for each of 1,000 peers.
-    return age_ms if age_ms > 0 else 0  # noqa: FURB136
 
 
 def _fetch_announced_documents(

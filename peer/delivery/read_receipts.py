@@ -24,7 +24,10 @@ from soma_protocol.errors import (
     ShareDeniedError,
     ShareError,
     SpecialFileError,
+    UndecryptableError,
+    UnknownKeyError,
 )
+from soma_protocol.names import get_worker_pool
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 from soma_registry import layout, peer_folder
@@ -62,7 +65,10 @@ def read_receipt(peer: LocalPeer, recipient: str) -> bool:
     address = peer.full_address(recipient)
     try:
         data = peer_folder.read_receipt(peer.share, recipient, peer.identity.cluster, peer.name)
-    except (MissingError, ShareDeniedError):
+    except (MissingError, ShareDeniedError, UnknownKeyError):
+        return False  # A receipt for a lost key is replaced once the pages have been resent.
+    except UndecryptableError as error:
+        _quarantine_receipt(peer, path, error.data, error.violation, address)
         return False
     except (OversizedError, SpecialFileError) as error:
         from peer.storage.mail.quarantine import to_rule_violation
@@ -90,14 +96,10 @@ def read_receipt(peer: LocalPeer, recipient: str) -> bool:
 
 
 def _uses_retired_key(peer: LocalPeer, recipient: str, receipt: Receipt) -> bool:
-    """Return whether a receipt predates its signer's key rotation, and so will be replaced."""
-    from peer.delivery import remote_epochs
-
+    """Return whether a receipt predates its signer's key rotation or departure from a pool."""
     member = get_authorization(peer).find_member(recipient)
-    if member is not None and remote_epochs.is_invitation_leftover(
-        peer, member, receipt.key, receipt.reader_epoch
-    ):
-        return True
+    if member is None and get_worker_pool(recipient):
+        return True  # A worker leaves the roster before its files are deleted.
     state = None if member is None else member.get_key_state(receipt.key)
     if state not in ("active", "retired"):
         raise RuleError(

@@ -21,8 +21,9 @@ from peer.delivery.pull import (
     build_expected_page_filter,
     pull_outbox,
 )
+from peer.delivery.send import is_feed_held
 from peer.delivery.store_pages import PageFile, PageResult, PendingPage
-from peer.delivery.verify_pages import accept_page
+from peer.delivery.verify_pages import accept_page, reject_undecryptable_page
 from peer.governance.authorization import Authorization
 from peer.storage import state_keys
 from soma_protocol.errors import (
@@ -31,7 +32,9 @@ from soma_protocol.errors import (
     RuleError,
     ShareError,
     SpecialFileError,
+    UndecryptableError,
 )
+from soma_protocol.names import get_worker_pool
 from soma_protocol.page import ALL, Page, verify_page
 from soma_registry import inbox, layout, outbox
 from soma_registry.layout import PageName
@@ -76,8 +79,9 @@ def receive_pages(
             pull_outbox(peer, authorization, report, neighbour.name, peer.name, pending)
             if neighbour.name in updated_peers:
                 _schedule_receipt(peer, neighbour.name)
-    _read_feeds(peer, authorization, report)
-    _read_departed_feeds(peer, authorization, report)
+    if not get_worker_pool(peer.name):  # A worker lacks the key, and gets insights with its task.
+        _read_feeds(peer, authorization, report)
+        _read_departed_feeds(peer, authorization, report)
     for message in download_attachments(peer, pending, report):
         if _read_completed_page(peer, authorization, report, message.page_file):
             done.append(message.page_file.name)
@@ -121,6 +125,8 @@ def _read_departed_feeds(peer: LocalPeer, authorization: Authorization, report: 
     """
     members = authorization.roster.members if authorization.roster else ()
     if len(members) == len(authorization.active_members):
+        return
+    if is_feed_held(peer):  # The only attempt must not fail for lack of the keys.
         return
     received = peer.home.received
     checked = peer.home.state.list_suffixes(state_keys.DEPARTED_FEED_READ)
@@ -254,6 +260,8 @@ def _read_message(
         result = accept_page(
             peer, authorization, page_file, data, is_ignored=is_ignored, parsed=page
         )
+    except UndecryptableError as error:
+        result = reject_undecryptable_page(peer, page_file, error)
     except (OversizedError, SpecialFileError) as error:
         result = _quarantine_special_file(peer, page_file, error)
     except MissingError:

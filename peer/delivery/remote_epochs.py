@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
 from peer.storage import state_keys
-from soma_protocol.governance.documents import Member
 from soma_protocol.peer_documents import Heartbeat
 
 MIN_STALE_HEARTBEATS = 3
@@ -37,29 +36,6 @@ def record_ended_epochs(peer: LocalPeer, address: str, epochs: tuple[str, ...]) 
         peer.home.state.put(state_keys.ENDED_EPOCHS[address], " ".join(known + newly_ended))
         peer.home.received.end_epochs(address, newly_ended, peer.home.state.age_days)
         peer.home.receipts.end_epochs(address, newly_ended)
-
-
-def is_invitation_leftover(peer: LocalPeer, member: Member, key: str, epoch: str) -> bool:
-    """Return whether a file is an expected leftover of a member's closed invitation.
-
-    An invited peer signs with the invitation key until it learns that a steward has admitted its
-    own key, and then sends everything again. Such a file is never accepted, because anyone who saw
-    the code could have signed it, but it is not a sign of attack either. A file from an epoch that
-    the member is not known to have had is such a sign, and belongs in quarantine.
-
-    Args:
-        peer: The local peer.
-        member: The roster entry of the file's author.
-        key: The key that signed the file.
-        epoch: The author's epoch, as the file states it.
-    """
-    if member.get_key_state(key) != "compromised" or not member.is_invitation_key(key):
-        return False
-    neighbour = peer.home.neighbours.all().get(member.name)
-    if neighbour is None:
-        return True
-    address = peer.full_address(member.name)
-    return epoch == neighbour.epoch or epoch in get_ended_epochs(peer, address)
 
 
 def record_ended_epoch_heartbeat(peer: LocalPeer, heartbeat: Heartbeat) -> None:

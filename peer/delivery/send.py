@@ -8,7 +8,8 @@ have expired and no later page announces that, an empty page does.
 
 **Delivery.** Only the contents of the shared folder and the receipts count, not what was done
 before. Each delivery lists the recipient's inbox, and rewrites every page that is neither there nor
-acknowledged, byte for byte. The feed is repaired in the same way.
+acknowledged, byte for byte. The feed is repaired in the same way. Pages are encrypted as they
+are written, so a rewrite uses the current key. Without a cluster key, feed items wait (CRYPT-7).
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
+from peer.core.encryption import keyring
 from peer.core.local_peer import DEFAULT_TTL_MS, LocalPeer
 from peer.delivery import key_state
 from peer.delivery.read_receipts import is_acknowledged, read_receipt
@@ -24,6 +26,7 @@ from peer.storage import state_keys
 from peer.storage.mail.sent import OutgoingStream, SentPage
 from soma_protocol import limits
 from soma_protocol.errors import MissingError, ShareDeniedError, ShareError, SpecialFileError
+from soma_protocol.file_encryption import encrypted_size, read_key_id
 from soma_protocol.messages import Item
 from soma_protocol.page import ALL, PageHeader, build_page
 from soma_registry import inbox, outbox, peer_folder
@@ -124,13 +127,20 @@ def has_window_space(peer: LocalPeer, stream: OutgoingStream) -> bool:
     """Return whether another page may be sent before the recipient acknowledges earlier ones.
 
     This limit, the send window, is smaller if the recipient's inbox was congested when it was last
-    listed.
+    listed. The feed has no window, but waits for the cluster key.
     """
+    if stream.audience == ALL:
+        return not is_feed_held(peer)
     is_congested = stream.open_pages >= MAX_PAGES_TO_LARGE_INBOX and peer.home.state.get(
         state_keys.INBOX_CONGESTED[stream.audience]
     )
     window = MAX_PAGES_TO_LARGE_INBOX if is_congested else limits.stream_pages_unreceipted_max
-    return stream.audience == ALL or stream.open_pages < window
+    return stream.open_pages < window
+
+
+def is_feed_held(peer: LocalPeer) -> bool:
+    """Return whether nothing can be published until a steward provides a new cluster key."""
+    return peer.is_encrypted and keyring.get_writing_key(peer) is None
 
 
 def _build_page(
@@ -195,6 +205,8 @@ def send_to_member(peer: LocalPeer, audience: str) -> int:
     """
     recipient = peer.short_name(audience)
     listing = sync_recipient_state(peer, audience)
+    if peer.is_encrypted and keyring.find_member_key(peer, recipient) is None:
+        return 0  # The messages wait until they expire or the recipient gets a new key.
     with peer.home.transaction():
         pages, _ = build_pages(peer, audience)
         if get_batching(peer.share).is_rate_limited:  # They must never look sent before the push.
@@ -222,6 +234,7 @@ def sync_recipient_state(peer: LocalPeer, audience: str) -> InboxListing | None:
     """
     recipient = peer.short_name(audience)
     read_receipt(peer, recipient)
+    _follow_key_change(peer, audience)
     own_listing = outbox.list_own_pages(
         peer.share, peer.name, recipient, key_state.build_current_epoch_filter(peer)
     )
@@ -238,6 +251,17 @@ def sync_recipient_state(peer: LocalPeer, audience: str) -> InboxListing | None:
     key_state.detect_clone_in_inbox(peer, recipient, listing.sizes)
     _record_inbox_congestion(peer, audience, congested=listing.total_entries >= LARGE_INBOX_FILES)
     return listing.sizes
+
+
+def _follow_key_change(peer: LocalPeer, audience: str) -> None:
+    """Have the unacknowledged pages encrypted again if their recipient has a new key (CRYPT-8)."""
+    key = keyring.find_member_key(peer, peer.short_name(audience)) if peer.is_encrypted else None
+    if key is None or key == peer.home.state.get(state_keys.RECIPIENT_KEY[audience]):
+        return
+    sent = peer.home.sent
+    with peer.home.transaction(durable=False):
+        sent.mark_unwritten([page.row_id for page in sent.list_open_pages(audience)])
+        peer.home.state.put(state_keys.RECIPIENT_KEY[audience], key)
 
 
 def _record_inbox_congestion(peer: LocalPeer, audience: str, *, congested: bool) -> None:
@@ -468,6 +492,7 @@ def repair_feed(peer: LocalPeer, report: TickReport) -> None:
         # This comes first, because a page from a lost epoch may erase items in current pages.
         _clean_feed(peer, unknown, {index - len(sizes) for index in audited}, report)
         sizes = peer.home.sent.get_page_sizes(ALL)
+    is_held = bool(sizes) and is_feed_held(peer)
     for index, ((epoch, seq), size) in enumerate(sizes.items()):
         name = PageName(peer.name, epoch[:8], seq)
         if remote_sizes.get(name) == size and index not in audited:
@@ -475,7 +500,11 @@ def repair_feed(peer: LocalPeer, report: TickReport) -> None:
         page = peer.home.sent.get_page(epoch, ALL, seq)
         if page is None:
             continue
-        is_intact = _outbox_has_page(peer, None, name, page.data)
+        if is_held:
+            if remote_sizes.get(name) not in (None, len(page.data)):
+                outbox.remove_page(peer.share, None, name)  # It may hold an erased item.
+            continue
+        is_intact = _feed_has_page(peer, name, page.data)
         if not is_intact:
             outbox.publish_page(peer.share, None, name, page.data)
         if not is_intact or size < 0:  # A write that reported an error may still have succeeded.
@@ -523,8 +552,20 @@ def _clean_feed(
                     state.delete(flag)
 
 
-def _outbox_has_page(peer: LocalPeer, recipient: str | None, name: PageName, data: bytes) -> bool:
+def _feed_has_page(peer: LocalPeer, name: PageName, data: bytes) -> bool:
+    """Return whether a page is intact, under a key that the effective roster gives to readers."""
+    path = outbox.page_path(None, name)
     try:
-        return outbox.read_page(peer.share, recipient, name) == data
+        stored = peer.raw_share.read(path, encrypted_size(len(data)))
+        return peer.share.decode(path, stored) == data and (
+            not peer.is_encrypted or keyring.is_key_listed(peer, read_key_id(stored))
+        )
+    except ShareError:
+        return False
+
+
+def _outbox_has_page(peer: LocalPeer, recipient: str, name: PageName, data: bytes) -> bool:
+    try:
+        return peer.share.is_current(outbox.page_path(recipient, name), data)
     except ShareError:
         return False

@@ -123,8 +123,8 @@ def has_unpublished_spending(peer: LocalPeer) -> bool:
     report = build_own_report(peer)
     if report is None:
         return False
-    heartbeat = peer.home.state.get(state_keys.HEARTBEAT)
-    return heartbeat is None or canonical.encode(wire.dump(report)) not in heartbeat
+    fields = peer.home.state.get(state_keys.HEARTBEAT_PRIVATE_FIELDS)
+    return fields is None or canonical.encode(wire.dump(report)) not in fields
 
 
 def list_reporters(peer: LocalPeer) -> list[str]:

@@ -25,11 +25,11 @@ from peer.storage import state_keys
 from soma_protocol import canonical, limits, wire
 from soma_protocol.cache import memoized
 from soma_protocol.errors import (
+    INVALID_FILE_ERRORS,
     MissingError,
-    OversizedError,
     RuleError,
     ShareDeniedError,
-    SpecialFileError,
+    UnknownKeyError,
 )
 from soma_protocol.governance.documents import Roster
 from soma_protocol.records import record, replace
@@ -85,10 +85,10 @@ def fetch_summaries(peer: LocalPeer, *, retry: bool = False) -> None:
     tick = state.get(state_keys.TICK)
     roster = get_authorization(peer).roster
     for bridge in list(state.list_suffixes(state_keys.ANNOUNCED_BUNDLE_HASH)):
-        if roster is None or not _list_bridge_links(peer, bridge):
+        if roster is None or not list_bridge_links(peer, bridge):
             continue
         digest = state.get(state_keys.ANNOUNCED_BUNDLE_HASH[bridge])
-        stamp = f"{digest}/{roster.version}"
+        stamp = f"{digest}/{roster.version}/{len(roster.tickets or ())}"
         last_stamp, due_tick, delay = (
             state.get(state_keys.BUNDLE_FETCH[bridge]) or "- 0 0"
         ).split()
@@ -104,28 +104,29 @@ def fetch_summaries(peer: LocalPeer, *, retry: bool = False) -> None:
             )
 
 
-def _list_bridge_links(peer: LocalPeer, bridge: str) -> set[str]:
+def list_bridge_links(peer: LocalPeer, bridge: str) -> set[str]:
+    """Return the clusters from which a member may forward, given its short name."""
     member = get_authorization(peer).find_member(bridge)
     return set(linked_clusters(member.roles)) if member is not None and member.active else set()
 
 
 def _fetch_bundle(peer: LocalPeer, bridge: str, digest: str | None) -> bool:
     """Store a bundle's valid summaries, and return whether it was as announced and all valid."""
-    links = _list_bridge_links(peer, bridge)
+    links = list_bridge_links(peer, bridge)
     previous = {stored.entry.cluster: stored for stored in _load_from_bridge(peer, bridge)}
     try:
         data = peer.share.read(layout.summaries_path(bridge), limits.bundle_bytes_max)
         # Each summary is checked for canonical form on its own, so that one cannot spoil the rest.
-        entries = wire.validate(SummaryBundle, data, "SUM-6").summaries
-    except (MissingError, ShareDeniedError):
+        bundle = wire.validate(SummaryBundle, data, "SUM-6")
+    except (MissingError, ShareDeniedError, UnknownKeyError):
         return False
-    except (OversizedError, SpecialFileError, RuleError):
+    except (RuleError, *INVALID_FILE_ERRORS):
         reason = "the file of summaries is malformed or too large"
         _store(peer, bridge, list(previous.values()), dict.fromkeys(links, reason))
         return False
     accepted = {}
     rejected = {}
-    for entry in {entry.cluster: entry for entry in entries}.values():
+    for entry in {entry.cluster: entry for entry in bundle.summaries}.values():
         if entry.route[0] not in links or peer.identity.cluster in entry.route:
             continue
         try:
@@ -141,7 +142,18 @@ def _fetch_bundle(peer: LocalPeer, bridge: str, digest: str | None) -> bool:
             if free_bytes >= 0:
                 accepted[cluster] = replace(stored, is_withdrawn=True)
     _store(peer, bridge, list(accepted.values()), rejected)
-    return not rejected and sha256(data).hexdigest() == digest
+    is_announced = sha256(data).hexdigest() == digest
+    if is_announced:  # Only the heartbeat's signature vouches for the hash of the sketches.
+        _store_sketch_hash(peer, bridge, bundle.sketches or "")
+    return is_announced and not rejected
+
+
+def _store_sketch_hash(peer: LocalPeer, bridge: str, digest: str) -> None:
+    state = peer.home.state
+    key = state_keys.ANNOUNCED_SKETCH_HASH[bridge]
+    if digest != (state.get(key) or "").partition(" ")[0]:
+        with peer.home.transaction(durable=False):
+            state.put(key, f"{digest} {state.get(state_keys.TICK)}")
 
 
 def _accept_entry(
@@ -217,7 +229,7 @@ def list_summaries(peer: LocalPeer) -> list[StoredSummary]:
     """Return every stored copy that came over a current link, the newest and nearest first."""
     summaries = []
     for bridge in peer.home.state.list_suffixes(state_keys.SUMMARY_BUNDLE):
-        links = _list_bridge_links(peer, bridge)
+        links = list_bridge_links(peer, bridge)
         summaries += [
             stored for stored in _load_from_bridge(peer, bridge) if stored.entry.route[0] in links
         ]
@@ -237,7 +249,7 @@ def iter_rejections(peer: LocalPeer) -> Iterator[tuple[str, str]]:
     """Yield each cluster whose latest summary from some bridge was rejected, with the reason."""
     for bridge in peer.home.state.list_suffixes(state_keys.BUNDLE_REJECTIONS):
         data = peer.home.state.get(state_keys.BUNDLE_REJECTIONS[bridge])
-        if data is not None and _list_bridge_links(peer, bridge):
+        if data is not None and list_bridge_links(peer, bridge):
             for cluster, reason in canonical.decode(data)["rejected"]:
                 yield cluster, f"{reason} (from {bridge})"
 
@@ -246,20 +258,6 @@ def load_own_summary(peer: LocalPeer) -> Summary | None:
     """Return the summary that the local peer signed last, or None if it has none."""
     data = peer.home.state.get(state_keys.OWN_SUMMARY)
     return None if data is None else wire.trusted(Summary, canonical.decode(data)["signed"])
-
-
-def list_advertised_topics(peer: LocalPeer, exclude_link: str = "") -> dict[str, frozenset[str]]:
-    """Return the topics of a bridge's own cluster and of those it reaches without `exclude_link`.
-
-    A cluster without a summary is absent, and may know any topic.
-    """
-    topics = {
-        cluster: frozenset(stored.summary.topics)
-        for cluster, stored in select_reachable(peer, exclude_link).items()
-    }
-    if own := load_own_summary(peer):
-        topics[peer.identity.cluster] = frozenset(own.topics)
-    return topics
 
 
 def is_stale(peer: LocalPeer, stored: StoredSummary, clusters_between: int = 0) -> bool:

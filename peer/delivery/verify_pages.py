@@ -4,7 +4,7 @@ The checks run in this order:
 
 1. Format and signature (`verify_page`).
 2. The file name matches the header (PAGE-10).
-3. The roster admits the author and key (PAGE-11, PAGE-12).
+3. The roster admits the author and key (PAGE-11, PAGE-12), and a pool worker's items (POOL-7).
 4. The stream: duplicates, forks and the hash chain (`store_pages`).
 
 A page that fails is quarantined with the rule that it broke. A file that does not parse may be
@@ -19,10 +19,12 @@ from peer.core.local_peer import LocalPeer
 from peer.delivery import remote_epochs
 from peer.delivery.store_pages import PageFile, PageResult, PendingPage, store_page
 from peer.governance.authorization import Authorization
+from peer.governance.pool_rights import restrict_worker_page
 from peer.storage import state_keys
 from soma_protocol import canonical
-from soma_protocol.errors import RuleError
+from soma_protocol.errors import RuleError, UndecryptableError, UnknownKeyError
 from soma_protocol.messages import Item, Relay
+from soma_protocol.names import get_worker_pool
 from soma_protocol.page import (
     ALL,
     Page,
@@ -52,12 +54,15 @@ def accept_page(
         is_ignored: See `store_page`.
         parsed: The result of `verify_page` for these bytes, if it is already known.
     """
+    is_worker = bool(get_worker_pool(page_file.name.author))
+    if is_worker and page_file.name.author not in authorization.active_members:
+        return PageResult()  # If its lease has yet to arrive, the worker writes the page again.
     try:
         page = parsed or _parse_page(peer, page_file, data)
         _check_location(peer, page, page_file)
-        if _is_invitation_leftover(peer, authorization, page):
-            return PageResult()  # Its author sends the items again under its own key.
         _check_author(peer, authorization, page)
+        if is_worker:
+            page = restrict_worker_page(page)
     except RuleError as error:
         if error.rule == "PAGE-7" and page_file.audience == ALL:
             return PageResult(done=False, has_unexplained_gap=True)
@@ -87,6 +92,28 @@ def accept_page(
                 )
                 result.problem = f"{item_path}: {item}"
     return result
+
+
+def reject_undecryptable_page(
+    peer: LocalPeer, page_file: PageFile, error: UndecryptableError
+) -> PageResult:
+    """Have the author rewrite a page that did not decrypt in two ticks (CRYPT-5, CRYPT-6).
+
+    A feed page with an unknown key is not quarantined, since the roster may merely be late. No
+    roster brings a pairwise key, so a direct page is.
+    """
+    quarantine = peer.home.quarantine
+    if page_file.audience == ALL and isinstance(error, UnknownKeyError):
+        with peer.home.transaction(durable=False):
+            tick = peer.home.state.get(state_keys.TICK)
+            if quarantine.confirm_unchanged(page_file.path, error.data, tick):
+                _record_damage(peer, page_file, damaged=True)
+        return PageResult(done=False)
+    if page_file.in_author_folder and quarantine.contains(
+        page_file.path, error.data, is_undecryptable=True
+    ):
+        return PageResult(done=False)
+    return _quarantine_page(peer, page_file, error.data, error.violation)
 
 
 def _unwrap_relay(peer: LocalPeer, item: Item, key: str) -> Item | RuleError:
@@ -141,14 +168,6 @@ def _check_location(peer: LocalPeer, page: Page, page_file: PageFile) -> None:
             f"page {header.seq} from {header.author} to {header.audience} has the wrong file name "
             "or folder",
         )
-
-
-def _is_invitation_leftover(peer: LocalPeer, authorization: Authorization, page: Page) -> bool:
-    header = page.header
-    member = authorization.find_member(peer.short_name(header.author))
-    return member is not None and remote_epochs.is_invitation_leftover(
-        peer, member, header.key, header.epoch
-    )
 
 
 def _check_author(peer: LocalPeer, authorization: Authorization, page: Page) -> None:

@@ -5,15 +5,23 @@ from __future__ import annotations
 from hashlib import sha256
 from typing import Any
 
-from peer.core import version
+from peer.core import lock, version
+from peer.core.encryption.keyring import get_writing_key
 from peer.core.local_peer import LocalPeer, load_announced_interval_ms
-from peer.delivery import announced_tasks, cadence, key_state, pushes, spending
+from peer.delivery import announced_tasks, cadence, insight_uses, key_state, pushes, spending
+from peer.delivery.pool_heartbeats import encrypt_for_readers, restrict_heartbeat
 from peer.governance import refresh
+from peer.governance.admissions import expects_joiners
 from peer.governance.authorization import get_authorization, get_heartbeat_heads
+from peer.governance.squads import is_pool_worker
 from peer.sessions import announcements
 from peer.storage import state_keys, statistics
 from soma_protocol import canonical, limits, peer_documents, wire
-from soma_protocol.governance.documents import GOVERNANCE_VERSION
+from soma_protocol.encrypted_fields import (
+    dump_private_fields,
+    encrypt_heartbeat,
+    measure_free_bytes,
+)
 from soma_protocol.peer_documents import AnnouncedSession, BundleHead, Capacity, FeedHead, Heartbeat
 from soma_protocol.records import replace
 from soma_registry import peer_folder
@@ -42,6 +50,7 @@ def is_heartbeat_due(peer: LocalPeer, *, halted: bool) -> bool:
     if data is None:
         return True
     last = canonical.decode(data)["signed"]
+    last |= canonical.decode(peer.home.state.get(state_keys.HEARTBEAT_PRIVATE_FIELDS) or b"{}")
     current = canonical.decode(
         canonical.encode(wire.dump(build_heartbeat(peer, "idle", 1, halted)))
     )
@@ -51,6 +60,7 @@ def is_heartbeat_due(peer: LocalPeer, *, halted: bool) -> bool:
         last["lifecycle"] == "left"
         or any(last.get(name) != current.get(name) for name in _URGENT_FIELDS)
         or (work.get("fault") and not last_work.get("fault"))
+        or (current.get("resident") and not last.get("resident") and _may_be_admitter(peer))
         or has_urgent_presence(peer)
     ):
         return True
@@ -65,6 +75,10 @@ def is_heartbeat_due(peer: LocalPeer, *, halted: bool) -> bool:
         or peer_folder.fetch_heartbeats(peer.share, [peer.name], [content_digest(data)]) != [None]
     )
     return is_due and (bool(roles) or not peer.is_resident or pushes.take_turn(peer))
+
+
+def _may_be_admitter(peer: LocalPeer) -> bool:
+    return get_authorization(peer).is_mailbox or expects_joiners(peer)
 
 
 def has_urgent_presence(peer: LocalPeer) -> bool:
@@ -94,7 +108,6 @@ def publish_between_ticks(peer: LocalPeer) -> bool:
     if authorization.member is None or authorization.withheld_orders:
         return False
     # The new heartbeat would overwrite the evidence of a second copy of this peer.
-    key_state.detect_invitation_reuse(peer)
     key_state.detect_clone_in_heartbeat(peer)
     peer.next_tick_ms = load_announced_interval_ms(peer.home)
     publish_current_heartbeat(peer, halted=authorization.halted)
@@ -138,8 +151,22 @@ def publish_heartbeat(peer: LocalPeer, lifecycle: str, *, halted: bool = False) 
             peer, lifecycle, state.get(state_keys.HEARTBEAT_SEQ) + 1, halted
         )
         sessions = announcements.describe_local_sessions(peer)
-        data = _sign_with_announcements(peer, heartbeat, sessions)
-        state.put_all({state_keys.HEARTBEAT_SEQ: heartbeat.seq, state_keys.HEARTBEAT: data})
+        heartbeat, free_bytes = _add_announcements(peer, heartbeat, sessions)
+        private_fields = canonical.encode_unchecked(dump_private_fields(heartbeat))
+        if is_pool_worker(peer.name):
+            heartbeat = restrict_heartbeat(heartbeat)
+            heartbeat = encrypt_for_readers(peer, heartbeat) if peer.is_encrypted else heartbeat
+        elif peer.is_encrypted:
+            key = get_writing_key(peer) if free_bytes >= 0 else None
+            heartbeat = encrypt_heartbeat(heartbeat, key)
+        data = peer_documents.sign_peer_document(heartbeat, peer.signer)
+        state.put_all(
+            {
+                state_keys.HEARTBEAT_SEQ: heartbeat.seq,
+                state_keys.HEARTBEAT: data,
+                state_keys.HEARTBEAT_PRIVATE_FIELDS: private_fields,
+            }
+        )
     peer_folder.write_heartbeat(peer.share, peer.name, data)
 
     def record_outcome(is_durable: bool) -> None:
@@ -150,23 +177,29 @@ def publish_heartbeat(peer: LocalPeer, lifecycle: str, *, halted: bool = False) 
     return heartbeat.seq
 
 
-def _sign_with_announcements(
+def _add_announcements(
     peer: LocalPeer, heartbeat: Heartbeat, sessions: list[AnnouncedSession]
-) -> bytes:
-    """Sign a heartbeat with as much spending and as many tasks, sessions and edits as fit."""
-    data = peer_documents.sign_peer_document(heartbeat, peer.signer)
-    free_bytes = limits.document_bytes_max - len(data) - len(',"spending":')
-    if report := spending.build_own_report(peer, free_bytes):
+) -> tuple[Heartbeat, int]:
+    """Add as much spending and as many tasks, sessions, edits and uses of insights as fit.
+
+    Returns:
+        The heartbeat, and the room in bytes that was left for the uses. It is negative if even
+        the other fields do not fit.
+    """
+    is_encrypted = peer.is_encrypted
+    free_bytes = measure_free_bytes(heartbeat, is_encrypted=is_encrypted)
+    if report := spending.build_own_report(peer, free_bytes - len(',"spending":')):
         heartbeat = replace(heartbeat, spending=report)
-        data = peer_documents.sign_peer_document(heartbeat, peer.signer)
-    free_bytes = limits.document_bytes_max - len(data) - len(',"tasks":[]')
-    if tasks := announced_tasks.take_own_tasks(peer, free_bytes):
+        free_bytes = measure_free_bytes(heartbeat, is_encrypted=is_encrypted)
+    if tasks := announced_tasks.take_own_tasks(peer, free_bytes - len(',"tasks":[]')):
         heartbeat = replace(heartbeat, tasks=tasks)
-        data = peer_documents.sign_peer_document(heartbeat, peer.signer)
-    free_bytes = limits.document_bytes_max - len(data) - len(',"sessions":[]')
-    if fitting := announcements.fit_sessions(sessions, free_bytes):
-        return peer_documents.sign_peer_document(replace(heartbeat, sessions=fitting), peer.signer)
-    return data
+        free_bytes = measure_free_bytes(heartbeat, is_encrypted=is_encrypted)
+    if fitting := announcements.fit_sessions(sessions, free_bytes - len(',"sessions":[]')):
+        heartbeat = replace(heartbeat, sessions=fitting)
+        free_bytes = measure_free_bytes(heartbeat, is_encrypted=is_encrypted)
+    if uses := insight_uses.build_own_report(peer, free_bytes - len(',"insight_uses":[]')):
+        heartbeat = replace(heartbeat, insight_uses=uses)
+    return heartbeat, free_bytes
 
 
 def _sample_witnessed_page(peer: LocalPeer) -> dict[str, Any] | None:
@@ -212,8 +245,8 @@ def build_heartbeat(peer: LocalPeer, lifecycle: str, seq: int, halted: bool) -> 
         next_tick_ms=peer.next_tick_ms,
         lifecycle=lifecycle,
         halted=halted,
+        resident=lock.is_held(peer.folder, lock.DAEMON_LOCK) or None,
         software=version.NAME,
-        governance=GOVERNANCE_VERSION,
         feed=feed,
         pending_recipients=tuple(pull_recipients[: limits.pending_recipients_max]),
         heads=get_heartbeat_heads(peer),
@@ -242,8 +275,8 @@ def _load_capacity(peer: LocalPeer) -> Capacity | None:
         free_slots=fields.pop("free_slots"),
         version=fields.pop("version", 1),
         answers_questions=fields.pop("answers_questions", None),
-        epoch=peer.home.state.get(state_keys.INVITATION_EPOCH),
         fault=fields.pop("fault", None),
+        has_sandbox=fields.pop("has_sandbox", None),
         worker=fields.pop("worker", None),
         revision=fields.pop("revision", None),
         **{name: tuple(values) for name, values in fields.items()},

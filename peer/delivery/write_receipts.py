@@ -27,7 +27,7 @@ from soma_protocol.peer_documents import (
     verify_receipt,
 )
 from soma_protocol.records import replace
-from soma_registry import peer_folder
+from soma_registry import layout, peer_folder
 from soma_registry.batch import get_batching
 from soma_registry.interface import content_digest
 
@@ -70,6 +70,12 @@ def write_due_receipts(peer: LocalPeer, report: TickReport) -> None:
         try:
             if "@" in name:
                 _send_remote_receipt(peer, author)
+                continue
+            if not peer.share.can_write(
+                layout.receipt_path(peer.name, peer.identity.cluster, name)
+            ):
+                with peer.home.transaction(durable=False):  # The author's keys were revoked.
+                    peer.home.received.cancel_receipt(author)
                 continue
             existing = peer_folder.try_read_receipt(
                 peer.share, peer.name, peer.identity.cluster, name

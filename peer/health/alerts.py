@@ -103,7 +103,7 @@ def _resolve_if_due(peer: LocalPeer, problem: Problem, result: CheckResult | Non
 
 def _publish_alert(peer: LocalPeer, text: str, severity: Severity, re: str | None) -> str | None:
     """Queue an alert to all peers and return its id, or None if policy or a limit prevents it."""
-    decision = evaluate_policy(peer, [Alert.kind], ALL)
+    decision = evaluate_policy(peer, Alert.kind, ALL)
     if get_authorization(peer).is_mailbox or decision.verdict in ("approve", "forbidden"):
         return None
     if not is_within_auto_send_limit(peer, ALL) or (
@@ -130,5 +130,5 @@ def _publish_alert(peer: LocalPeer, text: str, severity: Severity, re: str | Non
 
 def _may_publish_later(peer: LocalPeer) -> bool:
     """Return whether only a rate limit or a budget, and not policy, can block an alert."""
-    decision = evaluate_policy(peer, [Alert.kind], ALL)
+    decision = evaluate_policy(peer, Alert.kind, ALL)
     return not get_authorization(peer).is_mailbox and decision.verdict in ("allowed", "notice")

@@ -16,7 +16,7 @@ from peer.governance.authorization import Authorization, get_authorization
 from peer.health.liveness import build_liveness_table
 from peer.storage import state_keys
 from peer.storage.neighbours import Neighbour
-from soma_protocol import limits
+from soma_protocol import canonical, limits
 from soma_protocol.errors import NotFoundError, RuleError, ShareError
 from soma_protocol.peer_documents import Heartbeat, verify_heartbeat
 from soma_registry import layout
@@ -36,8 +36,11 @@ def get_next_tick_ms(peer: LocalPeer) -> int | None:
 
     The time is in the past if a tick is overdue. Returns None before the first heartbeat.
     """
-    heartbeat = _load_own_heartbeat(peer)
-    return None if heartbeat is None else heartbeat.at + heartbeat.next_tick_ms
+    data = peer.home.state.get(state_keys.HEARTBEAT)
+    if data is None:
+        return None
+    heartbeat = canonical.decode(data)["signed"]  # This peer wrote it, so it needs no validation.
+    return int(heartbeat["at"] + heartbeat["next_tick_ms"])
 
 
 def describe_heartbeat(peer: LocalPeer, name: str | None) -> Row:

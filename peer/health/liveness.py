@@ -12,8 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from peer.core.clock import ClockReading, read_clock
 from peer.core.local_peer import LocalPeer
-from peer.delivery.heartbeat_age import estimate_silence_ms
-from peer.delivery.read_heartbeats import measure_heartbeat_age_ms
+from peer.delivery.heartbeat_age import estimate_silence_ms, measure_heartbeat_age_ms
 from peer.governance.authorization import Authorization
 from peer.governance.refresh import verify_marker
 from peer.storage import state_keys
@@ -259,7 +258,10 @@ def _snapshot_liveness(
             if row is not None and state in ("alive", "halted", "revoked"):
                 # A heartbeat or order that was read between ticks is newer than the stored state.
                 row = row._replace(state=state)
-            table.append(_liveness_row(name, row, phi, now, is_complete))
+            entry = _liveness_row(name, row, phi, now, is_complete)
+            if row is None and name not in authorization.active_members:
+                entry["state"] = "revoked"  # It was removed before this peer saw a heartbeat.
+            table.append(entry)
         return table
 
     return build_table

@@ -1,7 +1,10 @@
-"""Store files in the home as attachments of outgoing messages.
+"""Encrypt and decrypt the attachments of messages, publications and tasks.
 
-A file is read once, in chunks. A file that changes meanwhile is rejected, because its sent content
-would be undefined. Only regular files of at most `limits.blob_bytes_max` bytes are accepted.
+A file is stored under the hash of its ciphertext, and its key travels in the item, so exactly the
+item's readers can read it. The key is derived from the author's secret and the content: a file that
+is sent again is stored once, and no other party can confirm a guess of the content.
+
+A file is therefore read twice, in chunks. It is rejected if it changes meanwhile.
 """
 
 from __future__ import annotations
@@ -9,7 +12,7 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING
+from hashlib import sha256
 
 from peer.core.caller import get_agent_name
 from peer.core.local_peer import LocalPeer
@@ -19,14 +22,14 @@ from peer.governance.secret_screening import refuse_secrets
 from peer.platform.files import O_BINARY, O_NONBLOCK
 from peer.storage.mail.blobs import CHUNK_BYTES
 from soma_protocol import canonical, limits
-from soma_protocol.errors import HomeError, UsageError
+from soma_protocol.errors import HomeError, RuleError, UsageError
+from soma_protocol.file_encryption import decrypt_parts, decrypted_parts_size, encrypt_parts
 from soma_protocol.messages import Attachment, Item
 from soma_protocol.records import record
 
-if TYPE_CHECKING:
-    from soma_protocol.encryption import EncryptedAttachment
-
 MAX_NAME_CHARS = 200
+MAX_FILE_BYTES = decrypted_parts_size(limits.blob_bytes_max)
+_KEY_INFO = b"soma/attachment-key/1"
 _OVERLAP_BYTES = 4_096  # A secret may span two chunks.
 
 
@@ -41,19 +44,6 @@ class AttachmentSource:
 
     name: str
     read: Callable[[], Iterable[bytes]]
-
-
-@record
-class StoredAttachment:
-    """An attachment whose content is stored in the home's blob store.
-
-    Attributes:
-        attachment: The public metadata for the item's header.
-        enclosed: The name and key of an encrypted file, which go inside the encrypted body.
-    """
-
-    attachment: Attachment
-    enclosed: EncryptedAttachment | None
 
 
 def make_file_source(path: str) -> AttachmentSource:
@@ -84,13 +74,20 @@ def screen_agent_file(peer: LocalPeer, path: str) -> None:
 def screen_attachment(
     peer: LocalPeer, source: AttachmentSource, *, is_public: bool
 ) -> AttachmentSource:
-    """Return a source that raises `SecretError` on reading a secret.
+    """Return a source that raises `SecretError` if its first reading finds a secret.
 
     In binary data, and unless the file `is_public`, only this software's own secrets count.
     """
+    if not is_public and not get_agent_name(peer.caller):
+        return source  # Neither check applies to a file that a user sends privately.
     label = f"the attachment {source.name}"
+    is_screened = False
 
     def read() -> Iterator[bytes]:
+        nonlocal is_screened
+        if is_screened:  # `store_attachments` verifies that its second pass reads the same bytes.
+            yield from source.read()
+            return
         overlap = b""
         for chunk in source.read():
             text = (overlap + chunk).decode("latin-1")
@@ -99,19 +96,21 @@ def screen_attachment(
                 refuse_secrets(peer.caller, text, label)
             overlap = chunk[-_OVERLAP_BYTES:]
             yield chunk
+        is_screened = True
 
     return AttachmentSource(source.name, read)
 
 
 def store_attachments(
-    peer: LocalPeer, sources: Sequence[AttachmentSource], *, encrypted: bool
-) -> list[StoredAttachment]:
-    """Copy files into the home's blob store, so that they can be sent as attachments.
+    peer: LocalPeer, sources: Sequence[AttachmentSource], scope: str = ""
+) -> tuple[Attachment, ...]:
+    """Encrypt files into the home's blob store, so that they can be sent as attachments.
 
     Args:
         peer: The sending peer.
         sources: The files to store.
-        encrypted: Whether to encrypt each file with a fresh key.
+        scope: Equal files share a key only within one scope. Tasks use the recipient's address,
+            so that a former worker cannot tell whether the secrets that it got are still in use.
 
     Raises:
         UsageError: There are too many files, or one is unreadable, too large or being modified.
@@ -121,10 +120,25 @@ def store_attachments(
             f"too many attachments ({len(sources)}); a message can have at most "
             f"{limits.attachments_max}"
         )
-    return [
-        _store_encrypted(peer, source) if encrypted else _store_plain(peer, source)
-        for source in sources
-    ]
+    return tuple(_store_file(peer, source, scope) for source in sources)
+
+
+def read_attachment(peer: LocalPeer, attachment: Attachment) -> Iterator[bytes]:
+    """Yield the decrypted content of an attachment in the home, in chunks.
+
+    Raises:
+        HomeError: The file is not in the home.
+        RuleError: Its key is missing or wrong. The chunks so far must be discarded.
+    """
+    if attachment.key is None:
+        raise RuleError("SEAL-4", "the attachment has no key; ask its author to send it again")
+    key = canonical.decode_base64(attachment.key, 32)
+    yield from decrypt_parts(key, peer.blobs.read_chunks(attachment.sha256))
+
+
+def join_attachments(peer: LocalPeer, attachments: Sequence[Attachment]) -> bytes:
+    """Return the concatenated contents of attachments; see `read_attachment`."""
+    return b"".join(chunk for file in attachments for chunk in read_attachment(peer, file))
 
 
 def register_attachments(
@@ -151,40 +165,37 @@ def register_attachments(
                 )
 
 
-def _store_plain(peer: LocalPeer, source: AttachmentSource) -> StoredAttachment:
-    sha256, size = peer.blobs.put(_enforce_size_limit(source.read(), source.name))
-    return StoredAttachment(Attachment(sha256=sha256, size=size, name=source.name), None)
-
-
-def _store_encrypted(peer: LocalPeer, source: AttachmentSource) -> StoredAttachment:
-    from soma_protocol.encryption import EncryptedAttachment, encrypt_parts
-
-    key = peer.entropy.random_bytes(32)
-    plaintext_bytes = 0
-
-    def read_and_count() -> Iterator[bytes]:
-        nonlocal plaintext_bytes
-        for chunk in source.read():
-            plaintext_bytes += len(chunk)
-            yield chunk
-
-    sha256, size = peer.blobs.put(
-        _enforce_size_limit(encrypt_parts(key, read_and_count()), source.name)
+def _store_file(peer: LocalPeer, source: AttachmentSource, scope: str) -> Attachment:
+    digest = sha256()
+    for chunk in _read_within_limit(source):
+        digest.update(chunk)
+    key = peer.signer.derive_secret(_KEY_INFO + digest.digest() + scope.encode())
+    blob = peer.blobs.put(encrypt_parts(key, _read_unchanged(source, digest.digest())))
+    return Attachment(
+        sha256=blob.sha256, size=blob.size, name=source.name, key=canonical.encode_base64(key)
     )
-    enclosed = EncryptedAttachment(
-        sha256=sha256, size=plaintext_bytes, name=source.name, key=canonical.encode_base64(key)
-    )
-    return StoredAttachment(Attachment(sha256=sha256, size=size), enclosed)
 
 
-def _enforce_size_limit(chunks: Iterable[bytes], name: str) -> Iterator[bytes]:
+def _read_unchanged(source: AttachmentSource, expected_digest: bytes) -> Iterator[bytes]:
+    """Read a file again, and fail if it differs, because a key must never encrypt two contents."""
+    digest = sha256()
+    for chunk in _read_within_limit(source):
+        digest.update(chunk)
+        yield chunk
+    if digest.digest() != expected_digest:
+        raise UsageError(
+            f"{source.name} changed while it was being read; send it again when it is complete"
+        )
+
+
+def _read_within_limit(source: AttachmentSource) -> Iterator[bytes]:
     size = 0
-    for chunk in chunks:
+    for chunk in source.read():
         size += len(chunk)
-        if size > limits.blob_bytes_max:
+        if size > MAX_FILE_BYTES:
+            name = source.name.rpartition("/")[2]
             raise UsageError(
-                f"attachment {name} is larger than {limits.blob_bytes_max >> 20} MiB; send it in "
-                "parts"
+                f"attachment {name} is larger than {MAX_FILE_BYTES >> 20} MiB; send it in parts"
             )
         yield chunk
 

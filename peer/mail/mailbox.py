@@ -11,6 +11,7 @@ import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from peer.core.effective_documents import load_effective_roster
 from peer.core.text import Row, format_timestamp
 from peer.mail.message import Message
 from peer.storage import Home, state_keys
@@ -23,15 +24,12 @@ from soma_protocol.records import field_names, record
 
 if TYPE_CHECKING:
     from peer.storage.paths import Identity
-    from soma_protocol.encryption import DecryptionKey
 
 POLL_TIMEOUT_S = 2.0
 ALL = "all"
 REPLY_KINDS = ("note", "question", "answer")
-ENCRYPTED = "encrypted"
 ANNOUNCEMENT = "announcement"
 _STEWARD = "steward"
-_INVITED = "invited"
 _MAX_SCANNED_MESSAGES = 200  # Messages that are grouped into conversations per call.
 _TRUSTED_KEY_STATES = ("own", "admitted", "retired")
 _SESSION_FIELDS = ("agent", "to_session", "to_squad", "from_session", "repository", "wake_depth")
@@ -117,7 +115,6 @@ class Mailbox:
         self.identity = identity
         self._key_states: dict[tuple[str, str], str] | None = None
         self._stewards: set[str] = set()
-        self._decryption_keys: list[DecryptionKey] | None = None
 
     def mark_read(self, messages: list[StoredMessage], now_ms: int) -> None:
         """Mark received messages as read. The peer's own messages are ignored."""
@@ -264,27 +261,19 @@ class Mailbox:
             message.with_fields(snippet=make_snippet(message.text, query_words)) for message in hits
         ]
 
-    def count_encrypted(self, author: str | None, since_ms: int) -> int:
-        """Count the encrypted messages, which a search with these filters cannot examine."""
-        address = author and to_full_address(author, self.identity.cluster)
-        return self.home.mail_index.count_encrypted(author=address, since_ms=since_ms)
-
     def to_messages(self, stored_messages: list[StoredMessage]) -> list[Message]:
         """Convert stored messages to their display form."""
         return [self.to_message(stored) for stored in stored_messages]
 
     def to_message(self, stored: StoredMessage) -> Message:
-        """Convert a stored message to its display form, decrypting it if necessary."""
+        """Convert a stored message to its display form."""
         value = canonical.decode(stored.data)
-        encrypted = stored.kind == ENCRYPTED and bool(stored.understood)
-        content = self._decrypt(stored, value) if encrypted else value
-        understood = bool(stored.understood) and content is not None
-        content = content or value
-        kind = content["kind"]
-        body = _select_known_fields(kind, content.get("body")) if understood else {}
+        understood = bool(stored.understood)
+        kind = value["kind"]
+        body = _select_known_fields(kind, value.get("body")) if understood else {}
         key_trust = self.get_key_trust(stored.author, stored.key)
         trust = "own" if stored.is_local or stored.is_internal else key_trust
-        is_by_user = not (stored.auto or value.get("agent") or content.get("from_session"))
+        is_by_user = not (stored.auto or value.get("agent") or value.get("from_session"))
         return Message(
             id=stored.id,
             sender=self._shorten(stored.author),
@@ -292,23 +281,30 @@ class Mailbox:
             kind=kind,
             text=self._render_text(kind, body) if understood else "",
             at=format_timestamp(value["at"]),
-            thread=content.get("thread") or stored.thread,
+            thread=value.get("thread") or stored.thread,
             read=bool(stored.is_local) or stored.read_at is not None,
             auto=bool(stored.auto),
-            encrypted=encrypted,
+            encrypted=self._is_encrypted(stored),
             trust=trust,
             steward=trust in _TRUSTED_KEY_STATES and stored.author in self._stewards and is_by_user,
             priority=value.get("priority", 2),
-            re=content.get("re"),
+            re=value.get("re"),
             expires=None if value.get("expires") is None else format_timestamp(value["expires"]),
             understood=understood,
             erased=stored.state == "erased",
-            attachments=tuple(map(_describe_attachment, content.get("attachments") or ())),
+            attachments=tuple(map(_describe_attachment, value.get("attachments") or ())),
             details=self._build_extra_fields(stored, kind, body)
-            | self._describe_sessions(stored, content | {"agent": value.get("agent")})
+            | self._describe_sessions(stored, value)
             if understood
             else {"body": value.get("body")},
         )
+
+    def _is_encrypted(self, stored: StoredMessage) -> bool:
+        """Return whether a message is encrypted in the shared folder."""
+        is_relayed_mail = stored.audience != ALL and any(
+            "@" in self._shorten(address) for address in (stored.author, stored.audience)
+        )
+        return is_relayed_mail or self.home.documents.is_encrypted(self.identity.network)
 
     def _build_extra_fields(self, stored: StoredMessage, kind: str, body: Row) -> Row:
         """Return the fields that only some kinds of message have."""
@@ -324,7 +320,7 @@ class Mailbox:
     def is_author_unverified(self, stored: StoredMessage) -> bool:
         """Return whether the roster of its author's cluster lacks a forwarded item's key."""
         from peer.core.clock import SystemClock
-        from peer.governance.authorization import load_effective_roster
+        from peer.core.effective_documents import load_effective_roster
         from peer.governance.remote_members import ForwardedAuthors
 
         roster = load_effective_roster(self.home, self.identity.network, self.identity.cluster)
@@ -336,32 +332,6 @@ class Mailbox:
         fields = {name: head[name] for name in _SESSION_FIELDS if head.get(name)}
         assignment = None if stored.is_local else self.home.agent_sessions.get_assignment(stored.id)
         return fields | ({"session": assignment.session_name} if assignment else {})
-
-    def _decrypt(self, message: StoredMessage, value: Row) -> Row | None:
-        """Return the fields of an encrypted item in plain form, or None if no key decrypts it."""
-        from peer.core.decryption import decrypt_with_keys
-        from soma_protocol import wire
-        from soma_protocol.messages import load_stored_item
-
-        if self._decryption_keys is None:
-            from peer.core.keys import load_decryption_keys
-
-            path = self.home.db.path
-            self._decryption_keys = (
-                [] if path == ":memory:" else load_decryption_keys(os.path.dirname(path))
-            )
-        item = load_stored_item(message.data, understood=True)
-        network = self.identity.network
-        decrypted = decrypt_with_keys(
-            self.home, item, network, message.audience, self._decryption_keys
-        )
-        if decrypted is None or decrypted.item.body is None:
-            return None
-        head = wire.dump(decrypted.item.head)
-        return head | {
-            "body": wire.dump(decrypted.item.body),
-            "attachments": [wire.dump(file) for file in decrypted.files],
-        }
 
     def _describe_goals(self, author: str, body: Row) -> Row:
         """Return the goals that an announcement serves, and a warning if they are not current."""
@@ -399,32 +369,21 @@ class Mailbox:
             if stored is not None:
                 members: list[Row] = canonical.decode(stored.data)["signed"]["members"]
                 return members
-        from peer.governance import authorization
         from soma_protocol import wire
 
-        roster = authorization.load_effective_roster(
-            self.home, self.identity.network, self.identity.cluster
-        )
+        roster = load_effective_roster(self.home, self.identity.network, self.identity.cluster)
         return [] if roster is None else wire.dump(roster)["members"]
 
     def get_key_trust(self, author: str, key: str | None) -> str:
-        """Return the roster's status for a signing key, such as `admitted` or `retired`.
-
-        An invitation key is marked compromised as soon as its peer has a key of its own. That does
-        not indicate theft, so it is reported as `invited` (see `Member.is_invitation_key`).
-        """
+        """Return the roster's status for a signing key, such as `admitted` or `retired`."""
         if self._key_states is None:
             self._key_states = {}
             for member in self.list_members():
                 address = f"{member['name']}@{self.identity.cluster}"
                 if _STEWARD in member.get("roles", ()):
                     self._stewards.add(address)
-                for index, entry in enumerate(member["keys"]):
-                    key_state = entry.get("state", "active")
-                    role = f"{_INVITED}/{index}" if index or member.get("reuse_count") else _INVITED
-                    if key_state == "compromised" and role in member.get("roles", ()):
-                        key_state = _INVITED
-                    self._key_states[address, entry["key"]] = key_state
+                for entry in member["keys"]:
+                    self._key_states[address, entry["key"]] = entry.get("state", "active")
         state = self._key_states.get((author, key or ""), "unknown")
         return "admitted" if state == "active" else state
 
@@ -451,7 +410,10 @@ def _extract_text(body: Row) -> str:
 
 
 def _describe_attachment(attachment: Row) -> Row:
-    return {"name": attachment["name"], "size": attachment["size"], "sha256": attachment["sha256"]}
+    from soma_protocol.file_encryption import decrypted_parts_size
+
+    size = decrypted_parts_size(attachment["size"])
+    return {"name": attachment.get("name", ""), "size": size, "sha256": attachment["sha256"]}
 
 
 def _extract_optional_fields(body: Row) -> Row:

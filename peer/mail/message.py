@@ -23,10 +23,10 @@ class Message(JsonModel):
         at: When it was written, by the sender's clock.
         auto: Whether a handler or agent wrote it automatically.
         trust: The roster's status for the signing key: `own`, `admitted`, `retired`, `compromised`,
-            `unknown`, or `invited` (an invitation key that has since been replaced).
+            or `unknown`.
         steward: Whether a steward wrote it in person. Claims in a text or name have no effect.
         re: The id of the message that it replies to.
-        understood: Whether this version could decode and decrypt the body.
+        understood: Whether this version could decode the body.
         attachments: One row per file, with `name`, `size` in bytes and `sha256`.
         details: Optional fields such as `topics` or `severity`. JSON output merges them with the
             rest. `agent`, `to_session`, `from_session` and `repository` are the sender's claims,

@@ -15,12 +15,14 @@ from functools import cached_property
 from typing import NamedTuple
 
 from peer.core.clock import read_clock
+from peer.core.encryption import keyring
 from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import fetch_marker
 from peer.core.text import format_minute, format_timestamp
 from peer.delivery.cross_cluster import describe_missing_root, rank_bridges
 from peer.delivery.send import has_window_space
 from peer.governance.authorization import get_authorization
+from peer.governance.remote_members import find_encryption_key
 from peer.health.liveness import evaluate_liveness
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
@@ -177,6 +179,12 @@ class _RecipientDiagnosis:
                 f"{name} is no longer a member",
                 "ask a steward, or cancel the message with `peer message cancel`",
             )
+        if self._peer.is_encrypted and keyring.find_member_key(self._peer, name) is None:
+            return DelayCause(
+                "not-a-member",
+                f"the roster has no usable encryption key for {name}",
+                f"unless {name} was revoked, its owner must run `peer member rekey`",
+            )
         if stream.stop_reason:
             return DelayCause(
                 "stopped", f"delivery to {name} has stopped: {stream.stop_reason}", _SEE_ATTENTION
@@ -254,6 +262,12 @@ class _RecipientDiagnosis:
                     f"see `peer message show {reply.id[:8]}` for the reason, check the address "
                     "and send it again",
                 )
+        if find_encryption_key(peer, self._address) is None:
+            return DelayCause(
+                "no-key",
+                f"the encryption key of {self._name} is not known yet",
+                "the bridges have been asked for it, and the message follows when it arrives",
+            )
         return DelayCause(
             "cross-cluster",
             f"no receipt from {self._name} has arrived yet",

@@ -42,13 +42,13 @@ def queue_publication(
         HumanNeededError: The charter forbids the item. Nothing is stored.
         SomaError: A budget or the queue of approval requests is full. Nothing is stored.
     """
-    decision = policy.evaluate_policy(peer, [body.kind], ALL, by_user=not is_automatic)
+    decision = policy.evaluate_policy(peer, body.kind, ALL, by_user=not is_automatic)
     if decision.verdict == "forbidden":
         raise HumanNeededError(f"{decision.rule}; only a steward can change that")
     if not decision.exempt and (reason := policy.find_exceeded_budget(peer, decision.effect, 1)):
         raise SomaError(reason)
     body = screen_body(peer, body, is_automatic=is_automatic)
-    item = compose_item(peer, body, ItemOptions(re=re, thread=re, depth=int(is_automatic))).item
+    item = compose_item(peer, body, ItemOptions(re=re, thread=re, depth=int(is_automatic)))
     if decision.verdict == "approve":
         if reason := approval_requests.find_refusal_reason(peer, [item]):
             raise SomaError(reason)

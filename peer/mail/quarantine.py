@@ -66,6 +66,8 @@ def describe_content(entry: QuarantineEntry) -> str:
         return f"{entry.size} bytes, discarded to make room in the quarantine"
     if not entry.data.strip(b"\0"):
         return "only NUL bytes, as some drives leave after a power cut"
+    if entry.rule == "CRYPT-5" and entry.data.startswith(b"SOMA"):
+        return "an encrypted file that this peer cannot decrypt"
     try:
         value = canonical.decode(entry.data)
     except RuleError:

@@ -165,7 +165,7 @@ def _resolve_text(
         _check_internal_reply(peer, parent)
     else:
         resolve_recipient(peer, authorization, name)
-    head = load_readable_head(peer, parent)
+    head = load_readable_head(parent)
     return Recipient(parent.author, head.from_session if head else None)
 
 

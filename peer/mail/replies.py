@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Literal
 
-from peer.core.decryption import decrypt_for_peer
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.validation import check_utf8, validate_text
@@ -31,7 +30,6 @@ from soma_protocol.messages import (
     Alert,
     Answer,
     Body,
-    Encrypted,
     Note,
     Question,
     Retraction,
@@ -60,8 +58,7 @@ def send_reply(
 ) -> Sent:
     """Reply to a message in its thread and mark it as read.
 
-    The reply is encrypted if the message was. The answer to a referred question goes to both the
-    original asker and the referring peer.
+    The answer to a referred question goes to both the original asker and the referring peer.
 
     Args:
         peer: The local peer.
@@ -84,7 +81,7 @@ def send_reply(
             f"{short_id}`"
         )
     if not auto and peer.caller.session_id is not None:
-        head = load_readable_head(peer, message)
+        head = load_readable_head(message)
         if not may_read(peer, message, head.re if head else None):
             raise HumanNeededError(
                 f"message {message.id[:8]} belongs to another session or waits for your user"
@@ -96,13 +93,6 @@ def send_reply(
         and message.kind != Alert.kind
     ):
         return _publish_answer(peer, message, text, depth=depth, in_transaction=in_transaction)
-    kind = message.kind
-    encrypted = message.kind == Encrypted.kind
-    if encrypted and message.understood:
-        decrypted = decrypt_for_peer(
-            peer, load_stored_item(message.data, understood=True), message.audience
-        )
-        kind = kind if decrypted is None else decrypted.item.head.kind
     recipients, target_id = (
         ([message.author], message.id) if sender_only else _resolve_reply_target(peer, message)
     )
@@ -112,7 +102,7 @@ def send_reply(
         validate_text(text)
     if to_squad:
         recipients = [_get_squad_address(peer, message), *recipients]
-    body: Body = Answer(text=text) if kind == "question" else Note(text=text)
+    body: Body = Answer(text=text) if message.kind == "question" else Note(text=text)
     read_ms = peer.clock.wall_ms()  # The message was read before it was answered.
     sent = send_items(
         peer,
@@ -120,7 +110,6 @@ def send_reply(
         [body],
         re=target_id,
         thread=message.thread,
-        encrypt=encrypted,
         depth=depth,
         in_transaction=in_transaction,
     )
@@ -132,7 +121,7 @@ def send_reply(
 
 def _get_squad_address(peer: LocalPeer, message: StoredMessage) -> str:
     """Return the address of the squad to which a message was sent, or raise UsageError."""
-    head = load_readable_head(peer, message)
+    head = load_readable_head(message)
     if head is None or head.to_squad not in list_own_squads(peer):
         raise UsageError(f"{message.id[:8]} was not sent to one of your squads; remove --squad")
     return f"{SQUAD_PREFIX}{head.to_squad}"

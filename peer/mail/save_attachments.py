@@ -12,16 +12,14 @@ import re
 import unicodedata
 from collections.abc import Iterable, Iterator
 
-from peer.core.decryption import decrypt_for_peer
 from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel
 from peer.delivery.download import download_attachment
+from peer.mail.attachments import read_attachment
 from peer.platform.files import O_BINARY
 from peer.storage.mail.messages import StoredMessage
-from soma_protocol import canonical
-from soma_protocol.encryption import decrypt_parts
 from soma_protocol.errors import HomeError, NotFoundError, RuleError, ShareError, UsageError
-from soma_protocol.messages import Encrypted, load_stored_item
+from soma_protocol.messages import Attachment, load_stored_item
 from soma_protocol.page import ALL
 from soma_protocol.records import record
 
@@ -42,14 +40,6 @@ class Saved(JsonModel):
     size: int
 
 
-@record
-class _AttachedFile:
-    sha256: str
-    stored_bytes: int
-    name: str
-    key: bytes | None
-
-
 def save_attachments(
     peer: LocalPeer, message: StoredMessage, folder: str, name: str | None = None
 ) -> list[Saved]:
@@ -62,14 +52,15 @@ def save_attachments(
         name: If set, only attachments with this name are saved.
 
     Raises:
-        NotFoundError: There is no such attachment, or it was erased, deleted or cannot be
-            decrypted.
+        NotFoundError: There is no such attachment, or it was erased or deleted.
+        RuleError: An attachment cannot be decrypted.
         ShareError: An attachment cannot be downloaded.
         UsageError: The folder does not exist or is not writable.
     """
     if message.state == "erased":
         raise NotFoundError(f"{message.id[:8]} and its attachments were erased by the author")
-    files = [file for file in _list_attachments(peer, message) if name is None or file.name == name]
+    head = load_stored_item(message.data, understood=False).head
+    files = [file for file in head.attachments if name is None or file.name == name]
     if not files:
         suffix = "" if name is None else f" called {name!r}"
         raise NotFoundError(
@@ -81,51 +72,23 @@ def save_attachments(
     for file in files:
         if peer.blobs.get_size(file.sha256) is None:
             _download_attachment(peer, message, file)
-    return [_write_file(folder, file, _read_content(peer, file)) for file in files]
+    return [_write_file(folder, file, read_attachment(peer, file)) for file in files]
 
 
-def _list_attachments(peer: LocalPeer, message: StoredMessage) -> list[_AttachedFile]:
-    item = load_stored_item(message.data, bool(message.understood))
-    if not isinstance(item.body, Encrypted):
-        return [
-            _AttachedFile(file.sha256, file.size, file.name, None) for file in item.head.attachments
-        ]
-    decrypted = decrypt_for_peer(peer, item, message.audience)
-    if decrypted is None:
-        raise NotFoundError(
-            f"{message.id[:8]} is encrypted, and none of this peer's keys can decrypt it"
-        )
-    stored_sizes = {file.sha256: file.size for file in item.head.attachments}
-    return [
-        _AttachedFile(
-            file.sha256, stored_sizes[file.sha256], file.name, canonical.decode_base64(file.key, 32)
-        )
-        for file in decrypted.files
-        if file.sha256 in stored_sizes
-    ]
-
-
-def _download_attachment(peer: LocalPeer, message: StoredMessage, file: _AttachedFile) -> None:
+def _download_attachment(peer: LocalPeer, message: StoredMessage, file: Attachment) -> None:
     if message.is_local or message.audience != ALL:
         raise NotFoundError(
             f"attachment {file.name or file.sha256[:8]} is no longer stored, because its message "
             "is too old"
         )
-    if not download_attachment(
-        peer, peer.short_name(message.author), file.sha256, file.stored_bytes
-    ):
+    if not download_attachment(peer, peer.short_name(message.author), file.sha256, file.size):
         raise ShareError(
             f"attachment {file.name} is damaged in the shared folder; ask {message.author} to "
             "send it again"
         )
 
 
-def _read_content(peer: LocalPeer, file: _AttachedFile) -> Iterable[bytes]:
-    chunks = peer.blobs.read_chunks(file.sha256)
-    return chunks if file.key is None else decrypt_parts(file.key, chunks)
-
-
-def _write_file(folder: str, file: _AttachedFile, chunks: Iterable[bytes]) -> Saved:
+def _write_file(folder: str, file: Attachment, chunks: Iterable[bytes]) -> Saved:
     path, descriptor = _create_unique_file(folder, sanitize_filename(file.name))
     size = 0
     try:

@@ -42,6 +42,7 @@ from peer.delivery.send import (
 )
 from peer.governance import policy
 from peer.governance.authorization import Authorization, get_authorization
+from peer.governance.pool_rights import check_pool_mail
 from peer.governance.secret_screening import screen_body
 from peer.mail.reachability import refresh_if_reachable
 from peer.mail.recipients import (
@@ -85,10 +86,11 @@ from soma_protocol.messages import (
 from soma_protocol.page import ALL
 from soma_protocol.records import record, replace
 from soma_protocol.relay import LOCAL_TOPIC
+from soma_registry import layout
 from soma_registry.batch import get_batching
 
 if TYPE_CHECKING:
-    from peer.mail.attachments import AttachmentSource, StoredAttachment
+    from peer.mail.attachments import AttachmentSource
 
 Kind = Literal["note", "question", "alert"]
 _MESSAGE_BODIES = (Note, Question, Answer, Alert)  # Only these can be exchanged by sessions.
@@ -265,32 +267,15 @@ class ItemOptions:
     thread: str | None = None
     priority: int = 2
     ttl_ms: int | None = None
-    files: Sequence[StoredAttachment] = ()
+    files: tuple[Attachment, ...] = ()
     depth: int = 0
     to_session: str | None = None
     to_squad: str | None = None
     sender: SenderFields = SenderFields()
 
 
-@record
-class ComposedItem:
-    """An outgoing item that is ready to be stored.
-
-    Attributes:
-        item: The item, which may be encrypted.
-        kinds: The kinds that policy is evaluated for: the outer one and any encrypted inner one.
-        plaintext: The content of an encrypted item.
-        thread: The thread of an encrypted item.
-    """
-
-    item: Item
-    kinds: tuple[str, ...]
-    plaintext: bytes | None = None
-    thread: str | None = None
-
-
-def compose_item(peer: LocalPeer, body: Body, options: ItemOptions) -> ComposedItem:
-    """Build an unencrypted outgoing item.
+def compose_item(peer: LocalPeer, body: Body, options: ItemOptions) -> Item:
+    """Build an outgoing item.
 
     Args:
         peer: The author.
@@ -300,47 +285,14 @@ def compose_item(peer: LocalPeer, body: Body, options: ItemOptions) -> ComposedI
     Raises:
         UsageError: The item is too large.
     """
-    head = _build_head(peer, body, options, tuple(file.attachment for file in options.files))
+    head = _build_head(peer, body, options)
     try:
-        return ComposedItem(build_item(head, body), (body.kind,))
+        return build_item(head, body)
     except ValueError as error:
         raise _make_size_error(error) from error
 
 
-def compose_encrypted_item(
-    peer: LocalPeer, body: Body, options: ItemOptions, recipient: str
-) -> ComposedItem:
-    """Build an outgoing item that only one recipient can decrypt.
-
-    Args:
-        peer: The author.
-        body: The item's body.
-        options: Its header values and attachments.
-        recipient: A full address that has passed `check_encryption`.
-
-    Raises:
-        UsageError: The item is too large.
-    """
-    from peer.mail import encryption
-    from soma_protocol.encryption import encrypt_item
-
-    head = _build_head(peer, body, options, ())
-    key = encryption.find_encryption_key(peer, recipient)
-    assert key is not None
-    files = [(file.enclosed, file.attachment.size) for file in options.files if file.enclosed]
-    seed = peer.entropy.random_bytes(32)
-    try:
-        item, plaintext = encrypt_item(
-            head, body, files, peer.identity.network, recipient, key, seed
-        )
-    except ValueError as error:
-        raise _make_size_error(error) from error
-    return ComposedItem(item, (item.head.kind, body.kind), plaintext, options.thread)
-
-
-def _build_head(
-    peer: LocalPeer, body: Body, options: ItemOptions, attachments: tuple[Attachment, ...]
-) -> ItemHead:
+def _build_head(peer: LocalPeer, body: Body, options: ItemOptions) -> ItemHead:
     now_ms = peer.clock.wall_ms()
     return ItemHead(
         author=peer.address,
@@ -353,7 +305,7 @@ def _build_head(
         priority=options.priority,
         re=options.re,
         thread=options.thread,
-        attachments=attachments,
+        attachments=options.files,
         to_session=options.to_session,
         to_squad=options.to_squad,
         agent=options.sender.agent,
@@ -431,16 +383,16 @@ def send_items(
         priority: From 0 (most urgent) to 4.
         expires_ms: The time to live. Defaults to the peer's setting.
         files: Attachments for every item.
-        encrypt: Whether to encrypt each item for its recipient.
+        encrypt: Whether to insist on encryption for single recipients, which permits credentials.
         depth: The number of automatic replies since a user wrote; 0 if a user is writing.
         in_transaction: A callback to run in the transaction that stores the items.
         record_ids: Another such callback, which gets the ids of the items.
 
     Raises:
         NotFoundError: A recipient, or a session of the local peer, is unknown.
-        HumanNeededError: The peer is paused or halted, an encryption key is missing, or policy
-            forbids the item.
-        SecretError: An unencrypted item for another peer contains a secret. In an automatic item,
+        HumanNeededError: The peer is paused or halted, or policy forbids the item.
+        UsageError: `encrypt` is set for a broadcast or on an unencrypted network.
+        SecretError: An item for another peer contains a secret. In an automatic item,
             secrets are masked instead.
         SomaError: A budget in the charter is exhausted.
         WrongShareError: The shared folder belongs to another network.
@@ -459,11 +411,9 @@ def send_items(
             is_message = all(isinstance(body, _MESSAGE_BODIES) for body in bodies)
             parent = _find_parent(peer, re) if is_message else None
             recipients = resolve_recipients(peer, authorization, to, parent)
+            check_pool_mail(peer.name, [recipient.address for recipient in recipients], bodies)
             if encrypt:
-                from peer.mail.encryption import check_encryption
-
-                addresses = [recipient.address for recipient in recipients]
-                check_encryption(peer, addresses, folder_reachable=reachable)
+                _require_encryption(peer, recipients)
             options = ItemOptions(
                 re=re,
                 thread=thread,
@@ -481,16 +431,28 @@ def send_items(
         peer.set_stall_hint(DEFAULT_STALL_HINT)
 
 
+def _require_encryption(peer: LocalPeer, recipients: list[Recipient]) -> None:
+    if any(recipient.address == ALL for recipient in recipients):
+        raise UsageError(
+            "every member can read a broadcast; name the recipients, or remove --encrypt"
+        )
+    if not peer.is_encrypted:
+        raise UsageError(
+            "this network was created without encryption, so nothing was sent",
+            "remove --encrypt to send the message in plain text",
+        )
+
+
 def _store_files(
     peer: LocalPeer, files: Sequence[AttachmentSource], recipients: list[Recipient], encrypt: bool
-) -> list[StoredAttachment]:
+) -> tuple[Attachment, ...]:
     if not files:
-        return []
+        return ()
     from peer.mail.attachments import screen_attachment, store_attachments
 
     is_public = not encrypt and any(recipient.address != peer.address for recipient in recipients)
     files = [screen_attachment(peer, file, is_public=is_public) for file in files]
-    return store_attachments(peer, files, encrypted=encrypt)
+    return store_attachments(peer, files)
 
 
 def _flush_approval_requests(peer: LocalPeer) -> None:
@@ -509,6 +471,8 @@ def check_may_send(peer: LocalPeer) -> Authorization:
     """
     authorization = get_authorization(peer)
     if authorization.member is None and not key_state.is_rotation_due(peer):
+        if joining := peer.home.problems.list_open("joining"):
+            raise HumanNeededError(joining[0].text, joining[0].remedy)
         raise HumanNeededError(
             f"{peer.name} is not admitted as of its last sync; ask a steward to run `peer member "
             f"admit {peer.name}`, then run `peer tick`"
@@ -549,11 +513,11 @@ def _compose_all(
     options: ItemOptions,
     *,
     encrypt: bool,
-) -> dict[Recipient, list[ComposedItem]]:
+) -> dict[Recipient, list[Item]]:
     """Build one item for each recipient and body. The copies for a squad share one thread."""
     squad_threads: dict[int, str] = {}  # By the position of the body.
 
-    def compose(position: int, body: Body, recipient: Recipient) -> ComposedItem:
+    def compose(position: int, body: Body, recipient: Recipient) -> Item:
         if recipient.address == peer.address and not isinstance(body, _MESSAGE_BODIES):
             raise UsageError(f"a peer cannot send an item of kind {body.kind} to itself")
         addressed = replace(options, to_session=recipient.session) if recipient.session else options
@@ -562,12 +526,9 @@ def _compose_all(
             addressed = replace(addressed, to_squad=recipient.squad, thread=thread)
         is_public = not encrypt and recipient.address != peer.address
         body = screen_body(peer, body, is_automatic=options.depth > 0, is_public=is_public)
-        if encrypt:
-            composed = compose_encrypted_item(peer, body, addressed, recipient.address)
-        else:
-            composed = compose_item(peer, body, addressed)
+        composed = compose_item(peer, body, addressed)
         if recipient.squad:
-            squad_threads.setdefault(position, composed.item.id)
+            squad_threads.setdefault(position, composed.id)
         return composed
 
     return {
@@ -578,7 +539,7 @@ def _compose_all(
 
 def _send_composed(
     peer: LocalPeer,
-    composed_by_recipient: dict[Recipient, list[ComposedItem]],
+    composed_by_recipient: dict[Recipient, list[Item]],
     options: ItemOptions,
     in_transaction: Callable[[], None] | None,
     record_ids: Callable[[Sequence[str]], None] | None,
@@ -587,21 +548,21 @@ def _send_composed(
     errors: list[ShareError],
 ) -> Sent:
     """Store composed items, and write those for other peers if the folder is `reachable`."""
-    composed: dict[str, list[ComposedItem]] = {}
-    for recipient, entries in composed_by_recipient.items():
-        composed.setdefault(recipient.address, []).extend(entries)
-    all_entries = [entry for entries in composed_by_recipient.values() for entry in entries]
-    internal_entries = composed.pop(peer.address, [])
+    composed: dict[str, list[Item]] = {}
+    for recipient, items in composed_by_recipient.items():
+        composed.setdefault(recipient.address, []).extend(items)
+    all_items = [item for items in composed_by_recipient.values() for item in items]
+    internal_items = composed.pop(peer.address, [])
     audiences = list(composed)
 
     def store_local_rows() -> None:
         if in_transaction is not None:
             in_transaction()
         if record_ids is not None:
-            record_ids([entry.item.id for entry in all_entries])
-        _store_internal_items(peer, internal_entries)
-        for entry in all_entries:
-            record_sent(peer, entry.item.id, entry.kinds[-1], options.sender)
+            record_ids([item.id for item in all_items])
+        _store_internal_items(peer, internal_items)
+        for item in all_items:
+            record_sent(peer, item.id, item.head.kind, options.sender)
 
     with peer.home.db.pin_data_version():
         _check_cross_cluster_size(peer, composed)
@@ -625,7 +586,7 @@ def _send_composed(
     if not held_ids and complete and len(pages) == len(audiences) and is_written:
         state = "delivered"
     return Sent(
-        tuple(entry.item.id for entry in all_entries),
+        tuple(item.id for item in all_items),
         tuple(peer.short_name(recipient.address) for recipient in composed_by_recipient),
         state,
         waiting=held_ids,
@@ -635,11 +596,11 @@ def _send_composed(
     )
 
 
-def _store_internal_items(peer: LocalPeer, composed: list[ComposedItem]) -> None:
+def _store_internal_items(peer: LocalPeer, composed: list[Item]) -> None:
     """Put items into the local peer's own inbox (SESS-11). Must be called inside a transaction."""
-    for entry in composed:
+    for item in composed:
         now_ms = peer.clock.wall_ms()
-        peer.home.received.add_direct(entry.item, peer.address, now_ms, is_internal=True)
+        peer.home.received.add_direct(item, peer.address, now_ms, is_internal=True)
     _register_files(peer, composed, is_outgoing=False)
 
 
@@ -681,6 +642,8 @@ def _scan_before_signing(
     try:
         if not peer.should_skip_poll("heartbeat"):
             key_state.detect_clone_in_heartbeat(peer)
+        if audience == ALL:
+            peer.share.require_key(layout.feed_folder(peer.name))
         if audience == ALL and not may_skip_feed_scan(peer):
             key_state.detect_clone_in_feed(peer)
         if audience == ALL or "@" in peer.short_name(audience):
@@ -699,7 +662,7 @@ def _scan_before_signing(
 
 def _store_items(
     peer: LocalPeer,
-    composed_by_audience: dict[str, list[ComposedItem]],
+    composed_by_audience: dict[str, list[Item]],
     scans: dict[str, _FolderScan | None],
     due_ms: int | None,
     in_transaction: Callable[[], None] | None,
@@ -722,7 +685,7 @@ def _store_items(
             audience_due_ms = None if audience == ALL else due_ms
             held = _hold_for_approval(peer, audience, composed, audience_due_ms)
             held_ids += held
-            items = [entry.item for entry in composed if entry.item.id not in held]
+            items = [item for item in composed if item.id not in held]
             if items and scans[audience] is None:
                 sent_store.add(items, audience, peer.clock.wall_ms(), due_ms=audience_due_ms)
             elif items:
@@ -737,16 +700,14 @@ def _store_items(
     return pages, complete, tuple(held_ids)
 
 
-def _check_cross_cluster_size(
-    peer: LocalPeer, composed_by_audience: dict[str, list[ComposedItem]]
-) -> None:
+def _check_cross_cluster_size(peer: LocalPeer, composed_by_audience: dict[str, list[Item]]) -> None:
     """Raise `UsageError` if an item is too large to be forwarded to another cluster."""
     largest = max(
         (
-            len(entry.item.data)
+            len(item.data)
             for audience in composed_by_audience
             if "@" in peer.short_name(audience)
-            for entry in composed_by_audience[audience]
+            for item in composed_by_audience[audience]
         ),
         default=0,
     )
@@ -760,14 +721,14 @@ def _check_cross_cluster_size(
 
 
 def _evaluate_items(
-    peer: LocalPeer, composed: list[ComposedItem], audience: str
+    peer: LocalPeer, composed: list[Item], audience: str
 ) -> list[policy.PolicyDecision]:
-    by_user = all(entry.item.head.is_by_user for entry in composed)
-    kinds = [entry.kinds for entry in composed]
+    by_user = all(item.head.is_by_user for item in composed)
+    kinds = [item.head.kind for item in composed]
     return policy.evaluate_policy_batch(peer, kinds, audience, by_user=by_user)
 
 
-def _check_forbidden(peer: LocalPeer, composed_by_audience: dict[str, list[ComposedItem]]) -> None:
+def _check_forbidden(peer: LocalPeer, composed_by_audience: dict[str, list[Item]]) -> None:
     """Count the attempt and raise `HumanNeededError` if policy forbids any of the items."""
     for audience, composed in composed_by_audience.items():
         for decision in _evaluate_items(peer, composed, audience):
@@ -778,7 +739,7 @@ def _check_forbidden(peer: LocalPeer, composed_by_audience: dict[str, list[Compo
 
 
 def _hold_for_approval(
-    peer: LocalPeer, audience: str, composed: list[ComposedItem], due_ms: int | None
+    peer: LocalPeer, audience: str, composed: list[Item], due_ms: int | None
 ) -> list[str]:
     """Hold the items that need approval and return their ids; raise if a budget is exceeded."""
     decisions = _evaluate_items(peer, composed, audience)
@@ -788,21 +749,21 @@ def _hold_for_approval(
     ):
         raise SomaError(reason)
     held_ids = []
-    for entry, decision in zip(composed, decisions, strict=True):
+    for item, decision in zip(composed, decisions, strict=True):
         if decision.verdict == "notice":
             peer.home.approvals.count_action("notice", decision.effect, decision.kind)
         if decision.verdict != "approve":
             continue
         from peer.governance import approval_requests
 
-        if reason := approval_requests.find_refusal_reason(peer, [entry.item]):
+        if reason := approval_requests.find_refusal_reason(peer, [item]):
             raise (
                 HumanNeededError(reason)
                 if approval_requests.is_request_queue_full(peer, 1)
                 else SomaError(reason)
             )
-        approval_requests.hold_for_approval(peer, entry.item, audience, decision, due_ms=due_ms)
-        held_ids.append(entry.item.id)
+        approval_requests.hold_for_approval(peer, item, audience, decision, due_ms=due_ms)
+        held_ids.append(item.id)
     return held_ids
 
 
@@ -872,14 +833,9 @@ def _index_own_items(peer: LocalPeer, audience: str, items: list[Item]) -> None:
                 )
 
 
-def _register_files(
-    peer: LocalPeer, composed: list[ComposedItem], *, is_outgoing: bool = True
-) -> None:
-    """Record attachments and plaintexts, in the transaction that stores the items."""
-    if attached := [entry.item for entry in composed if entry.item.head.attachments]:
+def _register_files(peer: LocalPeer, composed: list[Item], *, is_outgoing: bool = True) -> None:
+    """Record attachments, in the transaction that stores the items."""
+    if attached := [item for item in composed if item.head.attachments]:
         from peer.mail.attachments import register_attachments
 
         register_attachments(peer, attached, is_outgoing=is_outgoing)
-    for entry in composed:
-        if entry.plaintext is not None:
-            peer.home.attachments.save_plaintext(entry.item.id, entry.plaintext, entry.thread)

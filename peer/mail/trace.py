@@ -16,8 +16,7 @@ from dataclasses import replace
 from typing import Any
 
 from peer.core.clock import SystemClock
-from peer.core.local_peer import LocalPeer
-from peer.core.shared_folder import call_with_timeout, open_share
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.text import JsonModel, format_timestamp
 from peer.delivery.progress import extract_reported_events
 from peer.mail.mailbox import ALL, Mailbox
@@ -39,6 +38,7 @@ from peer.storage.mail.messages import StoredMessage
 from peer.storage.paths import Identity, get_home_root, list_identities
 from soma_protocol import canonical
 from soma_protocol.errors import (
+    INVALID_FILE_ERRORS,
     HomeError,
     MissingError,
     NotFoundError,
@@ -46,6 +46,7 @@ from soma_protocol.errors import (
     ShareDeniedError,
     ShareError,
     SpecialFileError,
+    UndecryptableError,
 )
 from soma_protocol.names import to_short_name
 from soma_protocol.peer_documents import Receipt, verify_receipt
@@ -53,8 +54,9 @@ from soma_protocol.records import record
 from soma_registry import inbox, layout, outbox
 from soma_registry.interface import Share
 from soma_registry.layout import PageName
-from soma_registry.peer_folder import try_read_receipt
+from soma_registry.peer_folder import read_receipt, try_read_receipt
 
+_SHARE_TIMEOUT_MS = 5_000
 _FINAL_STATES = ("expired", "cancelled", "dropped")  # The message is no longer resent.
 _UNSENT_STATES = ("held", "dropped", "expired")  # A reply in these states was never delivered.
 # The first of these events that a message has is its state, whatever the clocks of two peers say.
@@ -231,7 +233,7 @@ def _reconstruct_route(
     """Return the route and events of an item from another cluster; both empty for a local one."""
     if message.author.endswith(f"@{identity.cluster}"):
         return (), []
-    relay = home.relays.get_first_relay(message.id)
+    relay = next(iter(home.relays.list_first_relays(message.id)), None)
     if relay is None:
         return (), []
     item = canonical.decode(message.data)
@@ -262,7 +264,8 @@ def build_full_trace(
     inspection = None
     reported_events = None
     if check_folder:
-        share = open_share(identity.share, identity.name, home=root)
+        peer = open_peer(folder, identity, home=home, defer_key=True)
+        share = peer.with_deadline(peer.clock.monotonic_ms() + _SHARE_TIMEOUT_MS).share
         inspection = inspect_shared_folder(share, home, identity, message)
         if message.is_local and inspection.facts:
             reported_events = fetch_reported_events(share, home, identity, message)
@@ -304,9 +307,7 @@ def fetch_reported_events(
     """
     recipient = to_short_name(message.audience, identity.cluster)
     try:
-        data = call_with_timeout(
-            lambda: try_read_receipt(share, recipient, identity.cluster, identity.name), share=share
-        )
+        data = try_read_receipt(share, recipient, identity.cluster, identity.name)
         receipt = verify_receipt(data or b"", identity.network, message.audience, identity.address)
     except (ShareError, RuleError):
         return []
@@ -360,9 +361,7 @@ def inspect_shared_folder(
     if position is None or not is_direct or _is_cross_cluster(identity, message):
         return FolderInspection(None, ())
     try:
-        facts = call_with_timeout(
-            lambda: _collect_facts(share, identity, message, position), share=share
-        )
+        facts = _collect_facts(share, identity, message, position)
     except ShareError as error:
         return FolderInspection(str(error), ())
     get_key_trust = Mailbox(home, identity).get_key_trust
@@ -433,8 +432,12 @@ def _inspect_receipt(
     """Yield the status of a page according to the recipient's receipt."""
     author, cluster = message.author.split("@", 1)
     path = layout.receipt_path(recipient, cluster, author)
-    data = try_read_receipt(share, recipient, cluster, author)
-    if data is None:
+    try:
+        data = read_receipt(share, recipient, cluster, author)
+    except UndecryptableError as error:
+        yield "refused", path, f"the file is not a valid receipt: {error.violation}", None
+        return
+    except (MissingError, ShareDeniedError, *INVALID_FILE_ERRORS):
         yield (
             "unconfirmed",
             path,

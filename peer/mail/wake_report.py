@@ -11,15 +11,20 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from peer.catalog import PROGRAM_NAMES
+from peer.core.encryption.keyring import find_cluster_key
 from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel
 from peer.governance.authorization import get_authorization
 from peer.governance.home_peers import open_home_peer
 from peer.governance.trusted_peers import is_for_steward_only, is_trusted_by
-from peer.sessions.announcements import SESSION_TIMEOUT_MS
-from peer.sessions.registry import list_live_sessions
+from peer.sessions.registry import SESSION_TIMEOUT_MS, list_live_sessions
 from peer.sessions.withheld import DESCRIPTIONS, predict_obstacle
 from soma_protocol import limits
+from soma_protocol.encrypted_fields import (
+    build_heartbeat_context,
+    decrypt_fields,
+    read_field_key_id,
+)
 from soma_protocol.errors import MissingError, RuleError, ShareError
 from soma_protocol.failure_detector import classify_liveness
 from soma_protocol.page import ALL
@@ -37,6 +42,7 @@ _CONSEQUENCES = {
     "untrusted": "only its user sees it, in their inbox",
     "charter": "only the steward sees it",
     "offline": "it is delivered when that machine returns",
+    "left": "it is read only if that machine joins again",
     "halted": "it waits until a steward runs `peer resume`",
     "disabled": f"{_PROMPT}; see `peer doctor` there",
 }
@@ -131,10 +137,19 @@ def _read_heartbeat(peer: LocalPeer, name: str) -> dict[str, Any]:
     key = envelope.signed["key"]
     if not (member and member.get_key_state(key) == "active" and envelope.is_signed_by(key)):
         raise RuleError("HB-4", "the signing key is not an active key in the roster")
-    return envelope.signed
+    if not peer.is_encrypted:
+        return envelope.signed
+    text = str(envelope.signed["encrypted"])
+    cluster_key = find_cluster_key(peer, read_field_key_id(text))
+    if cluster_key is None:
+        raise RuleError("HB-10", "the key of the heartbeat's private fields has not arrived")
+    context = build_heartbeat_context(peer.identity.network, peer.full_address(name))
+    return decrypt_fields(cluster_key, context, text) | envelope.signed
 
 
 def _interpret_heartbeat(peer: LocalPeer, fields: dict[str, Any], to_session: str) -> str | None:
+    if fields.get("lifecycle") == "left":
+        return "left"
     sessions = [
         _Session(entry["name"], entry["program"], entry["state"], entry.get("withheld"))
         for entry in fields.get("sessions") or ()
@@ -153,7 +168,7 @@ def _select_reason(sessions: Sequence[_Session], to_session: str) -> str | None:
         candidates = list(sessions)
     for session in candidates:
         # The end of a running turn needs no wake-up mechanism.
-        is_continued = (session.withheld, session.state) == ("cannot-wake", "busy")
+        is_continued = session.withheld == "cannot-wake" and session.state in ("busy", "waiting")
         if is_continued or session.withheld not in DESCRIPTIONS:
             return None
     return candidates[0].withheld if candidates else "no-session"

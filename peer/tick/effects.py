@@ -27,7 +27,6 @@ from peer.governance.policy import (
     is_within_auto_send_limit,
 )
 from peer.governance.secret_screening import mask_body_secrets
-from peer.mail import encryption
 from peer.storage.governance import votes
 from soma_protocol import canonical, limits
 from soma_protocol.effect import (
@@ -43,13 +42,11 @@ from soma_protocol.effect import (
     Send,
     StoreKnowledge,
 )
-from soma_protocol.encryption import encrypt_item
 from soma_protocol.handler import Received, is_direct_question
 from soma_protocol.messages import (
     Answer,
     Body,
     Certificate,
-    Encrypted,
     Item,
     ItemHead,
     Mentoring,
@@ -64,9 +61,7 @@ MAX_AUTO_DEPTH = 4
 MAX_AUTO_QUESTIONS = 16  # per peer and thread
 
 
-def apply_effects(
-    peer: LocalPeer, effects: list[Effect], received: Received, *, encrypted: bool = False
-) -> list[str]:
+def apply_effects(peer: LocalPeer, effects: list[Effect], received: Received) -> list[str]:
     """Check and perform the actions (effects), such as replies, that an item's handler requested.
 
     Must be called inside a transaction.
@@ -75,8 +70,6 @@ def apply_effects(
         peer: The local peer.
         effects: The effects that the item's handler returned.
         received: The item.
-        encrypted: Whether the item was encrypted. Its content must then reach only its author and
-            must not be stored in plain text.
 
     Returns:
         A description of each effect that was refused or awaits approval.
@@ -89,21 +82,19 @@ def apply_effects(
         checked: Effect = effect
         if isinstance(effect, DelegateAnswer):
             checked = Send(to=item.head.author, body=Answer(text=""))
-        reason = _validate_effect(peer, checked, received)
-        reason = reason or (_check_confidentiality(peer, effect, item) if encrypted else None)
         reason = (
-            reason
+            _validate_effect(peer, checked, received)
             or _check_rate_limits(peer, checked, received)
             or _check_local_policy(peer, effect)
         )
         if reason is None and not isinstance(effect, Send | Publish):
-            reason = _apply_local_effect(peer, effect, item, received.audience, encrypted=encrypted)
+            reason = _apply_local_effect(peer, effect, item, received.audience)
         if reason is not None:
             is_task = isinstance(effect, HandleTask)
             subject = "task message" if is_task else f"{effect.name} for item"
             problems.append(f"{subject} {item.id[:8]} refused: {reason}")
         elif isinstance(effect, Send | Publish):
-            is_queued, reply_problems = _queue_reply(peer, effect, received, encrypted=encrypted)
+            is_queued, reply_problems = _queue_reply(peer, effect, received)
             problems += reply_problems
             if is_queued and isinstance(effect, Send) and effect.acknowledgement is not None:
                 queue.appendleft(Send(to=item.head.author, body=effect.acknowledgement))
@@ -121,7 +112,7 @@ def _check_local_policy(peer: LocalPeer, effect: Effect) -> str | None:
 
 
 def _queue_reply(
-    peer: LocalPeer, effect: Send | Publish, received: Received, *, encrypted: bool
+    peer: LocalPeer, effect: Send | Publish, received: Received
 ) -> tuple[bool, list[str]]:
     """Queue the item that a handler wants to send, subject to policy.
 
@@ -131,8 +122,7 @@ def _queue_reply(
     item = received.item
     label = f"{effect.name} for item {item.id[:8]}"
     audience = effect.to if isinstance(effect, Send) else ALL
-    kinds = [effect.body.kind, Encrypted.kind] if encrypted else [effect.body.kind]
-    decision = policy.evaluate_policy(peer, kinds, audience)
+    decision = policy.evaluate_policy(peer, effect.body.kind, audience)
     if decision.verdict in ("forbidden", "notice"):
         peer.home.approvals.count_action(decision.verdict, decision.effect, decision.kind)
     if decision.verdict == "forbidden":
@@ -144,9 +134,8 @@ def _queue_reply(
         return False, [f"{label} refused: {reason}"]
     due_ms = None if audience == ALL else peer.expiry_age_ms(peer.resolve_ttl_ms())
     try:
-        reply, plaintext = _compose_reply(
-            peer, effect, _get_reply_target(effect, received), encrypted=encrypted
-        )
+        head = _build_reply_head(peer, effect.body, _get_reply_target(effect, received))
+        reply = build_item(head, mask_body_secrets(effect.body))
         if "@" in peer.short_name(audience) and len(reply.data) > limits.relayed_bytes_max:
             raise ValueError(
                 f"messages to another cluster are limited to {limits.relayed_bytes_max} bytes"
@@ -155,33 +144,15 @@ def _queue_reply(
         return False, [f"{label} refused: {error}"]
     if decision.verdict != "approve":
         peer.home.sent.add([reply], audience, peer.clock.wall_ms(), due_ms=due_ms)
-        if not encrypted:
-            ingest.ingest_knowledge(peer, reply, audience)
+        ingest.ingest_knowledge(peer, reply, audience)
     elif reason := approval_requests.find_refusal_reason(peer, [reply]):
         return False, [f"{label} refused: {reason}"]
     else:
         approval_requests.hold_for_approval(
             peer, reply, audience, decision, due_ms=due_ms, cause=cause
         )
-    if plaintext is not None:
-        peer.home.attachments.save_plaintext(reply.id, plaintext, item.head.thread or item.id)
-    if decision.verdict == "approve":
         return False, [f"{label} is waiting for approval {reply.id[:8]}"]
     return True, []
-
-
-def _compose_reply(
-    peer: LocalPeer, effect: Send | Publish, item: Item, *, encrypted: bool
-) -> tuple[Item, bytes | None]:
-    """Build the reply item, and also return its plaintext if it is encrypted."""
-    head = _build_reply_head(peer, effect.body, item)
-    if not encrypted:
-        return build_item(head, mask_body_secrets(effect.body)), None
-    assert isinstance(effect, Send)
-    key = encryption.find_encryption_key(peer, effect.to)
-    assert key is not None
-    seed = peer.entropy.random_bytes(32)
-    return encrypt_item(head, effect.body, (), peer.identity.network, effect.to, key, seed)
 
 
 def _validate_effect(peer: LocalPeer, effect: Effect, received: Received) -> str | None:
@@ -278,30 +249,7 @@ def _is_mentoring_response(effect: Send | Publish, item: Item) -> bool:
     )
 
 
-def _check_confidentiality(peer: LocalPeer, effect: Effect, item: Item) -> str | None:
-    """Return the reason why an effect would leak the content of an encrypted item, or None."""
-    if isinstance(effect, Publish | StoreKnowledge | RecordEvidence | CountVote | DelegateAnswer):
-        return "the content of an encrypted message cannot be published, stored or delegated"
-    if not isinstance(effect, Send):
-        return None
-    if isinstance(effect.body, Mentoring):
-        return (
-            "mentoring does not work over encrypted messages, because they are not stored as "
-            "knowledge"
-        )
-    if effect.to != item.head.author:
-        return "a reply to an encrypted message can go only to its author"
-    if encryption.find_encryption_key(peer, effect.to) is None:
-        return (
-            "the reply cannot be encrypted; ask a steward to run `peer member admit "
-            f"{peer.short_name(effect.to)}`"
-        )
-    return None
-
-
-def _apply_local_effect(
-    peer: LocalPeer, effect: Effect, item: Item, audience: str, *, encrypted: bool
-) -> str | None:
+def _apply_local_effect(peer: LocalPeer, effect: Effect, item: Item, audience: str) -> str | None:
     """Apply an effect that sends no item. Return the reason if it was refused."""
     home = peer.home
     now_ms = peer.clock.wall_ms()
@@ -312,9 +260,6 @@ def _apply_local_effect(
         case RecordEvidence():
             ingest.ingest_knowledge(peer, item, audience)
         case Escalate(text=text, remedy=remedy, severity=severity, target=target):
-            if encrypted:  # The content must not be stored in plain text.
-                text = f"{author}: encrypted alert"
-                remedy = f"read it with `peer message show {item.id[:8]}`"
             original_id = (
                 item.id if target is None else _find_original_item(peer, author, target) or item.id
             )

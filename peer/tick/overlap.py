@@ -20,7 +20,8 @@ from peer.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.tasks.policy.readers import list_readers
 from peer.tasks.submission.prepare import PreparedTasks
 from peer.tasks.workspace.repositories import identify_task_repository
-from peer.tick.presence import fetch_presence, publish_presence
+from peer.tick.presence import publish_presence
+from peer.tick.receiving import fetch_presence
 from soma_protocol.tasks import THINK
 
 _STATE_PHRASES = {
@@ -89,10 +90,12 @@ def _select_for_agent(
 ) -> list[AnnouncedWork]:
     """Return the overlapping work that a task's agent is told about.
 
-    That is none if a peer of another cluster reads its result (ANN-2). It excludes the tasks of
-    the same submitter, which include this one and are often alike on purpose.
+    That is none if the public or another cluster reads its result (ANN-2). It excludes the tasks
+    of the same submitter, which include this one and are often alike on purpose.
     """
-    if not matches or any(is_external(peer, reader) for reader in list_readers(peer, task)):
+    if not matches or task.origin.is_public:
+        return []
+    if any(is_external(peer, reader) for reader in list_readers(peer, task)):
         return []
     submitter = peer.home.tasks.list_ancestry(task)[-1].submitter
     return [work for work in matches if work.submitter != submitter]

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cached_property, partial
+from functools import cached_property
 from typing import NamedTuple
 
 from peer.core import lock
@@ -25,15 +25,11 @@ from peer.delivery.cadence import shorten_promised_interval
 from peer.delivery.history import truncate_history
 from peer.delivery.pending import deliver_pending
 from peer.delivery.progress import schedule_progress_receipts
-from peer.delivery.read_heartbeats import read_member_heartbeats
-from peer.delivery.read_receipts import read_awaited_receipts
-from peer.delivery.receive import delete_inbox_pages, receive_pages
-from peer.delivery.write_heartbeat import (
-    is_heartbeat_due,
-    publish_current_heartbeat,
-)
+from peer.delivery.receive import delete_inbox_pages
+from peer.delivery.write_heartbeat import is_heartbeat_due, publish_current_heartbeat
 from peer.delivery.write_receipts import audit_own_receipt, write_due_receipts
 from peer.governance import refresh
+from peer.governance.admissions import has_open_tickets, list_coordinated_pools
 from peer.governance.answering import has_answering_agent
 from peer.governance.authorization import (
     Authorization,
@@ -49,12 +45,14 @@ from peer.knowledge.indexing import embed_new_items, prepare_for_hooks
 from peer.knowledge.mentoring.search import request_mentor_if_due
 from peer.sessions.withheld import update_wake_problems
 from peer.storage import state_keys, statistics
+from peer.storage.join_files import is_joining
 from peer.tick.question_schedule import is_follow_up_due
+from peer.tick.receiving import receive_items
 from peer.tick.retention import apply_retention, withdraw_compromised_pages
 from soma_protocol import HOUR_MS, canonical
-from soma_protocol.errors import HumanNeededError, ShareError, ShareUnavailableError
+from soma_protocol.errors import HumanNeededError, ShareUnavailableError
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX, describe_halts
-from soma_protocol.messages import Note
+from soma_protocol.names import get_worker_pool
 from soma_registry import peer_folder
 from soma_registry.batch import get_batching
 from soma_registry.layout import PageName
@@ -111,39 +109,6 @@ def run_locked_tick(peer: LocalPeer, report: TickReport, tick_linked: LinkedTick
     _save_report(peer, report)
 
 
-def receive_only(peer: LocalPeer) -> bool:
-    """Receive new pages and receipts without processing items or sending receipts.
-
-    Processing is left to the next tick, which may belong to a program with its own handlers.
-
-    Returns:
-        Whether everything was received. False if a tick is running, the peer is paused, the shared
-        folder failed or a stop was requested.
-    """
-    with lock.try_acquire_briefly(peer.folder) as acquired:
-        return acquired and receive_while_locked(peer)
-
-
-def receive_while_locked(peer: LocalPeer) -> bool:
-    """Do the work of `receive_only` while the caller holds the tick lock."""
-    try:
-        key_state.require_not_paused(peer)
-        refresh.refresh_documents(peer)
-        key_state.reload_signing_key(peer)
-        # Under its old key the peer is no longer a member and could not receive.
-        if key_state.is_rotation_due(peer):
-            key_state.rotate_key(peer)
-        cache_roster_digest(peer)
-        cache_halt_status(peer)
-        if get_authorization(peer).member is not None:
-            authorization, _ = _receive_items(peer, TickReport(peer.name))
-            if authorization.may_act:
-                read_awaited_receipts(peer)
-    except (HumanNeededError, ShareError):
-        return False  # The next tick reports the error.
-    return peer.should_continue()
-
-
 def process_only(peer: LocalPeer) -> None:
     """Process the received items unless a tick is running. The next tick sends any replies."""
     with lock.try_acquire_briefly(peer.folder) as acquired, suppress(HumanNeededError):
@@ -152,28 +117,6 @@ def process_only(peer: LocalPeer) -> None:
 
             key_state.require_not_paused(peer)
             process_items(peer, TickReport(peer.name), lambda: True)
-
-
-def _receive_items(
-    peer: LocalPeer, report: TickReport, *, will_process: bool = False
-) -> tuple[Authorization, list[PageName]]:
-    """Read heartbeats and pages; return the current authorization and the pages to delete.
-
-    With `will_process`, notes that have no custom handler are marked as processed on arrival.
-    """
-    updated_peers = read_member_heartbeats(peer, get_authorization(peer), report)
-    authorization = get_authorization(peer)
-    is_ignored = (
-        partial(_is_unhandled_note, peer) if will_process and authorization.may_act else None
-    )
-    return authorization, receive_pages(peer, authorization, report, updated_peers, is_ignored)
-
-
-def _is_unhandled_note(peer: LocalPeer, kind: str) -> bool:
-    """Return whether `kind` is a note and no custom handler is registered for notes."""
-    from peer.tick.routing import get_handlers
-
-    return kind == Note.kind and kind not in get_handlers(peer)
 
 
 class _Tick:
@@ -215,30 +158,29 @@ class _Phase(NamedTuple):
         run: Does the work, and adds any problems to the tick's report.
         is_due: Returns a true value if there may be work. It must be cheap and import nothing.
         acts: Whether the phase needs permission to act, which a halted or paused peer lacks.
+        in_pools: Whether a pool worker runs the phase.
     """
 
     name: str
     run: Callable[[_Tick], object]
     is_due: Callable[[_Tick], object] = lambda tick: True
     acts: bool = True
+    in_pools: bool = True
 
 
 def _run_phases(peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
     tick = _Tick(peer, report, is_alone=is_alone)
+    is_pool_worker = bool(get_worker_pool(peer.name))
     for phase in _PHASES:
         if tick.is_stopped:
             return
+        if is_pool_worker and not phase.in_pools:
+            continue
         if (not phase.acts or tick.authorization.may_act) and phase.is_due(tick):
             phase.run(tick)
 
 
 def _start_tick(peer: LocalPeer, report: TickReport) -> None:
-    # Both keys are set if the peer paused itself because its invitation was used twice.
-    if peer.home.state.has(state_keys.USES_INVITATION_KEY) and peer.home.state.has(
-        state_keys.PAUSE_REASON
-    ):
-        refresh.refresh_documents(peer)
-        key_state.resume_if_invitation_revoked(peer)
     key_state.require_not_paused(peer)
     state = peer.home.state
     now_ms = peer.clock.wall_ms()
@@ -252,12 +194,27 @@ def _start_tick(peer: LocalPeer, report: TickReport) -> None:
         state.put_all({state_keys.TICK: report.tick, state_keys.TICK_STARTED_AT: now_ms})
 
 
-def _run_preflight_checks(peer: LocalPeer, report: TickReport) -> None:
+def _load_documents(peer: LocalPeer, report: TickReport) -> None:
     peer.last_polled_ms.clear()
     report.problems += refresh.refresh_documents(peer)
     if _follow_relocation(peer):
         report.problems.append(f"the shared folder has moved to {peer.identity.share}")
         report.problems += refresh.refresh_documents(peer)
+
+
+def _continue_join(tick: _Tick) -> None:
+    """Complete a join with an invitation code, or end the tick while it is undecided."""
+    from peer.membership.pending_join import check_join, complete_join
+
+    if pending := check_join(tick.peer):
+        tick.is_stopped = True
+        tick.report.state = "paused"
+        tick.report.problems.append(pending.text)
+    else:
+        complete_join(tick.peer)
+
+
+def _run_preflight_checks(peer: LocalPeer, report: TickReport) -> None:
     if key_state.is_rotation_due(peer):
         key_state.rotate_key(peer)
     key_state.finish_key_rotation(peer)
@@ -269,7 +226,6 @@ def _run_preflight_checks(peer: LocalPeer, report: TickReport) -> None:
         raise HumanNeededError(_explain_non_membership(peer))
     if authorization.withheld_orders:
         return
-    key_state.detect_invitation_reuse(peer)
     key_state.detect_clone_in_heartbeat(peer)
     _restore_folders(peer, report)
     key_state.detect_clone_in_feed(peer)
@@ -341,11 +297,37 @@ def _queue_receipts_for_new_epoch(peer: LocalPeer, authorization: Authorization)
 
 
 def _receive(tick: _Tick) -> None:
-    tick.authorization, tick.received_pages = _receive_items(
+    tick.authorization, tick.received_pages = receive_items(
         tick.peer, tick.report, will_process=True
     )
     if tick.report.processed:
         tick.peer.progress(tick.report.processed, tick.report.received, "items processed")
+
+
+def _admit_joiners(tick: _Tick) -> None:
+    from peer.membership.admitter import admit_joiners
+
+    admit_joiners(tick.peer)
+    tick.authorization = get_authorization(tick.peer)
+
+
+def _update_leases(tick: _Tick) -> None:
+    from peer.membership.pool_leases import update_leases
+
+    update_leases(tick.peer)
+    tick.authorization = get_authorization(tick.peer)
+
+
+def _has_known_pools(tick: _Tick) -> bool:
+    roster = tick.authorization.roster
+    has_pools = (roster and roster.pools) or tick.peer.home.state.get(state_keys.POOL_CLEANUP_STAMP)
+    return bool(has_pools) and not tick.authorization.withheld_orders
+
+
+def _remove_departed_workers(tick: _Tick) -> None:
+    from peer.membership.pool_cleanup import remove_departed_workers
+
+    remove_departed_workers(tick.peer)
 
 
 def _process(tick: _Tick) -> None:
@@ -379,8 +361,8 @@ def _follow_up_questions(tick: _Tick) -> None:
 
 
 def _has_planned_tasks(tick: _Tick) -> bool:
-    tasks = tick.peer.home.tasks
-    return tick.is_planning and bool(tasks.list_by_state(("waiting", "open"), "brain", 1))
+    home = tick.peer.home  # Its task store is imported on first use, which an idle tick avoids.
+    return tick.is_planning and bool(home.tasks.list_by_state(("waiting", "open"), "brain", 1))
 
 
 def _withdraw_overlapping_tasks(tick: _Tick) -> None:
@@ -416,7 +398,7 @@ def _sync_tasks(tick: _Tick) -> None:
     has_fault = peer.home.problems.list_open("machine_fault")
     if in_squad or has_offer or has_fault or statistics.has_any_task(peer.home.db):
         from peer.tasks.dispatch import announcements, assign, assignee, claims, holds
-        from peer.tasks.lifecycle import leases
+        from peer.tasks.lifecycle.lease_expiry import expire_leases
         from peer.tasks.replication import adoption, failover, lost_tasks, takeover
         from peer.tasks.transfer import allowances
 
@@ -427,9 +409,10 @@ def _sync_tasks(tick: _Tick) -> None:
         assignee.record_capacity(peer, may_act=authorization.may_act)
         if authorization.may_act:
             assignee.cancel_unauthorized_tasks(peer)
-            report.problems += leases.expire_leases(peer)
+            report.problems += expire_leases(peer)
             report.problems += failover.supervise_coordinators(peer)
             lost_tasks.notify_reset_submitters(peer)
+            lost_tasks.drop_invalid_records(peer)
             adoption.advance_adoptions(peer)
             allowances.top_up_empty_allowances(peer)
             claims.advertise_tasks(peer)
@@ -521,7 +504,8 @@ def _write_results(tick: _Tick) -> None:
         )
         return
     if authorization.may_act:
-        send_escalations(peer)
+        if not get_worker_pool(peer.name):
+            send_escalations(peer)
         if peer.home.state.list_suffixes(state_keys.REMOTE_ROSTER_SOURCE):
             from peer.governance.remote_members import (
                 refresh_remote_rosters,
@@ -592,21 +576,29 @@ def _save_report(peer: LocalPeer, report: TickReport) -> None:
 
 _PHASES = (
     _Phase("start", lambda tick: _start_tick(tick.peer, tick.report), acts=False),
+    _Phase("documents", lambda tick: _load_documents(tick.peer, tick.report), acts=False),
+    _Phase("join", _continue_join, lambda tick: is_joining(tick.peer.folder), acts=False),
     _Phase("preflight", lambda tick: _run_preflight_checks(tick.peer, tick.report), acts=False),
     _Phase("receive", _receive, acts=False),
+    _Phase("admissions", _admit_joiners, lambda tick: has_open_tickets(tick.peer), acts=False),
     _Phase("turn", lambda tick: pushes.assign_turn(tick.peer), acts=False),
     _Phase("goals", lambda tick: unflag_announcements(tick.peer)),
     _Phase("handlers", _process, lambda tick: tick.peer.home.received.count_ready_items()),
+    _Phase("pools", _update_leases, lambda tick: list_coordinated_pools(tick.peer), acts=False),
     _Phase("votes", _count_votes, lambda tick: statistics.has_any_vote(tick.peer.home.db)),
-    _Phase("self-checks", lambda tick: run_self_checks(tick.peer, tick.report)),
+    _Phase("self-checks", lambda tick: run_self_checks(tick.peer, tick.report), in_pools=False),
     _Phase("stop request", _stop_early, lambda tick: not tick.peer.should_continue(), acts=False),
     _Phase(
         "liveness",
         lambda tick: update_liveness(tick.peer, tick.authorization, tick.report),
         acts=False,
     ),
-    _Phase("mentor", lambda tick: request_mentor_if_due(tick.peer, tick.authorization)),
-    _Phase("questions", _follow_up_questions, lambda tick: is_follow_up_due(tick.peer)),
+    _Phase(
+        "mentor", lambda tick: request_mentor_if_due(tick.peer, tick.authorization), in_pools=False
+    ),
+    _Phase(
+        "questions", _follow_up_questions, lambda tick: is_follow_up_due(tick.peer), in_pools=False
+    ),
     _Phase("overlapping work", _withdraw_overlapping_tasks, _has_planned_tasks),
     _Phase("cluster budgets", _review_cluster_budgets, _has_cluster_budgets, acts=False),
     _Phase(
@@ -616,11 +608,19 @@ _PHASES = (
         acts=False,
     ),
     _Phase("tasks", _sync_tasks, acts=False),
-    _Phase("Markdown", _import_markdown, lambda tick: tick.peer.home.imports.list_paths()),
-    _Phase("planning", _schedule_planning, lambda tick: tick.is_planning),
+    _Phase(
+        "Markdown",
+        _import_markdown,
+        lambda tick: tick.peer.settings.memory.learn != "no" or tick.peer.home.imports.list_paths(),
+        in_pools=False,
+    ),
+    _Phase("planning", _schedule_planning, lambda tick: tick.is_planning, in_pools=False),
     _Phase("gossip", _gossip, _is_gossip_due),
     _Phase("summaries", _exchange_summaries, _can_exchange_summaries, acts=False),
     _Phase("regional votes", _follow_regional_votes, _has_regional_votes),
+    _Phase(
+        "former workers", _remove_departed_workers, _has_known_pools, acts=False, in_pools=False
+    ),
     _Phase("pages, receipts and heartbeat", _write_results, acts=False),
     _Phase("wake problems", lambda tick: update_wake_problems(tick.peer), acts=False),
     _Phase("erasures", _finish_erasures, acts=False),

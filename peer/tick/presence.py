@@ -10,12 +10,12 @@ from __future__ import annotations
 from contextlib import suppress
 
 from peer.core.local_peer import LocalPeer
-from peer.delivery.between_ticks import SHARE_TIMEOUT_MS, run_with_tick_lock
+from peer.delivery.tick_lock import SHARE_TIMEOUT_MS, run_with_tick_lock
 from peer.delivery.write_heartbeat import has_urgent_presence, publish_between_ticks
 from peer.governance.authorization import get_authorization
-from peer.sessions.announcements import REFRESH_INTERVAL_MS, is_announcement_due
-from peer.sessions.registry import list_live_sessions
-from peer.tick.phases import receive_only, receive_while_locked
+from peer.sessions.announcements import is_announcement_due
+from peer.sessions.registry import REFRESH_INTERVAL_MS, list_live_sessions
+from peer.tick.receiving import fetch_presence, receive_only
 from soma_protocol.errors import HomeError, HumanNeededError, ShareError
 from soma_registry.batch import get_batching
 
@@ -83,14 +83,6 @@ def publish_presence(peer: LocalPeer) -> bool:
         return run_with_tick_lock(peer, publish_between_ticks)
     except (HumanNeededError, ShareError):
         return False  # The next tick reports the error.
-
-
-def fetch_presence(peer: LocalPeer) -> bool:
-    """Read the latest heartbeats within `SHARE_TIMEOUT_MS`, and return whether that succeeded.
-
-    Waiting messages are received too, because a heartbeat may announce them.
-    """
-    return run_with_tick_lock(peer, receive_while_locked)
 
 
 def fetch_spending(peer: LocalPeer) -> None:

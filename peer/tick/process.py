@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import islice
 
-from peer.core.decryption import decrypt_for_peer
 from peer.core.local_peer import LocalPeer
 from peer.core.safe_call import call_safely
 from peer.core.tick_report import TickReport
@@ -34,7 +33,7 @@ from soma_protocol.expertise import ExpertCandidate
 from soma_protocol.governance.documents import Goal
 from soma_protocol.handler import FoundInsight, Received
 from soma_protocol.mentoring import Mentorship, OnboardingDigest
-from soma_protocol.messages import Answer, Encrypted, Item, Question, Relay, load_stored_item
+from soma_protocol.messages import Answer, Item, Question, Relay, load_stored_item
 from soma_protocol.page import ALL
 
 MAX_BATCH_ITEMS = 100
@@ -165,7 +164,7 @@ def process_items(peer: LocalPeer, report: TickReport, may_continue: Callable[[]
     ready_items = iter_fair_order(peer.home.received)
     failure_count = 0
     leftover: list[UnprocessedItem] = []
-    if any(map(peer.home.received.has_unprocessed, (Question.kind, Encrypted.kind, Relay.kind))):
+    if any(map(peer.home.received.has_unprocessed, (Question.kind, Relay.kind))):
         # Indexing is slow, so it runs before the transactions that block other commands.
         peer.home.knowledge_index.update(peer.progress)
     while (
@@ -225,8 +224,6 @@ def _process_batch(
 
 def _process_item(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
     """Apply all effects of one item atomically and return the problems to report."""
-    if pending.understood and pending.kind == Encrypted.kind:
-        return _process_encrypted(peer, pending)
     if pending.understood and pending.kind == Relay.kind:
         return _process_relay(peer, pending)
     handler = get_handlers(peer).get(pending.kind) if pending.understood else None
@@ -280,32 +277,11 @@ def _process_relay(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
     return problems
 
 
-def _process_encrypted(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
-    decrypted = decrypt_for_peer(
-        peer, load_stored_item(pending.data, understood=True), pending.audience
-    )
-    if decrypted is None or decrypted.item.body is None:
-        return [
-            f"encrypted item {pending.id[:8]} from {pending.author} cannot be decrypted or decoded"
-        ]
-    item = decrypted.item
-    handler = get_handlers(peer).get(item.head.kind)
-    with peer.home.db.savepoint():
-        peer.home.attachments.set_thread(pending.id, item.head.thread or item.head.re)
-        received = Received(item, pending.audience)
-        item_effects = [] if handler is None else handler(received, HomeView(peer, received))
-        return effects.apply_effects(peer, item_effects, received, encrypted=True)
-
-
 def _record_failure(
     peer: LocalPeer, pending: UnprocessedItem, error: Exception, report: TickReport
 ) -> None:
     # Replace surrogates, which SQLite and JSON reject, so that an error text cannot end the tick.
-    description = (
-        type(error).__name__
-        if pending.kind == Encrypted.kind
-        else f"{type(error).__name__}: {error}"
-    )
+    description = f"{type(error).__name__}: {error}"
     reason = description.encode("utf-8", "replace").decode()
     report.problems.append(f"item {pending.id[:8]} failed: {reason}")
     with peer.home.transaction():

@@ -34,7 +34,12 @@ from peer.governance.secret_screening import mask_body_secrets
 from peer.governance.squads import list_own_squads, list_squads_of
 from peer.knowledge.handlers import quote_insight
 from peer.knowledge.questions import history, routing
-from peer.knowledge.questions.asking import repeat_researched_answer, store_own_answer
+from peer.knowledge.questions.asking import (
+    REFERENCE_PREFIX,
+    refer_to_remote_insight,
+    repeat_researched_answer,
+    store_own_answer,
+)
 from peer.knowledge.questions.history import QuestionHistory, QuestionLog
 from peer.knowledge.questions.lookup import find_answering_insight
 from peer.knowledge.visibility import is_external, list_reply_readers
@@ -144,10 +149,24 @@ class _FollowUp:
             insight = self._find_new_insight(question, ())
             if insight is not None and insight.item.id not in question.list_cited_ids():
                 self._store_own_answer(question, quote_insight(insight))
+        if self._may_have_remote_answer(question) and (
+            answer := refer_to_remote_insight(peer, question)
+        ):
+            self._store_own_answer(question, answer)
         if question.node.is_public and not self._is_awaiting_research(question, equivalent):
             researcher = routing.select_researcher(peer, question.body, question, self.log)
             if researcher is not None:
                 self._send(question, ALL, Research(step="assign", peer=researcher))
+
+    def _may_have_remote_answer(self, question: QuestionHistory) -> bool:
+        """Return whether to search the insights of other clusters for an own question."""
+        roster = get_authorization(self._peer).roster
+        return (
+            bool(roster and roster.linked)
+            and question.node.is_public
+            and (self._has_news or not question.answers)
+            and len(question.list_cited_ids()) < MAX_QUOTATIONS
+        )
 
     def _is_awaiting_research(
         self, question: QuestionHistory, equivalent: list[QuestionHistory]
@@ -188,7 +207,10 @@ class _FollowUp:
             ):
                 with home.transaction(durable=False):
                     home.messages.mark_read([message.row_id], self._peer.clock.wall_ms())
-            seen.add(quotation.body.insights)
+            if message.author != self._peer.address or not quotation.body.text.startswith(
+                REFERENCE_PREFIX
+            ):
+                seen.add(quotation.body.insights)
 
     def _dismiss_settled_question(self, question: QuestionHistory) -> None:
         """Mark another peer's published question as read once it needs no answer any more."""
@@ -310,7 +332,7 @@ class _FollowUp:
             Whether it was queued. A steward is never asked to approve it.
         """
         peer = self._peer
-        decision = policy.evaluate_policy(peer, [body.kind], audience)
+        decision = policy.evaluate_policy(peer, body.kind, audience)
         if decision.verdict not in ("allowed", "notice"):
             return False
         is_within_limit = policy.is_within_auto_send_limit(peer, audience)
@@ -322,7 +344,7 @@ class _FollowUp:
         options = ItemOptions(
             re=re or question.id, thread=head.thread or question.id, depth=parent_depth + 1
         )
-        item = compose_item(peer, mask_body_secrets(body), options).item
+        item = compose_item(peer, mask_body_secrets(body), options)
         due_ms = None if audience == ALL else peer.expiry_age_ms(peer.resolve_ttl_ms())
         with peer.home.transaction():
             if decision.verdict == "notice":

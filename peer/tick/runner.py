@@ -29,9 +29,11 @@ from peer.core.shared_folder import WatchdogShare
 from peer.core.task_environment import list_open_workspaces
 from peer.core.tick_report import TickReport
 from peer.delivery import pushes
+from peer.governance.admissions import expects_joiners
 from peer.health.log import PeerLog
 from peer.health.self_checks import enable_builtin_checks
 from peer.storage import Home, open_home, open_home_in, state_keys, statistics
+from peer.storage.join_files import is_joining
 from peer.storage.paths import DATABASE_FILE
 from peer.storage.problems import Problem
 from peer.tick.phases import run_locked_tick
@@ -87,17 +89,29 @@ def _run_linked_tick(peer: LocalPeer, *, wait: bool) -> TickReport:
 def _start_worker(peer: LocalPeer) -> None:
     """Start the worker process if there is work. It does not need the shared folder."""
     with suppress(HomeError):
+        if any(row.stuck or row.state == "busy" for row in peer.home.agent_sessions.list_open()):
+            from peer.sessions.registry import end_dead_sessions
+
+            end_dead_sessions(peer)  # This starts the delay of the notification about them.
         has_work = peer.settings.telegram.chat or statistics.has_task_work(peer.home.db)
         if peer.folder is not None and (
-            has_work or is_scan_due(peer) or list_open_workspaces(peer)
+            has_work or is_scan_due(peer) or _is_poll_due(peer) or list_open_workspaces(peer)
         ):
             from peer.tasks.dispatch.launcher import start_worker
 
             start_worker(peer)
-        elif peer.is_resident or statistics.list_task_roles(peer.home.db):
+        elif peer.is_resident or statistics.list_task_roles(peer.home.db) or expects_joiners(peer):
             from peer.tasks.dispatch.launcher import update_service_demand
 
             update_service_demand(peer)
+
+
+def _is_poll_due(peer: LocalPeer) -> bool:
+    if not statistics.may_use_forge(peer.home.db):
+        return False
+    from peer.scheduling.forge_schedule import is_poll_due
+
+    return is_poll_due(peer)
 
 
 def record_outage(peer: LocalPeer, text: str) -> None:
@@ -269,9 +283,9 @@ class _TickRecorder:
         # A bridge's folder may be absent, which must not look like a failed run.
         if not self.peer.identity.is_removable:
             self.monitors.ping("start")
-        if isinstance(self.peer.share, WatchdogShare):
-            self._previous_hang_callback = self.peer.share.on_fatal_stall
-            self.peer.share.on_fatal_stall = self._on_hang
+        if isinstance(self.peer.raw_share, WatchdogShare):
+            self._previous_hang_callback = self.peer.raw_share.on_fatal_stall
+            self.peer.raw_share.on_fatal_stall = self._on_hang
         return self
 
     def __exit__(
@@ -282,8 +296,8 @@ class _TickRecorder:
     ) -> None:
         if self._is_retry and isinstance(error, ShareError):
             return
-        if isinstance(self.peer.share, WatchdogShare) and not self._is_retry:
-            self.peer.share.on_fatal_stall = self._previous_hang_callback
+        if isinstance(self.peer.raw_share, WatchdogShare) and not self._is_retry:
+            self.peer.raw_share.on_fatal_stall = self._previous_hang_callback
         report = self._report
         text = (
             _escape_surrogates(str(error) or type(error).__name__)
@@ -294,7 +308,7 @@ class _TickRecorder:
             self.try_write(lambda: _begin_outage(self.peer, text, is_logged=False))
             return
         result = "halted" if report.state == "paused" else "ok"
-        if text:
+        if text or is_joining(self.peer.folder):
             result = "failed" if error else "paused"
         duration_ms = self.peer.clock.monotonic_ms() - self._started_ms
         outage = self._get_outage()

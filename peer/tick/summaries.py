@@ -7,7 +7,7 @@ from contextlib import suppress
 from peer.core import lock
 from peer.core.local_peer import LocalPeer
 from peer.delivery.summaries import fetch_summaries
-from peer.tick.presence import fetch_presence
+from peer.tick.receiving import fetch_presence
 from soma_protocol.errors import HomeError, ShareError
 
 

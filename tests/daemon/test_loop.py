@@ -27,7 +27,7 @@ from peer.mail.attachments import AttachmentSource
 from peer.stewards.halts import sign_halt
 from peer.storage import state_keys
 from soma_protocol import HOUR_MS
-from soma_protocol.messages import Alert
+from soma_protocol.messages import Alert, Insight, InsightTriggers
 from soma_registry import layout
 from soma_registry.memory import MemoryShare
 from tests.support import homes
@@ -153,6 +153,18 @@ def test_critical_alert_wakes_daemon_once_and_other_published_items_do_not(
     [_, (reason, elapsed_ms)] = harness.run_for(20 * MINUTE_MS)
     assert (reason, elapsed_ms // MINUTE_MS) == ("change", 5)
     assert harness.events[-1]["report"]["received"] == 2
+
+
+def test_lesson_of_an_error_wakes_daemon_and_other_insights_do_not(network: Network) -> None:
+    """RUN-3."""
+    set_local_time(network, "2026-11-21T07:00:00")
+    harness = LoopHarness(network)
+    rule = Insight(text='"errors":["', triggers=InsightTriggers(always=True))
+    lesson = Insight(text="Pass --fresh.", triggers=InsightTriggers(errors=("ledger is held",)))
+    harness.actions[MINUTE_MS] = partial(network.send, "scout", "all", rule)
+    harness.actions[5 * MINUTE_MS] = partial(network.send, "scout", "all", lesson)
+    [_, (reason, elapsed_ms)] = harness.run_for(20 * MINUTE_MS)
+    assert (reason, elapsed_ms // MINUTE_MS) == ("change", 5)
 
 
 def test_message_wakes_daemon_and_burst_is_batched_into_one_tick(network: Network) -> None:
@@ -290,12 +302,12 @@ def test_daemon_ignores_junk_files_and_slows_down_under_a_flood_of_them(network:
     inbox = layout.inbox_folder("core")
 
     def junk() -> None:
-        network.memory.write(f"{inbox}/x.tmp", b"junk")
+        network.files.write(f"{inbox}/x.tmp", b"junk")
         harness.notify_change()
 
     def flood(index: int) -> Callable[[], None]:
         def act() -> None:
-            network.memory.write(f"{inbox}/stranger.aaaaaaaa.{index}.page", b"junk")
+            network.files.write(f"{inbox}/stranger.aaaaaaaa.{index}.page", b"junk")
             harness.notify_change()
 
         return act
@@ -382,8 +394,8 @@ def test_daemon_retries_write_with_backoff_after_disk_full(network: Network) -> 
     full = Fault(name="full", op="place", path="peers/scout/inbox/*", times=-1)
     network.send("core", "scout", "one", full)
     harness = LoopHarness(network)
-    harness.peer.share = FaultyShare(network.memory, [full])
-    harness.actions[20_000] = lambda: setattr(harness.peer, "share", network.memory)
+    harness.peer.raw_share = FaultyShare(network.memory, [full])
+    harness.actions[20_000] = lambda: setattr(harness.peer, "raw_share", network.memory)
     ticks = harness.run_for(5 * MINUTE_MS)
     assert [reason for reason, _ in ticks][:3] == ["start", "retry", "retry"]
     assert len(ticks) <= 8
@@ -398,14 +410,16 @@ def test_late_attachment_is_downloaded_before_next_scheduled_tick(
     """ATT-2."""
     harness = LoopHarness(network)
     data = bytes(range(250)) * 40
+    ciphertext = bytearray()
     monkeypatch.setattr(download, "MAX_TICK_BYTES", 3_000)
     monkeypatch.setattr(download, "CHUNK_BYTES", 1_000)
 
     def send() -> None:
         network.send("scout", "core", "see file", files=[AttachmentSource("a", lambda: [data])])
         (blob,) = network.list_files("peers/scout/blobs")
+        ciphertext.extend(network.read_file(blob))
         network.memory.remove(blob)
-        harness.actions[60_000] = lambda: network.memory.write(blob, data)
+        harness.actions[60_000] = lambda: network.memory.write(blob, bytes(ciphertext))
 
     harness.actions[10_000] = send
     harness.run_for(300_000)
@@ -415,7 +429,7 @@ def test_late_attachment_is_downloaded_before_next_scheduled_tick(
     assert 60_000 < receiving_tick["elapsed_ms"] < 150_000
     retries = [event for event in ticks if event["report"]["fetching"]]
     assert len(retries) < 15, "retries back off while nothing arrives"
-    assert sum(event["report"]["fetched_bytes"] for event in ticks) == len(data)
+    assert sum(event["report"]["fetched_bytes"] for event in ticks) == len(ciphertext)
 
 
 def test_daemon_recovers_from_empty_mount_without_writing_to_it(network: Network) -> None:
@@ -424,9 +438,9 @@ def test_daemon_recovers_from_empty_mount_without_writing_to_it(network: Network
     harness = LoopHarness(network, scan_interval_ms=2_000)
     empty = MemoryShare()
     harness.actions |= {
-        60_000: lambda: setattr(harness.peer, "share", empty),
+        60_000: lambda: setattr(harness.peer, "raw_share", empty),
         400_000: lambda: network.send("scout", "core", "one"),
-        500_000: lambda: setattr(harness.peer, "share", network.memory),
+        500_000: lambda: setattr(harness.peer, "raw_share", network.memory),
     }
     ticks = harness.run_for(20 * MINUTE_MS)
     assert [reason for reason, _ in ticks] == ["start", "share"]

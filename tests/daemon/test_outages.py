@@ -235,7 +235,7 @@ def test_daemon_logs_a_shared_folder_hang_between_ticks_but_not_after_the_daemon
 ) -> None:
     """RUN-7."""
     core = network.peers["core"]
-    core.share = share = WatchdogShare(core.share, core.clock)
+    core.raw_share = share = WatchdogShare(core.raw_share, core.clock)
     calls: list[str] = []
 
     class HangingWaiter:

@@ -37,6 +37,12 @@ NAME = sha256(DATA).hexdigest()
 BLOB = f"peers/core/blobs/{NAME}"
 
 
+@pytest.fixture(autouse=True)
+def _use_content_as_ciphertext(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the tests choose the bytes of each blob, which are opaque to delivery."""
+    monkeypatch.setattr("peer.mail.attachments.encrypt_parts", lambda _key, parts: parts)
+
+
 def make_source(data: bytes = DATA, name: str = "data.bin") -> AttachmentSource:
     return AttachmentSource(name, lambda: [data[:100], data[100:]])
 
@@ -501,7 +507,7 @@ class TestLimits:
         }
         lost["streams"][0].pop("head", None)
         forged = peer_documents.sign_peer_document(wire.trusted(Receipt, lost), scout.signer)
-        network.memory.write(layout.receipt_path("scout", CLUSTER, "core"), forged)
+        network.files.write(layout.receipt_path("scout", CLUSTER, "core"), forged)
         send_with_files(network, DATA)
         network.tick("core")
         network.tick("core")
@@ -563,7 +569,7 @@ class TestLimits:
             item = network.forge_item("smith", str(seq), attachments=attachments)
             name, data, _ = network.forge_page("smith", "scout", [item], seq=seq, prev="0" * 64)
             if pulled:
-                network.memory.write(outbox.page_path("scout", name), data)
+                network.files.write(outbox.page_path("scout", name), data)
             else:
                 network.put_in_inbox("scout", name, data)
         send_with_files(network, DATA)
@@ -652,7 +658,7 @@ class TestLimits:
     ) -> None:
         """ATT-1."""
         network = make_network()
-        monkeypatch.setattr("soma_protocol.limits.blob_bytes_max", 1_000)
+        monkeypatch.setattr("peer.mail.attachments.MAX_FILE_BYTES", 1_000)
         with pytest.raises(UsageError, match="larger"):
             send_with_files(network, DATA)
         with pytest.raises(UsageError, match=r"\b17\b.*\b16\b"):

@@ -192,7 +192,7 @@ def _junk_in_folders() -> Scenario:
     nodes["smith.abcdefgh.1.page"] = {"a": b""}
     nodes["nobody.abcdefgh.1.page"] = b"{}"
     network.memory.remove("peers/scout/outbox")
-    network.memory.write("peers/scout/outbox", b"")
+    network.files.write("peers/scout/outbox", b"")
     return Scenario(network, "scout", _make_tick_action("scout"))
 
 

@@ -48,7 +48,7 @@ def test_replayed_page_only_causes_a_new_receipt() -> None:
     assert _list_answers(network, "core") == ["answer"]
     number = network.read_receipt("scout", "core")["seq"]
     for replays in range(1, 4):
-        network.memory.write(path, page)
+        network.files.write(path, page)
         report = network.tick("scout")
         assert (report.received, report.processed, report.quarantined) == (0, 0, 0)
         assert network.read_receipt("scout", "core")["seq"] == number + replays
@@ -64,7 +64,7 @@ def test_page_copied_to_another_sequence_number_is_rejected() -> None:
     network.send("core", "scout", "one")
     [path] = network.list_files("peers/scout/inbox")
     for other in (2, 17, 10**15):
-        network.memory.write(path.replace(".1.page", f".{other}.page"), network.read_file(path))
+        network.files.write(path.replace(".1.page", f".{other}.page"), network.read_file(path))
     network.tick("scout")
     assert network.processed("scout") == ["core: one"]
     assert network.quarantined("scout") == [
@@ -158,7 +158,7 @@ def test_replayed_receipt_acknowledges_nothing() -> None:
     network.send("core", "scout", "two")
     network.run_rounds(2)
     assert network.count_open_pages("core", "scout") == 0
-    network.memory.write(path, old)
+    network.files.write(path, old)
     network.send("core", "scout", "three")
     network.tick("core")
     assert network.count_open_pages("core", "scout") == 1, "the old receipt closes nothing"
@@ -185,7 +185,7 @@ def test_heartbeat_and_receipt_from_before_a_home_repair_are_ignored() -> None:
     network.run_rounds(2)
     network.send("core", "scout", "two")
     network.memory.write(layout.heartbeat_path("scout"), heartbeat)
-    network.memory.write(layout.receipt_path("scout", network.cluster, "core"), receipt)
+    network.files.write(layout.receipt_path("scout", network.cluster, "core"), receipt)
     before = homes.get_neighbours(network.peers["core"])["scout"]
     network.tick("core")
     assert homes.get_neighbours(network.peers["core"])["scout"].seq == before.seq
@@ -209,7 +209,7 @@ def test_late_receipt_from_before_recipients_home_repair_does_not_stop_resending
     network.tick("scout")
     network.tick("core")
     for _ in range(3):
-        network.memory.write(path, delayed_receipt)
+        network.files.write(path, delayed_receipt)
         network.tick("core")
     assert network.count_open_pages("core", "scout") == 1
     network.run_rounds(3)

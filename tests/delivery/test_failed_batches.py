@@ -63,8 +63,9 @@ def test_damaged_attachment_is_uploaded_again_after_a_dropped_batch() -> None:
     network = make_network()
     network.send("core", "scout", "hello", files=[AttachmentSource("a.txt", lambda: [b"intact"])])
     (blob,) = network.list_files("peers/core/blobs")
-    network.memory.write(blob, b"broken")
+    intact = network.read_file(blob)
+    network.memory.write(blob, bytes(len(intact)))
     network.tick("scout")
     tick_with_failing_batches(network)
     network.tick("core")
-    assert network.read_file(blob) == b"intact"
+    assert network.read_file(blob) == intact

@@ -198,7 +198,7 @@ def test_forgery_that_overwrites_a_message_only_delays_it(
     network = make_network("core", "scout", "smith")
     network.send("core", "scout", "true")
     [path] = network.list_files("peers/scout/inbox")
-    network.memory.write(path, forge(network)[1])
+    network.files.write(path, forge(network)[1])
     network.run_rounds(4)
     assert network.processed("scout") == ["core: true"]
     assert network.count_open_pages("core", "scout") == 0
@@ -298,7 +298,7 @@ def test_heartbeat_signed_with_another_key_is_quarantined() -> None:
 def test_heartbeat_copied_to_another_peers_folder_is_rejected() -> None:
     """HB-4, PAGE-15."""
     network = make_network("core", "scout", "smith")
-    network.memory.write(
+    network.files.write(
         layout.heartbeat_path("core"), network.read_file(layout.heartbeat_path("smith"))
     )
     network.tick("scout")
@@ -335,13 +335,13 @@ def test_forged_files_in_own_folders_do_not_make_peer_think_it_was_cloned() -> N
         network.read_file(layout.heartbeat_path("smith")),
     ):
         network.memory.write(layout.heartbeat_path("core"), data)
-        network.memory.write(f"peers/core/outbox/feed/{epoch8}.7.page", data)
-        network.memory.write(f"peers/scout/inbox/core.{epoch8}.7.page", data)
+        network.files.write(f"peers/core/outbox/feed/{epoch8}.7.page", data)
+        network.files.write(f"peers/scout/inbox/core.{epoch8}.7.page", data)
         network.send("core", "scout", f"{len(data)}")
         network.send("core", "all", make_insight(f"{len(data)}"))
         assert network.tick("core").state == "idle"
     for forged in (_wrong_signature_for_key, _zero_signature):
-        network.memory.write(f"peers/core/outbox/feed/{epoch8}.99.page", forged(network)[1])
+        network.files.write(f"peers/core/outbox/feed/{epoch8}.99.page", forged(network)[1])
         assert network.tick("core").state == "idle"
     network.run_rounds(3)
     assert len(network.processed("scout")) == 10
@@ -355,8 +355,8 @@ def test_renumbered_copy_of_own_page_does_not_make_peer_think_it_was_cloned() ->
     network.send("core", "scout", "one")
     feed = network.list_files("peers/core/outbox/feed")[0]
     message = network.list_files("peers/scout/inbox")[0]
-    network.memory.write(feed.replace(".1.page", ".50.page"), network.read_file(feed))
-    network.memory.write(message.replace(".1.page", ".50.page"), network.read_file(message))
+    network.files.write(feed.replace(".1.page", ".50.page"), network.read_file(feed))
+    network.files.write(message.replace(".1.page", ".50.page"), network.read_file(message))
     assert network.tick("core").state == "idle"
     network.send("core", "scout", "two")
     network.run_rounds(2)
@@ -394,7 +394,7 @@ def test_receipt_signed_with_another_key_does_not_stop_resending(forger: str) ->
     network.memory.remove(path)
     network.memory.make_folder("peers/scout/receipts/lab.eu")
     receipt_path = layout.receipt_path("scout", CLUSTER, "core")
-    network.memory.write(receipt_path, peer_documents.sign_peer_document(receipt, signer))
+    network.files.write(receipt_path, peer_documents.sign_peer_document(receipt, signer))
     network.tick("core")
     assert network.count_open_pages("core", "scout") == 1
     assert network.quarantine_rules("core") == {"RCPT-4"}
@@ -408,7 +408,7 @@ def test_receipt_for_another_author_does_not_stop_resending() -> None:
     network.send("smith", "scout", "one")
     network.run_rounds()
     network.send("core", "scout", "one")
-    network.memory.write(
+    network.files.write(
         layout.receipt_path("scout", CLUSTER, "core"),
         network.read_file(layout.receipt_path("scout", CLUSTER, "smith")),
     )
@@ -423,7 +423,7 @@ def test_receipt_for_pages_never_sent_stops_delivery_only_to_that_recipient() ->
     receipt = _build_false_receipt(network, "scout", "core", 5)
     network.memory.make_folder("peers/scout/receipts/lab.eu")
     receipt_path = layout.receipt_path("scout", CLUSTER, "core")
-    network.memory.write(
+    network.files.write(
         receipt_path, peer_documents.sign_peer_document(receipt, network.peers["scout"].signer)
     )
     assert network.send("core", "scout", "one").state == "queued"
@@ -448,7 +448,7 @@ def test_receipt_with_wrong_page_hash_acknowledges_nothing() -> None:
     receipt = _build_false_receipt(network, "scout", "core", 1)
     network.memory.make_folder("peers/scout/receipts/lab.eu")
     receipt_path = layout.receipt_path("scout", CLUSTER, "core")
-    network.memory.write(
+    network.files.write(
         receipt_path, peer_documents.sign_peer_document(receipt, network.peers["scout"].signer)
     )
     network.tick("core")
@@ -493,7 +493,7 @@ def test_steward_document_signed_with_a_peer_key_is_quarantined(
 ) -> None:
     """AUTH-8, HALT-8."""
     network = make_network("core", "scout", "smith")
-    network.memory.write(path, forge(network))
+    network.files.write(path, forge(network))
     reports = network.run_rounds(2)
     assert {report.state for report in reports} == {"idle"}
     assert network.quarantine_rules("scout") == {"AUTH-4"}
@@ -528,9 +528,13 @@ def test_ticks_fail_while_shared_folder_has_identity_file_of_another_network() -
     assert network.processed("scout") == ["core: one"]
 
 
-def test_broadcast_signed_with_new_key_is_accepted_once_the_new_roster_arrives() -> None:
-    """PAGE-11."""
-    network = make_network()
+@pytest.mark.parametrize("encrypted", [True, False])
+def test_broadcast_signed_with_new_key_is_accepted_once_the_new_roster_arrives(
+    encrypted: bool,
+) -> None:
+    """PAGE-11, CRYPT-6."""
+    network = Network(encrypted=encrypted)
+    network.run_rounds(2)
     network.send("core", "all", make_insight("old"))
     old_heartbeat = network.read_file(layout.heartbeat_path("core"))
     roster = network.rekey("core")
@@ -539,7 +543,8 @@ def test_broadcast_signed_with_new_key_is_accepted_once_the_new_roster_arrives()
     new_heartbeat = network.read_file(layout.heartbeat_path("core"))
     network.memory.write(layout.heartbeat_path("core"), old_heartbeat)
     network.tick("scout", hide_path(get_document_path(roster)))
-    assert network.quarantine_rules("scout") == {"PAGE-11"}
+    assert network.quarantine_rules("scout") == (set() if encrypted else {"PAGE-11"})
+    assert "core: new" not in network.processed("scout")
     network.memory.write(layout.heartbeat_path("core"), new_heartbeat)
     network.run_rounds(5)
     assert network.processed("scout") == ["core: new", "core: old"]

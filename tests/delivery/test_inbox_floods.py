@@ -30,8 +30,10 @@ DIGITS = str.maketrans("0189", "abcd")  # These digits are not valid in an epoch
 
 def flood_inbox(network: Network, count: int, data: bytes = b"torn", author: str = "aaa") -> None:
     """Add files with page names that sort before all genuine ones."""
-    nodes = network.memory.get_folder_nodes(layout.inbox_folder("scout"))
-    nodes.update({f"{author}.abcdefgh.{index}.page": data for index in range(1, count + 1)})
+    network.plant_files(
+        layout.inbox_folder("scout"),
+        {f"{author}.abcdefgh.{index}.page": data for index in range(1, count + 1)},
+    )
 
 
 def count_inbox_files(network: Network) -> int:
@@ -306,5 +308,5 @@ def test_peer_detects_its_clone_despite_junk_flood_in_its_broadcast_folder(
         "a page with the right size need not be read"
     )
     name, data, _ = network.forge_page("core", "all", seq=2, prev="0" * 64)
-    network.memory.write(outbox.page_path(None, name), data)
+    network.files.write(outbox.page_path(None, name), data)
     assert network.tick("core").state == "paused"

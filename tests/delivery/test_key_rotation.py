@@ -391,7 +391,7 @@ def test_receipt_signed_with_a_retired_key_does_not_stop_resending() -> None:
             streams=(entry,),
         )
         path = layout.receipt_path("scout", CLUSTER, "core")
-        network.memory.write(path, peer_documents.sign_peer_document(forged, signer))
+        network.files.write(path, peer_documents.sign_peer_document(forged, signer))
         network.run_rounds(only=["core"])
         assert network.count_open_pages("core", "scout") == open_pages
 

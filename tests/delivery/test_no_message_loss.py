@@ -96,7 +96,7 @@ def test_send_to_a_hung_share_times_out_and_queues_the_message(
         thawed.wait(20)
 
     share = FaultyShare(network.memory, [slow], sleep=freeze)
-    core.share = share
+    core.raw_share = share
     core.last_polled_ms = {}
     assert send_items(core, ["scout"], [Note(text="kept")]).state == "queued"
     assert len(share.calls) == 1
@@ -109,7 +109,7 @@ def test_send_to_a_hung_share_times_out_and_queues_the_message(
         "the hint is reset after a send, even a failed one"
     )
     thawed.set()
-    core.share = network.memory
+    core.raw_share = network.memory
     network.run_rounds(2)
     assert network.processed("scout") == ["core: kept"]
 
@@ -127,7 +127,7 @@ def test_send_to_a_hung_share_times_out_even_if_cached_files_are_still_readable(
     def freeze(seconds: float) -> None:
         thawed.wait(20)
 
-    core.share = FaultyShare(network.memory, [slow], sleep=freeze)
+    core.raw_share = FaultyShare(network.memory, [slow], sleep=freeze)
     core.call_with_timeout = call_with_timeout
     core.last_polled_ms = {}
     assert send_items(core, ["scout"], [Note(text="kept")]).state == "queued"
@@ -158,7 +158,7 @@ def test_empty_mount_point_is_unavailable_and_unrelated_folder_is_wrong_share() 
     for name in list(empty.memory.get_folder_nodes("")):
         empty.memory.remove(name)
     core = network.peers["core"]
-    core.share = empty.memory
+    core.raw_share = empty.memory
     core.last_polled_ms.clear()
     assert send_items(core, ["scout"], [Note(text="x")]).state == "queued"
     with pytest.raises(ShareUnavailableError):
@@ -175,7 +175,7 @@ def test_send_writes_nothing_to_a_mount_point_that_just_became_empty() -> None:
     empty = MemoryShare()
     core = network.peers["core"]
     network.send("core", "scout", "one")
-    core.share = empty
+    core.raw_share = empty
     assert send_items(core, ["scout"], [Note(text="two")]).state == "queued"
     assert empty.list_names("", 10) == []
 
@@ -188,19 +188,19 @@ def test_shared_folder_of_another_network_raises_and_is_not_modified() -> None:
     other.send("core", "scout", "not yours")
     files = other.list_files()
     core = network.peers["core"]
-    core.share = other.memory
+    core.raw_share = other.memory
     core.last_polled_ms.clear()
     with pytest.raises(WrongShareError) as raised:
         send_items(core, ["scout"], [Note(text="x")])
     assert raised.value.exit_code == 5
     with pytest.raises(WrongShareError):
         network.tick_on_share("core", other.memory)
-    network.peers["scout"].share = other.memory
+    network.peers["scout"].raw_share = other.memory
     with pytest.raises(WrongShareError):
         network.tick_on_share("scout", other.memory)
     assert other.list_files() == files
     assert before != files
-    core.share = network.memory
+    core.raw_share = network.memory
     network.run_rounds(2)
     assert network.processed("scout") == []
     assert network.count_queued_items("core", "scout") == 0
@@ -249,7 +249,7 @@ def test_deleted_or_truncated_page_is_rewritten_byte_for_byte() -> None:
         network.memory.remove(path)
         network.tick("core")
         assert network.read_file(path) == first
-    network.memory.write(path, first[:-7])
+    network.files.write(path, first[:-7])
     network.tick("core")
     assert network.read_file(path) == first
     network.run_rounds(2)
@@ -276,7 +276,7 @@ def test_missing_or_truncated_broadcast_page_is_rewritten() -> None:
     files = network.list_files("peers/core/outbox/feed")
     originals = {path: network.read_file(path) for path in files}
     network.memory.remove(files[0])
-    network.memory.write(files[1], originals[files[1]][:-1])
+    network.files.write(files[1], originals[files[1]][:-1])
     network.tick("core")
     assert {path: network.read_file(path) for path in files} == originals
     network.run_rounds(2)
@@ -291,7 +291,7 @@ def test_corrupt_broadcast_page_of_the_same_size_is_rewritten() -> None:
         network.send("core", "all", make_insight(f"number {number}"))
     network.clock.advance(1000)
     for path in network.list_files("peers/core/outbox/feed")[10:]:
-        network.memory.write(path, b"x" * len(network.read_file(path)))
+        network.files.write(path, b"x" * len(network.read_file(path)))
     network.run_rounds(7)
     assert len(network.processed("scout")) == 20
     assert network.record_round_writes() == []
@@ -355,7 +355,7 @@ def test_congested_inbox_slows_sending_but_does_not_block_delivery() -> None:
     """SEND-4."""
     network = make_network()
     for number in range(1_000):
-        network.memory.write(f"peers/scout/inbox/{number}", b"")
+        network.files.write(f"peers/scout/inbox/{number}", b"")
     states = [network.send("core", "scout", f"{number:02}").state for number in range(20)]
     assert states == ["delivered"] * 16 + ["queued"] * 4
     assert {row.details["reason"] for row in list_pending_messages(network.peers["core"])[16:]} == {
@@ -692,7 +692,7 @@ def test_attacker_acting_during_crashing_ticks_causes_no_loss_or_duplicates(seed
         audience = rng.choice([*others, "all"])
         peer = network.peers[author]
         share = TamperedShare(network, attacker, rng)
-        peer.share = share
+        peer.raw_share = share
         try:
             if rng.random() < 0.5:
                 for name in others if audience == "all" else [audience]:
@@ -709,7 +709,7 @@ def test_attacker_acting_during_crashing_ticks_causes_no_loss_or_duplicates(seed
         except (ShareError, Killed):
             network.restart(author)
         finally:
-            network.peers[author].share = network.memory
+            network.peers[author].raw_share = network.memory
     network.run_rounds(3)
     assert network.run_until_idle(10 + ROUNDS // 30)
     for name in names:

@@ -31,12 +31,11 @@ def flood_outbox(
 ) -> list[str]:
     """Fill core's outbox with pages that it signed but stored under the wrong names."""
     epoch8 = epoch8 or homes.get_epoch(network.peers["core"])[:8]
-    nodes = network.memory.get_folder_nodes(
-        "peers/core/outbox/" + ("feed" if recipient is None else f"mail/{recipient}")
-    )
+    folder = outbox.outbox_folder("core", recipient)
+    nodes = network.memory.get_folder_nodes(folder)
     for seq in range(2, count + 2):
         _, data, _ = network.forge_page("core", "all", [], seq=seq + 5_000, prev="0" * 64)
-        nodes[f"{epoch8}.{seq}.page"] = data
+        network.files.write(f"{folder}/{epoch8}.{seq}.page", data)
     return [name for name in nodes if name.startswith(epoch8)]
 
 
@@ -46,7 +45,7 @@ def announce_feed_head(network: Network, seq: int) -> None:
     path = layout.heartbeat_path("core")
     heartbeat = verify_heartbeat(network.read_file(path), core.identity.network, core.address)
     head = FeedHead(epoch=homes.get_epoch(core), seq=seq, hash="f" * 64)
-    network.memory.write(
+    network.files.write(
         path, peer_documents.sign_peer_document(replace(heartbeat, seq=999, feed=head), core.signer)
     )
 
@@ -91,7 +90,7 @@ def test_invalid_broadcast_pages_are_reread_a_few_per_tick_until_repaired() -> N
     assert len(network.quarantined("scout")) == 100
     core = network.peers["core"]
     name, data, _ = network.forge_page("core", "all", ["repaired"], seq=77, prev="1" * 64)
-    network.memory.write(outbox.page_path(None, name), data)
+    network.files.write(outbox.page_path(None, name), data)
     for _ in range(20):
         assert len(record_reads(network)) <= 6
     assert homes.filter_received_pages(network.peers["scout"], core.address, "all", [(name[1], 77)])

@@ -158,7 +158,7 @@ def test_page_fetched_from_senders_outbox_is_rejected_if_meant_for_another_peer(
     [smith_path] = network.list_files("peers/core/outbox/mail/smith")
     data = network.read_file(smith_path)
     [scout_path] = network.list_files(MAIL)
-    network.memory.write(scout_path, data)
+    network.files.write(scout_path, data)
     network.tick("scout")
     assert network.processed("scout") == []
     assert network.quarantined("scout") == [("PAGE-10", scout_path)]

@@ -50,6 +50,8 @@ IMMEDIATE_RULES = {"special": "PAGE-13", "folder": "PAGE-13", "oversized": "PAGE
 
 def _put_junk(network: Network, path: str, junk: Junk) -> None:
     folder, _, name = path.rpartition("/")
+    if isinstance(junk, bytes):
+        junk = network.files.encode(path, junk)
     network.memory.get_folder_nodes(folder)[name] = (
         junk if not isinstance(junk, dict) else dict(junk)
     )
@@ -103,14 +105,14 @@ def test_partially_written_message_is_accepted_once_complete(length: int) -> Non
     network.send("core", "scout", "slowly written")
     [path] = network.list_files("peers/scout/inbox")
     complete = network.read_file(path)
-    network.memory.write(path, complete[:length])
+    network.files.write(path, complete[:length])
     report = network.tick("scout")
     assert (report.quarantined, network.quarantined("scout")) == (0, [])
     assert network.read_file(path) == complete[:length]
-    network.memory.write(path, complete[: length + 50])
+    network.files.write(path, complete[: length + 50])
     network.tick("scout")
     assert network.quarantined("scout") == [], "a growing file is not quarantined"
-    network.memory.write(path, complete)
+    network.files.write(path, complete)
     network.tick("scout")
     assert network.processed("scout") == ["core: slowly written"]
     assert network.quarantined("scout") == []
@@ -123,11 +125,11 @@ def test_partially_written_broadcast_page_is_not_reported_as_damaged() -> None:
     network.send("core", "all", make_insight("slowly written"))
     [path] = network.list_files("peers/core/outbox/feed")
     complete = network.read_file(path)
-    network.memory.write(path, complete[:300])
+    network.files.write(path, complete[:300])
     network.tick("scout")
     assert network.quarantined("scout") == []
     assert homes.list_damaged(network.peers["scout"]) == []
-    network.memory.write(path, complete)
+    network.files.write(path, complete)
     network.tick("scout")
     assert network.processed("scout") == ["core: slowly written"]
 
@@ -320,8 +322,9 @@ def test_junk_flood_does_not_evict_a_failed_message_from_the_quarantine(
     with monkeypatch.context() as patch:
         patch.setitem(routing.HANDLERS, "note", fail)
         network.run_rounds(4)
-    nodes = network.memory.get_folder_nodes("peers/scout/inbox")
-    nodes.update({f"nobody.abcdefgh.{number}.page": b"{}" for number in range(1, 101)})
+    network.plant_files(
+        "peers/scout/inbox", {f"nobody.abcdefgh.{number}.page": b"{}" for number in range(1, 101)}
+    )
     network.run_rounds(3)
     assert "ACT-3" in network.quarantine_rules("scout")
 
@@ -330,7 +333,9 @@ def test_flood_of_pages_from_a_non_member_is_cleared_in_one_tick() -> None:
     """PAGE-15."""
     network = make_network()
     nodes = network.memory.get_folder_nodes("peers/scout/inbox")
-    nodes.update({f"nobody.abcdefgh.{number}.page": b"{}" for number in range(1, 501)})
+    network.plant_files(
+        "peers/scout/inbox", {f"nobody.abcdefgh.{number}.page": b"{}" for number in range(1, 501)}
+    )
     network.send("core", "scout", "one")
     network.tick("scout")
     assert network.processed("scout") == ["core: one"]

@@ -40,6 +40,12 @@ pytestmark = [
 ]
 
 
+@pytest.fixture(autouse=True)
+def _use_content_as_ciphertext(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the tests choose the bytes of each blob, which are opaque to delivery."""
+    monkeypatch.setattr("peer.mail.attachments.encrypt_parts", lambda _key, parts: parts)
+
+
 @pytest.fixture
 def network(tmp_path: Path) -> Iterator[FolderNetwork]:
     network = FolderNetwork(tmp_path)

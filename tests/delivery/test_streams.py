@@ -25,7 +25,7 @@ def _forge_heartbeat(network: Network, name: str, **fields: object) -> None:
         seq = homes.get_value(peer, state_keys.HEARTBEAT_SEQ) + 1
         homes.set_value(peer, state_keys.HEARTBEAT_SEQ, seq)
     heartbeat = replace(build_heartbeat(peer, "idle", seq, False), **fields)  # type: ignore[arg-type]
-    network.memory.write(
+    network.files.write(
         layout.heartbeat_path(name), peer_documents.sign_peer_document(heartbeat, peer.signer)
     )
 
@@ -241,7 +241,7 @@ def test_broadcasts_are_blocked_if_authors_heartbeat_contradicts_a_received_page
     name, data, digest = network.forge_page(
         "core", "all", [network.forge_item("core", make_insight("for smith"))]
     )
-    network.memory.write(f"{layout.feed_folder('core')}/{layout.outbox_file_name(name)}", data)
+    network.files.write(f"{layout.feed_folder('core')}/{layout.outbox_file_name(name)}", data)
     head = FeedHead(epoch=homes.get_epoch(core), seq=1, hash=digest)
     _forge_heartbeat(network, "core", feed=head)
     network.tick("smith")
@@ -270,7 +270,7 @@ def test_author_showing_readers_different_broadcasts_is_detected_through_heartbe
     for _ in range(12):
         network.clock.advance(60_000)
         for reader, (name, data, digest) in versions.items():
-            network.memory.write(
+            network.files.write(
                 f"{layout.feed_folder('core')}/{layout.outbox_file_name(name)}", data
             )
             head = FeedHead(epoch=homes.get_epoch(core), seq=1, hash=digest)
@@ -313,7 +313,7 @@ def test_broadcast_page_that_contradicts_its_authors_heartbeat_is_rejected() -> 
     name, data, _ = network.forge_page(
         "core", "all", [network.forge_item("core", make_insight("other"))]
     )
-    network.memory.write(f"{layout.feed_folder('core')}/{layout.outbox_file_name(name)}", data)
+    network.files.write(f"{layout.feed_folder('core')}/{layout.outbox_file_name(name)}", data)
     network.tick("scout")
     assert network.processed("scout") == []
     assert any(key.startswith("forked_stream:core@") for key in network.problem_keys("scout"))
@@ -343,7 +343,7 @@ def test_receipt_for_broadcasts_lists_only_damaged_pages() -> None:
         path: network.read_file(path) for path in network.list_files("peers/core/outbox/feed")
     }
     broken = network.list_files("peers/core/outbox/feed")[1]
-    network.memory.write(broken, b"x" * len(originals[broken]))
+    network.files.write(broken, b"x" * len(originals[broken]))
     network.tick("scout")
     network.tick("scout")  # The second read confirms the damage.
     [entry] = [

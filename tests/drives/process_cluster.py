@@ -187,7 +187,7 @@ class ProcessCluster:
     def open_peer(self, name: str) -> LocalPeer:
         """Open a peer with a wrapper that records its calls to the shared folder."""
         peer = open_peer(*select_identity(str(self.cli.home), "peers", name, None))
-        peer.share = FaultyShare(peer.share, [])
+        peer.raw_share = FaultyShare(peer.raw_share, [])
         return peer
 
     def inspect_peer(self, name: str, query: Callable[[LocalPeer], T]) -> T:
@@ -242,8 +242,8 @@ class ProcessCluster:
             report = self._retry(partial(run_tick, peer))
             durations_ms.append((time.monotonic() - started) * 1000)
             assert (report.received, report.processed, report.quarantined) == (0, 0, 0)
-            assert isinstance(peer.share, FaultyShare)
-            calls.append(len(peer.share.calls))
+            assert isinstance(peer.raw_share, FaultyShare)
+            calls.append(len(peer.raw_share.calls))
             peer.home.close()
         started = time.monotonic()
         replace(self.cli, warm=False).run(("tick", "--as", FIVE_PEERS[0]))

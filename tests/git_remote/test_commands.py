@@ -25,6 +25,7 @@ from tests.support.servers.git_servers import HttpsGitServer, SshGitServer
 
 pytestmark = pytest.mark.integration
 
+LIST_OBJECTS = ("rev-list", "--objects", "--all")
 INSIGHT = "Harbour cranes stop at wind force seven."
 
 
@@ -150,16 +151,27 @@ def test_repair_restores_a_deleted_ref(team: GitTeam, https_server, has_mirror: 
     assert list_texts(team.scout) == ["unread"]
 
 
+def find_newest_feed_page(server, author: str) -> bytes:
+    """Return the git object id of the page that an author has just published."""
+    lines = server.run_git(*LIST_OBJECTS).splitlines()
+    pages = [line.split() for line in lines if f"{author}/outbox/feed/".encode() in line]
+    object_id: bytes = max(
+        (page for page in pages if page[1].endswith(b".page")), key=lambda page: page[1]
+    )[0]
+    return object_id
+
+
 def test_queued_erasure_leaves_the_history_and_the_mirrors(team: GitTeam, https_server) -> None:
     """GIT-8."""
     (mirror,) = team.kay.home.glob("git/*/mirror")
 
     def find_copies() -> list[bool]:
-        command = ["git", f"--git-dir={mirror}", "cat-file", "--batch-all-objects", "--batch"]
-        stores = (https_server.run_git("log", "-p", "--all"), subprocess.check_output(command))
-        return [INSIGHT.encode() in content for content in stores]
+        command = ["git", f"--git-dir={mirror}", "cat-file", "--batch-all-objects", "--batch-check"]
+        stores = (https_server.run_git(*LIST_OBJECTS), subprocess.check_output(command))
+        return [page in listing for listing in stores]
 
     (item_id,) = team.scout("knowledge", "add", INSIGHT, "--json").json["ids"]
+    page = find_newest_feed_page(https_server, "scout")
     team.kay("tick")
     https_server.is_down = True
     assert team.scout("message", "erase", item_id, "--json").json["share"] == "queued"
@@ -175,10 +187,11 @@ def test_erase_reports_history_that_the_host_keeps(tmp_path: Path, https_server)
     kay("init", f"{https_server.create_repository()}#refs/heads/team", *INIT_OPTIONS)
     https_server.run_git("config", "receive.denyNonFastForwards", "true")
     (item_id,) = kay("knowledge", "add", INSIGHT, "--json").json["ids"]
+    page = find_newest_feed_page(https_server, "kay")
     assert kay("message", "erase", item_id, "--json", code=6).json["state"] == "in_history"
     https_server.run_git("config", "receive.denyNonFastForwards", "false")
     assert kay("message", "erase", item_id, "--json").json["history"] == "truncated"
-    assert INSIGHT.encode() not in https_server.run_git("log", "-p", "--all")
+    assert page not in https_server.run_git(*LIST_OBJECTS)
 
 
 def test_large_attachment_arrives_and_its_ref_is_deleted(team: GitTeam, https_server) -> None:

@@ -9,8 +9,8 @@ import pytest
 
 from peer.health import alerts
 from peer.simulation.drive import Killed
-from peer.stewards import decisions
 from peer.stewards.halts import sign_halt
+from peer.stewards.requests import list_approval_requests
 from peer.views.action_items import list_action_items
 from soma_protocol import canonical
 from soma_protocol.governance.documents import Budget, Rule
@@ -174,7 +174,7 @@ def test_alert_blocked_by_policy_goes_to_the_steward_without_an_approval_request
         harness.network.run_rounds(2)
         harness.run_rounds(3, SLOW)
         assert harness.alerts == []
-        assert decisions.list_approval_requests(harness.network.peers["core"]) == []
+        assert list_approval_requests(harness.network.peers["core"]) == []
         assert harness.list_problems("core") == [("critical", SLOW.text)]
         assert harness.list_problems() == []
         assert [text for _, text in harness.list_problems("kay")] == [f"core: {SLOW.text}"]

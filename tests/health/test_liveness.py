@@ -12,9 +12,10 @@ from peer.membership.join import leave_network
 from peer.stewards.delegation import revoke_key
 from peer.stewards.halts import sign_halt, sign_resume
 from peer.storage import state_keys
-from soma_protocol import HOUR_MS, peer_documents
+from soma_protocol import HOUR_MS
 from soma_registry import layout
 from tests.support import homes
+from tests.support.heartbeats import sign_heartbeat
 from tests.support.network import (
     CLUSTER,
     DAY_MS,
@@ -88,9 +89,9 @@ def test_wrong_timestamp_in_heartbeat_does_not_affect_liveness() -> None:
             seq = homes.get_value(scout, state_keys.HEARTBEAT_SEQ) + 1
             homes.set_value(scout, state_keys.HEARTBEAT_SEQ, seq)
         heartbeat = replace(build_heartbeat(scout, "idle", seq, False), at=timestamp_ms)
-        network.memory.write(
+        network.files.write(
             layout.heartbeat_path("scout"),
-            peer_documents.sign_peer_document(heartbeat, scout.signer),
+            sign_heartbeat(scout, heartbeat),
         )
         network.run_rounds(1, hours=6, only=["core"])
         assert network.neighbour_states("core") == {"scout": "alive"}
@@ -270,9 +271,9 @@ def test_revoked_neighbour_is_reported_once_and_recovers_with_new_key() -> None:
     revoke_key(network.signing, scout.signer.key, CLUSTER, "stolen")
     for number in range(6):
         heartbeat = build_heartbeat(scout, "idle", 100 + number, False)
-        network.memory.write(
+        network.files.write(
             layout.heartbeat_path("scout"),
-            peer_documents.sign_peer_document(heartbeat, scout.signer),
+            sign_heartbeat(scout, heartbeat),
         )
         reports.append(network.run_rounds(1, only=["core", "smith"])[0])
     assert [len(report.problems) for report in reports] == [1, 0, 0, 0, 0, 0]
@@ -317,9 +318,7 @@ def test_silent_peer_is_declared_dead_even_if_its_heartbeat_claimed_it_was_halte
     network = make_network("core", "scout", "smith")
     scout = network.peers["scout"]
     heartbeat = replace(build_heartbeat(scout, "idle", 99, True), halted=True)
-    network.memory.write(
-        layout.heartbeat_path("scout"), peer_documents.sign_peer_document(heartbeat, scout.signer)
-    )
+    network.files.write(layout.heartbeat_path("scout"), sign_heartbeat(scout, heartbeat))
     for _ in range(8):
         network.run_rounds(1, only=["core", "smith"])
     assert network.neighbour_states("core")["scout"] == "dead"

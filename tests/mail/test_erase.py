@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer.mail.attachments import AttachmentSource
+from peer.mail.attachments import AttachmentSource, store_attachments
 from peer.mail.erase import erase_item
 from peer.mail.mailbox import Mailbox
 from peer.mail.save_attachments import save_attachments
@@ -130,10 +130,9 @@ def test_erasing_deletes_attachments_unless_another_message_uses_them(tmp_path: 
     assert isinstance(scout.blobs, MemoryBlobStore)
     assert len(network.list_files("peers/core/blobs")) == len(core.blobs.files) == 2
     erase_item(core, published)
-    assert [network.read_file(path) for path in network.list_files("peers/core/blobs")] == [
-        b"a map"
-    ]
-    assert list(core.blobs.files.values()) == [b"a map"]
+    [remaining] = network.list_files("peers/core/blobs")
+    assert list(core.blobs.files.values()) == [network.read_file(remaining)]
+    assert list(core.blobs.files) == [store_attachments(core, files[1:])[0].sha256]
     network.run_rounds(2)
     assert find_secret(network) == []
     assert network.list_files("peers/core/blobs") == []
@@ -219,7 +218,7 @@ def test_broadcast_blanked_by_a_third_party_is_restored_by_its_author() -> None:
     network.tick("core")
     path = network.list_files(layout.feed_folder("core"))[1]
     page = canonical.decode(network.read_file(path))
-    network.memory.write(path, canonical.encode(page | {"items": [None]}))
+    network.files.write(path, canonical.encode(page | {"items": [None]}))
     network.run_rounds(3)
     assert f"core: {SECRET}" in network.processed("scout")
     assert network.quarantine_rules("scout") == set()
@@ -253,7 +252,7 @@ def test_erased_item_is_not_stored_when_sync_tool_restores_old_page() -> None:
     old = network.read_file(path)
     erase_item(network.peers["core"], secret)
     network.run_rounds(1, only=["core", "scout"])
-    network.memory.write(path, old)
+    network.files.write(path, old)
     network.tick("smith")
     network.run_rounds(1)
     network.run_rounds(1)
@@ -268,7 +267,7 @@ def test_author_rewrites_damaged_or_missing_page_without_erased_item() -> None:
     path = network.list_files(layout.feed_folder("core"))[1]
     erase_item(network.peers["core"], secret)
     for damage in (b"", b"{}"):
-        network.memory.write(path, damage)
+        network.files.write(path, damage)
         network.tick("core")
         assert b"null" in network.read_file(path)
     network.memory.remove(path)
@@ -490,10 +489,10 @@ def test_item_erased_while_queued_is_never_written_to_shared_folder() -> None:
     write = network.memory.write
 
     def watching(path: str, data: bytes) -> None:
-        written.append(data)
         write(path, data)
+        written.append(network.read_file(path))
 
-    network.peers["core"].share = network.memory
+    network.peers["core"].raw_share = network.memory
     network.memory.write = watching  # type: ignore[method-assign]
     erase_item(network.peers["core"], sent.ids[0])
     network.run_rounds(2)

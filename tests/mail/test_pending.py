@@ -139,7 +139,7 @@ def test_message_with_attachment_reports_pending_download_or_lost_file(network: 
 def test_invalid_receipt_is_reported_as_cause_of_pending_message(network: Network) -> None:
     network.send("core", "librarian", "one")
     network.run_rounds(1, only=["librarian"])
-    network.memory.write(f"peers/librarian/receipts/{network.cluster}/core.json", b"{}")
+    network.files.write(f"peers/librarian/receipts/{network.cluster}/core.json", b"{}")
     network.run_rounds(1, only=["core"])
     (row,) = list_pending_messages(network.peers["core"])
     assert row.details["reason"] == "no-receipt"

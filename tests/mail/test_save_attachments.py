@@ -141,10 +141,10 @@ def test_published_attachment_is_downloaded_on_save_and_rejected_if_modified(
     assert isinstance(scout.blobs, MemoryBlobStore)
     (name,) = scout.blobs.files
     scout.blobs.files.clear()
-    network.memory.write(blobs.blob_path("core", name), b"different")
+    network.memory.write(blobs.blob_path("core", name), bytes(9 + 16))
     with pytest.raises(ShareError, match="damaged"):
         save_attachments(scout, message, str(tmp_path))
-    network.memory.write(blobs.blob_path("core", name), b"longer than that")
+    network.memory.write(blobs.blob_path("core", name), bytes(99))
     with pytest.raises(ShareError, match=r"\bcore\b"):
         save_attachments(scout, message, str(tmp_path))
     assert len(list(tmp_path.iterdir())) == 1

@@ -132,7 +132,7 @@ def test_secret_at_the_end_of_a_long_feedback_reason_is_masked() -> None:
     assert not is_in_folder(network, TOKEN[:12])
 
 
-def test_direct_message_may_contain_a_secret_only_if_it_is_encrypted() -> None:
+def test_direct_message_may_contain_a_secret_only_if_its_sender_insists_on_encryption() -> None:
     """SECRET-1."""
     network = make_network()
     file = AttachmentSource("env", lambda: [TOKEN[:9].encode(), TOKEN[9:].encode()])
@@ -141,7 +141,9 @@ def test_direct_message_may_contain_a_secret_only_if_it_is_encrypted() -> None:
     with pytest.raises(SecretError):
         network.send("core", "scout", "see the file", files=[file])
     assert network.send("core", "scout", TOKEN, files=[file], encrypt=True).state == "delivered"
-    assert not is_in_folder(network, TOKEN)
+    assert not any(
+        TOKEN.encode() in network.memory.read(path, 1 << 20) for path in network.list_files()
+    )
 
 
 def test_automatic_item_is_sent_with_its_secret_masked() -> None:

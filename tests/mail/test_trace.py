@@ -39,10 +39,10 @@ def rewrite_receipt(
 ) -> None:
     """Apply `change` to each stream in librarian's receipt for core; None removes the stream."""
     recipient = network.peers["librarian"]
-    data = network.memory.read(PATH, 1 << 20)
+    data = network.read_file(PATH)
     genuine = verify_receipt(data, network.network, recipient.address, f"core@{CLUSTER}")
     streams = tuple(stream for stream in map(change, genuine.streams) if stream is not None)
-    network.memory.write(
+    network.files.write(
         PATH, peer_documents.sign_peer_document(replace(genuine, streams=streams), recipient.signer)
     )
 

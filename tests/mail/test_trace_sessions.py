@@ -35,10 +35,10 @@ class Team:
         assert lock is not None
         stack.callback(lock.release)
         self.session_id = lock.session_id
-        self.receipt_path = cli.share / layout.receipt_path("scout", "lab", "core")
+        self.receipt_path = layout.receipt_path("scout", "lab", "core")
 
-    def send(self, *, encrypt: bool = False) -> str:
-        [item_id] = self.core.send("scout", "hello", encrypt=encrypt).ids
+    def send(self) -> str:
+        [item_id] = self.core.send("scout", "hello").ids
         self.scout.tick()
         return item_id
 
@@ -60,7 +60,7 @@ class Team:
         return events
 
     def read_receipt(self) -> Receipt:
-        data = self.receipt_path.read_bytes()
+        data = self.core.local.share.read(self.receipt_path, 1 << 20)
         return verify_receipt(data, self.core.identity.network, "scout@lab", "core@lab")
 
 
@@ -157,14 +157,6 @@ def test_receipt_reveals_nothing_if_sessions_are_not_published(team: Team) -> No
     assert list_session_events(team.scout, item_id)[-1] == ("woken", "shop")
 
 
-def test_receipt_names_no_session_for_an_encrypted_message(team: Team) -> None:
-    """SESS-57."""
-    item_id = team.send(encrypt=True)
-    team.wake()
-    team.scout.tick()
-    assert list_session_events(team.core, item_id) == [("routed", None), ("woken", None)]
-
-
 @pytest.mark.integration
 def test_hostile_receipt_describes_only_messages_sent_to_its_signer(team: Team) -> None:
     """SESS-58."""
@@ -177,8 +169,8 @@ def test_hostile_receipt_describes_only_messages_sent_to_its_signer(team: Team) 
     )
     progress = tuple(MessageProgress(item=item, events=events) for item in [own_id, *other_ids])
     forged = replace(team.read_receipt(), seq=99, progress=progress)
-    team.receipt_path.write_bytes(
-        peer_documents.sign_peer_document(forged, team.scout.local.signer)
+    team.scout.local.share.write(
+        team.receipt_path, peer_documents.sign_peer_document(forged, team.scout.local.signer)
     )
     team.core.tick()
 
@@ -193,7 +185,9 @@ def test_progress_in_a_receipt_signed_by_another_key_is_ignored(team: Team) -> N
     signer = team.core.local.signer
     progress = (MessageProgress(item=item_id, events=(ProgressEvent(event="read", at=1),)),)
     forged = replace(team.read_receipt(), key=signer.key, progress=progress)
-    team.receipt_path.write_bytes(peer_documents.sign_peer_document(forged, signer))
+    team.scout.local.share.write(
+        team.receipt_path, peer_documents.sign_peer_document(forged, signer)
+    )
     assert list_session_events(team.core, item_id) == []
 
 

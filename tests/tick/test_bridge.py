@@ -176,7 +176,7 @@ def test_linked_folder_that_hangs_after_its_marker_does_not_block_the_tick(
     def open_hanging(*args: Any, **options: Any) -> local_peer.LocalPeer:
         remote = local_peer.open_peer(*args, **options)
         fault = Fault(name="slow", op="names", seconds=60)
-        remote.share = FaultyShare(remote.share, [fault], sleep=freeze)
+        remote.raw_share = FaultyShare(remote.raw_share, [fault], sleep=freeze)
         return remote
 
     monkeypatch.setattr("peer.gossip.link.open_peer", open_hanging)

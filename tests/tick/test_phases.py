@@ -45,7 +45,7 @@ def test_folder_without_network_id_file_is_rejected_unless_other_files_identify_
     with pytest.raises(WrongShareError):
         network.tick("scout")
     for path, data in before.items():
-        network.memory.write(path, data)
+        network.files.write(path, data)
     network.send("core", "scout", "one")
     network.tick("scout")
     assert network.processed("scout") == ["core: one"]

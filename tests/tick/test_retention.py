@@ -15,7 +15,7 @@ from peer.mail.mailbox import Mailbox
 from peer.mail.trace import trace_message
 from peer.storage import state_keys
 from peer.storage.tasks.options import TaskOptions
-from peer.tasks.lifecycle import transitions
+from peer.tasks.lifecycle.states import OPEN_STATES
 from peer.tasks.submission import submit
 from peer.tick import retention
 from peer.worker.loop import run_slot
@@ -263,7 +263,7 @@ def test_replayed_pages_are_not_processed_again_after_their_records_are_pruned(
     assert len(homes.list_received_pages(network.peers["scout"])) < 12
     assert homes.list_received(network.peers["scout"]) == []
     for path, data in saved.items():
-        network.memory.write(path, data)
+        network.files.write(path, data)
     run_days(network, 3)
     assert homes.list_received(network.peers["scout"]) == []
     assert network.quarantined("scout") == []
@@ -562,9 +562,7 @@ def test_old_tasks_are_deleted_unless_they_have_dependents_or_uncommitted_files(
     assert (folder / "files" / "plan.txt").is_file()
     network.run_rounds(12 * 4)
     assert not folder.exists()
-    assert sorted(
-        task.text for task in homes.list_tasks(peer, *transitions.OPEN_STATES, "done")
-    ) == [
+    assert sorted(task.text for task in homes.list_tasks(peer, *OPEN_STATES, "done")) == [
         "echo later",
         "echo needed",
         "judge me",

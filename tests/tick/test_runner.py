@@ -237,7 +237,7 @@ def test_hung_shared_folder_is_logged_and_pinged_only_during_a_tick(
     network: FolderNetwork, monkeypatch: pytest.MonkeyPatch, ping_server: PingServer
 ) -> None:
     core = configure_pings(network.peers["core"], ping_server.url)
-    core.share = watched = start_watchdog(core.share, core.clock)
+    core.raw_share = watched = start_watchdog(core.raw_share, core.clock)
 
     def frozen(peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
         watched.on_fatal_stall("the shared folder has not answered for 60 s (list peers)")

@@ -17,11 +17,11 @@ from contextlib import closing, suppress
 from peer.core import keys, lock
 from peer.core.clock import Clock
 from peer.core.config import settings
+from peer.core.effective_documents import load_effective_documents, load_effective_roster
 from peer.core.git_remote.access import DEPLOY_KEY_ADVICE, check_push, is_public
 from peer.core.local_peer import open_peer
 from peer.core.shared_folder import open_share, start_watchdog
-from peer.delivery.key_state import describe_pause_fix
-from peer.governance.authorization import load_effective_documents, load_effective_roster
+from peer.delivery.key_state import CLONE_FIX
 from peer.governance.verify_documents import verify_network_marker
 from peer.health.doctor import drives, fixes, nats, textfile
 from peer.health.doctor.findings import (
@@ -39,6 +39,7 @@ from peer.platform.files import HAS_PERMISSION_BITS
 from peer.platform.shell import quote_argument
 from peer.platform.sleep import probe_inhibitor
 from peer.storage import Home, open_home_in, state_keys
+from peer.storage.join_files import is_joining
 from peer.storage.location import (
     check_home_location,
     diagnose_network_drive,
@@ -61,6 +62,7 @@ from soma_protocol.errors import (
     SomaError,
     UsageError,
 )
+from soma_protocol.names import get_worker_pool
 from soma_registry import layout, peer_folder, steward_documents
 from soma_registry.git.remote import GitError
 from soma_registry.git.url import parse_git_location
@@ -299,9 +301,12 @@ def _check_paused(identity: Identity, home: Home) -> Findings:
         yield finding_warn(
             f"{identity.name}: moved", "the peer was exported and is disabled here", remedy
         )
+    for problem in home.problems.list_open("joining"):
+        make_finding = finding_critical if problem.severity == "critical" else finding_warn
+        yield make_finding(f"{identity.name}: joining", problem.text, problem.remedy)
     reason = home.state.get(state_keys.PAUSE_REASON)
     if reason is not None:
-        yield finding_critical(f"{identity.name}: paused", reason, describe_pause_fix(home))
+        yield finding_critical(f"{identity.name}: paused", reason, CLONE_FIX)
 
 
 def _check_clock(identity: Identity, home: Home, clock: Clock) -> Findings:
@@ -324,7 +329,7 @@ def _check_clock(identity: Identity, home: Home, clock: Clock) -> Findings:
 
 def _get_median_skew_ms(home: Home) -> int:
     """Return the median lead of the neighbours' clocks, or 0 with fewer than three neighbours."""
-    rows = home.neighbours.all().values()
+    rows = [row for row in home.neighbours.all().values() if not get_worker_pool(row.name)]
     skews_ms = sorted(row.at - row.seen_wall_ms for row in rows)
     return int(skews_ms[len(skews_ms) // 2]) if len(skews_ms) >= 3 else 0
 
@@ -340,7 +345,7 @@ def _check_share(identity: Identity, clock: Clock, folder: str | None = None) ->
         yield finding_ok(check, f"{identity.share} contains the expected network")
         document_count = sum(1 for _ in steward_documents.iter_document_paths(share))
         yield finding_ok(check, f"{document_count} steward documents are readable")
-        if folder is not None:
+        if folder is not None and not is_joining(folder):
             yield from _check_own_files(share, identity, folder, clock)
         if is_git_url(identity.share):
             yield from _check_git_remote(identity)
@@ -470,7 +475,7 @@ def _check_git_remote(identity: Identity) -> Findings:
     check = f"{identity.name}: git privacy"
     allows_anonymous_read = is_public(location)
     if allows_anonymous_read:
-        text = "anyone can read the messages without logging in"
+        text = "anyone can read the repository without logging in"
         yield finding_critical(check, text, f"make {location.url} private")
     elif allows_anonymous_read is None:
         yield finding_ok(check, "no HTTPS access was found; other ways to read were not tested")

@@ -39,7 +39,7 @@ MAX_SCANNED_PATHS = 20_000
 MIN_LEFTOVER_AGE_NS = 3600 * 10**9  # Younger files may still be in use.
 _HOME_LEFTOVER = re.compile(r".*\.[0-9]+\.(?:new|export(?:-wal|-shm)?)\Z").match
 _ROLE_FOLDERS = ("peers", "stewards")
-_HOME_FOLDERS = {*_ROLE_FOLDERS, "connections", "former", "git", "linger", "plugins"}
+_HOME_FOLDERS = {*_ROLE_FOLDERS, "connections", "former", "git", "linger", "nats", "plugins"}
 
 
 def check_home_permissions(home: str, metrics_paths: Sequence[str] = ()) -> Findings:
@@ -192,8 +192,6 @@ def check_card(share: Share, identity: Identity, folder: str, clock: Clock) -> F
         )
         return
     if card_key == signer.key != expected_key:
-        # There is no automatic fix, because this is how a peer signals that two applicants used its
-        # invitation code.
         rekey_remedy = f"request the new key again with `peer member rekey --as {identity.name}`"
         yield finding_warn(
             check,
@@ -306,8 +304,8 @@ def _list_other_inboxes(identity: Identity) -> Iterator[str]:
 def _walk_paths(folder: str) -> Iterator[str]:
     """Yield a folder and at most `MAX_SCANNED_PATHS` paths below it, without following links.
 
-    The content of `tasks`, `mirrors` and `repositories` is left out. Other programs choose the
-    names and modes in there, and only the owner can enter those directories.
+    The content of `tasks`, `mirrors`, `repositories` and `clones` is left out. Other programs
+    choose the names and modes in there, and only the owner can enter those directories.
     """
     if not os.path.isdir(folder):
         return
@@ -321,7 +319,9 @@ def _walk_paths(folder: str) -> Iterator[str]:
                 yield path
         if parent == folder:
             folders[:] = [
-                name for name in folders if name not in ("tasks", "mirrors", "repositories")
+                name
+                for name in folders
+                if name not in ("tasks", "mirrors", "repositories", "clones")
             ]
 
 

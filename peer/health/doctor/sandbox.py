@@ -13,6 +13,7 @@ from peer.sandbox.probe import (
     SandboxProblem,
     find_missing_programs,
     install_srt,
+    record_working_sandbox,
     run_probe,
     update_sandbox_problem,
 )
@@ -59,6 +60,7 @@ def check_sandbox(identities: Iterable[tuple[str, Identity]]) -> Findings:
                 # Otherwise the warning would stay until the peer's next task.
                 with suppress(SomaError):
                     update_sandbox_problem(peer, is_restricting=False)
+                    record_working_sandbox(peer)
 
 
 def _describe_problems(problems: list[SandboxProblem]) -> Findings:

@@ -1,0 +1,87 @@
+"""Receive heartbeats and pages, as a phase of a tick or between two ticks."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from peer.core import lock
+from peer.core.local_peer import LocalPeer
+from peer.core.tick_report import TickReport
+from peer.delivery import key_state
+from peer.delivery.read_heartbeats import read_member_heartbeats
+from peer.delivery.read_receipts import read_awaited_receipts
+from peer.delivery.receive import receive_pages
+from peer.delivery.tick_lock import run_with_tick_lock
+from peer.governance import refresh
+from peer.governance.authorization import (
+    Authorization,
+    cache_halt_status,
+    cache_roster_digest,
+    get_authorization,
+)
+from soma_protocol.errors import HumanNeededError, ShareError
+from soma_protocol.messages import Note
+from soma_registry.layout import PageName
+
+
+def receive_only(peer: LocalPeer) -> bool:
+    """Receive new pages and receipts without processing items or sending receipts.
+
+    Processing is left to the next tick, which may belong to a program with its own handlers.
+
+    Returns:
+        Whether everything was received. False if a tick is running, the peer is paused, the shared
+        folder failed or a stop was requested.
+    """
+    with lock.try_acquire_briefly(peer.folder) as acquired:
+        return acquired and receive_while_locked(peer)
+
+
+def receive_while_locked(peer: LocalPeer) -> bool:
+    """Do the work of `receive_only` while the caller holds the tick lock."""
+    try:
+        key_state.require_not_paused(peer)
+        refresh.refresh_documents(peer)
+        key_state.reload_signing_key(peer)
+        # Under its old key the peer is no longer a member and could not receive.
+        if key_state.is_rotation_due(peer):
+            key_state.rotate_key(peer)
+        cache_roster_digest(peer)
+        cache_halt_status(peer)
+        if get_authorization(peer).member is not None:
+            authorization, _ = receive_items(peer, TickReport(peer.name))
+            if authorization.may_act:
+                read_awaited_receipts(peer)
+    except (HumanNeededError, ShareError):
+        return False  # The next tick reports the error.
+    return peer.should_continue()
+
+
+def receive_items(
+    peer: LocalPeer, report: TickReport, *, will_process: bool = False
+) -> tuple[Authorization, list[PageName]]:
+    """Read heartbeats and pages; return the current authorization and the pages to delete.
+
+    With `will_process`, notes that have no custom handler are marked as processed on arrival.
+    """
+    updated_peers = read_member_heartbeats(peer, get_authorization(peer), report)
+    authorization = get_authorization(peer)
+    is_ignored = (
+        partial(_is_unhandled_note, peer) if will_process and authorization.may_act else None
+    )
+    return authorization, receive_pages(peer, authorization, report, updated_peers, is_ignored)
+
+
+def _is_unhandled_note(peer: LocalPeer, kind: str) -> bool:
+    """Return whether `kind` is a note and no custom handler is registered for notes."""
+    from peer.tick.routing import get_handlers
+
+    return kind == Note.kind and kind not in get_handlers(peer)
+
+
+def fetch_presence(peer: LocalPeer) -> bool:
+    """Read the latest heartbeats within `SHARE_TIMEOUT_MS`, and return whether that succeeded.
+
+    Waiting messages are received too, because a heartbeat may announce them.
+    """
+    return run_with_tick_lock(peer, receive_while_locked)
