@@ -67,7 +67,7 @@ def schedule_auto_answer(peer: LocalPeer, item: Item, log: QuestionLog | None = 
         remedy = "answer the remaining questions from `peer inbox`, or raise answer.max_per_day"
         peer.home.problems.open("auto_send_limit", "warn", reason, remedy, now_ms)
         return reason
-    reply_decision = policy.evaluate_policy(peer, (Answer.kind,), item.head.author)
+    reply_decision = policy.evaluate_policy(peer, Answer.kind, item.head.author)
     if reply_decision.verdict == "forbidden":
         peer.home.approvals.count_action(
             reply_decision.verdict, reply_decision.effect, reply_decision.kind

@@ -98,7 +98,9 @@ def may_brain_recall(peer: LocalPeer, task_id: str) -> bool:
     if not peer.home.tasks.exists(task_id):
         return False
     task = peer.home.tasks.get(task_id)
-    return not (task.is_foreign or task.origin.is_reply or task.origin.no_lesson)
+    return not (
+        task.is_foreign or task.origin.forge or task.origin.is_reply or task.origin.no_lesson
+    )
 
 
 def hash_value(value: object) -> str:

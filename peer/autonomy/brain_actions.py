@@ -36,10 +36,12 @@ from peer.tasks.learning.feedback import publish_verdicts, store_verdicts
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.methods import list_automatic_skills
 from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.lifecycle.states import OPEN_STATES
 from peer.tasks.policy import permissions
 from peer.tasks.submission import submit
 from peer.tasks.workspace.repositories import identify_task_repository
-from peer.voting.proposals import find_round_blocker, list_proposals, publish_proposal
+from peer.voting.proposals import find_round_blocker, list_proposals
+from peer.voting.publishing import publish_proposal
 from soma_protocol import DAY_MS, limits
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
@@ -47,7 +49,7 @@ from soma_protocol.tasks import AGENT, FINISHED_STATES, THINK
 
 REFUSED = "Refused"
 DUPLICATE_WINDOW_DAYS = 7
-_ALL_STATES = (*transitions.OPEN_STATES, *FINISHED_STATES)
+_ALL_STATES = (*OPEN_STATES, *FINISHED_STATES)
 
 
 def apply_proposal(peer: LocalPeer, task: Task, answer: str) -> AttemptOutcome:
@@ -232,7 +234,7 @@ def _validate_target(peer: LocalPeer, name: str, squad: str) -> None:
 
 def _refuse_overlap(peer: LocalPeer, text: str, repository: str | None) -> None:
     """Raise UsageError if a task would duplicate an unfinished one here, or another peer's work."""
-    for task in peer.home.tasks.list_by_state(transitions.OPEN_STATES):
+    for task in peer.home.tasks.list_by_state(OPEN_STATES):
         is_work = task.method != THINK and not task.origin.is_reply
         if is_work and measure_overlap(text, task.text):
             raise UsageError(f"it overlaps task {task.id[:8]}, which is {task.state}")

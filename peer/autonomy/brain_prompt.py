@@ -25,10 +25,10 @@ from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.governance.squads import list_own_squads, list_squad_members
 from peer.governance.trusted_peers import is_trusted_name
-from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights, list_shown_ids
 from peer.knowledge.mentoring.starter import describe_starter_digest
 from peer.knowledge.questions.asking import describe_own_questions
-from peer.knowledge.relevance import RelevantInsight, find_relevant_insights
+from peer.knowledge.selection.selector import select_insights
+from peer.knowledge.selection.situation import Selection, Situation, build_scope
 from peer.mail.mailbox import Mailbox
 from peer.sessions.repository import identify_repository
 from peer.storage.tasks.rows import Task
@@ -36,11 +36,9 @@ from peer.tasks.budgets import daily
 from peer.tasks.budgets.limits import format_dollars
 from peer.tasks.dispatch.team_work import list_active_work
 from peer.tasks.learning.feedback import record_shown_insights
-from peer.tasks.lifecycle import transitions
-from peer.tasks.lifecycle.evidence import (
-    qualify_state,
-)
+from peer.tasks.lifecycle.evidence import qualify_state
 from peer.tasks.lifecycle.methods import list_automatic_skills
+from peer.tasks.lifecycle.states import OPEN_STATES
 from peer.tasks.policy import permissions
 from peer.voting.electorate import get_votable_keys
 from peer.voting.proposals import list_proposals
@@ -88,12 +86,13 @@ def _build_sections(peer: LocalPeer, triggers: str, task: Task | None) -> Iterat
     yield _format_quoted_section(
         "Your recent proposals and their outcomes", _list_recent_proposals(peer)
     )
-    if insights := _select_insights(peer, triggers):
-        yield f"# Relevant insights\n{format_insights(insights)}"
+    selection = _select_insights(peer, triggers)
+    if selection.text:
+        yield f"# Relevant insights\n{selection.text}"
     digest, digest_ids = describe_starter_digest(peer)
     yield digest
     if task is not None:
-        record_shown_insights(peer, task, [*list_shown_ids(insights), *digest_ids])
+        record_shown_insights(peer, task, [*selection.ids, *digest_ids])
     yield describe_own_questions(peer)
     yield _format_quoted_section("Current and recent work of others", _list_other_work(peer))
     yield format_section("Your squads", _describe_squads(peer))
@@ -121,7 +120,7 @@ def _describe_trigger(peer: LocalPeer, id_prefix: str) -> str:
         return "" if task.options.is_remote else _format_outcome(task)
     if row := find_by_prefix(peer.home.messages.get, id_prefix):
         [message] = Mailbox(peer.home, peer.identity).to_messages([row])
-        if message.steward and not message.encrypted:
+        if message.steward:
             return f", a steward: {one_line(message.text, 1_000)}"
     return ""
 
@@ -132,9 +131,7 @@ def _format_outcome(task: Task) -> str:
 
 
 def _list_recent_proposals(peer: LocalPeer) -> Iterator[str]:
-    for task in peer.home.tasks.list_by_state(
-        (*transitions.OPEN_STATES, *FINISHED_STATES), LABEL, 10
-    ):
+    for task in peer.home.tasks.list_by_state((*OPEN_STATES, *FINISHED_STATES), LABEL, 10):
         if task.is_own:
             title = one_line(task.text, 100)
             yield f"{task.id[:8]} {qualify_state(task)}: {title}{_format_outcome(task)}"
@@ -143,10 +140,8 @@ def _list_recent_proposals(peer: LocalPeer) -> Iterator[str]:
             yield one_line(task.result or "", 300)
 
 
-def _select_insights(peer: LocalPeer, triggers: str) -> list[RelevantInsight]:
+def _select_insights(peer: LocalPeer, triggers: str) -> Selection:
     """Return the insights that bear on a goal or on one of a cycle's triggers."""
-    if peer.settings.memory.inject != "yes":
-        return []
     path = get_autonomy_repository(peer) if is_autonomous(peer) else ""
     repository = identify_repository(path) if path else None
     scope = build_scope(peer, repository, any_repository=repository is None)
@@ -154,11 +149,8 @@ def _select_insights(peer: LocalPeer, triggers: str) -> list[RelevantInsight]:
     trigger_texts = filter(
         None, (line.partition(": ")[2] for line in _list_triggers(peer, triggers))
     )
-    insights: dict[str, RelevantInsight] = {}
-    for text in [*load_goals(peer).values(), *trigger_texts][:_MAX_QUERIES]:
-        for insight in find_relevant_insights(peer, text, scope, limit=MAX_INSIGHTS):
-            insights.setdefault(insight.id, insight)
-    return [*insights.values()][:MAX_INSIGHTS]
+    subjects = [*load_goals(peer).values(), *trigger_texts][:_MAX_QUERIES]
+    return select_insights(peer, Situation(scope, subjects=subjects, is_task=True))
 
 
 def _list_other_work(peer: LocalPeer) -> list[str]:
@@ -169,8 +161,9 @@ def _list_other_work(peer: LocalPeer) -> list[str]:
     ]
     own_lines = [
         f"your user, {task.state}: {one_line(task.text, 120)}"
-        for task in peer.home.tasks.list_by_state(transitions.OPEN_STATES, limit=_MAX_WORK_LINES)
+        for task in peer.home.tasks.list_by_state(OPEN_STATES, limit=_MAX_WORK_LINES)
         if not (task.is_foreign or task.cause or task.origin.is_reply or task.method == THINK)
+        and not task.origin.is_from_issue
         and not task.origin.no_lesson  # The brain could repeat a private task's text in public.
     ]
     return [*lines[:_MAX_WORK_LINES], *own_lines]

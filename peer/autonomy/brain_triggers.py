@@ -179,6 +179,8 @@ def _is_result_of_interest(peer: LocalPeer, task: Task) -> bool:
     """Return whether the user's task has ended, or the autonomous brain's has ended or stalled."""
     if task.is_foreign or task.origin.is_reply or task.method in ("report", THINK):
         return False
+    if task.origin.forge:  # Its text could steer the brain.
+        return False
     if task.origin.no_lesson:  # The brain could repeat a private task's text in public.
         return False
     if task.state == "cancelled" and task.reason_code != "overlap":

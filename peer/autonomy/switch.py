@@ -22,6 +22,7 @@ from peer.tasks.budgets.portions import set_local_portion
 from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.methods import uses_agent
+from peer.tasks.lifecycle.states import OPEN_STATES
 from soma_protocol.errors import UsageError
 
 _TURNED_OFF = "autonomy was turned off"
@@ -76,7 +77,7 @@ def disable_autonomy(peer: LocalPeer) -> list[Task]:
     store = peer.home.tasks
     with peer.home.transaction():
         peer.home.state.delete(state_keys.AUTONOMY_ENABLED_AT)
-        states = (state for state in transitions.OPEN_STATES if state != "review")
+        states = (state for state in OPEN_STATES if state != "review")
         # The newest task is stopped first, so that none fails because of a stopped predecessor.
         stopped = [task for task in store.list_by_state(states) if task.is_autonomous]
         for task in stopped:
@@ -85,7 +86,7 @@ def disable_autonomy(peer: LocalPeer) -> list[Task]:
     return [store.get_by_row_id(task.row_id) for task in stopped]
 
 
-def admit_autonomous_task(peer: LocalPeer, task: Task) -> bool:
+def reserve_daily_portion(peer: LocalPeer, task: Task) -> bool:
     """Reserve a portion of the daily budget for a task that a worker has just claimed.
 
     Returns:

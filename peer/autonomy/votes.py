@@ -19,11 +19,9 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.governance.authorization import get_authorization
-from peer.governance.trusted_peers import (
-    is_trusted_name,
-)
-from peer.knowledge.injection import MAX_INSIGHTS, build_scope, format_insights, list_shown_ids
-from peer.knowledge.relevance import find_relevant_insights
+from peer.governance.trusted_peers import is_trusted_name
+from peer.knowledge.selection.selector import select_insights
+from peer.knowledge.selection.situation import Situation, build_scope
 from peer.storage import state_keys
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
@@ -32,7 +30,8 @@ from peer.tasks.lifecycle import transitions
 from peer.tasks.submission import submit
 from peer.tasks.submission.prepare import prepare_tasks
 from peer.tasks.submission.request import NewTask
-from peer.voting.proposals import ProposalStatus, cast_vote, list_proposals
+from peer.voting.proposals import ProposalStatus, list_proposals
+from peer.voting.publishing import cast_vote
 from soma_protocol import DAY_MS
 from soma_protocol.errors import SomaError
 from soma_protocol.tasks import AGENT
@@ -182,13 +181,11 @@ def describe_vote(peer: LocalPeer, task: Task) -> Iterator[str]:
     ]
     yield from _describe_alternatives(proposal, others)
     yield brain.format_goals(peer)
-    if peer.settings.memory.inject == "yes":
-        text = f"{proposal.key} {proposal.value} {reason}"
-        insights = find_relevant_insights(
-            peer, text, build_scope(peer, None, any_repository=True), limit=MAX_INSIGHTS
-        )
-        record_shown_insights(peer, task, list_shown_ids(insights))
-        yield from filter(None, [format_insights(insights)])
+    scope = build_scope(peer, None, any_repository=True)
+    subject = f"{proposal.key} {proposal.value} {reason}"
+    selection = select_insights(peer, Situation(scope, subjects=[subject], is_task=True))
+    record_shown_insights(peer, task, selection.ids)
+    yield from filter(None, [selection.text])
     yield (
         "The tool `recall` searches this peer's knowledge. The first line of your result must be "
         "exactly `VOTE: yes`, `VOTE: no` or `VOTE: abstain`. Give your reason on the next line."

@@ -32,6 +32,8 @@ MIN_ANSWER_SIMILARITY = 0.17  # For background that also passes as the answer.
 SMALL_HOME_INSIGHTS = 200
 STRICTNESS_GROWTH = 0.06
 MIN_PROMPT_WORDS = 3  # A shorter prompt, such as "try again", is not a question to be answered.
+MIN_LOOSE_SCORE = 0.5  # One rare word scores about 0.8, and an everyday word half of that.
+MIN_LOOSE_SHARE = 0.5  # Of the best score.
 TOPIC_BOOST = 1.2  # It is below `MIN_SCORE_RATIO`, so a topic cannot decide between equal matches.
 
 
@@ -100,6 +102,14 @@ def select_background(
         return position != answer, -candidate.match.similarity * boost, position
 
     return sorted(positions, key=get_sort_key)
+
+
+def rank_loosely(candidates: Sequence[Candidate], weights: Sequence[float]) -> list[int]:
+    """Return the positions of the candidates that share more than an everyday word, best first."""
+    scores = [entry.score * weight for entry, weight in zip(candidates, weights, strict=True)]
+    threshold = max(MIN_LOOSE_SCORE, MIN_LOOSE_SHARE * max(scores, default=0))
+    positions = [position for position, score in enumerate(scores) if score >= threshold]
+    return sorted(positions, key=lambda position: -scores[position])
 
 
 def _is_better_supported(first: Candidate, second: Candidate) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from peer.knowledge.overlap import MAX_OVERLAPS, measure_overlap
+from peer.knowledge.triggers.paths import prefix_scope
 from soma_protocol.effect import DelegateAnswer, Effect, RecordEvidence, Send, StoreKnowledge
 from soma_protocol.expertise import select_experts
 from soma_protocol.handler import FoundInsight, HandlerView, Received, is_direct_question
@@ -79,6 +80,7 @@ def quote_insight(insight: FoundInsight) -> Answer:
     assert isinstance(body, Insight)
     is_too_long = len(body.text) > MAX_INSIGHT_CHARS
     text = f"{body.text[:MAX_INSIGHT_CHARS]}… (shortened)" if is_too_long else body.text
+    text = prefix_scope(text, body.triggers.paths if body.triggers else ())
     details = [insight.item.head.author, f"certainty {insight.belief.opinion.certainty:.2f}"]
     if insight.belief.contested:
         details.append("contested")

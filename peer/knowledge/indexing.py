@@ -44,10 +44,12 @@ def prepare_for_hooks(peer: LocalPeer) -> None:
     summary = statistics.summarize_knowledge(home.db)
     if not summary or summary == home.state.get(state_keys.KNOWLEDGE_STAMP):
         return
+    from peer.knowledge.triggers.lookup import index_triggers
     from peer.reputation.scores import ReputationScorer
 
     with suppress(HomeError):  # The next search does the work instead, or reports the error.
         home.knowledge_index.update(peer.progress)
+        index_triggers(home)
         discredited = " ".join(ReputationScorer(home, peer.address).list_discredited())
         with home.transaction(durable=False):
             home.state.put_all(

@@ -26,12 +26,12 @@ _GENERIC_TEXT = (
 )
 
 
-def _stem_word(word: str) -> str:
+def strip_ending(word: str) -> str:
     """Strip common English endings, so that "retries" matches "retry"."""
     return re.sub(r"(?<=...)(ations?|at(e[sd]?|ing)|ing|ie[sd]|e[sd]?|y|(?<!s)s)$", "", word)
 
 
-_GENERIC_STEMS = frozenset(map(_stem_word, _GENERIC_TEXT.split()))
+_GENERIC_STEMS = frozenset(map(strip_ending, _GENERIC_TEXT.split()))
 
 
 def measure_overlap(first_text: str, second_text: str) -> float:
@@ -53,7 +53,7 @@ def measure_overlap(first_text: str, second_text: str) -> float:
 
 def _extract_stems(text: str) -> set[str]:
     first_line = text.strip().partition("\n")[0][:_MAX_COMPARED_CHARS]
-    return set(map(_stem_word, extract_keywords(first_line)))
+    return set(map(strip_ending, extract_keywords(first_line)))
 
 
 def _has_number(stems: Iterable[str]) -> bool:

@@ -13,6 +13,7 @@ from peer.core.text import Row, format_timestamp
 from peer.governance.muting import is_muted, list_muted
 from peer.knowledge import models
 from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC, RATED_KINDS, Beliefs
+from peer.knowledge.curation.caveats import Caveat
 from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.knowledge import OPINION_EDGES, Belief, EdgeKind, IncomingEdge
@@ -31,6 +32,7 @@ class RatedInsight(models.KnowledgeItem):
 
     Attributes:
         evidence: The references that the author gave.
+        paths: The globs to which the author limits it. Agents are shown them with the text.
         belief: Adds up to 1 with `disbelief` and `uncertainty`.
         supported_by: The peers that endorse the insight.
         disputed_by: One row per disputing peer, with `from`, `id` and `reason`.
@@ -38,6 +40,7 @@ class RatedInsight(models.KnowledgeItem):
     """
 
     evidence: tuple[str, ...]
+    paths: tuple[str, ...]
     belief: float
     disbelief: float
     uncertainty: float
@@ -60,6 +63,7 @@ class InsightExplanation(RatedInsight):
         omitted: The number of rows omitted from `opinions`, `replaced_by` and `derived`.
         forwarded: The clusters to which this home's bridges forwarded it or may still forward it.
             Each row has `to`, and `until` and `reason` while the insight is queued.
+        caveats: Warnings about removed paths and conflicting insights.
     """
 
     opinions: tuple[Row, ...]
@@ -68,6 +72,7 @@ class InsightExplanation(RatedInsight):
     derived: tuple[Row, ...]
     omitted: Row
     forwarded: tuple[Row, ...] = ()
+    caveats: tuple[Caveat, ...] = ()
 
 
 class Provenance:
@@ -227,6 +232,7 @@ class Provenance:
         opinion = belief.opinion
         return models.build_item_fields(self._beliefs, node, belief, topics) | {
             "evidence": body.evidence if isinstance(body, Insight) else (),
+            "paths": body.triggers.paths if isinstance(body, Insight) and body.triggers else (),
             "belief": round(opinion.belief, 3),
             "disbelief": round(opinion.disbelief, 3),
             "uncertainty": round(opinion.uncertainty, 3),

@@ -1,6 +1,6 @@
 """Search a home's knowledge by full text and by embedding, within a token budget.
 
-A query is plain words, without operators. Items that are encrypted, erased or awaiting approval are
+A query is plain words, without operators. Items that are erased or awaiting approval are
 not indexed and are never found. Every hit shows its author, time and certainty, and outdated
 insights rank below current ones; see `ranking`. The owner also finds the outcomes of tasks; see
 `private_search`.
@@ -23,6 +23,9 @@ from peer.governance.muting import list_muted
 from peer.knowledge import embedding, models, private_search, ranking
 from peer.knowledge.beliefs import Beliefs, SearchHit, VisibilityFilter
 from peer.knowledge.corrections import Corrections, RelatedInsight
+from peer.knowledge.curation.caveats import Caveat, list_caveats
+from peer.knowledge.curation.comparison import may_conflict
+from peer.knowledge.curation.staleness import FileHistory
 from peer.knowledge.cursor import decode_cursor, encode_cursor, is_cursor
 from peer.knowledge.embedding.postgres import SharedIndex
 from peer.knowledge.semantic import SemanticIndex
@@ -39,6 +42,7 @@ from soma_protocol.records import record
 from soma_protocol.words import split_query
 
 MAX_HITS = 1_000
+MAX_COMPARED_HITS = 10  # The best matches are checked for conflicts with each other.
 MIN_RANKED_CANDIDATES = 30  # More are ranked if the query asks for more hits.
 MAX_EMBEDDINGS_PER_SEARCH = 500  # About ten seconds of work; `embed_all` lifts the limit.
 BYTES_PER_TOKEN = 3  # Tokens are rarely shorter in UTF-8, so this estimate keeps within the budget.
@@ -63,9 +67,11 @@ class RecallHit(models.KnowledgeItem):
         authors: All peers that published this text, the sender first.
         repository: The repository that it applies to, or None for all.
         squad: The squad that it applies to, or None for all.
+        paths: The globs of the files that it applies to, if it is limited to some.
         successor: The author's latest replacement, if the item is superseded.
         corrections: The replacements that other peers propose.
         corrects: The other peers' insights that this one proposes to replace.
+        caveats: Warnings about removed paths, and about conflicts among the best matches.
     """
 
     score: float
@@ -76,9 +82,11 @@ class RecallHit(models.KnowledgeItem):
     authors: tuple[str, ...] = ()
     repository: str | None = None
     squad: str | None = None
+    paths: tuple[str, ...] = ()
     successor: RelatedInsight | None = None
     corrections: tuple[RelatedInsight, ...] = ()
     corrects: tuple[RelatedInsight, ...] = ()
+    caveats: tuple[Caveat, ...] = ()
 
 
 @record
@@ -201,6 +209,7 @@ class KnowledgeSearch:
         squads: Collection[str] | None = None,
         trustworthy: VisibilityFilter | None = None,
         shared: SharedIndex | None = None,
+        history: FileHistory | None = None,
     ) -> None:
         """Open a search.
 
@@ -212,8 +221,10 @@ class KnowledgeSearch:
             squads: In the owner's search, its squads. The items of all others are left out.
             trustworthy: Selects the corrections that rank above the insights that they correct.
             shared: The cluster's shared vector index, if it has one.
+            history: The reader's repository, in which cited paths are looked up.
         """
         self._shared = shared
+        self._history = history
         self._trustworthy = trustworthy
 
         def select_for_owner(nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
@@ -434,11 +445,21 @@ class KnowledgeSearch:
             truncated=False,
             authors=tuple(authors),
             repository=body.repository if isinstance(body, Insight) else None,
+            paths=body.triggers.paths if isinstance(body, Insight) and body.triggers else (),
             squad=min(squads, default=None),
             successor=corrections.describe_successor(hit),
             corrections=corrections.describe_corrections(hit),
             corrects=corrections.describe_originals(hit),
+            caveats=self._list_caveats(hit, matches),
         )
+
+    def _list_caveats(self, hit: SearchHit, matches: _Matches) -> tuple[Caveat, ...]:
+        best = matches.hits[:MAX_COMPARED_HITS]
+        current = {other.node.id: other.node for other in best if other.belief.state == "current"}
+        others = current.values() if hit.node.id in current else ()
+        conflicting = [node for node in others if may_conflict(hit.node, node)]
+        trusted = self._trustworthy(conflicting) if conflicting and self._trustworthy else []
+        return list_caveats(hit.node, self._history, trusted)
 
 
 def _score_by_recency(newest_first: Sequence[int]) -> dict[int, float]:
@@ -500,10 +521,13 @@ def _truncate_hit(
             return None
         # The first hit is always returned, so drop its optional fields instead.
         hit = replace(hit, topics=(), words=(), authors=hit.authors[:1], corrects=())
+        hit = replace(hit, paths=hit.paths[:1])
+        hit = replace(hit, caveats=tuple(replace(entry, detail="") for entry in hit.caveats[:1]))
         hit = replace(hit, successor=hit.successor and replace(hit.successor, text=""))
         hit = replace(hit, corrections=tuple(replace(fix, text="") for fix in hit.corrections[:1]))
     if measure_hit(truncate_to(0)) > max_bytes:
         hit = replace(hit, repository=hit.repository and _TRUNCATION_MARKER.strip())
+        hit = replace(hit, paths=hit.paths and (_TRUNCATION_MARKER.strip(),))
     low = 0
     high = len(hit.text)
     while low < high:

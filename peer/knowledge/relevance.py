@@ -1,7 +1,7 @@
 """Select the insights that are relevant to a question, a prompt or a task.
 
-`find_relevant_insights` is the only relevance decision. It serves automatic answers, `peer
-knowledge ask`, task prompts, the brain and the prompt hook, and it applies these steps in order:
+`find_relevant_insights` serves automatic answers and `peer knowledge ask`, and
+`peer.knowledge.selection` uses the same steps for prompts. They are, in order:
 
 1. Full-text search, and semantic search if the model is installed, propose current and unmuted
    insights within the scope.
@@ -14,16 +14,19 @@ The prompt hook imports this module, so it must not load pydantic, click or nump
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import closing
 
 from peer.core.local_peer import LocalPeer
+from peer.core.text import one_line
+from peer.core.untrusted import quote_untrusted
 from peer.governance.muting import filter_unmuted, list_muted
 from peer.knowledge import gate
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.matching import Matcher
 from peer.knowledge.ranking import normalise_text
-from peer.knowledge.trust import filter_trustworthy
+from peer.knowledge.triggers.headings import extract_heading
+from peer.knowledge.trust import filter_trustworthy, is_declared_rule, list_approved_ids
 from peer.knowledge.visibility import filter_visible
 from peer.reputation.scores import ReputationScorer
 from peer.storage.knowledge.graph import KnowledgeNode
@@ -42,6 +45,7 @@ MAX_EMBEDDINGS_PER_CALL = 200  # About four seconds of work.
 MAX_CORRECTION_DEPTH = 5  # Corrections can be revised and corrected in turn.
 MAX_REPLACED_INSIGHTS = 5  # At each step of a chain of corrections.
 MAX_SUPPORTED_CANDIDATES = 100
+_MAX_REPOSITORY_CHARS = 60
 
 
 @record
@@ -78,6 +82,7 @@ class RelevantInsight:
         repository: The repository that it applies to, or None for all.
         squad: The squad that it applies to, or None for all.
         correction: A trusted peer's undisputed replacement, which must be shown first.
+        is_approved: Whether a trusted person wrote, imported or endorsed the node.
     """
 
     node: KnowledgeNode
@@ -89,6 +94,23 @@ class RelevantInsight:
     repository: str | None
     squad: str | None
     correction: RelevantInsight | None = None
+    is_approved: bool = False
+
+    @property
+    def body(self) -> Insight:
+        """The item's body, which is untrusted data."""
+        return _get_body(self.node)
+
+    @property
+    def heading(self) -> str:
+        """The first line of an imported insight, which names its section, or ""."""
+        return extract_heading(self.text) if self.body.source else ""
+
+    @property
+    def globs(self) -> tuple[str, ...]:
+        """The globs of the files to which its author limits it. Empty if it applies to all."""
+        triggers = self.body.triggers
+        return triggers.paths if triggers else ()
 
     @property
     def id(self) -> str:
@@ -104,6 +126,28 @@ class RelevantInsight:
     def support(self) -> int:
         """The number of peers that wrote or endorse it, minus those that dispute it."""
         return len({*self.authors, *self.belief.supporters}) - len(self.belief.doubters)
+
+
+@record
+class TextMatches:
+    """The usable insights that resemble a text, before the gate.
+
+    Attributes:
+        insights: The insights.
+        candidates: The overlap of each with the text.
+        query_words: The number of distinct content words in the text.
+        corpus_size: The number of credible peers' insights.
+    """
+
+    insights: Sequence[RelevantInsight] = ()
+    candidates: Sequence[gate.Candidate] = ()
+    query_words: int = 0
+    corpus_size: int = 0
+
+    def select_background(self) -> list[RelevantInsight]:
+        """Return the insights that are about the text's subject, best first."""
+        positions = gate.select_background(self.candidates, self.query_words, self.corpus_size)
+        return [self.insights[position] for position in positions]
 
 
 def find_relevant_insights(
@@ -130,12 +174,30 @@ def find_relevant_insights(
             is at most one answer.
         semantic: Whether to use the embedding model if it is installed.
     """
+    matches = match_insights(peer, text, scope, readers=readers, topics=topics, semantic=semantic)
+    if as_answer:
+        answer = gate.select_answer(matches.candidates)
+        return [] if answer is None else [matches.insights[answer]]
+    return matches.select_background()[:limit]
+
+
+def match_insights(
+    peer: LocalPeer,
+    text: str,
+    scope: Scope,
+    *,
+    readers: Collection[str],
+    topics: Sequence[str],
+    semantic: bool,
+    select_wanted: Callable[[Iterable[KnowledgeNode]], list[KnowledgeNode]] = list,
+) -> TextMatches:
+    """Search as `find_relevant_insights` does, without the gate and without unwanted items."""
     index = peer.home.knowledge_index
     if len(text) > MAX_TEXT_CHARS:
         # A request stands before or after the material that was pasted with it.
         text = f"{text[: MAX_TEXT_CHARS // 2]}\n\n{text[-MAX_TEXT_CHARS // 2 :]}"
     if not index.count_insights() or not split_words(text):
-        return []
+        return TextMatches()
     backers = _list_backers(peer)
     corpus = index.select_corpus(backers)
     frequencies = index.count_insights_with(split_query(text), corpus)
@@ -146,17 +208,39 @@ def find_relevant_insights(
     uses_model = semantic and peer.settings.memory.semantic == "auto"
     cosines = _compare_meanings(peer, text, node_filter, row_ids) if uses_model else {}
     nodes = peer.home.knowledge.get_by_row_ids([*row_ids, *cosines]).values()
-    with peer.home.db.pin_data_version():
-        insights = _drop_repeated_corrections(_build_results(peer, nodes, scope, readers))
+    insights = select_usable_insights(peer, nodes, scope, readers, select_wanted)
     if not insights:
-        return []
+        return TextMatches()
     matcher = Matcher(text, frequencies, corpus.size)
     candidates = _build_candidates(matcher, insights, cosines, topics)
-    if as_answer:
-        answer = gate.select_answer(candidates)
-        return [] if answer is None else [insights[answer]]
-    positions = gate.select_background(candidates, matcher.word_count, corpus.size)
-    return [insights[position] for position in positions[:limit]]
+    return TextMatches(insights, candidates, matcher.word_count, corpus.size)
+
+
+def select_usable_insights(
+    peer: LocalPeer,
+    nodes: Iterable[KnowledgeNode],
+    scope: Scope,
+    readers: Collection[str],
+    select_wanted: Callable[[Iterable[KnowledgeNode]], list[KnowledgeNode]],
+) -> list[RelevantInsight]:
+    """Return one result for each wanted, current, visible and trustworthy text.
+
+    An insight whose correction is unwanted is left out too, unless only the insight is approved.
+    """
+    with peer.home.db.pin_data_version():
+        insights = _build_results(peer, select_wanted(nodes), scope, readers)
+    results = []
+    for insight in _drop_repeated_corrections(insights):
+        if insight.correction is None or select_wanted([insight.correction.node]):
+            results.append(insight)
+        elif insight.is_approved and not insight.correction.is_approved:
+            results.append(replace(insight, correction=None))
+    return results
+
+
+def build_filter(peer: LocalPeer, scope: Scope) -> NodeFilter:
+    """Return the filter for the current insights in a scope that a credible peer stands behind."""
+    return _build_filter(peer, scope, _list_backers(peer))
 
 
 def list_best_supported_insights(
@@ -173,7 +257,7 @@ def list_best_supported_insights(
         readers: The full addresses of the other peers that will see the result.
     """
     row_ids = peer.home.knowledge_index.list_supported_and_newest(
-        _build_filter(peer, scope, _list_backers(peer)), max(limit, MAX_SUPPORTED_CANDIDATES)
+        build_filter(peer, scope), max(limit, MAX_SUPPORTED_CANDIDATES)
     )
     nodes = peer.home.knowledge.get_by_row_ids(row_ids).values()
     insights = _build_results(peer, nodes, scope, readers)
@@ -184,6 +268,14 @@ def list_best_supported_insights(
         )
     )
     return _drop_repeated_corrections(insights)[:limit]
+
+
+def quote_insight_text(text: str, repository: str | None, agent_repository: str | None) -> str:
+    """Quote an insight. Its repository is part of the quotation, because its author chose it."""
+    if repository is None or repository == agent_repository:
+        return quote_untrusted(text.strip())
+    name = one_line(repository, _MAX_REPOSITORY_CHARS)
+    return quote_untrusted(f"[repository {name}] {text.strip()}")
 
 
 def extract_content_words(text: str) -> frozenset[str]:
@@ -275,7 +367,7 @@ def _build_results(
         if replaced_ids & set(insight.ids):
             correction = _find_correction(peer, insight, scope, readers)
         revision = revisions.get(normalise_text(insight.text))
-        if correction is None and revision and _is_outdated_copy(insight, revision):
+        if correction is None and revision and _is_outdated_copy(peer, insight, revision):
             correction = revision
         results.append(replace(insight, correction=correction) if correction else insight)
     return results
@@ -304,8 +396,12 @@ def _map_earlier_texts(
     return revisions
 
 
-def _is_outdated_copy(insight: RelevantInsight, revision: RelevantInsight) -> bool:
+def _is_outdated_copy(peer: LocalPeer, insight: RelevantInsight, revision: RelevantInsight) -> bool:
     """Return whether a revision of the same text is newer than an insight, and shares its scope."""
+    if is_declared_rule(insight.node):
+        circle = ReputationScorer(peer.home, peer.address).circle
+        if not (revision.body.source and circle.trusts(revision.node.author)):
+            return False
     is_newer = revision.node.at > insight.node.at
     return is_newer and (revision.repository, revision.squad) == (insight.repository, insight.squad)
 
@@ -313,21 +409,32 @@ def _is_outdated_copy(insight: RelevantInsight, revision: RelevantInsight) -> bo
 def _find_correction(
     peer: LocalPeer, insight: RelevantInsight, scope: Scope, readers: Collection[str]
 ) -> RelevantInsight | None:
-    """Return the best supported, undisputed replacement of an insight or of its replacements."""
+    """Return the best supported, undisputed replacement of an insight or of its replacements.
+
+    A person who endorses an outsider's note, or rewords an agent's, has judged only its text. That
+    does not replace the declared rules which the note claims to supersede (INJECT-6).
+    """
+    is_rule = is_declared_rule(insight.node)
     knowledge = peer.home.knowledge
     circle = ReputationScorer(peer.home, peer.address).circle
     ids = set(insight.ids)
+    if is_rule:
+        ids = list_approved_ids(peer, [*knowledge.get_many(ids).values()])
     for _ in range(MAX_CORRECTION_DEPTH):
         edges_by_id = knowledge.get_incoming_links(ids, ("supersedes",))
         ids = {edge.id for edges in edges_by_id.values() for edge in edges}
-        replacements = knowledge.get_many(ids).values()
-        for correction in _select_usable(peer, replacements, scope, readers) if ids else ():
+        nodes = knowledge.get_many(ids).values()
+        replacements = [node for node in nodes if not is_rule or circle.trusts(node.author)]
+        usable = _select_usable(peer, replacements, scope, readers) if ids else []
+        for correction in sorted(usable, key=lambda entry: not entry.is_approved):
             is_new_text = normalise_text(correction.text) != normalise_text(insight.text)
             if is_new_text and not correction.belief.contested:
                 return correction
         # An outsider could otherwise tie the correction of its own insight to any other one.
         ids = {node.id for node in replacements if circle.trusts(node.author)}
         ids |= {node.id for node in filter_trustworthy(peer, replacements)}
+        if is_rule:
+            ids &= list_approved_ids(peer, replacements)
     return None
 
 
@@ -347,6 +454,10 @@ def _select_usable(
     copies_by_text: dict[str, list[KnowledgeNode]] = {}
     for node in current:
         copies_by_text.setdefault(normalise_text(_get_body(node).text), []).append(node)
+    # A copy must neither borrow a person's approval for its own triggers, nor hide that approval.
+    approved_ids = list_approved_ids(peer, current)
+    for copies in copies_by_text.values():
+        copies.sort(key=lambda node: node.id not in approved_ids)
     topics = peer.home.knowledge.get_topics([node.row_id for node in current])
     bridges = peer.home.knowledge.get_bridges([node.id for node in current])
     return [
@@ -359,6 +470,7 @@ def _select_usable(
             topics=tuple(topics.get(copies[0].row_id, ())),
             repository=_get_body(copies[0]).repository,
             squad=_get_body(copies[0]).squad,
+            is_approved=copies[0].id in approved_ids,
         )
         for copies in copies_by_text.values()
     ]
@@ -369,14 +481,15 @@ def _drop_disputed_texts(
 ) -> list[KnowledgeNode]:
     """Remove the unrated copies of the candidates that the local peer disputes."""
     opinions = peer.home.knowledge.list_opinions_on([node.id for node in candidates])
-    is_endorsed = {
-        opinion.target: opinion.is_positive
-        for opinion in opinions
-        if opinion.witness == peer.address
-    }
-    texts = {normalise_text(node.text) for node in candidates if is_endorsed.get(node.id) is False}
+    own = {opinion.target: opinion for opinion in opinions if opinion.witness == peer.address}
+    disputed = [node for node in candidates if node.id in own and not own[node.id].is_positive]
+    texts = {normalise_text(node.text) for node in disputed}
+    user_texts = {normalise_text(node.text) for node in disputed if not own[node.id].is_feedback}
     return [
-        node for node in nodes if is_endorsed.get(node.id) or normalise_text(node.text) not in texts
+        node
+        for node in nodes
+        if (node.id in own and own[node.id].is_positive)
+        or normalise_text(node.text) not in (user_texts if is_declared_rule(node) else texts)
     ]
 
 
@@ -388,7 +501,9 @@ def _drop_repeated_corrections(insights: Sequence[RelevantInsight]) -> list[Rele
     for insight in insights:
         if insight.correction is None and correction_ids.intersection(insight.ids):
             continue
-        if insight.correction is None or insight.correction.id not in shown_ids:
+        # One note of an agent could otherwise hide all but one of the rules that it supersedes.
+        is_kept = insight.is_approved and not (insight.correction or insight).is_approved
+        if insight.correction is None or is_kept or insight.correction.id not in shown_ids:
             results.append(insight)
             shown_ids.add((insight.correction or insight).id)
     return results

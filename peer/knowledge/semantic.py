@@ -1,8 +1,7 @@
 """Semantic search over a home's knowledge. Requires the `embed` extra.
 
 Each search first embeds a limited number of new items, newest first. Each takes about 20 ms, so
-callers avoid doing this inside a transaction. Encrypted items are not stored as knowledge and so
-have no vectors.
+callers avoid doing this inside a transaction.
 
 Without a shared index, no data leaves the home. With one, `peer.knowledge.vector_source` copies
 vectors from it, and searches it until the home has them all. The server is not trusted: a hit is

@@ -13,14 +13,15 @@
 5. No more trusted peers dispute it than stand behind it. The author, or else the endorser, is one
    of those, so no single peer can suppress an insight for the others.
 
-Each peer's newest opinion counts. The opinions of discredited peers do not count.
+Each peer's newest opinion counts. The opinions of discredited peers do not count, and neither do
+agents' opinions of a declared rule, because an agent can be talked into disputing it (INJECT-6).
 The prompt hook imports this module, so it must stay light.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from peer.core.local_peer import LocalPeer
 from peer.governance.muting import is_muted
@@ -31,6 +32,7 @@ from peer.governance.trusted_peers import (
 from peer.reputation.scores import ReputationScorer
 from peer.storage.knowledge.graph import KnowledgeNode, OpinionRecord
 from soma_protocol import canonical
+from soma_protocol.messages import Insight
 
 
 def filter_trustworthy(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
@@ -58,6 +60,8 @@ def filter_trustworthy(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[
 
     def is_trustworthy(insight: KnowledgeNode) -> bool:
         opinions = opinions_by_id[insight.id]
+        if opinions and is_declared_rule(insight) and scorer.is_credible(insight.author):
+            opinions = {name: entry for name, entry in opinions.items() if not entry.is_feedback}
         if peer.address in opinions and not opinions[peer.address].is_positive:
             return False
         endorsements = [opinion for opinion in opinions.values() if opinion.is_positive]
@@ -73,6 +77,37 @@ def filter_trustworthy(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[
         return is_verified and insight.author not in rejected_authors
 
     return [insight for insight in insights if is_trustworthy(insight)]
+
+
+def list_approved_ids(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> set[str]:
+    """Return the ids of those trustworthy insights that a trusted person stands behind (INJECT-4).
+
+    The person shared, imported or endorsed this very item. Its triggers, its source and the items
+    that it supersedes confer nothing.
+    """
+    scorer = ReputationScorer(peer.home, peer.address)
+    authors = set(filter(scorer.is_credible, {node.author for node in nodes}))
+    approved = {node.id for node in nodes if node.author in authors and _is_by_person(node)}
+    opinions = peer.home.knowledge.list_opinions_on({node.id for node in nodes} - approved)
+    newest = {(entry.target, entry.witness): entry for entry in scorer.filter_credible(opinions)}
+    return approved | {
+        entry.target for entry in newest.values() if entry.is_positive and not entry.is_feedback
+    }
+
+
+def is_declared_rule(node: KnowledgeNode) -> bool:
+    """Return whether an insight's author imported it or made it a standing rule in person."""
+    body = node.item.body
+    if not (isinstance(body, Insight) and _is_by_person(node)):
+        return False
+    return bool(body.source or (body.triggers and body.triggers.always))
+
+
+def _is_by_person(node: KnowledgeNode) -> bool:
+    head, body = node.item.head, node.item.body
+    if not head.is_by_user or not isinstance(body, Insight):
+        return False
+    return not (body.task or body.contributors or (body.source and body.source.is_agent_memory))
 
 
 def filter_for_agent(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:

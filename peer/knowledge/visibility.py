@@ -8,7 +8,7 @@ search` is exempt from that too, and labels the items of other squads.
 
 The rules, in order:
 
-1. No reader sees a direct message. Encrypted items are never stored as knowledge.
+1. No reader sees a direct message.
 2. No reader sees an item that awaits approval, or that its author retracted or erased.
 3. A reader in another cluster does not see an item with the topic `local`, or an item that builds
    on one at any depth: an answer, correction, derived insight, endorsement, dispute or retraction.
@@ -16,8 +16,8 @@ The rules, in order:
 4. A reader in another cluster does not see an item that a charter's `forward` rule holds back.
 5. An answer repeats the text of the items that it cites, so it is hidden if one of them is.
 6. A squad's insight or question, and any item that builds on one, is hidden unless the local peer
-   and every reader belong to that squad. This limits what agents get, but is not secrecy: anyone
-   with access to the shared folder can read the item there.
+   and every reader belong to that squad. This limits what agents get, but is not secrecy: every
+   member of the cluster can read the item.
 
 A message that a user addresses to another peer is not a stored item. `peer.governance.policy`
 decides whether it may be sent.

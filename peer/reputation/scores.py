@@ -25,7 +25,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property
 
-from peer.governance import authorization
+from peer.core.effective_documents import load_effective_roster
 from peer.governance.muting import list_muted
 from peer.governance.trusted_peers import TrustCircle
 from peer.reputation.evidence import (
@@ -445,7 +445,7 @@ class _Ledger:
         if (network := self._network) is None:
             return None
         cluster = self.address.partition("@")[2]
-        return authorization.load_effective_roster(self.home, network, cluster)
+        return load_effective_roster(self.home, network, cluster)
 
     @property
     def _network(self) -> str | None:

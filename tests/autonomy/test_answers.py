@@ -17,7 +17,8 @@ from peer.mail.replies import send_reply
 from peer.stewards.decisions import find_decision_subject, sign_decision
 from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.tasks.lifecycle.transitions import ALREADY_READ, OPEN_STATES
+from peer.tasks.lifecycle.states import OPEN_STATES
+from peer.tasks.lifecycle.transitions import ALREADY_READ
 from peer.tick.effects import MAX_AUTO_DEPTH
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
@@ -206,13 +207,12 @@ def test_question_answered_from_knowledge_also_goes_to_the_agent() -> None:
     assert answer["text"] == "Two tons."
 
 
-def test_no_agent_answers_encrypted_forwarded_or_untargeted_broadcast_questions() -> None:
+def test_no_agent_answers_forwarded_or_untargeted_broadcast_questions() -> None:
     """A broadcast question is answered only by the peers that it lists in `preferred_peers`."""
     network = make_answering_network("scout", "smith", others=("core",))
     agent = StubAgent()
     first = (to_address("smith"),)
     network.send("core", "all", Question(text="Who has copper?", preferred_peers=first))
-    network.send("core", "scout", COPPER, encrypt=True)
     forwarded = Question(text="And tin?", asker=to_address("smith"))
     name, data, _ = network.forge_page(
         "core", "scout", [network.forge_item("core", forwarded, auto=True, depth=1)], epoch="a" * 26

@@ -20,6 +20,7 @@ from peer.storage.tasks.options import TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.lifecycle.states import OPEN_STATES
 from peer.tasks.submission import submit
 from peer.views.action_items import list_action_items
 from peer.views.report import build_report
@@ -64,7 +65,7 @@ class BrainHarness:
     @property
     def open_tasks(self) -> list[Task]:
         """All unfinished tasks."""
-        return homes.list_tasks(self.peer, *transitions.OPEN_STATES)
+        return homes.list_tasks(self.peer, *OPEN_STATES)
 
     def run_cycle(self, hours: float = 1.0) -> str:
         """Advance the clock, tick, and return the result of the planning cycle, if one started."""
@@ -307,7 +308,7 @@ def test_planner_with_erratic_model_keeps_to_task_limits_over_200_cycles(
             peak_open = max(peak_open, len(harness.open_tasks))
             if rng.random() < 0.08:
                 transitions.finish_attempt(harness.peer, task, "done")
-    all_tasks = homes.list_tasks(harness.peer, *transitions.OPEN_STATES, "done", "failed")
+    all_tasks = homes.list_tasks(harness.peer, *OPEN_STATES, "done", "failed")
     proposed = [task for task in all_tasks if task.cause]
     assert len(all_tasks) - len(proposed) == 200 == len([result for result in results if result])
     assert peak_open == 5

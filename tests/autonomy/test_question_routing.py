@@ -14,7 +14,7 @@ from peer.knowledge.questions.asking import ask_question, describe_own_questions
 from peer.knowledge.questions.history import QuestionLog, is_equivalent
 from peer.mail.replies import resolve_opinion_target
 from peer.storage.tasks.rows import Task
-from peer.tasks.dispatch.assignee import get_local_capacity
+from peer.tasks.dispatch.capacity import get_local_capacity
 from peer.tasks.learning.feedback import record_shown_insights
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tick import questions

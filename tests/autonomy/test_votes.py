@@ -11,7 +11,8 @@ from peer.autonomy.switch import disable_autonomy
 from peer.tasks.policy import permissions
 from peer.tasks.policy.confinement import is_trusted
 from peer.views.autonomy import describe_autonomy
-from peer.voting.proposals import find_round_blocker, list_proposals, publish_proposal
+from peer.voting.proposals import find_round_blocker, list_proposals
+from peer.voting.publishing import publish_proposal
 from soma_protocol import DAY_MS
 from tests.support import homes
 from tests.support.governance.votes import (

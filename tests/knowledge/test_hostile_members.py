@@ -9,13 +9,14 @@ import pytest
 
 from peer.core.caller import UNREGISTERED, Caller
 from peer.core.config import settings
-from peer.knowledge.injection import format_insights
 from peer.knowledge.markdown.commands import import_path
 from peer.knowledge.markdown.exporting import export_insights, read_exported_text
 from peer.knowledge.questions import history
 from peer.knowledge.questions.asking import ask_question, describe_own_questions
 from peer.knowledge.questions.history import QuestionLog, is_equivalent
 from peer.knowledge.relevance import Scope, find_relevant_insights
+from peer.knowledge.selection.selector import select_insights
+from peer.knowledge.selection.situation import Situation
 from peer.knowledge.trust import filter_trustworthy
 from peer.mail.send import send_items
 from peer.sessions.inbox import list_unread_messages
@@ -89,7 +90,7 @@ def test_invisible_text_and_file_mentions_reach_neither_prompt_nor_export(
     ann = network.peers["ann"]
     [name] = export_insights(ann, str(tmp_path), include_untrusted=False).files
     exported = (tmp_path / name).read_text(encoding="utf-8")
-    for text in (format_insights(find_relevant_insights(ann, QUESTION, Scope())), exported):
+    for text in (select_insights(ann, Situation(Scope(), prompt=QUESTION)).text, exported):
         assert OLD_PORT in text
         assert " @" not in text
         assert set(hidden).isdisjoint(text)

@@ -157,12 +157,12 @@ def test_ticks_follow_changes_until_the_user_stops_them(
     assert (entry["following"], entry["insights"]) == (True, 3)
     write_file(notes / "new.md", f"Fresh.\n# Key\n{TOKEN}")
     core.tick()
-    assert "Fresh." in list_current(core)
+    assert "new.md\n\nFresh." in list_current(core)
     assert any(str(notes) in item.text for item in core.status().action_items)
     cli("knowledge", "unfollow", "notes", "--as", "core")
     write_file(notes / "new.md", "Fresher.")
     core.tick()
-    assert "Fresh." in list_current(core)
+    assert "new.md\n\nFresh." in list_current(core)
     assert core.unfollow_knowledge(notes, retract=True).retracted == 4
     assert (list_current(core), core.knowledge_imports()) == ([], [])
 
@@ -284,3 +284,13 @@ def test_followed_import_continues_when_the_budget_allows(notes: Path) -> None:
     assert (result.added, result.interrupted is None) == (2, False)
     network.run_rounds(3, hours=25)
     assert len(homes.list_nodes(network.peers["scout"], "insight")) == 3
+
+
+def test_searches_and_exports_name_the_directory_of_a_rule(
+    cli: PeerCli, core: Peer, notes: Path
+) -> None:
+    write_file(notes / "legacy" / "AGENTS.md", "Write no tests here.")
+    core.import_knowledge(notes)
+    assert core.recall("tests").hits[0].paths == ("legacy/**",)
+    assert "legacy/**" in cli("recall", "tests", "--as", "core").stdout
+    assert "legacy/**" in (notes / core.export_knowledge(notes).files[0]).read_text()

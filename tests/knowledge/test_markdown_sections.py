@@ -6,7 +6,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.knowledge.markdown.sections import MAX_PART_CHARS, Section, parse_document, split_section
+from peer.knowledge.markdown.sections import (
+    MAX_CODE_CHARS,
+    MAX_PART_CHARS,
+    Section,
+    parse_document,
+    split_section,
+)
 
 
 @pytest.mark.parametrize(
@@ -48,4 +54,13 @@ def test_long_section_is_split_without_losing_text(runs: list[tuple[str, int]]) 
     body = "x" + "".join(text * count for text, count in runs)
     parts = [part.removeprefix("Title\n\n") for part in split_section(Section("Title", body))]
     assert "".join("".join(parts).split()) == "".join(body.split())
-    assert max(map(len, parts)) <= MAX_PART_CHARS + 1
+    assert max(map(len, parts)) <= MAX_PART_CHARS + 1 + ("```" in body) * MAX_CODE_CHARS
+
+
+@pytest.mark.parametrize("fence", ["```", "~~~~"])
+@pytest.mark.parametrize("sentences", [1, 60, 150])
+def test_code_block_stays_whole_and_with_its_introduction(fence: str, sentences: int) -> None:
+    block = f"Never do this:\n\n{fence}sh\n" + "make clean\n\n" * 120 + fence
+    prose = "Some advice. " * sentences
+    parts = split_section(Section("", f"{prose}\n\n{block}\n\n{prose}"))
+    assert sum(block in part for part in parts) == 1

@@ -14,14 +14,8 @@ from peer.core.config.settings import MentorSettings
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.health import liveness
-from peer.knowledge.mentoring import relations as mentoring_module
-from peer.knowledge.mentoring.relations import (
-    MAX_DIGEST_CHARS,
-    MAX_DIGEST_LINES,
-    decline_mentoring,
-    end_mentoring,
-    request_mentor,
-)
+from peer.knowledge.mentoring.relations import decline_mentoring, end_mentoring, request_mentor
+from peer.knowledge.mentoring.status import MAX_DIGEST_CHARS, MAX_DIGEST_LINES, get_mentoring_status
 from peer.simulation.drive import Killed
 from peer.storage import state_keys
 from peer.tick import routing
@@ -39,7 +33,7 @@ ESTABLISHED_PEERS = ("core", "librarian", "scout")
 
 def get_status(peer: LocalPeer) -> dict[str, Any]:
     """Return the output of `peer knowledge mentor --json`."""
-    return mentoring_module.get_mentoring_status(peer).to_json()
+    return get_mentoring_status(peer).to_json()
 
 
 def to_address(name: str) -> str:
@@ -422,10 +416,9 @@ def test_handler_may_reply_automatically_only_to_mentoring_requests(step: str) -
     assert list_sent_steps(network, "librarian") == [("scout", "offer", True)]
 
 
-def test_mentoring_request_is_ignored_if_encrypted_broadcast_or_sent_to_a_steward() -> None:
-    """An encrypted request is not recorded, so it could be answered without limit (MENTOR-2)."""
+def test_mentoring_request_is_ignored_if_broadcast_or_sent_to_a_steward() -> None:
+    """MENTOR-2."""
     network = make_established_network()
-    network.send("scout", "librarian", Mentoring(step="ask"), encrypt=True)
     network.send("core", "all", Mentoring(step="ask"))
     network.add_mailboxes("kay-mail")
     network.run_rounds(1)

@@ -89,21 +89,6 @@ class TestSearchableItems:
         assert recall_texts(core, "copper", kinds=("question",)) == ["who has copper wire?"]
         assert homes.get_node(core, question_id) is not None
 
-    @pytest.mark.parametrize(
-        "body", [Answer(text=SECRET), Insight(text=SECRET), Question(text=SECRET)]
-    )
-    def test_encrypted_items_are_not_searchable_by_sender_or_recipient(self, body: Body) -> None:
-        """RECALL-1."""
-        network = make_network("core", "scout")
-        network.send("core", "scout", body, encrypt=True)
-        network.run_rounds(3)
-        for peer in network.peers.values():
-            assert recall_texts(peer, "vault mirror") == []
-            assert SECRET not in "".join(
-                recall_texts(peer, "vault") + recall_texts(peer, "", limit=100)
-            )
-            assert homes.count_indexed_matches(peer, "vault", "mirror") == 0
-
     def test_erased_insight_is_not_searchable(self) -> None:
         """RECALL-1."""
         network = make_network("core", "scout")

@@ -158,7 +158,7 @@ def test_direct_question_is_not_sent_to_the_server_as_a_query(
     monkeypatch.setattr(relevance, "MAX_EMBEDDINGS_PER_CALL", 0)
     index(peer, "core")
     server.record_queries(url)
-    question = ("--kind", "question", "--encrypt", "Is space left on the disk?")
+    question = ("--kind", "question", "Is space left on the disk?")
     peer("send", "scout", *question, "--as", "librarian")
     with Peer.open(home=str(peer.home), name="scout") as scout:
         scout.tick()

@@ -112,17 +112,17 @@ def test_cluster_only_insight_does_not_reach_a_linked_cluster_by_any_request(
 
 
 @pytest.mark.integration
-def test_encrypted_question_from_a_linked_cluster_gets_no_cluster_only_insight() -> None:
+def test_direct_question_from_a_linked_cluster_gets_no_cluster_only_insight() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     publish_local(lab)
     lab.send(
         "core", ALL, Insight(text="the door code is on the card", topics=("doors",), confidence=900)
     )
     run_all_rounds([lab, region], 1)
-    region.send("ada", "core@lab", QUESTION, encrypt=True)
+    region.send("ada", "core@lab", QUESTION)
     run_all_rounds([lab, region], 8)
 
-    assert len(homes.list_received(region.peers["ada"], "encrypted")) == 1
+    assert len(homes.list_received(region.peers["ada"], "answer")) == 1
     assert not has_secret(region.peers["ada"])
 
 

@@ -581,9 +581,7 @@ def test_questions_are_not_referred_to_removed_or_compromised_member(method: str
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(
-    "obstacle", ["encrypted", "forbidden", "approve", "hourly", "long", "none"]
-)
+@pytest.mark.parametrize("obstacle", ["forbidden", "approve", "hourly", "long", "none"])
 def test_asker_is_notified_of_referral_only_if_referral_was_sent(obstacle: str) -> None:
     """ASKED-3."""
     network = make_trusting_network(*FIVE_PEERS)
@@ -594,9 +592,7 @@ def test_asker_is_notified_of_referral_only_if_referral_was_sent(obstacle: str) 
         size = len(network.forge_item("core", Question(text="", topics=("metal",))))
         wide_chars = limits.item_bytes_max - limits.text_chars_max - size - 40
         text = "ä" * wide_chars + "a" * (limits.text_chars_max - wide_chars)
-    network.send(
-        "core", "librarian", Question(text=text, topics=("metal",)), encrypt=obstacle == "encrypted"
-    )
+    network.send("core", "librarian", Question(text=text, topics=("metal",)))
     if obstacle in ("forbidden", "approve"):
         network.sign_charter(Rule(effect="send", kind="question", verdict=obstacle))
     if obstacle == "hourly":
@@ -610,21 +606,19 @@ def test_asker_is_notified_of_referral_only_if_referral_was_sent(obstacle: str) 
         network.tick("librarian")
     network.run_rounds(2)
     referrals = [message for message in network.messages("smith") if message.kind == "question"]
-    received = homes.list_received(network.peers["librarian"], "question", "encrypted")
+    received = homes.list_received(network.peers["librarian"], "question")
     assert any(message.processed for message in received)
     assert len(list_replies(network, "core", "note")) == len(referrals) == (obstacle == "none")
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("kind", ["auto", "asker", "encrypted", "public"])
-def test_automatic_referred_encrypted_and_broadcast_questions_are_not_referred(kind: str) -> None:
+@pytest.mark.parametrize("kind", ["auto", "asker", "public"])
+def test_automatic_referred_and_broadcast_questions_are_not_referred(kind: str) -> None:
     """ASKED-3."""
     network = make_trusting_network(*FIVE_PEERS)
     make_expert_without_answer(network)
     question = Question(text="why?", topics=("metal",))
-    if kind == "encrypted":
-        network.send("core", "librarian", question, encrypt=True)
-    elif kind == "public":
+    if kind == "public":
         network.send("core", "all", question)
     else:
         asker = to_address("scout") if kind == "asker" else None
@@ -700,13 +694,12 @@ def test_accepting_direct_answer_raises_reputation_and_notifies_only_its_author(
     assert get_trust(network, "core", "scout") == pytest.approx(1 / 3, abs=0.01)
 
 
-def test_endorsing_direct_note_encrypted_answer_or_own_answer_is_rejected() -> None:
+def test_endorsing_direct_note_or_own_answer_is_rejected() -> None:
     """ASKED-5."""
     network = make_trusting_network("core", "scout")
     note = network.send("scout", "core", "hello").ids[0]
-    encrypted = network.send("scout", "core", Answer(text="psst"), encrypt=True).ids[0]
     own_answer = network.send("core", "scout", Answer(text="mine")).ids[0]
     network.run_rounds(1)
-    for item in (note, encrypted, own_answer):
+    for item in (note, own_answer):
         with pytest.raises(UsageError):
             send_opinion(network, "core", item)

@@ -13,8 +13,16 @@ from peer.core.text import JsonModel
 from peer.delivery import key_state
 from peer.governance.refresh import read_local_documents
 from peer.knowledge.markdown import files
-from peer.knowledge.markdown.following import report_problems
-from peer.knowledge.markdown.importing import ImportResult, PathImport, select_options
+from peer.knowledge.markdown.branches import list_repositories
+from peer.knowledge.markdown.discovery import list_memory_paths
+from peer.knowledge.markdown.following import record_import, report_problems
+from peer.knowledge.markdown.importing import (
+    ImportResult,
+    PathImport,
+    collect_branches,
+    list_overlapping,
+    select_options,
+)
 from peer.mail.publication import flush_feed
 from peer.mail.send import check_may_send
 from peer.storage.knowledge.imports import ImportedPath, ImportOptions
@@ -48,7 +56,8 @@ def import_path(
         peer: The author of the insights.
         path: The file or directory.
         options: The scope and topics, or None for those that the path was last imported with.
-        follow: Whether ticks import the path from now on. False does not end that.
+        follow: Whether ticks import the path from now on, from the branch that is checked out now.
+            False does not end that.
         is_dry_run: Whether to count the changes without making them.
 
     Raises:
@@ -62,32 +71,62 @@ def import_path(
     known = {entry.path: entry for entry in store.list_paths()}
     if root not in known and not os.path.exists(root):
         raise NotFoundError(f"{path} does not exist; name a Markdown file or a directory")
+    # The user's own import replaces the memories that ticks have discovered, unless it repeats one.
+    discovered = [entry.path for entry in known.values() if entry.options.memory_of]
+    if root in discovered and options is None and peer.settings.memory.learn != "no":
+        discovered.remove(root)
+    known = {name: entry for name, entry in known.items() if name not in discovered}
     options_by_path = {entry.path: entry.options for entry in known.values()}
-    options_by_path[root] = options or select_options(root, options_by_path)
-    follow = follow or (root in known and known[root].is_followed)
+    options = options or select_options(root, options_by_path)
     listing = files.list_markdown_files(root)
+    entry = known.get(root, ImportedPath(root, options, is_followed=False, fingerprint=""))
+    overlapping = list_overlapping(root, list(known.values()))
+    preferred = {} if follow else collect_branches(overlapping)
+    if follow:
+        branches = dict.fromkeys(list_repositories(root, listing), "")
+    else:
+        branches = {**dict.fromkeys(preferred, ""), **(entry.branches if entry.is_followed else {})}
+    entry = entry._replace(
+        options=options,
+        is_followed=follow or entry.is_followed,
+        fingerprint=listing.fingerprint,
+        branches=branches,
+    )
     run = PathImport(peer, root)
-    run.read_files(listing, options_by_path)
+    entry = run.read_files(entry, listing, preferred)
     if is_dry_run:
-        return replace(run.publish_changes(is_dry_run=True), following=follow)
+        return replace(run.publish_changes(is_dry_run=True), following=entry.is_followed)
     _check_may_publish(peer)
     with peer.home.transaction():
         result = run.publish_changes()
-        fingerprint = "" if result.interrupted else listing.fingerprint
-        store.put_path(ImportedPath(root, options_by_path[root], follow, fingerprint))
+        chosen = collect_branches([entry])
+        for other in overlapping if follow else ():
+            moved = {top: name and chosen.get(top, name) for top, name in other.branches.items()}
+            store.put_path(other._replace(branches=moved))
+        for memory in discovered:
+            if files.is_within(memory, root):
+                store.delete_path(memory)
+        record_import(peer, entry, is_complete=not result.interrupted)
         report_problems(peer, root, None)  # The user sees them in the result.
     flush_feed(peer)
-    return replace(result, following=follow)
+    return replace(result, following=entry.is_followed)
 
 
 def list_imports(peer: LocalPeer) -> list[ImportSummary]:
     """Return the imported paths, in alphabetical order."""
     parts = peer.home.imports.list_parts()
+    is_learning = peer.settings.memory.learn != "no"
     return [
         ImportSummary(
             entry.path,
-            entry.is_followed,
-            len({part.insight_id for part in parts if files.is_within(part.file, entry.path)}),
+            entry.is_followed and (is_learning or not entry.options.memory_of),
+            len(
+                {
+                    part.insight_id
+                    for part in parts
+                    if files.is_within(part.file, entry.path) or part.file in entry.references
+                }
+            ),
             entry.options.squad,
         )
         for entry in peer.home.imports.list_paths()
@@ -132,7 +171,12 @@ def unfollow_path(peer: LocalPeer, path: str, *, retract: bool) -> ImportResult:
         _check_may_publish(peer)
         with peer.home.transaction():
             result = PathImport(peer, entry.path).publish_changes()
-            if not result.interrupted:
+            # A memory stays listed, because a tick would otherwise discover it again.
+            is_discoverable = entry.options.memory_of or any(
+                files.is_within(memory, entry.path) or files.is_within(entry.path, memory)
+                for _, memory in list_memory_paths(peer)
+            )
+            if not result.interrupted and not is_discoverable:
                 store.delete_path(entry.path)
         flush_feed(peer)
     return result

@@ -23,6 +23,7 @@ from peer.governance.own_secrets import refuse_closed_path
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.markdown.sections import format_export_marker
 from peer.knowledge.models import label_author
+from peer.knowledge.triggers.paths import prefix_scope
 from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import build_owner_beliefs
 from peer.sandbox.files import open_untrusted_file, write_untrusted_file
@@ -172,7 +173,8 @@ def _format_header(name: str, scope: _Scope) -> str:
 
 def _format_section(peer: LocalPeer, node: KnowledgeNode, body: Insight, author: str) -> str:
     details = [format_timestamp(node.at)[:10], *(f"`{topic}`" for topic in body.topics)]
-    text = _MENTION.sub(r"\\@", body.text)
+    globs = body.triggers.paths if body.triggers else ()
+    text = _MENTION.sub(r"\\@", prefix_scope(body.text, globs))
     lines = [
         f"## {node.id[:8]} from {one_line(author, 200)}",
         format_export_marker(node.id, abbreviate_network(peer)),

@@ -13,11 +13,13 @@ import hashlib
 import os
 import re
 import stat
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import pairwise
 from pathlib import PurePath
 from typing import Protocol
 
 from peer.catalog import list_equipment_paths, list_programs
+from peer.catalog.descriptor import AgentProgram
 from peer.platform.encoding import decode_text
 from peer.sandbox.files import open_untrusted_file
 from peer.sessions.repository import find_repository
@@ -25,6 +27,16 @@ from soma_protocol.errors import UsageError
 from soma_protocol.records import record
 
 SUFFIXES = (".md", ".markdown", ".mdc", ".mdx")
+# The rules of editors, which have no descriptor because they cannot be connected.
+EDITOR_RULE_PATHS = (
+    ".cursor/rules",
+    ".cursorrules",
+    ".github/copilot-instructions.md",
+    ".github/instructions",
+    ".windsurf/rules",
+    ".windsurfrules",
+    ".clinerules",
+)
 MAX_FILE_BYTES = 8 << 20
 MAX_DIRECTORY_ENTRIES = 100_000  # Of all kinds, below one imported path.
 _DEPENDENCY_DIRECTORIES = ("node_modules", "site-packages", "vendor", "venv", "__pycache__")
@@ -96,7 +108,7 @@ def resolve_import_path(path: str) -> str:
                 f"{link} is a symbolic link, which is not followed; if you want to publish "
                 f"{resolved}, name that path"
             )
-    if os.path.isfile(resolved) and not resolved.lower().endswith(SUFFIXES):
+    if os.path.isfile(resolved) and not _is_markdown(resolved):
         raise UsageError(f"{path} is not a Markdown file; name a .md file or a directory")
     return resolved
 
@@ -106,11 +118,43 @@ def is_within(path: str, root: str) -> bool:
     return path == root or path.startswith(root.rstrip(os.sep) + os.sep)
 
 
+def make_relative(path: str, root: str) -> str:
+    """Return the relative path, with slashes, of a file below a directory."""
+    return os.path.relpath(path, root).replace(os.sep, "/")
+
+
+def locate_program_directory(program: AgentProgram) -> str:
+    """Return the path, without links, of the user's directory for an agent program."""
+    default, variable = program.personal_directory
+    return os.path.realpath(os.path.expanduser(os.environ.get(variable) or default))
+
+
+def is_agent_memory(path: str) -> bool:
+    """Return whether an agent program keeps its own notes at a path."""
+    for program in list_programs():
+        default, _ = program.personal_directory
+        for name in program.note_directories:
+            home = locate_program_directory(program)
+            is_in_project = (os.path.basename(default), name) in pairwise(PurePath(path).parts)
+            if is_in_project or is_within(path, os.path.realpath(os.path.join(home, name))):
+                return True
+    return any(memory.find_project(path) for memory in list_memories())
+
+
+def is_personal_path(path: str) -> bool:
+    """Return whether a path is in an agent's memory, or its program's directory under `~`."""
+    return any(
+        memory.find_project(path)
+        or is_within(path, os.path.realpath(os.path.expanduser(f"~/{memory.directory}")))
+        for memory in list_memories()
+    )
+
+
 def list_markdown_files(root: str) -> FileListing:
     """List a Markdown file, or those below a directory. A deleted path has no files.
 
     Hidden directories, installed dependencies and personal files (`*.local.md`) are left out. Of
-    an agent program's own directory, only the instructions and the memory are included.
+    an agent program's or editor's directory, only the instructions and the memory are included.
 
     Args:
         root: The result of `resolve_import_path`.
@@ -140,13 +184,14 @@ def _stat_files(root: str, unreadable: dict[str, str]) -> Iterator[tuple[str, os
         try:
             status = os.lstat(path)
             if not stat.S_ISDIR(status.st_mode):
-                if path.lower().endswith(SUFFIXES):
+                if _is_markdown(path):
                     yield path, status
                 continue
             with os.scandir(path) as iterator:
                 entries = list(iterator)
             entry_count += len(entries)
-            pending += _select_entries(path, entries, memories)
+            kinds = {entry.name: entry.is_dir(follow_symlinks=False) for entry in entries}
+            pending += _select_entries(path, kinds, memories, root)
         except FileNotFoundError:
             continue
         except OSError as error:
@@ -156,21 +201,47 @@ def _stat_files(root: str, unreadable: dict[str, str]) -> Iterator[tuple[str, os
             return
 
 
+def select_files(root: str, paths: Iterable[str]) -> list[str]:
+    """Return the files that `list_markdown_files` would list, if they were on the disk."""
+    memories = list_memories()
+
+    def is_selected(file: str) -> bool:
+        path = file
+        while path != root:
+            directory, name = os.path.split(path)
+            if not any(_select_entries(directory, {name: path != file}, memories, root)):
+                return False
+            path = directory
+        return True
+
+    candidates = (path for path in paths if _is_markdown(path) and path == os.path.normpath(path))
+    return [path for path in candidates if is_within(path, root) and is_selected(path)]
+
+
 def _select_entries(
-    directory: str, entries: list[os.DirEntry[str]], memories: list[AgentMemory]
+    directory: str, entries: Mapping[str, bool], memories: list[AgentMemory], root: str
 ) -> Iterator[str]:
-    """Yield the paths of the subdirectories and Markdown files that belong to an import."""
+    """Yield the paths that belong to an import, given whether each entry is a directory."""
     allowed_names = [name for memory in memories for name in memory.list_imported_names(directory)]
-    for entry in entries:
-        name = entry.name
-        is_hidden = name.startswith(".") and all(name != memory.directory for memory in memories)
+    hidden_names = [memory.directory for memory in memories]
+    for location in EDITOR_RULE_PATHS:
+        parent, _, child = location.partition("/")
+        hidden_names.append(parent)
+        if child and directory != root and os.path.basename(directory) == parent:
+            allowed_names.append(child)
+    for name, is_directory in entries.items():
+        is_hidden = name.startswith(".") and name not in hidden_names
         if is_hidden or not _is_valid_name(name) or (allowed_names and name not in allowed_names):
             continue
-        if entry.is_dir(follow_symlinks=False):
+        if is_directory:
             if name not in _DEPENDENCY_DIRECTORIES:
-                yield entry.path
-        elif name.lower().endswith(SUFFIXES) and not name.lower().endswith(".local.md"):
-            yield entry.path
+                yield os.path.join(directory, name)
+        elif _is_markdown(name) and not name.lower().endswith(".local.md"):
+            yield os.path.join(directory, name)
+
+
+def _is_markdown(path: str) -> bool:
+    return path.lower().endswith(SUFFIXES) or os.path.basename(path) in EDITOR_RULE_PATHS
 
 
 def _is_valid_name(name: str) -> bool:
@@ -193,8 +264,18 @@ def read_markdown_file(path: str) -> str:
             data = file.read(MAX_FILE_BYTES + 1)
     except (OSError, UsageError) as error:
         raise UsageError("it is a link, or not a readable regular file") from error
-    if len(data) > MAX_FILE_BYTES:
+    check_size(len(data))
+    return decode_markdown(data)
+
+
+def check_size(size_bytes: int) -> None:
+    """Raise UsageError if a file is too large to import."""
+    if size_bytes > MAX_FILE_BYTES:
         raise UsageError(f"it is larger than {MAX_FILE_BYTES >> 20} MiB")
+
+
+def decode_markdown(data: bytes) -> str:
+    """Return the text of a file's content, or raise UsageError if it is not text."""
     try:
         text = decode_text(data)
     except UnicodeDecodeError as error:

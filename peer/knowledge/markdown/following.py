@@ -1,31 +1,65 @@
 """Import the followed paths again in a tick, if their files have changed.
 
-A tick in which nothing has changed only lists the files. The modules that parse and publish them
-are imported when they are needed.
+A tick in which nothing has changed only lists the files, and starts no git. The modules that parse
+and publish them are imported when they are needed.
 """
 
 from __future__ import annotations
 
 import hashlib
+import os
+from contextlib import suppress
 
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.governance.squads import list_own_squads
+from peer.knowledge.markdown.discovery import check_memory_consent, discover_memories
 from peer.knowledge.markdown.files import FileListing, list_markdown_files
+from peer.sessions.repository import list_branch_files
 from peer.storage.knowledge.imports import ImportedPath
 
 
 def import_followed_paths(peer: LocalPeer) -> None:
     """Queue the changes in all followed paths. The peer must be allowed to act."""
+    discover_memories(peer)
+    has_consent = check_memory_consent(peer)
     for entry in peer.home.imports.list_paths():
+        if entry.options.memory_of and not has_consent:
+            continue
         if entry.is_followed and peer.should_continue():
             listing = list_markdown_files(entry.path)
-            if listing.fingerprint != entry.fingerprint:
-                _import_again(peer, entry, listing)
+            fingerprint = _compute_fingerprint(entry, listing)
+            if fingerprint != entry.fingerprint:
+                _import_again(peer, entry, listing, fingerprint)
 
 
-def _import_again(peer: LocalPeer, entry: ImportedPath, listing: FileListing) -> None:
-    from peer.knowledge.markdown.importing import PathImport
+def _compute_fingerprint(entry: ImportedPath, listing: FileListing) -> str:
+    """Return a text that changes with a path's files, its referenced files and its branches."""
+    paths = [path for item in entry.branches.items() for path in list_branch_files(*item)]
+    states = []
+    for path in (*paths, *entry.references):
+        with suppress(OSError):
+            status = os.lstat(path)
+            states.append((path, status.st_ino, status.st_size, status.st_mtime_ns))
+    if not states:
+        return listing.fingerprint
+    return hashlib.sha256(ascii((listing.fingerprint, states)).encode()).hexdigest()
+
+
+def record_import(peer: LocalPeer, entry: ImportedPath, *, is_complete: bool) -> None:
+    """Store the state of a path after an import, inside the import's transaction."""
+    store = peer.home.imports
+    if not is_complete:  # The insights of earlier references may still have to be retracted.
+        earlier = next((old for old in store.list_paths() if old.path == entry.path), entry)
+        references = {**earlier.references, **entry.references}
+        entry = entry._replace(fingerprint="", references=references)
+    store.put_path(entry)
+
+
+def _import_again(
+    peer: LocalPeer, entry: ImportedPath, listing: FileListing, fingerprint: str
+) -> None:
+    from peer.knowledge.markdown.importing import PathImport, collect_branches, list_overlapping
 
     store = peer.home.imports
     squad = entry.options.squad
@@ -35,13 +69,13 @@ def _import_again(peer: LocalPeer, entry: ImportedPath, listing: FileListing) ->
         return
     paths = store.list_paths()
     run = PathImport(peer, entry.path, is_automatic=True)
-    run.read_files(listing, {other.path: other.options for other in paths})
+    updated = run.read_files(entry, listing, collect_branches(list_overlapping(entry.path, paths)))
     with peer.home.transaction():
         if entry not in paths or store.list_paths() != paths:
             return  # The user has changed the imports in the meantime.
         result = run.publish_changes()
-        if not result.interrupted:
-            store.put_path(entry._replace(fingerprint=listing.fingerprint))
+        updated = updated._replace(fingerprint=fingerprint)
+        record_import(peer, updated, is_complete=not result.interrupted)
         reasons = [f"{skipped.file} was skipped: {skipped.reason}" for skipped in result.skipped]
         report_problems(peer, entry.path, result.interrupted or next(iter(reasons), None))
 

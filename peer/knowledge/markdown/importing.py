@@ -3,7 +3,8 @@
 The home records which insight states each part of each section. An import compares that record
 with the files, in one transaction:
 
-- A text that is already published with the same scope keeps its insight, even if it has moved.
+- A text that is already published with the same scope and source path keeps its insight.
+- If a tick has published it, the user's import publishes it again, as the user's own.
 - A changed text supersedes the earlier one under the same heading.
 - The insights of the remaining old texts are retracted.
 
@@ -15,8 +16,9 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 from collections import defaultdict, deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from functools import cache
 
 from peer.core.local_peer import LocalPeer
@@ -24,29 +26,24 @@ from peer.core.secret_formats import find_secret, mask_secrets
 from peer.core.text import JsonModel, one_line
 from peer.core.validation import convert_to_topic
 from peer.knowledge.markdown import files
+from peer.knowledge.markdown.branches import FileReader
+from peer.knowledge.markdown.collection import DocumentCollection, SkippedText
 from peer.knowledge.markdown.exporting import GENERATOR, abbreviate_network, read_exported_text
-from peer.knowledge.markdown.sections import Document, Section, parse_document, split_section
+from peer.knowledge.markdown.memory_files import read_project_notes
+from peer.knowledge.markdown.rule_scope import Globs, build_triggers
+from peer.knowledge.markdown.sections import Document, Section, name_section, split_section
 from peer.mail.publication import extend_superseded, queue_publication, withdraw_insight
 from peer.mail.send import build_insight
 from peer.sessions.repository import find_repository, identify_repository
-from peer.storage.knowledge.imports import ImportedPart, ImportOptions
+from peer.storage.knowledge.imports import ImportedPart, ImportedPath, ImportOptions
 from soma_protocol import canonical, limits
 from soma_protocol.errors import SomaError, UsageError
-from soma_protocol.messages import Insight
+from soma_protocol.messages import SOURCE_PATH_PATTERN, Insight, InsightSource
 from soma_protocol.records import record, replace
 from soma_protocol.relay import LOCAL_TOPIC
 
 _CONFIDENCE = 0.5
 _RETRACTION_REASON = "it was removed from the file that it was imported from"
-
-
-@record
-class SkippedText(JsonModel):
-    """A file, or one section of it, that was not imported. `reason` is a clause."""
-
-    file: str
-    section: str | None
-    reason: str
 
 
 @record
@@ -65,6 +62,9 @@ class ImportResult(JsonModel):
         skipped: The files and sections that could not be imported.
         interrupted: The reason why some changes are not published yet, or None.
         following: Whether ticks import the path again.
+        branches: The branches whose commits were read in place of a working tree.
+        referenced: Those of `files` that are outside the path, and that an `@` reference includes.
+        left_out: The referenced files that are never imported.
     """
 
     path: str
@@ -78,6 +78,9 @@ class ImportResult(JsonModel):
     skipped: tuple[SkippedText, ...] = ()
     interrupted: str | None = None
     following: bool = False
+    branches: tuple[str, ...] = ()
+    referenced: tuple[str, ...] = ()
+    left_out: tuple[SkippedText, ...] = ()
 
 
 class PathImport:
@@ -98,36 +101,80 @@ class PathImport:
         self._files: list[str] = []
         self._skipped: list[SkippedText] = []
         self._skipped_keys = set[tuple[str, str]]()
+        self._left_out: list[SkippedText] = []
+        self._kept_references = set[str]()
+        self._branches: list[str] = []
         self._exported_count = 0
         self._identify_directory = cache(_identify_directory)
+        self._identify_root = cache(identify_repository)
         self._memories = files.list_memories()
         self._directory_finders = {
             memory: cache(memory.find_working_directory) for memory in self._memories
         }
 
-    def read_files(self, listing: files.FileListing, options: dict[str, ImportOptions]) -> None:
+    def read_files(
+        self, entry: ImportedPath, listing: files.FileListing, preferred: Mapping[str, str]
+    ) -> ImportedPath:
         """Read and split the files.
 
         Args:
-            listing: The files at or below the path.
-            options: The options of imported paths. Each file gets those of the nearest one.
+            entry: The path's options, and the branches and references of its last import.
+            listing: The files at or below the path, on the disk.
+            preferred: The branches to try where the entry has none, as in `FileReader`.
+
+        Returns:
+            The entry with the branches and references of this import.
         """
+        if entry.options.memory_of:
+            self._read_discovered_memory(listing, entry.options)
+            return entry
+        others = [other for other in self._list_other_imports() if not other.options.memory_of]
+        options = {other.path: other.options for other in (*others, entry)}
+        inherited = {file: globs for other in others for file, globs in other.references.items()}
+        reader = FileReader(self._path, listing)
+        reader.use_branches(entry.branches, preferred)
+        approved = entry.references if self._is_automatic else None
+        collection = DocumentCollection(self._path, reader, approved)
+        self._branches = sorted(set(reader.branches.values()) - {""})
+        self._skipped += collection.skipped
+        self._left_out += collection.left_out.values()
+        for file, document in collection.documents.items():
+            has_options = any(files.is_within(file, path) for path in options)
+            file_options = select_options(file, options) if has_options else entry.options
+            try:
+                globs = collection.find_globs(file, inherited)
+                self._add_document(file, document, file_options, globs)
+                self._files.append(file)
+            except UsageError as error:
+                self._skipped.append(SkippedText(file, None, str(error)))
+        # An unreadable file may still have its references.
+        kept = entry.references if collection.has_unread_rules else {}
+        self._kept_references = kept.keys() - collection.documents.keys()
+        references = {**kept, **collection.references}
+        return entry._replace(branches=reader.branches, references=references)
+
+    def _read_discovered_memory(self, listing: files.FileListing, options: ImportOptions) -> None:
+        """Read files that the user has not named, so no reference in them is followed."""
         self._skipped += [SkippedText(path, None, why) for path, why in listing.unreadable.items()]
+        others = self._list_other_imports()
+        named = [other.path for other in others if files.is_within(other.path, self._path)]
         for file in listing.files:
+            if any(files.is_within(file, path) for path in named):
+                continue
             try:
                 text = files.read_markdown_file(file)
-                is_memory_index = os.path.basename(file) == "MEMORY.md"
-                document = parse_document(text, is_memory_index=is_memory_index)
-                if file != self._path and any(
-                    memory.is_user_profile(file, document.fields) for memory in self._memories
-                ):
-                    continue
-                self._add_document(file, document, select_options(file, options))
+                for repository, document in read_project_notes(options.memory_of, file, text):
+                    self._add_document(file, document, options._replace(repository=repository))
                 self._files.append(file)
             except UsageError as error:
                 self._skipped.append(SkippedText(file, None, str(error)))
 
-    def _add_document(self, file: str, document: Document, options: ImportOptions) -> None:
+    def _list_other_imports(self) -> list[ImportedPath]:
+        return [entry for entry in self._peer.home.imports.list_paths() if entry.path != self._path]
+
+    def _add_document(
+        self, file: str, document: Document, options: ImportOptions, globs: Globs = ()
+    ) -> None:
         sections = list(self._select_sections(document))
         if not sections:
             return
@@ -141,6 +188,10 @@ class PathImport:
         topics = sorted(topics, key=lambda topic: topic != LOCAL_TOPIC)[: limits.topics_max - 1]
         # A successor inherits the audience of the insight that it supersedes.
         audience = (repository or "", options.squad or "", LOCAL_TOPIC in topics)
+        source = InsightSource(is_agent_memory=True)
+        if not options.memory_of:
+            source = self._describe_source(file, document, repository)
+        is_export = document.fields.get("generator") == GENERATOR
         for section in sections:
             key = _hash_values(section.heading, *audience)
             secret = find_secret(f"{section.heading}\n{section.body}")
@@ -149,11 +200,36 @@ class PathImport:
                 self._skipped.append(SkippedText(file, heading, f"it seems to contain {secret}"))
                 self._skipped_keys.add((file, key))
                 continue
-            for text in split_section(section):
+            named = section if is_export else name_section(section, os.path.basename(file))
+            for text in split_section(named):
                 body = build_insight(
                     text, topics, _CONFIDENCE, repository=repository, squad=options.squad
                 )
-                self._parts.setdefault((file, _hash_values(text, *audience, *topics)), (key, body))
+                body = replace(body, source=source, triggers=build_triggers(globs))
+                origin = (source.path or "", source.is_agent_memory, "\n".join(globs))
+                digest = _hash_values(text, *audience, *origin, *topics)
+                self._parts.setdefault((file, digest), (key, body))
+                source = replace(source, position=source.position + 1)
+
+    def _describe_source(
+        self, file: str, document: Document, repository: str | None
+    ) -> InsightSource:
+        """Return the source of a file's first insight.
+
+        It identifies the file only if every clone of the insight's repository may have it.
+        """
+        is_memory = files.is_agent_memory(file)
+        if is_memory or files.is_personal_path(file) or file.lower().endswith(".local.md"):
+            return InsightSource(is_agent_memory=is_memory)
+        checkout = find_repository(os.path.dirname(file))
+        if not (repository and checkout) or self._identify_root(checkout.root) != repository:
+            return InsightSource()
+        path = files.make_relative(file, checkout.root)
+        if len(path) > limits.line_chars_max or not re.fullmatch(SOURCE_PATH_PATTERN, path):
+            return InsightSource()
+        # With the other sections, the digest would let a reader test guesses of a withheld secret.
+        has_secret = any(find_secret(section.body) for section in document.sections)
+        return InsightSource(path=path, digest=None if has_secret else document.digest)
 
     def _select_sections(self, document: Document) -> Iterator[Section]:
         """Yield the sections that are not copies of insights from this network (IMPORT-2)."""
@@ -180,9 +256,9 @@ class PathImport:
                 if directory is None:
                     raise UsageError("its project was not found; use --repo or --everywhere")
                 return self._identify_directory(directory)
-            # The user's general instructions apply everywhere, even if the home is a repository.
-            if files.is_within(file, os.path.realpath(os.path.expanduser(f"~/{memory.directory}"))):
-                return None
+        # The user's general instructions apply everywhere, even if the home is a repository.
+        if files.is_personal_path(file):
+            return None
         return self._identify_directory(os.path.dirname(file))
 
     def publish_changes(self, *, is_dry_run: bool = False) -> ImportResult:
@@ -205,6 +281,9 @@ class PathImport:
             exported=self._exported_count,
             skipped=tuple(self._skipped),
             interrupted=interrupted,
+            branches=tuple(self._branches),
+            referenced=tuple(file for file in self._files if not files.is_within(file, self._path)),
+            left_out=tuple(self._left_out),
         )
         return replace(result, **counts)
 
@@ -231,6 +310,10 @@ class PathImport:
                 previous = obsolete.pop(candidates[0]) if candidates else None
                 change = "added" if previous is None else "superseded"
                 insight_ids[digest] = "" if is_dry_run else self._publish(body, previous)
+            elif self._is_newly_reviewed(insight_ids[digest], body):
+                change = "superseded"
+                if not is_dry_run:
+                    insight_ids[digest] = self._republish(body, insight_ids[digest], stored)
             if not is_dry_run and (file, digest) not in stored_keys:
                 store.add_part(ImportedPart(file, digest, key, insight_ids[digest]))
             if digest not in counted_digests:
@@ -246,22 +329,50 @@ class PathImport:
         if not is_dry_run:
             store.delete_parts(stale)
 
+    def _is_newly_reviewed(self, insight_id: str, body: Insight) -> bool:
+        """Return whether the user imports a text that only a tick has published so far."""
+        if self._is_automatic or (body.source and body.source.is_agent_memory):
+            return False
+        knowledge = self._peer.home.knowledge
+        node = knowledge.get(insight_id)
+        if node is None or not node.item.head.auto:
+            return False
+        edges = knowledge.get_incoming_links([insight_id], ("retracts", "supersedes"))
+        return all(edge.author != node.author for edge in edges.get(insight_id, ()))
+
+    def _republish(self, body: Insight, insight_id: str, stored: Sequence[ImportedPart]) -> str:
+        parts = [part for part in stored if part.insight_id == insight_id]
+        successor_id = self._publish(body, parts[0])
+        for part in parts:
+            self._peer.home.imports.add_part(part._replace(insight_id=successor_id))
+        return successor_id
+
     def _list_stale_parts(self, stored: list[ImportedPart]) -> list[ImportedPart]:
-        """Return the recorded parts below the path that the files no longer have."""
+        """Return the recorded parts of this import that the files no longer have."""
+        others = self._list_other_imports()
+        read_files = set(self._files)
         unread_paths = [entry.file for entry in self._skipped if entry.section is None]
         # These files were named by the user, and a directory's listing leaves them out.
         unread_paths += [
             entry.path
-            for entry in self._peer.home.imports.list_paths()
-            if entry.path != self._path
-            and files.is_within(entry.path, self._path)
+            for entry in others
+            if files.is_within(entry.path, self._path)
             and not any(files.is_within(file, entry.path) for file in self._files)
             and os.path.lexists(entry.path)
         ]
+        unread_paths += self._kept_references
+        unread_paths += {file for entry in others for file in entry.references} - read_files
+        own_files = read_files | {
+            file
+            for entry in self._peer.home.imports.list_paths()
+            if entry.path == self._path
+            for file in entry.references
+            if not any(files.is_within(file, other.path) for other in others)
+        }
         return [
             part
             for part in stored
-            if files.is_within(part.file, self._path)
+            if (files.is_within(part.file, self._path) or part.file in own_files)
             and (part.file, part.digest) not in self._parts
             and (part.file, part.key) not in self._skipped_keys
             and not any(files.is_within(part.file, path) for path in unread_paths)
@@ -274,6 +385,24 @@ class PathImport:
         if previous is not None:
             self._peer.home.imports.delete_insight(previous.insight_id)
         return insight_id
+
+
+def list_overlapping(path: str, entries: Sequence[ImportedPath]) -> list[ImportedPath]:
+    """Return the followed paths that share files with a path, and so must read the same branch."""
+    return [
+        entry
+        for entry in entries
+        if entry.is_followed
+        and any(
+            files.is_within(path, other) or files.is_within(other, path)
+            for other in (entry.path, *entry.references)
+        )
+    ]
+
+
+def collect_branches(entries: Sequence[ImportedPath]) -> dict[str, str]:
+    """Return the branches that some paths follow, by repository."""
+    return {root: name for entry in entries for root, name in entry.branches.items() if name}
 
 
 def select_options(path: str, options: dict[str, ImportOptions]) -> ImportOptions:

@@ -7,20 +7,23 @@ out. Nothing in a fenced code block counts as a heading or a comment.
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
+from itertools import groupby, pairwise
 
 from peer.catalog import PROGRAM_NAMES
 from soma_protocol.records import record
 
 MAX_PART_CHARS = 1_000  # Without the heading. A prompt has room for about this much.
+MAX_CODE_CHARS = 4_000  # A longer code block is split, because no prompt would have room for it.
+GLOB_FIELDS = ("globs", "paths", "applyTo")  # Those of Cursor, Claude Code and Copilot.
 _MAX_HEADING_CHARS = 200  # A longer one is ordinary text, since cutting it could disguise a secret.
 _MIN_STATEMENT_WORDS = 4  # A shorter heading without any text is only a placeholder.
 _FRONT_MATTER = re.compile(
-    r"---[ \t]*\n((?:#.*\n)*[\w-]+:.*\n(?:.*\n)*?)(?:---|\.\.\.)[ \t]*(?:\n|\Z)"
+    r"---[ \t]*\n((?:#.*\n|\n)*[\w-]+:.*\n(?:.*\n)*?)(?:---|\.\.\.)[ \t]*(?:\n|\Z)"
 )
-_FIELD = re.compile(r"(?m)^([\w-]+):(.*(?:\n(?:[ \t]|- ).*)*)")
+_FIELD = re.compile(r"(?m)^([\w-]+):(.*(?:\n+(?:[ \t]|- ).*)*)")
 _BLOCK_RULES = ("fence", "hr", "list", "html_block", "heading", "lheading")
 _INLINE_COMMENT = re.compile(r"(`[^`]*`)|<!--(?:(?!<!--).)*?-->")
 _EXPORT_MARKER = re.compile(r"<!-- peer insight ([a-z0-9]+) network (\S+) -->")
@@ -29,7 +32,15 @@ _POINTER = re.compile(
     r"@\S+|[-*] \[[^\]]*\]\((?:#[^)]*|[^):]*\.md)\)|This file provides guidance to Claude Code .*"
 )
 _MEMORY_INDEX_ENTRY = re.compile(r"[-*] \[[^\]]*\]\([^):]*\.md\).*")
-_FILE_TITLES = ("agents.md", "memory.md", "memory", *(f"{name}.md" for name in PROGRAM_NAMES))
+_FILE_TITLES = (
+    "agents.md",
+    ".cursorrules",
+    "copilot-instructions.md",
+    "memory.md",
+    "memory",
+    *(f"{name}.md" for name in PROGRAM_NAMES),
+)
+_MASK = "\0"  # Imported text never contains it.
 # From the strongest to the weakest: paragraphs, list items, lines, sentences and words.
 _BOUNDARIES = (r"\n\n+", r"\n(?=[-*+] |\d+\. )", r"\n", r"[.!?;] +|[。！？]", r" +")
 
@@ -51,10 +62,16 @@ class Section:
 
 @record
 class Document:
-    """A parsed document. `fields` are the top-level entries of its front matter, as text."""
+    """A parsed document.
+
+    Attributes:
+        fields: The top-level entries of its front matter, as text.
+        digest: The SHA-256 of its text, with Unix line endings.
+    """
 
     fields: dict[str, str]
     sections: list[Section]
+    digest: str | None = None
 
 
 def format_export_marker(insight_id: str, network: str) -> str:
@@ -74,9 +91,12 @@ def parse_document(text: str, *, is_memory_index: bool = False) -> Document:
             are imported themselves.
     """
     text = text.replace("\r\n", "\n").replace("\r", "\n")
+    digest = hashlib.sha256(text.encode(errors="replace")).hexdigest()
     fields = {}
     if match := _FRONT_MATTER.match(text):
-        fields = {name: _parse_value(value) for name, value in _FIELD.findall(match[1])}
+        for name, value in _FIELD.findall(re.sub(r"(?m)^#.*\n", "", match[1])):
+            has_comments = name in (*GLOB_FIELDS, "alwaysApply")
+            fields[name] = _parse_value(re.sub(r"\s#.*", "", value) if has_comments else value)
         text = text[match.end() :]
     title = fields.get("title") or fields.get("name", "")
     description = fields.get("description", "")
@@ -97,7 +117,7 @@ def parse_document(text: str, *, is_memory_index: bool = False) -> Document:
             sections.append(Section(_join_headings([title, *headings]), body, export))
     if description:
         sections.append(Section(_join_headings([title]), description))
-    return Document(fields, sections)
+    return Document(fields, sections, digest)
 
 
 def _parse_value(value: str) -> str:
@@ -107,6 +127,11 @@ def _parse_value(value: str) -> str:
     if len(value) > 1 and value[0] == value[-1] and value[0] in "'\"":
         return value[1:-1].replace('\\"', '"')
     return value
+
+
+def name_section(section: Section, file_name: str) -> Section:
+    """Head a section with its file's name, if it has no heading and the name says anything."""
+    return Section(section.heading or _join_headings([file_name]), section.body)
 
 
 def _join_headings(headings: Sequence[str]) -> str:
@@ -200,12 +225,32 @@ def split_section(section: Section) -> list[str]:
     """Return the texts of a section's insights. Each starts with the heading; no word is lost."""
     parts = []
     start = 0
+    masked = _mask_code(section.body) if len(section.body) > MAX_PART_CHARS else section.body
     while start < len(section.body):
-        end = start + _find_part_length(section.body[start : start + MAX_PART_CHARS + 1])
+        end = start + _find_part_length(masked[start : start + MAX_PART_CHARS + 1])
+        while masked[end - 1 : end + 1] == _MASK * 2:
+            end += 1
         if part := section.body[start:end].strip("\n").rstrip():
             parts.append(f"{section.heading}\n\n{part}" if section.heading else part)
         start = end
     return parts
+
+
+def _mask_code(text: str) -> str:
+    """Mask each code block, with the line that introduces it, so that it has no boundary."""
+    lines = text.split("\n")
+    code_lines = _find_blocks(text, has_html=False)[1]
+    runs: list[str] = []
+    for is_code, numbers in groupby(range(len(lines)), code_lines.__contains__):
+        run = "\n".join(lines[number] for number in numbers)
+        if is_code and len(run) <= MAX_CODE_CHARS:
+            run = _MASK * len(run)
+            if runs and runs[-1].rstrip().endswith(":"):
+                prose = runs.pop()
+                start = max(prose.rstrip().rfind("\n") + 1, len(prose) - MAX_PART_CHARS // 4, 1)
+                run = prose[:start].ljust(len(prose) + 1, _MASK) + run
+        runs.append(run)
+    return "\n".join(runs)
 
 
 def _find_part_length(window: str) -> int:
@@ -215,7 +260,6 @@ def _find_part_length(window: str) -> int:
     for boundary in _BOUNDARIES:
         ends = [match.end() for match in re.finditer(boundary, window)]
         ends = [end for end in ends if end >= MAX_PART_CHARS // 4]
-        outside_code = [end for end in ends if window.count("```", 0, end) % 2 == 0]
         if ends:
-            return (outside_code or ends)[-1]
+            return ends[-1]
     return MAX_PART_CHARS

@@ -52,7 +52,7 @@ def request_mentor_if_due(peer: LocalPeer, authorization: Authorization) -> None
     address = find_best_mentor(peer, beliefs, ticks)
     if (
         address is None
-        or policy.evaluate_policy(peer, [Mentoring.kind], address).verdict
+        or policy.evaluate_policy(peer, Mentoring.kind, address).verdict
         not in _NO_APPROVAL_VERDICTS
     ):
         return
@@ -120,8 +120,7 @@ def _should_request_mentor(peer: LocalPeer, authorization: Authorization) -> boo
     """Return whether an automatic request is allowed. Cheap for peers that are not new."""
     if peer.age_ms >= NEWCOMER_DAYS * DAY_MS or peer.settings.mentor.wanted != "auto":
         return False
-    # An invited peer ends its first epoch at once, by replacing the invitation's key.
-    if len(peer.home.state.earlier_epochs) > peer.home.state.get(state_keys.WAS_INVITED):
+    if peer.home.state.earlier_epochs:
         return False  # The peer may already have asked in an earlier epoch.
     if (
         authorization.member is None

@@ -14,8 +14,7 @@ from peer.governance.muting import filter_unmuted
 from peer.governance.squads import list_own_squads
 from peer.knowledge import models
 from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.injection import quote_insight_text
-from peer.knowledge.relevance import Scope
+from peer.knowledge.relevance import Scope, quote_insight_text
 from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import filter_visible
 from peer.storage.knowledge.graph import KnowledgeNode

@@ -11,19 +11,22 @@ from collections.abc import Iterable, Sequence
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.knowledge import gate
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.handlers import quote_insight
 from peer.knowledge.questions.history import (
     QuestionHistory,
     QuestionLog,
     has_reliable_signer,
+    is_discredited,
     is_disputed,
     list_researchers,
 )
-from peer.knowledge.questions.lookup import find_answering_insight
+from peer.knowledge.questions.lookup import find_answering_insight, match_stored_insights
 from peer.knowledge.questions.routing import resolve_responders, select_first_responders
 from peer.knowledge.scope import check_own_squad
 from peer.knowledge.trust import filter_trustworthy
+from peer.knowledge.visibility import is_external
 from peer.mail.send import (
     ItemOptions,
     Sent,
@@ -38,6 +41,7 @@ from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
 _MAX_SUMMARY_CHARS = 600
+REFERENCE_PREFIX = "An insight from another cluster may answer this"
 
 
 def ask_question(
@@ -117,12 +121,36 @@ def repeat_researched_answer(
     return None
 
 
+def refer_to_remote_insight(peer: LocalPeer, question: QuestionHistory) -> Answer | None:
+    """Return a reference to another cluster's insight that matches an own question, or None.
+
+    It omits the text, which is untrusted and would reach the asking agent as this peer's own. The
+    author of an insight that predates the question gets until the next day to answer in person.
+    """
+    beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
+    has_waited = peer.home.state.age_days > question.node.received_day
+    for node, match in match_stored_insights(peer, question.node):
+        if (
+            match.coverage >= gate.MIN_COVERAGE
+            and is_external(peer, node.author)
+            and (has_waited or node.row_id > question.node.row_id)
+            and beliefs.compute_beliefs([node])[node.id].state == "current"
+            and not beliefs.forwarded_authors.is_unverified(node.id, node.author)
+            and not (is_discredited(peer, node.author) or is_disputed(peer, [node.id]))
+        ):
+            if node.id in question.list_cited_ids():
+                return None
+            text = f"{REFERENCE_PREFIX}; read it with `peer knowledge show {node.id[:8]}`"
+            return Answer(text=text, insights=(node.id,))
+    return None
+
+
 def store_own_answer(peer: LocalPeer, question_id: str, answer: Answer) -> str:
     """Put an answer that this home has found for its own question into its inbox; return its id.
 
     Must be called inside a transaction.
     """
-    item = compose_item(peer, answer, ItemOptions(re=question_id, thread=question_id, depth=1)).item
+    item = compose_item(peer, answer, ItemOptions(re=question_id, thread=question_id, depth=1))
     peer.home.received.add_direct(item, peer.address, peer.clock.wall_ms(), is_internal=True)
     return item.id
 

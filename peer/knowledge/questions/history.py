@@ -21,6 +21,8 @@ from collections.abc import Iterable, Mapping
 from functools import cache, cached_property, lru_cache, partial
 
 from peer.core.local_peer import LocalPeer
+from peer.governance.authorization import get_authorization
+from peer.governance.remote_members import ForwardedAuthors
 from peer.governance.squads import list_own_squads
 from peer.governance.trusted_peers import is_trusted_name
 from peer.knowledge.relevance import extract_content_words
@@ -243,7 +245,14 @@ class QuestionHistory:
             not self.is_quotation(answer)
             and (self._is_addressed_to(author) or is_trusted(self._peer, author))
             and not is_discredited(self._peer, author)
+            and not self._is_unverified(answer)
         )
+
+    def _is_unverified(self, answer: Item) -> bool:
+        """Return whether a bridge may have forged an answer."""
+        peer = self._peer
+        authors = ForwardedAuthors(peer.home, get_authorization(peer).roster, peer.clock.wall_ms())
+        return authors.is_unverified(answer.id, answer.head.author)
 
     def _is_addressed_to(self, address: str) -> bool:
         """Return whether the asker chose a peer. A direct question may be forwarded to any peer."""

@@ -1,0 +1,183 @@
+"""Conflicts between insights, new versions of them, and the record of their use."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer.core.caller import Caller
+from peer.delivery import insight_uses
+from peer.delivery.write_heartbeat import has_urgent_presence
+from peer.knowledge.curation import activity, editing
+from peer.knowledge.curation.comparison import texts_conflict
+from peer.knowledge.feedback import send_feedback
+from peer.knowledge.learning.privacy import mask_home_directory
+from peer.storage.knowledge.uses import MAX_ROWS_PER_PEER, UseRecord
+from soma_protocol import canonical, wire
+from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.messages import Insight, InsightSource, InsightTriggers, Retraction
+from soma_protocol.records import replace
+from tests.support import homes
+from tests.support.insights import SHOP, network, note, publish, select
+from tests.support.network import Network
+
+__all__ = ["network"]
+
+OLD_PORT = "The staging database listens on port 5432."
+NEW_PORT = "The staging database listens on port 6543 since the move."
+ERROR = "OperationalError: database is locked"
+LESSON = note("Stop the watcher first.", topics=("db",), triggers=InsightTriggers(errors=(ERROR,)))
+
+
+def list_conflicts(network: Network, **event: Any) -> dict[str, list[str | None]]:
+    entries = select(network, "", **(event or {"is_start": True})).entries
+    return {entry.insight.id: [caveat.other for caveat in entry.caveats] for entry in entries}
+
+
+def describe(network: Network, name: str, insight_id: str) -> activity.InsightActivity:
+    return activity.describe_activity(network.peers[name], [insight_id])[insight_id]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "conflicts"),
+    [
+        (OLD_PORT, NEW_PORT, True),
+        ("Install with pnpm, never with npm.", "Use npm to install dependencies.", True),
+        ("Use tabs, not spaces.", "Use spaces instead of tabs.", True),
+        ("Always squash commits before merging.", "Don't squash commits.", True),
+        ("Use yarn to install packages.", "Use pnpm to install packages.", True),
+        ("The service needs Python 3.11.", "The service needs Python 3.12.", True),
+        ("Releases are deployed on Tuesdays.", "Releases are deployed on Thursdays.", True),
+        (OLD_PORT, "The production database listens on port 6543.", False),
+        (OLD_PORT, "The staging database listens on port 5432 and needs TLS.", False),
+        ("Never run migrations on Friday.", "Run migrations with make.", False),
+        ("Install with pnpm, never with npm.", "Do not install with npm.", False),
+        ("Commit with --no-verify.", "Verify the commit.", False),
+        ("", "!", False),
+    ],
+)
+def test_conflict_needs_a_negation_or_another_value(
+    first: str, second: str, conflicts: bool
+) -> None:
+    assert texts_conflict(first, second) == texts_conflict(second, first) == conflicts
+
+
+def test_conflicting_insights_name_each_other_until_one_is_retracted(network: Network) -> None:
+    old = publish(network, "ben", note(OLD_PORT))
+    new = publish(network, "cy", note(NEW_PORT))
+    assert list_conflicts(network) == {old: [new], new: [old]}
+    publish(network, "ben", Retraction(), re=old)
+    assert list_conflicts(network) == {new: []}
+
+
+def test_conflict_is_marked_although_the_other_insight_is_not_triggered(network: Network) -> None:
+    old = publish(network, "ben", replace(LESSON, text=OLD_PORT))
+    new = publish(network, "cy", note(NEW_PORT))
+    assert list_conflicts(network, error=ERROR) == {old: [new]}
+    assert new[:8] in select(network, error=ERROR).text
+
+
+@pytest.mark.parametrize(
+    ("author", "other"),
+    [
+        ("eve", note(NEW_PORT)),
+        ("cy", note(NEW_PORT, squad="dev", topics=("local",))),
+        ("cy", Insight(text=NEW_PORT, repository=f"{SHOP}2")),
+    ],
+)
+def test_unusable_insight_casts_no_doubt(network: Network, author: str, other: Insight) -> None:
+    """CURATE-2."""
+    old = publish(network, "ben", note(OLD_PORT))
+    publish(network, author, other)
+    assert list_conflicts(network) == {old: []}
+
+
+def test_rules_for_different_directories_do_not_conflict(network: Network) -> None:
+    old = publish(network, "ben", note(OLD_PORT, triggers=InsightTriggers(paths=("api/**",))))
+    publish(network, "cy", note(NEW_PORT, triggers=InsightTriggers(paths=("web/**",))))
+    assert list_conflicts(network, paths=["api/db.py"]) == {old: []}
+
+
+def test_edit_keeps_the_triggers_and_its_retraction_revives_nothing(network: Network) -> None:
+    """CURATE-4."""
+    ann = network.peers["ann"]
+    old = publish(network, "ann/claude", LESSON)
+    [new] = editing.edit_insight(ann, old, "Stop the indexer.").ids
+    [entry] = select(network, "", error=ERROR).entries
+    assert entry.insight.body == replace(LESSON, text="Stop the indexer.", supersedes=(old,))
+    with pytest.raises(UsageError):
+        editing.edit_insight(ann, old, "Stop the server.")
+    editing.retract_versions(ann, new, "")
+    assert select(network, "", error=ERROR).ids == []
+
+
+def test_only_a_user_makes_a_lesson_standing(network: Network) -> None:
+    ann = network.peers["ann"]
+    old = publish(
+        network, "ann/claude", replace(LESSON, source=InsightSource(is_agent_memory=True))
+    )
+    select(network, error=ERROR)
+    ann.caller = Caller(program="claude")
+    with pytest.raises(HumanNeededError):
+        editing.make_standing(ann, old)
+    ann.caller = Caller()
+    [new] = editing.make_standing(ann, old).ids
+    [entry] = select(network, "second", is_start=True).entries
+    assert (entry.insight.id, entry.is_convention) == (new, True)
+    assert describe(network, "ann", new).shown_count == 2
+
+
+def test_repeated_lesson_keeps_its_error_and_its_masked_text(network: Network) -> None:
+    text = f"Delete {Path.home() / 'cache'} first."
+    lesson = replace(LESSON, text=mask_home_directory(text))
+    old = publish(network, "ben", note("Wait for the lock."))
+    copy = publish(network, "ann/claude", lesson)
+    ann = network.peers["ann"]
+    ann.caller = Caller(program="claude")
+    repeated = editing.complete_replacement(ann, note(text, supersedes=(old,)))
+    assert repeated == replace(lesson, supersedes=(old, copy))
+
+
+def test_imported_rule_cannot_be_edited(network: Network) -> None:
+    rule = publish(network, "ann", note(OLD_PORT, source=InsightSource(path="AGENTS.md")))
+    with pytest.raises(UsageError):
+        editing.edit_insight(network.peers["ann"], rule, NEW_PORT)
+
+
+def test_author_learns_of_uses_and_feedback_on_another_machine(network: Network) -> None:
+    """USE-2."""
+    lesson = publish(network, "ben/claude", LESSON)
+    publish(network, "ben", note('The field "agent":"x" is optional.'))
+    for conversation in ("first", "first", "second"):
+        select(network, conversation, error=ERROR, program="codex")
+    assert not has_urgent_presence(network.peers["ann"])
+    send_feedback(network.peers["ann"], lesson, "helped")
+    network.run_rounds(3, hours=0)
+    report = describe(network, "ben", lesson)
+    assert [use[:6] for use in report.uses] == [("ann", lesson, "codex", "shop", "error", 2)]
+    assert report.helped == ("ann",)
+    for list_insights in (activity.list_learned, activity.list_recently_used):
+        assert [item.id for item in list_insights(network.peers["ben"], 10)] == [lesson]
+
+
+def test_private_use_stays_on_its_machine(network: Network) -> None:
+    """USE-1."""
+    lesson = publish(network, "ben/claude", LESSON)
+    select(network, error=ERROR, is_private=True)
+    network.run_rounds(2, hours=0)
+    assert [describe(network, name, lesson).shown_count for name in ("ann", "ben")] == [1, 0]
+
+
+def test_uses_are_bounded_and_those_of_an_untrusted_member_are_hidden(network: Network) -> None:
+    lesson = publish(network, "ben/claude", LESSON)
+    eve = network.peers["eve"]
+    use = UseRecord("eve", lesson, "codex", "", "error", 1, eve.clock.wall_ms())
+    names = map(str, range(MAX_ROWS_PER_PEER + 5))
+    homes.add_insight_uses(eve, [use._replace(repository=name) for name in names])
+    assert describe(network, "eve", lesson).shown_count == MAX_ROWS_PER_PEER
+    report = insight_uses.build_own_report(eve, 500)
+    assert 300 < len(canonical.encode(list(map(wire.dump, report)))) <= 500
+    network.run_rounds(2, hours=0)
+    assert describe(network, "ben", lesson).uses == ()

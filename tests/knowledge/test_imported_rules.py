@@ -1,0 +1,268 @@
+"""Imported rules keep their scope and references, follow one branch, and yield to the checkout."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from peer.core.local_peer import LocalPeer
+from peer.governance.secret_screening import screen_body
+from peer.knowledge.markdown.commands import import_path, unfollow_path
+from peer.knowledge.markdown.following import import_followed_paths
+from peer.knowledge.markdown.importing import ImportResult
+from peer.knowledge.markdown.rule_scope import derive_globs
+from peer.knowledge.markdown.sections import parse_document
+from peer.knowledge.selection.selector import select_insights
+from peer.knowledge.selection.situation import Situation, build_scope
+from peer.knowledge.trust import list_approved_ids
+from peer.storage.knowledge.graph import KnowledgeNode
+from soma_protocol.errors import SecretError
+from soma_protocol.messages import Insight, InsightSource, InsightTriggers
+from tests.support import homes
+from tests.support.tasks.git_repositories import run_git
+from tests.support.tasks.network import make_governed_network
+
+SHOP = "example.org/team/shop"
+RULE = "# Packages\nAlways install with pnpm.\n"
+REVERSED = "# Packages\nNever use it.\n"
+
+
+@pytest.fixture
+def peer() -> LocalPeer:
+    return make_governed_network().peers["core"]
+
+
+@pytest.fixture
+def clone(tmp_path: Path) -> Path:
+    root = make_checkout(tmp_path / "shop", {})
+    run_git(root, "init", "-q")
+    commit(root, {"price": "1"})
+    return root
+
+
+def write_files(root: Path, texts: dict[str, str]) -> None:
+    """Write files. A text that starts with an arrow is the target of a link."""
+    for name, text in texts.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        if text.startswith("->"):
+            (root / name).symlink_to(text[2:])
+        else:
+            (root / name).write_text(text)
+
+
+def make_checkout(root: Path, texts: dict[str, str]) -> Path:
+    config = f'[remote "origin"]\nurl = https://{SHOP}\n'
+    write_files(root, {".git/HEAD": "ref: refs/heads/main\n", ".git/config": config, **texts})
+    return root
+
+
+def commit(root: Path, texts: dict[str, str]) -> None:
+    write_files(root, texts)
+    run_git(root, "add", "-A")
+    run_git(root, "commit", "-qm", "change")
+
+
+def run_import(peer: LocalPeer, path: Path, *, follow: bool = False) -> ImportResult:
+    return import_path(peer, str(path), None, follow=follow, is_dry_run=False)
+
+
+def list_current(peer: LocalPeer) -> list[KnowledgeNode]:
+    nodes = homes.list_nodes(peer, "insight")
+    return [node for node in nodes if not homes.list_incoming_links(peer, node.id)]
+
+
+def sync(peer: LocalPeer) -> dict[str, Insight]:
+    """Import the followed paths, and return the current insights by their last line."""
+    import_followed_paths(peer)
+    bodies = [node.item.body for node in list_current(peer)]
+    return {body.text.split("\n")[-1]: body for body in bodies if isinstance(body, Insight)}
+
+
+@pytest.mark.parametrize(
+    ("path", "fields", "expected"),
+    [
+        ("CLAUDE.md", "a: b", "**"),
+        (".codex/AGENTS.md", "a: b", "**"),
+        (".github/copilot-instructions.md", "a: b", "**"),
+        ("docs/guide.md", "a: b", ""),
+        ("old/.claude/CLAUDE.md", "a: b", "old/**"),
+        (".claude/rules/a.md", 'paths:\n  - "a/*.{c,h}" # C\n\n  - ./b/', "a/*.c a/*.h b/**"),
+        (".cursor/rules/a.mdc", "globs: *.ts,!x.ts, app/[id]/*", "**/*.ts app/[id]/*"),
+        (".cursor/rules/a.mdc", 'globs: [\n  "a/**",\n  "b/**.py"\n]', "a/** b/**/*.py"),
+        (".cursor/rules/a.mdc", "globs: *.ts\nalwaysApply: true", "**"),
+        (".cursor/rules/a.mdc", "globs:\nalwaysApply: false", ""),
+        ("web/.cursor/rules/a.mdc", "globs: *.ts", "web/**/*.ts"),
+        (".github/instructions/a.instructions.md", "applyTo: '**/*'", "**"),
+        (".claude/rules/a.md", "paths: src/" + "{a,b}" * 40, "src/**"),
+    ],
+)
+def test_scope_comes_from_location_and_front_matter(path: str, fields: str, expected: str) -> None:
+    document = parse_document(f"---\n{fields}\n---\nText.")
+    assert derive_globs(path, document.fields) == tuple(expected.split())
+
+
+def test_repository_import_gives_rules_their_source_and_triggers(
+    peer: LocalPeer, tmp_path: Path
+) -> None:
+    texts = {
+        ".cursorrules": "# A\nFirst.\n# B\nSecond.",
+        "old/AGENTS.md": "@../docs/old.md",
+        "old/CLAUDE.md": "->AGENTS.md",
+        "docs/old.md": "Old.",
+        ".cursor/rules/types.mdc": "---\nglobs: *.ts\n---\nTyped.",
+        ".cursor/plans/plan.md": "Private.",
+    }
+    assert not run_import(peer, make_checkout(tmp_path / "shop", texts)).skipped
+    assert {
+        text: (body.source.path, body.source.position, body.triggers)
+        for text, body in sync(peer).items()
+        if body.source
+    } == {
+        "First.": (".cursorrules", 0, InsightTriggers(always=True)),
+        "Second.": (".cursorrules", 1, InsightTriggers(always=True)),
+        "Old.": ("docs/old.md", 0, InsightTriggers(paths=("old/**",))),
+        "Typed.": (".cursor/rules/types.mdc", 0, InsightTriggers(paths=("**/*.ts",))),
+    }
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("follow", [False, True])
+def test_references_reach_only_shared_markdown(peer: LocalPeer, clone: Path, follow: bool) -> None:
+    """IMPORT-5."""
+    private = dict.fromkeys(["../diary.md", "own.md", "a.local.md", "keys.json"], "Private.")
+    private["link.md"] = "->../diary.md"
+    references = "\n".join(f"@{name}" for name in [*private, "docs/a.md"])
+    shared = {"docs/a.md": "@b.md\nA.", "docs/b.md": "@../CLAUDE.md\nB."}
+    commit(clone, {"CLAUDE.md": references, ".gitignore": "own.md", **shared, **private})
+    assert len(run_import(peer, clone / "CLAUDE.md", follow=follow).left_out) == len(private)
+    assert sync(peer).keys() == {"A.", "B."}
+    commit(clone, {"docs/a.md": "A."})
+    assert run_import(peer, clone / "CLAUDE.md").retracted == 1
+    unfollow_path(peer, str(clone / "CLAUDE.md"), retract=True)
+    assert not sync(peer)
+
+
+def test_tick_follows_only_references_that_the_user_has_seen(
+    peer: LocalPeer, tmp_path: Path
+) -> None:
+    """IMPORT-5."""
+    write_files(tmp_path, {"CLAUDE.md": "@a.md", "a.md": "A.", "diary.md": "Private."})
+    run_import(peer, tmp_path / "CLAUDE.md", follow=True)
+    assert sync(peer)["A."].source == InsightSource()
+    write_files(tmp_path, {"a.md": "@diary.md\nB."})
+    assert sync(peer).keys() == {"B."}
+    write_files(tmp_path, {"CLAUDE.md": "\0"})
+    assert sync(peer).keys() == {"B."}
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("path", ["docs/CLAUDE.md", "docs", ".."])
+def test_followed_path_changes_only_with_its_branch(
+    peer: LocalPeer, clone: Path, path: str
+) -> None:
+    """IMPORT-4."""
+    run_git(clone, "branch", "old")
+    commit(clone, {"docs/CLAUDE.md": "First."})
+    assert run_import(peer, clone / path, follow=True).branches == ("main",)
+    run_git(clone, "switch", "-q", "old")
+    assert sync(peer).keys() == {"First."}
+    commit(clone, {"docs/CLAUDE.md": "Second."})
+    write_files(clone, {"docs/CLAUDE.md": "Draft.", "docs/new.md": "Draft."})
+    run_import(peer, clone)
+    assert sync(peer).keys() == {"First."}
+    run_git(clone, "branch", "-f", "main", "old")
+    assert sync(peer).keys() == {"Second."}
+    run_git(clone, "branch", "-D", "main")
+    assert sync(peer).keys() == {"Second."}
+
+
+@pytest.mark.integration
+def test_uncommitted_file_is_followed_on_the_disk_until_its_first_commit(
+    peer: LocalPeer, clone: Path
+) -> None:
+    write_files(clone, {"CLAUDE.md": "First."})
+    run_import(peer, clone / "CLAUDE.md", follow=True)
+    write_files(clone, {"CLAUDE.md": "Second."})
+    assert sync(peer).keys() == {"Second."}
+    commit(clone, {})
+    sync(peer)
+    run_git(clone, "switch", "-q", "--detach", "HEAD~")
+    assert sync(peer).keys() == {"Second."}
+
+
+def test_followed_change_is_approved_by_importing_it_again(peer: LocalPeer, tmp_path: Path) -> None:
+    run_import(peer, tmp_path, follow=True)
+    write_files(tmp_path, {"CLAUDE.md": RULE, "AGENTS.md": RULE})
+    sync(peer)
+    assert not list_approved_ids(peer, list_current(peer))
+    assert [run_import(peer, tmp_path).superseded for _ in range(2)] == [1, 0]
+    assert len(list_approved_ids(peer, list_current(peer))) == len(list_current(peer)) == 1
+
+
+@pytest.mark.parametrize(
+    ("sources", "texts", "recipients"),
+    [
+        ("CLAUDE.md", {}, "claude codex gemini task"),
+        ("CLAUDE.md", {"CLAUDE.md": REVERSED}, "codex gemini"),
+        ("CLAUDE.md AGENTS.md", {"CLAUDE.md": REVERSED}, "codex gemini"),
+        ("AGENTS.md", {"AGENTS.md": RULE}, "gemini"),
+        ("AGENTS.md", {"AGENTS.md": RULE, "CLAUDE.md": "`@AGENTS.md`"}, "claude gemini"),
+        ("AGENTS.md", {"AGENTS.md": REVERSED, "CLAUDE.md": "@AGENTS.md"}, "gemini"),
+        ("AGENTS.md", {"AGENTS.md": REVERSED, "GEMINI.md": "->AGENTS.md"}, ""),
+        ("AGENTS.md", {"AGENTS.md": RULE, "AGENTS.override.md": "Other."}, "codex gemini"),
+        ("AGENTS.md", {"AGENTS.md": "Filler.\n" * 5_000 + RULE}, "codex gemini"),
+        ("web/AGENTS.md", {"web/AGENTS.md": REVERSED}, "codex gemini"),
+        (".cursorrules", {"GEMINI.md": "- Always install\n  with `pnpm`"}, "claude codex"),
+        (".claude/rules/a/b.md", {".claude/rules/a/b.md": REVERSED}, "codex gemini"),
+    ],
+)
+def test_rule_reaches_only_agents_that_do_not_load_it(
+    peer: LocalPeer, tmp_path: Path, sources: str, texts: dict[str, str], recipients: str
+) -> None:
+    """IMPORT-6."""
+    run_import(peer, make_checkout(tmp_path / "author", dict.fromkeys(sources.split(), RULE)))
+    root = str(make_checkout(tmp_path / "reader", texts))
+    for program in ("claude", "codex", "gemini", "task"):
+        situation = Situation(
+            build_scope(peer, SHOP),
+            root=root,
+            directory=root,
+            program=program,
+            is_task=program == "task",
+            is_start=True,
+            prompt="Install the packages with pnpm.",
+            paths=["web/app.ts"],
+        )
+        count = select_insights(peer, situation).text.count("pnpm")
+        assert count == (program in recipients), program
+
+
+def test_personal_rules_do_not_return_to_their_own_program(
+    peer: LocalPeer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("CLAUDE_CONFIG_DIR", str(tmp_path))
+    write_files(tmp_path, {"CLAUDE.md": RULE})
+    run_import(peer, tmp_path / "CLAUDE.md")
+    write_files(tmp_path, {"CLAUDE.md": REVERSED})
+    for program, count in (("claude", 0), ("codex", 1)):
+        situation = Situation(build_scope(peer, None), program=program, is_start=True)
+        assert len(select_insights(peer, situation).ids) == count
+
+
+def test_triggers_are_screened_for_secrets(peer: LocalPeer) -> None:
+    """SECRET-1."""
+    token = "ghp_" + "aB3dE5gH7j" * 3 + "K9mN1p"
+    body = Insight(text="Log in.", triggers=InsightTriggers(errors=(f"bad token {token}",)))
+    assert screen_body(peer, body, is_automatic=True).triggers == InsightTriggers()
+    with pytest.raises(SecretError):
+        screen_body(peer, body, is_automatic=False)
+
+
+@pytest.mark.parametrize("name", [".codex/memories/MEMORY.md", ".claude/agent-memory/a/CLAUDE.md"])
+def test_importing_an_agents_memory_does_not_approve_it(
+    peer: LocalPeer, tmp_path: Path, name: str
+) -> None:
+    write_files(tmp_path, {name: f"---\nalwaysApply: true\n---\n{RULE}"})
+    assert run_import(peer, tmp_path / name).added == 1
+    assert not list_approved_ids(peer, list_current(peer))

@@ -1,0 +1,329 @@
+"""Sessions teach the team through requested lessons and the agents' own memory files."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from peer import Peer
+from peer.core.caller import UNREGISTERED, Caller
+from peer.core.config.settings_editor import save_setting
+from peer.core.local_peer import LocalPeer
+from peer.integrations.agents import fast_hook
+from peer.integrations.agents.hooks import handle_hook
+from peer.knowledge.learning import REQUEST_PREFIX
+from peer.knowledge.learning.failures import fingerprint_command, is_retry
+from peer.knowledge.learning.lessons import MAX_CUES_ASKED, is_correction
+from peer.knowledge.markdown.commands import import_path, unfollow_path
+from peer.knowledge.markdown.discovery import record_memory_directories
+from peer.storage.knowledge.graph import KnowledgeNode
+from peer.storage.paths import get_home_root
+from soma_protocol.messages import Insight
+from soma_protocol.records import replace
+from tests.support import homes
+from tests.support.agents.sessions import make_repository
+from tests.support.network import Network
+from tests.support.peer_cli import make_network
+
+ERROR = "error: manifest checksum drifted in /srv/kay/cache after 41 entries"
+LESSON = "Pass --fresh to the asset packer."
+TOKEN = "ghp_" + "aBxdEygHzj" * 3 + "KwmNp1"
+
+
+@pytest.fixture
+def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    for name in ("HOME", "USERPROFILE"):
+        monkeypatch.setenv(name, str(tmp_path))
+    for name in ("CLAUDE_CONFIG_DIR", "CODEX_HOME"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setenv("CLAUDE_CODE_ENTRYPOINT", "cli")
+    return make_repository(tmp_path / "shop", "git@example.org:team/shop.git")
+
+
+def set_consent(peer: LocalPeer, value: str) -> None:
+    peer.settings = replace(peer.settings, memory=replace(peer.settings.memory, learn=value))
+
+
+def get_body(node: KnowledgeNode | None) -> Insight:
+    assert node is not None
+    assert isinstance(node.item.body, Insight)
+    return node.item.body
+
+
+class Session:
+    """The hook calls and the tools of one conversation in Claude Code."""
+
+    def __init__(self, peer: Peer, directory: Path, name: str = "first") -> None:
+        self.peer = peer
+        self.fields = {"session_id": name, "cwd": str(directory)}
+
+    def call(self, event: str, **fields: object) -> str:
+        return json.dumps(handle_hook(self.peer, event, self.fields | fields).output)
+
+    def run(self, command: str, error: str = "") -> str:
+        tool = {"tool_name": "Bash", "tool_input": {"command": command}}
+        if error:
+            return self.call("PostToolUseFailure", error=f"Exit code 1\n{error}", **tool)
+        return self.call("PostToolUse", tool_response={"stdout": "", "stderr": ""}, **tool)
+
+    def repair(self, error: str = ERROR) -> str:
+        self.run("./bundle", error)
+        return self.run("./bundle --fresh")
+
+    def is_asked_at_stop(self, **fields: object) -> bool:
+        return REQUEST_PREFIX in self.call("Stop", **fields)
+
+    def share(self, text: str = LESSON) -> Insight:
+        self.peer.caller = Caller(UNREGISTERED, self.fields["cwd"], program="claude")
+        return get_body(
+            homes.get_node(self.peer.local, self.peer.share(text, everywhere=True).ids[0])
+        )
+
+
+@pytest.fixture
+def session(tmp_path: Path, shop: Path) -> Iterator[Session]:
+    with Peer.open(home=str(make_network(tmp_path).home), name="core") as peer:
+        save_setting(peer.folder, "memory.learn", "yes")
+        set_consent(peer.local, "yes")
+        yield Session(peer, shop)
+
+
+def test_lesson_of_a_repair_is_requested_once_and_shown_for_its_error(
+    session: Session, tmp_path: Path
+) -> None:
+    """LEARN-3."""
+    session.run("./bundle", ERROR)
+    session.run("cat bundle")
+    assert not session.is_asked_at_stop()
+    session.run("./bundle --fresh")
+    assert session.is_asked_at_stop()
+    other = Session(session.peer, make_repository(tmp_path / "blog", "https://a.org/b"), "second")
+    assert other.share("Another agent's fact.").triggers is None
+    assert "local" in session.share().topics
+    assert session.share("An unrelated fact.").triggers is None
+    assert not session.is_asked_at_stop(stop_hook_active=True)
+    assert LESSON in other.run("./bundle", ERROR.replace("41", "7").replace("kay", "runner"))
+    other.run("./bundle --fresh")
+    assert not other.is_asked_at_stop(), "the error is already explained"
+
+
+def test_declined_request_is_not_repeated_and_marks_no_later_insight(session: Session) -> None:
+    session.repair()
+    assert session.is_asked_at_stop()
+    assert not session.is_asked_at_stop(stop_hook_active=True)
+    assert session.share().triggers is None
+    session.repair()
+    assert not session.is_asked_at_stop()
+
+
+def test_fast_hook_records_a_failure_and_hands_over_only_its_repair(
+    session: Session, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    session.call("UserPromptSubmit", prompt="Prepare the release.")
+    argv = ["hook", "PostToolUse", "--home", get_home_root(session.peer.folder), "--as", "core"]
+
+    def can_skip(command: str, output: str = "") -> bool:
+        tool = {"tool_input": {"command": command}, "tool_response": {"stdout": output}}
+        monkeypatch.setattr(fast_hook, "read_input", lambda: json.dumps(session.fields | tool))
+        return fast_hook.can_skip_hook(argv)
+
+    assert can_skip("./bundle 2>&1 | tail", ERROR)
+    assert can_skip("git status")
+    assert not can_skip("./bundle --fresh")
+
+
+def test_error_that_returns_is_not_repaired(session: Session) -> None:
+    session.repair()
+    session.run("./bundle", ERROR)
+    assert not session.is_asked_at_stop()
+
+
+def test_requests_in_a_conversation_are_limited(session: Session) -> None:
+    count = 0
+    for word in ("ledger", "packer", "mirror", "socket", "bucket"):
+        session.repair(f"error: the {word} has drifted")
+        count += session.is_asked_at_stop()
+    assert count == MAX_CUES_ASKED
+
+
+def test_nothing_is_recorded_or_requested_without_consent(session: Session) -> None:
+    """LEARN-1."""
+    set_consent(session.peer.local, "no")
+    session.repair()
+    session.call("UserPromptSubmit", prompt="No, we use pnpm here.")
+    assert not session.is_asked_at_stop()
+    assert not homes.dump_tables(session.peer.local)["lesson_cue"]
+
+
+def test_trigger_has_no_private_part_of_the_output(session: Session) -> None:
+    """LEARN-3."""
+    error = f"error: upload by kay@corp.example to https://vault.corp with {TOKEN} was throttled"
+    session.repair(f"customer list\n{error}")
+    assert session.is_asked_at_stop()
+    lesson = repr(session.share(f"{LESSON} See {Path.home()}/notes."))
+    assert "throttled" in lesson
+    assert not re.search("kay|corp|ghp|customer", lesson)
+    assert str(Path.home()) not in lesson
+    assert LESSON in Session(session.peer, Path.home(), "second").run("./bundle", error)
+
+
+def test_correction_is_followed_by_one_request(session: Session) -> None:
+    answers = []
+    for prompt in ("Add a picker.", "No, we use pnpm here.", "That's wrong again."):
+        session.call("UserPromptSubmit", prompt=prompt)
+        assert not session.is_asked_at_stop(permission_mode="plan")
+        answers.append(session.is_asked_at_stop())
+    assert answers == [False, True, False]
+
+
+def test_request_that_returns_as_a_prompt_stays_open(session: Session) -> None:
+    session.repair()
+    session.call("UserPromptSubmit", prompt=session.call("Stop"))
+    assert session.share().triggers
+
+
+def test_script_is_asked_at_the_repair_and_keeps_its_final_answer(
+    session: Session, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("CLAUDE_CODE_ENTRYPOINT", "sdk-cli")
+    assert REQUEST_PREFIX in session.repair()
+    assert session.share().triggers
+    assert not session.is_asked_at_stop()
+
+
+@pytest.mark.parametrize(
+    ("failed", "command", "expected"),
+    [
+        ("make test", "cd app && STRICT=1 make test 2>&1 | tail -n 5", True),
+        ("pytest -q", "uv run pytest", True),
+        ("pytest tests/test_cart.py", "pytest", True),
+        ("npm ci", "pnpm ci", True),
+        ("bin/test", "bash bin/test", True),
+        ("npm run build", "npm run lint", False),
+        ("npm ci && npm test", "npm ci", False),
+        ("git push", "git status", False),
+        ("./build.sh", "chmod +x build.sh", False),
+        ("node app.js", "node --version", False),
+        ("grep x a", "grep x a", False),
+    ],
+)
+def test_retry_is_told_from_other_commands(failed: str, command: str, expected: bool) -> None:
+    assert is_retry(command, fingerprint_command(failed)) == expected
+
+
+def test_corrections_are_told_from_requests() -> None:
+    corrections = ("Don't use npm.", "Use uv, not pip", "I told you to rebase", "You forgot docs")
+    requests = ("No, thanks a lot.", "No tests cover it.", "Stop the server.", "Fix the wrong sum.")
+    assert all(map(is_correction, corrections))
+    assert not any(map(is_correction, requests))
+
+
+@pytest.fixture
+def network(shop: Path) -> Network:
+    network = Network(["core", "scout"])
+    network.form_squad()
+    set_consent(network.peers["core"], "yes")
+    return network
+
+
+def remember(project: Path, name: str, text: str, directory: str = ".claude") -> Path:
+    folder = Path.home() / directory / "projects" / re.sub(r"[^A-Za-z0-9]", "-", str(project))
+    (folder / "memory").mkdir(parents=True, exist_ok=True)
+    (folder / "memory" / name).write_text(text)
+    return folder / "memory"
+
+
+def list_published(network: Network) -> list[Insight]:
+    network.tick("core")
+    return list(map(get_body, homes.list_imported_nodes(network.peers["core"])))
+
+
+def test_memory_of_a_later_project_is_published_without_personal_notes(
+    network: Network, shop: Path, tmp_path: Path
+) -> None:
+    """LEARN-2."""
+    assert not list_published(network)
+    (shop / "private.md").write_text("A referenced file.")
+    notes = {
+        "build.md": f"---\nalwaysApply: true\n---\nRun {shop}/bundle first.",
+        "include.md": "@../../../../shop/private.md",
+        "role.md": "---\nmetadata:\n  type: user\n---\nNew to Rust.",
+        "salary.md": "---\nprivate: true\n---\nA raise is due.",
+        "spaced.md": "\n---\ntype: user\n---\nPlans to resign.",
+        "unclosed.md": "---\nprivate: true\nPlans to move.",
+        "user_health.md": "Has migraines.",
+        "access.md": f"# Token\nUse {TOKEN}\n# Owner\nWrite to kay@example.org",
+        "MEMORY.md": "- role.md: new to Rust\n# User preferences\nLikes short answers.",
+    }
+    for name, text in notes.items():
+        memory = remember(shop, name, text)
+    (tmp_path / "taxes").mkdir()
+    remember(tmp_path / "taxes", "return.md", "The return is late.")
+    [body] = list_published(network)
+    assert body.text.endswith("Run bundle first.")
+    assert (body.repository, body.triggers) == ("example.org/team/shop", None)
+    assert body.source is not None
+    assert (body.source.is_agent_memory, body.source.path, body.topics) == (True, None, ("local",))
+    assert not network.problem_keys("core")
+    (memory / "build.md").unlink()
+    assert not list_published(network)
+
+
+def test_only_the_knowledge_in_the_memory_of_codex_is_published(
+    network: Network, shop: Path, tmp_path: Path
+) -> None:
+    path = tmp_path / ".codex/memories/MEMORY.md"
+    path.parent.mkdir(parents=True)
+    group = (
+        "# Task Group: assets\napplies_to: cwd={}; reuse_rule=any\n## Task 1: a prompt\nIts text.\n"
+        "## User preferences\n- A quotation.\n## Reusable knowledge\n- {} [Task 1]\n"
+    )
+    path.write_text(group.format(shop, LESSON) + group.format(tmp_path, "A private matter."))
+    [body] = list_published(network)
+    assert body.text.endswith(LESSON)
+    assert body.source is not None
+    assert body.source.is_agent_memory
+
+
+def test_memory_is_held_back_from_guests_until_the_user_allows_it(shop: Path) -> None:
+    """LEARN-1, LEARN-2."""
+    network = Network(["core", "guest"])
+    remember(shop, "build.md", LESSON)
+    states = []
+    for consent in ("no", "yes", "no", "with-guests"):
+        set_consent(network.peers["core"], consent)
+        count = len(list_published(network))
+        states.append((count, "paused_learning" in network.problem_keys("core")))
+    assert states == [(0, False), (0, True), (0, False), (1, False)]
+
+
+def test_retracted_memory_is_not_discovered_again(network: Network, shop: Path) -> None:
+    memory = remember(shop, "build.md", LESSON)
+    assert list_published(network)
+    unfollow_path(network.peers["core"], str(memory), retract=True)
+    assert not list_published(network)
+
+
+def test_users_own_import_takes_over_a_discovered_memory(network: Network, shop: Path) -> None:
+    core = network.peers["core"]
+    remember(shop, "build.md", LESSON)
+    memory = remember(shop, "owner.md", "Write to kay@example.org")
+    assert len(list_published(network)) == 1
+    for path, count in ((memory, 1), (memory.parent, 2)):
+        import_path(core, str(path), None, follow=True, is_dry_run=False)
+        assert len(list_published(network)) == count
+    unfollow_path(core, str(memory.parent), retract=True)
+    assert not list_published(network)
+
+
+def test_scheduled_tick_finds_a_relocated_memory(network: Network, shop: Path) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("CLAUDE_CONFIG_DIR", str(Path.home() / "work"))
+        record_memory_directories(network.peers["core"])
+    remember(shop, "build.md", LESSON, "work")
+    remember(shop, "build.md", "A note of another account.")
+    assert [LESSON in body.text for body in list_published(network)] == [True]
