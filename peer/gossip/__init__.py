@@ -5,7 +5,8 @@ signed pages from one cluster to the other inside `Relay` items, so every receiv
 original author's signature.
 
 - `forward` gossips published knowledge, within a budget. `selection` orders it, with the evidence
-  from `appraisal` and the open questions from `pull`.
+  from `appraisal`.
+- `questions` routes questions to the clusters that can answer them.
 - `alerts` forwards critical alerts.
 - `routing` forwards direct messages hop by hop.
 - `erasure` forwards erasures.

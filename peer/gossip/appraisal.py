@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterable
 
 from peer.core.local_peer import LocalPeer
+from peer.gossip.link import Link
 from peer.governance.authorization import get_authorization
+from peer.governance.muting import filter_unmuted
 from peer.knowledge.beliefs import Beliefs
+from peer.knowledge.visibility import filter_visible
 from peer.storage.knowledge.graph import KnowledgeNode
-from soma_protocol.knowledge import IncomingEdge
+from soma_protocol.knowledge import OPINION_EDGES, IncomingEdge
+from soma_protocol.messages import Insight
 from soma_protocol.relay import (
     NO_SUPPORT,
     ForwardingDecision,
     Support,
+    cluster_of,
     compute_support,
     decide_forwarding,
     forwarding_weight,
@@ -99,3 +105,31 @@ class Appraiser:
             lower_bound = self._beliefs.get_reputation(address).lower_bound
             self._weights[address] = forwarding_weight(lower_bound)
         return self._weights[address]
+
+
+def is_outdated(node: KnowledgeNode, edges: list[IncomingEdge], now_ms: int) -> bool:
+    """Return whether an item has expired, or one of its edges shows that its author revised it."""
+    item = node.item
+    valid_until = item.body.valid_until if isinstance(item.body, Insight) else None
+    return any(
+        end is not None and end <= now_ms for end in (valid_until, item.head.expires)
+    ) or any(edge.link == "supersedes" and edge.author == node.author for edge in edges)
+
+
+def filter_exportable(link: Link, insights: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+    """Return the source's insights that only a review or the budget keeps from crossing a link."""
+    remote = link.remote
+    foreign = [node for node in insights if cluster_of(node.author) != link.peer.identity.cluster]
+    nodes = filter_visible(remote, [link.peer.address], filter_unmuted(remote.home, foreign))
+    ids = {node.id for node in nodes}
+    ids -= link.find_unlinked_items(ids)
+    edges = remote.home.knowledge.get_incoming_links(ids, OPINION_EDGES)
+    bridges = remote.home.knowledge.get_bridges(ids)
+    appraiser = Appraiser(remote)
+    return [
+        node
+        for node in nodes
+        if node.id in ids
+        and not is_outdated(node, edges[node.id], link.peer.clock.wall_ms())
+        and appraiser.decide_insight(node, edges[node.id], bridges[node.id]) != "held"
+    ]

@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager
 from functools import partial
 
 from peer.gossip.status import LinkStatus, list_link_statuses, read_root_fingerprint
-from peer.scheduling.install import find_tick_runner
+from peer.scheduling.select import find_tick_runner
 from peer.stewards.admission import admit_peer
 from peer.stewards.signing import SigningSession
 from peer.storage.paths import Identity, list_identities

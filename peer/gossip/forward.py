@@ -27,7 +27,8 @@ from peer.gossip.link import (
     open_linked_identity,
     refresh_linked_documents,
 )
-from peer.gossip.pull import Demand
+from peer.gossip.questions.answers import AnswerSearch
+from peer.gossip.questions.branches import Router
 from peer.gossip.routing import route_messages
 from peer.gossip.selection import BATCH_ITEMS, Selection
 from peer.governance.authorization import get_authorization
@@ -112,6 +113,8 @@ def _clear_link_state(peer: LocalPeer, cluster: str) -> None:
     """Delete the cursor and queue of a link. Must be called inside a transaction."""
     peer.home.state.delete(state_keys.LINK_START_ROW_ID[cluster])
     peer.home.state.delete(state_keys.LINK_CURSOR[cluster])
+    peer.home.state.delete(state_keys.LINK_ANSWERS[cluster])
+    peer.home.state.delete(state_keys.LINK_CLAIMS[cluster])
     peer.home.relays.clear_pending(cluster)
 
 
@@ -119,22 +122,25 @@ def _forward_queued_items(link: Link) -> int:
     """Queue new items, forward the best eligible ones and return the number of relays published."""
     home = link.peer.home
     _queue_new_items(link)
-    demand = Demand(link)
-    if due_ids := [*_list_lost_items(link), *demand.list_newly_wanted()]:
+    router = Router(link)
+    answers = AnswerSearch(link, router)
+    if due_ids := [*_list_lost_items(link), *answers.find_new_matches()]:
         with home.transaction(durable=False):
             home.relays.add_pending(link.source, due_ids, link.peer.age_ms)
-    selection = Selection(link, demand)
+    selection = Selection(link, router, answers)
     selection.choose_items()
     if not selection.due:
-        demand.save_counts()
+        answers.save_matches()
         return 0
-    bundles = link.build_relays(node.item for node in selection.chosen.values())
+    visits = {item_id: route.visits - 1 for item_id, route in router.routes.items()}
+    bundles = link.build_relays((node.item for node in selection.chosen.values()), visits)
     deferred = [(item_id, *delay) for item_id, delay in selection.deferred.items()]
     with home.transaction(durable=bool(bundles)):
         link.publish(bundles)
         home.relays.postpone(link.source, deferred)
         home.relays.remove_pending(link.source, sorted(selection.due.keys() - selection.deferred))
-        demand.save_counts()
+        answers.save_matches()
+        router.save_claims()
         selection.priority.save_counts()
     return len(bundles)
 

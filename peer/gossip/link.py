@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import cached_property
 from typing import NamedTuple
@@ -24,6 +24,7 @@ from soma_protocol import canonical, limits
 from soma_protocol.errors import ShareError
 from soma_protocol.messages import Alert, Answer, Body, Item, ItemHead, build_item
 from soma_protocol.page import ALL
+from soma_protocol.records import replace
 from soma_protocol.relay import build_relay, cluster_of, daily_forwarding_limit, linked_clusters
 
 MAX_REFRESH_MS = 30_000
@@ -67,6 +68,13 @@ class Link:
         """The number of items that this bridge may forward in a week."""
         return get_forwarding_budget(get_authorization(self.peer), self.source)
 
+    @cached_property
+    def source_authors(self) -> ForwardedAuthors:
+        """Verifies the authors of the items that reached the source from third clusters."""
+        remote = self.remote
+        roster = get_authorization(remote).roster
+        return ForwardedAuthors(remote.home, roster, remote.clock.wall_ms())
+
     def count_forwarded(self) -> int:
         """Count the items that are charged to `budget`."""
         home = self.peer.home
@@ -95,24 +103,32 @@ class Link:
         links = _count_bridges(get_authorization(self.remote)) if sources else ()
         return {item_id for item_id, clusters in sources.items() if clusters.isdisjoint(links)}
 
-    def build_relays(self, items: Iterable[Item]) -> list[RelayBundle]:
+    def build_relays(
+        self, items: Iterable[Item], visits: Mapping[str, int] | None = None
+    ) -> list[RelayBundle]:
         """Wrap items for forwarding to another cluster, in one relay per signed page.
 
         Items that are in no signed page, or too large for a relay, are left out.
+
+        Args:
+            items: The items.
+            visits: The number of clusters beyond the destination that each question may reach, by
+                id. Questions with different numbers get separate relays.
         """
-        pages: dict[ItemSource, list[Item]] = defaultdict(list)
+        pages: dict[tuple[ItemSource, int], list[Item]] = defaultdict(list)
         for item in items:
             if item_source := self.find_source(item.id):
-                pages[item_source].append(item)
+                pages[item_source, (visits or {}).get(item.id, 0)].append(item)
         bundles = []
-        for source, page_items in pages.items():
+        for (source, visit_count), page_items in pages.items():
             page = canonical.decode(source.page)
             path = tuple[str, ...]()
             if source.bridge is not None:
                 path = (*page["body"].get("path", ()), source.bridge)
                 page = page["body"]["page"]
             included = {item.hash: item.data for item in page_items}
-            relay = self.compose(build_relay(page, included, path[-limits.path_max :]))
+            body = build_relay(page, included, path[-limits.path_max :])
+            relay = self.compose(replace(body, visits=visit_count))
             if relay is not None:
                 key = page["signed"]["key"]
                 bundles.append(RelayBundle(relay, key, page_items))
@@ -145,7 +161,7 @@ class Link:
 
     def may_publish(self, kind: str) -> bool:
         """Return whether the destination's charter allows publishing this kind without approval."""
-        return policy.evaluate_policy(self.peer, [kind], ALL).verdict in ("allowed", "notice")
+        return policy.evaluate_policy(self.peer, kind, ALL).verdict in ("allowed", "notice")
 
     def publish(self, bundles: Iterable[RelayBundle], extra_items: Iterable[Item] = ()) -> None:
         """Publish forwarded pages (relays) and other items in the destination cluster.

@@ -38,7 +38,7 @@ class PriorityQuota:
 
         Args:
             holder: The bridge's identity that received the item.
-            item_id: The urgent item, or the question that pulls an insight.
+            item_id: The urgent item, or the question that an insight answers.
             author: That item's author.
         """
         member = next(iter(holder.home.knowledge.get_bridges([item_id])[item_id]), author)

@@ -23,7 +23,6 @@ from peer.storage import state_keys
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Item, Note, Relay, load_stored_item
-from soma_protocol.page import Page
 from soma_protocol.relay import RelayedMail, cluster_of, route_sort_key
 
 MAX_RELAYS_PER_TICK = 1_000
@@ -115,11 +114,13 @@ def _route_relay(link: Link, relay: Item, key: str) -> bool:
     # A third identity in this home is the next hop and passes the roster on.
     if peer.address in next_hops:
         fetch_remote_roster(peer, cluster_of(mail.author), peer.address)
+    if mail.encrypted.ciphertext is None and destination != local_cluster:
+        cross_cluster.refresh_remote_roster(peer, mail.to)  # The author needs the recipient's key.
     expires_ms = relay.head.expires
     cross_cluster.queue_relay(
         peer,
         _select_next_hop(link, next_hops, mail_key),
-        relay.body.page,
+        mail.encrypted,
         path=path,
         card=relay.body.card,
         files=relay.head.attachments,
@@ -140,24 +141,17 @@ def _select_next_hop(link: Link, next_hops: list[str], mail_key: str) -> str:
 
 def _compute_mail_key(mail: RelayedMail) -> str:
     """Return a half-length id that is equal for all retries of a page or an unchanged receipt."""
-    document = mail.document
-    identity = (
-        document.hash
-        if isinstance(document, Page)
-        else [stream.received for stream in document.streams]
-    )
     return canonical.encode_base32(
-        sha256(f"{mail.author} {mail.to} {identity}".encode()).digest()[:8]
+        sha256(f"{mail.author} {mail.to} {mail.encrypted.digest}".encode()).digest()[:8]
     )
 
 
 def _is_blocked(link: Link, mail: RelayedMail) -> bool:
     """Return whether the author is muted or the source's charter forbids forwarding the mail."""
-    items = mail.document.items if isinstance(mail.document, Page) else ()
+    kind = mail.encrypted.item_kind
     evaluate = get_authorization(link.remote).policy.evaluate
-    return is_muted(link.peer.home, mail.author, []) or any(
-        isinstance(item, Item) and evaluate("forward", item.head.kind).verdict == "forbidden"
-        for item in items
+    return is_muted(link.peer.home, mail.author, []) or (
+        kind is not None and evaluate("forward", kind).verdict == "forbidden"
     )
 
 
@@ -224,19 +218,14 @@ def _report_unreachable(link: Link, mail: RelayedMail) -> None:
     """
     peer = link.peer
     cluster = link.peer.identity.cluster
-    items = mail.document.items if isinstance(mail.document, Page) else ()
-    for item in items:
-        if isinstance(item, Item) and not item.head.auto:
-            if peer.home.relays.count_own_replies(item.id):
-                continue  # The author keeps retrying, but is notified only once.
-            is_destination = cluster_of(mail.to) == cluster
-            reason = (
-                f"{cluster} has no member of that name"
-                if is_destination
-                else f"{cluster} has no link towards that cluster"
-            )
-            note = link.compose(
-                Note(text=f"{mail.to} cannot be reached: {reason}"), item.id, item.id
-            )
-            assert note is not None
-            peer.home.sent.add([note], mail.author, peer.clock.wall_ms())
+    item_id = mail.encrypted.item
+    if item_id is None or peer.home.relays.count_own_replies(item_id):
+        return  # The author keeps retrying, but is notified only once.
+    reason = (
+        f"{cluster} has no member of that name"
+        if cluster_of(mail.to) == cluster
+        else f"{cluster} has no link towards that cluster"
+    )
+    note = link.compose(Note(text=f"{mail.to} cannot be reached: {reason}"), item_id, item_id)
+    assert note is not None
+    peer.home.sent.add([note], mail.author, peer.clock.wall_ms())

@@ -1,16 +1,16 @@
 """Decide which queued knowledge items cross a link, and in which order.
 
-Every item is checked again in the tick in which it crosses, whether it is new, backfilled or pulled
+Every item is checked again in the tick in which it crosses, whether it is new, backfilled or wanted
 by a question. The eligible items then share the link's budget in this order (LINK-24):
 
 1. Retractions, which need no budget.
-2. Questions, their answers, and the insights that they pull.
+2. Routed questions, their answers, the insights that match them, and revisions of forwarded ones.
 3. Endorsed insights, by the reputation of their endorsers, followed by the opinions on them.
 4. Other new insights, with their authors in round-robin order.
 5. The *backlog*: unendorsed insights that predate the link or have waited for a week. It leaves
    half of the budget unused, so that it never blocks new items.
 
-Answers, pulled insights, disputes and questions on advertised topics may exceed the budget by half.
+Disputes and the items of step 2, except unpromising questions, may exceed the budget by half.
 `peer.gossip.priority` limits each member's use of that, and of step 2. Nothing here writes to a
 home; `peer.gossip.forward` commits the result.
 """
@@ -22,10 +22,11 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from peer.core.local_peer import LocalPeer
-from peer.gossip.appraisal import Appraiser
+from peer.gossip.appraisal import Appraiser, is_outdated
 from peer.gossip.link import Link, get_target_id, has_body
 from peer.gossip.priority import PriorityQuota
-from peer.gossip.pull import Demand
+from peer.gossip.questions.answers import AnswerSearch
+from peer.gossip.questions.branches import Router
 from peer.governance.muting import is_muted
 from peer.knowledge.questions.history import find_closed_ids
 from peer.knowledge.visibility import filter_visible
@@ -60,8 +61,8 @@ class _Candidate(NamedTuple):
     Attributes:
         opinion_ids: The endorsements and disputes of it.
         is_backlog: Whether it belongs to the backlog.
-        is_awaited: Whether it is an answer to a known question, or a question on a topic that the
-            other side advertises.
+        is_awaited: Whether it is an answer to a known question, a promising question, or its
+            author's revision of an insight that has crossed.
     """
 
     id: str
@@ -78,6 +79,7 @@ class Selection:
     """The choice of the items that cross one link in one tick.
 
     Attributes:
+        router: The routes of the questions that were considered.
         priority: The members' quotas for items that go ahead of others.
         due: The queue entries that were considered, by item id.
         chosen: The items to forward by id, best first.
@@ -85,11 +87,11 @@ class Selection:
             items leave the queue.
     """
 
-    def __init__(self, link: Link, demand: Demand) -> None:
+    def __init__(self, link: Link, router: Router, answers: AnswerSearch) -> None:
         self._link = link
         self._peer = link.peer
         self._remote = link.remote
-        self._demand = demand
+        self._answers = answers
         self._appraiser = Appraiser(link.remote)
         self._age_ms = link.peer.age_ms
         self._used = link.count_forwarded()
@@ -97,10 +99,10 @@ class Selection:
         self._overdraft_limit = link.budget + link.budget // 2
         self._backlog_limit = link.budget - link.budget // 2
         self._opinions: dict[str, KnowledgeNode] = {}
-        self._chosen_sides: set[tuple[str, str]] = (
-            set()
-        )  # The (insight id, kind) of chosen opinions.
+        # The (insight id, kind) of each chosen opinion.
+        self._chosen_sides: set[tuple[str, str]] = set()
         self._loaded: dict[str, KnowledgeNode] = {}
+        self.router = router
         self.priority = PriorityQuota(link)
         self.due: dict[str, PendingForward] = {}
         self.chosen: dict[str, KnowledgeNode] = {}
@@ -120,11 +122,9 @@ class Selection:
             )
             if is_urgent and self._try_prioritize(self._remote, candidate.id, candidate.author):
                 self._choose_insight(candidate, may_overdraw=candidate.is_awaited)
-        for item_id in self._demand.sort_matches(by_id):
-            if self._used < self._overdraft_limit and self._demand.try_charge_quota(
-                item_id,
-                lambda question: self._try_prioritize(self._peer, question.id, question.author),
-            ):
+        for question, item_id in self._answers.iter_matches():
+            is_waiting = item_id in by_id and item_id not in self.chosen
+            if is_waiting and self._try_prioritize(self._peer, question.id, question.author):
                 self._choose_insight(by_id[item_id], may_overdraw=True)
         for is_endorsed in (True, False):
             for candidate in ranked:
@@ -164,21 +164,20 @@ class Selection:
                 elif node.kind in OPINION_KINDS:
                     self._opinions[node.id] = node
                 elif candidate := self._review_insight(node, edges[node.id], bridges[node.id]):
-                    self._demand.match_insight(node, topics[node.row_id])
                     yield candidate
 
     def _review_insight(
         self, node: KnowledgeNode, edges: list[IncomingEdge], bridges: list[str]
     ) -> _Candidate | None:
         """Return a visible insight or question if it may cross now; otherwise defer or drop it."""
-        if self._is_obsolete(node, edges):
+        if self._is_obsolete(node, edges) or not self._is_on_route(node):
             return None
         decision = self._appraiser.decide_insight(node, edges, bridges)
         if decision == "held":
             self._defer(node.id, _HELD, self._peer.next_tick_ms)
             return None
         is_answer = node.kind == Answer.kind and self._is_known(get_target_id(node))
-        is_awaited = is_answer or self._demand.is_advertised_question(node)
+        is_awaited = is_answer or self.router.is_promising(node.id)
         at_origin = cluster_of(node.author) == self._link.source
         review_ticks = 0 if is_awaited else count_review_ticks(decision, at_origin=at_origin)
         if (remaining_ms := self._compute_review_left_ms(node, review_ticks)) > 0:
@@ -194,17 +193,31 @@ class Selection:
             support,
             opinion_ids=tuple(edge.id for edge in edges if edge.link in ("supports", "refutes")),
             is_backlog=is_old and support <= NO_SUPPORT,
-            is_awaited=is_awaited,
+            is_awaited=is_awaited or self._is_revision(node),
         )
+
+    def _is_on_route(self, node: KnowledgeNode) -> bool:
+        """Return False for a question that goes elsewhere, or an answer to one from elsewhere."""
+        if node.kind == Question.kind:
+            return self.router.route_question(node).visits > 0
+        home = self._remote.home
+        question = home.knowledge.get(get_target_id(node)) if node.kind == Answer.kind else None
+        if question is None or question.kind != Question.kind:
+            return True
+        sources = home.relays.get_source_clusters([question.id]).get(question.id, ())
+        return self._peer.identity.cluster in (cluster_of(question.author), *sources)
+
+    def _is_revision(self, node: KnowledgeNode) -> bool:
+        """Return whether an insight supersedes one of its author's that the destination has."""
+        body = node.item.body
+        ids = body.supersedes if isinstance(body, Insight) else ()
+        earlier = self._peer.home.knowledge.get_many(ids).values()
+        return any(insight.author == node.author for insight in earlier)
 
     def _is_obsolete(self, node: KnowledgeNode, edges: list[IncomingEdge]) -> bool:
         """Return whether an item has expired, or was superseded or answered."""
-        item = node.item
-        valid_until = item.body.valid_until if isinstance(item.body, Insight) else None
-        now_ms = self._peer.clock.wall_ms()
         return (
-            any(end is not None and end <= now_ms for end in (valid_until, item.head.expires))
-            or any(edge.link == "supersedes" and edge.author == node.author for edge in edges)
+            is_outdated(node, edges, self._peer.clock.wall_ms())
             or (node.kind != Insight.kind and self._is_overdue(node.id))
             or (node.kind == Question.kind and bool(find_closed_ids(self._remote, [node])))
         )

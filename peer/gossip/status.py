@@ -75,6 +75,20 @@ class LinkStatus(JsonModel):
     outage_since: str | None = None
 
 
+def describe_link_exposure(home: str, sides: tuple[Identity, Identity]) -> str | None:
+    """Return a warning if a link joins an encrypted cluster with an unencrypted one."""
+    clusters = {}
+    for side in sides:
+        with _open_identity(_get_identity_dir(home, side), side) as peer:
+            clusters[peer.is_encrypted] = side.cluster
+    if len(clusters) == 1:
+        return None
+    return (
+        f"{clusters[False]} is not encrypted, so the host of its shared folder can read the "
+        f"knowledge that {clusters[True]} shares with it; direct messages stay encrypted"
+    )
+
+
 def create_link(home: str, local: tuple[str, Identity], path: str, name: str | None) -> JoinResult:
     """Join another cluster as a bridge and request a link in both directions.
 

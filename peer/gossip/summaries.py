@@ -21,6 +21,8 @@ from peer.delivery.summaries import (
     select_reachable,
 )
 from peer.gossip.link import open_linked_identity
+from peer.gossip.questions.branches import fetch_sketches
+from peer.gossip.questions.sketches import refresh_sketches
 from peer.gossip.summarize import build_summary, compute_input_stamp
 from peer.governance.authorization import get_authorization
 from peer.governance.remote_members import publish_remote_rosters
@@ -49,6 +51,7 @@ def exchange_summaries(peer: LocalPeer, *, publish: bool = True) -> list[str]:
     except (HomeError, ShareError, UsageError) as error:
         problems.append(f"cannot publish the summaries of other clusters: {error}")
     fetch_summaries(peer)
+    fetch_sketches(peer)
     _sign_own_summary(peer)
     return problems
 
@@ -78,10 +81,12 @@ def _sign_own_summary(peer: LocalPeer) -> None:
 
 
 def _publish_bundle(peer: LocalPeer) -> None:
-    """Write the bundle if its content has changed, and daily in case it was deleted."""
+    """Write the bundle and the sketches if they changed, and daily in case they were deleted."""
     state = peer.home.state
     linked = get_authorization(peer).linked_clusters
-    location = f"{state.age_days} {peer.identity.share}|"
+    if not peer.share.can_write(layout.summaries_path(peer.name)):
+        return
+    location = f"{peer.share_stamp}|"
     last_stamp = state.get(state_keys.BUNDLE_STAMP) or ""
     with ExitStack() as stack:
         opened = [stack.enter_context(open_linked_identity(peer, cluster)) for cluster in linked]
@@ -90,20 +95,26 @@ def _publish_bundle(peer: LocalPeer) -> None:
             for remote in opened
             if remote and not is_blocked_by_charter(remote, remote.address, "summary")
         ]
-        stamp = location + " ".join(
+        sketches_hash = refresh_sketches(peer, remotes)
+        sketches_stamp = f"{location}{sketches_hash}|"
+        stamp = sketches_stamp + " ".join(
             f"{remote.home.state.epoch}/{remote.home.state.get(state_keys.SUMMARY_REVISION)}"
             for remote in remotes
         )
         if stamp == last_stamp:
             return
         entries = _collect_entries(remotes, peer.identity.cluster)
-        data = encode_bundle(entries)
+        data = encode_bundle(entries, sketches_hash)
         digest = sha256(data).hexdigest()
         is_changed = digest != state.get(state_keys.ANNOUNCED_BUNDLE_HASH[peer.name])
-        if is_changed or not last_stamp.startswith(location):
+        is_sketch_due = not last_stamp.startswith(sketches_stamp)
+        if is_changed or is_sketch_due:
             with get_batching(peer.share).batch():
                 for remote in remotes:  # Readers need the rosters to verify the summaries.
                     publish_remote_rosters(peer, remote, linked)
+                if is_sketch_due and (sketches := state.get(state_keys.SKETCH_FILE[peer.name])):
+                    path = layout.sketches_path(peer.name)
+                    peer_folder.write_own_file(peer.share, peer.name, path, sketches)
                 path = layout.summaries_path(peer.name)
                 peer_folder.write_own_file(peer.share, peer.name, path, data)
     contents = [entry.summary["signed"] for entry in entries]

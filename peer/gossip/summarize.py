@@ -10,13 +10,14 @@ from collections import Counter
 from hashlib import sha256
 
 from peer.core.clock import read_clock
+from peer.core.effective_documents import parse_readable_body
 from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
 from peer.delivery import spending
-from peer.delivery.read_heartbeats import measure_heartbeat_age_ms
+from peer.delivery.heartbeat_age import measure_heartbeat_age_ms
 from peer.delivery.summaries import RENEWAL_TICKS, ClusterDirectory, is_stale
-from peer.governance.authorization import get_authorization, parse_stored_body
+from peer.governance.authorization import get_authorization
 from peer.knowledge.visibility import filter_visible, is_blocked_by_charter
 from peer.storage import state_keys, statistics
 from soma_protocol import DAY_MS, HOUR_MS, limits
@@ -114,15 +115,7 @@ def _list_members(peer: LocalPeer) -> list[str]:
         for name in (*own_names, *authorization.other_members)
         if name in authorization.active_members
         and (name not in neighbours or neighbours[name].lifecycle != "left")
-        and (name in neighbours or name == peer.name or not _is_only_invited(peer, name))
     ]
-
-
-def _is_only_invited(peer: LocalPeer, name: str) -> bool:
-    """Return whether a member still has only the key from its invitation code."""
-    roster = get_authorization(peer).roster
-    member = roster.get_member(name) if roster else None
-    return member is not None and member.is_invitation_key(member.keys[-1].key)
 
 
 def _measure_cluster(peer: LocalPeer) -> Totals:
@@ -212,7 +205,7 @@ def list_cluster_orders(peer: LocalPeer) -> dict[str, Order]:
     """Return the stored orders for whole clusters by digest: active halts, then newest first."""
     halts = get_authorization(peer).all_halts
     orders = [
-        (stored.hash, parse_stored_body(Order, stored.data))
+        (stored.hash, parse_readable_body(Order, stored))
         for stored in peer.home.documents.list_by_type(ORDER)
         if "@" not in stored.scope
     ]

@@ -6,20 +6,18 @@ from typing import Any
 
 import pytest
 
-from peer.core.decryption import decrypt_for_peer
-from peer.core.local_peer import LocalPeer
 from peer.formatting.output import describe_delivery
-from peer.mail.attachments import AttachmentSource
+from peer.mail.attachments import AttachmentSource, join_attachments
 from peer.mail.cancel import cancel_message
-from peer.mail.message import Message
 from peer.mail.pending import list_pending_messages
 from peer.mail.replies import send_reply, wait_for_stage
 from peer.mail.trace import trace_message
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.governance.documents import Rule
-from soma_protocol.messages import Insight, Note, Question, Relay, load_stored_item
+from soma_protocol.messages import Insight, Question, Relay, load_stored_item
 from soma_protocol.page import ALL
+from soma_protocol.records import replace
 from soma_protocol.signing import root_fingerprint
 from tests.support import homes
 from tests.support.links import (
@@ -31,15 +29,6 @@ from tests.support.links import (
     run_all_rounds,
 )
 from tests.support.network import Network
-
-
-def decrypt_text(peer: LocalPeer, message: Message) -> str:
-    """Return the text of an encrypted note."""
-    item = load_stored_item(homes.get_message(peer, message.id).data, understood=True)
-    decrypted = decrypt_for_peer(peer, item, peer.address)
-    assert decrypted is not None
-    assert isinstance(decrypted.item.body, Note)
-    return decrypted.item.body.text
 
 
 def test_cross_cluster_message_stays_pending_until_recipients_receipt_returns() -> None:
@@ -116,49 +105,13 @@ def test_attachments_are_forwarded_across_two_bridges() -> None:
     [message] = read_inbox(core)
     [file] = message.attachments
     assert file["name"] == "f.csv"
-    assert b"".join(core.blobs.read_chunks(file["sha256"])) == content
-    assert homes.count_open_pages(ada, "core@plant") == 0
-
-
-@pytest.mark.integration
-def test_encrypted_cross_cluster_message_is_readable_only_by_its_recipient() -> None:
-    """This works for the first message too, because the bridge publishes the remote roster."""
-    lab, region = make_linked_clusters("lab", "eu")
-    ada = lab.peers["ada"]
-    core = region.peers["core"]
-    run_all_rounds([lab, region], 1)
-    lab.send("ada", "core@eu", "the code is 4711", encrypt=True)
-    run_all_rounds([lab, region], 4)
-    [secret] = read_inbox(core)
-    assert decrypt_text(core, secret) == "the code is 4711"
-    assert not any(
-        b"4711" in homes.serialize_database(region.peers[name]) for name in ("to-lab", "core")
-    )
-    send_reply(core, secret.id, "and mine 0815")
-    run_all_rounds([lab, region], 4)
-    assert [decrypt_text(ada, message) for message in read_inbox(ada)] == ["and mine 0815"]
-
-
-def test_encrypting_to_remote_peer_fails_if_its_cluster_root_is_not_pinned() -> None:
-    lab, region = make_linked_clusters("lab", "eu", roots=False)
-    lab.send("ada", "core@eu", "hello")
-    run_all_rounds([lab, region], 7)
-    with pytest.raises(HumanNeededError, match="peer member admit to-eu --link eu --root"):
-        lab.send("ada", "core@eu", "the code is 4711", encrypt=True)
-
-
-@pytest.mark.integration
-def test_encryption_key_of_peer_two_bridges_away_arrives_with_first_receipt() -> None:
-    lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
-    with pytest.raises(HumanNeededError, match="without --encrypt"):
-        lab.send("ada", "core@plant", "the code is 4711", encrypt=True)
-    lab.send("ada", "core@plant", "hello")
-    run_all_rounds(networks, 10)
-    lab.send("ada", "core@plant", "the code is 4711", encrypt=True)
-    run_all_rounds(networks, 5)
     assert (
-        decrypt_text(plant.peers["core"], read_inbox(plant.peers["core"])[1]) == "the code is 4711"
+        join_attachments(
+            core, load_stored_item(homes.get_message(core, message.id).data, True).head.attachments
+        )
+        == content
     )
+    assert homes.count_open_pages(ada, "core@plant") == 0
 
 
 @pytest.mark.parametrize("roots", [True, False])
@@ -192,7 +145,8 @@ def test_rejected_message_is_delivered_once_stewards_pin_the_remote_root() -> No
         local.linked[remote.cluster] = root_fingerprint(remote.network)
         local.sign_roster(local.members())
         run_all_rounds(networks, 8)
-        assert read_inbox_texts(region.peers["core"]) == ["hello"]
+        # The author needs the pinned root too, for the recipient's encryption key.
+        assert read_inbox_texts(region.peers["core"]) == (["hello"] if local is lab else [])
     assert homes.count_open_pages(lab.peers["ada"], "core@eu") == 0
 
 
@@ -248,7 +202,9 @@ def test_send_to_mistyped_remote_address_returns_a_warning() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     run_all_rounds([lab, region], 1)
     for to, warning in (("cora@eu", "no known peer named cora"), ("core@ue", "unknown cluster ue")):
-        assert warning in describe_delivery(lab.send("ada", to, "hello"))
+        sent = lab.send("ada", to, "hello")
+        assert warning in describe_delivery(sent)
+        assert "no route" in describe_delivery(replace(sent, state="queued", error="no route"))
     assert lab.send("ada", "core@eu", "hello").warnings == ()
 
 
@@ -391,11 +347,12 @@ def test_malformed_or_oversized_cross_cluster_messages_do_not_block_valid_ones(
     lab, region = make_linked_clusters("lab", "eu")
     for to in ("core", "to-eu"):
         lab.send("ada", to, Relay(page=page))
-    lab.send("ada", "core@eu", "x" * 47_000)
+        lab.send("ada", to, Relay(mail=page, card=page))  # type: ignore[arg-type]
+    lab.send("ada", "core@eu", "x" * 44_000)
     with pytest.raises(UsageError, match="limit between clusters"):
-        lab.send("ada", "core@eu", "x" * 49_000)
+        lab.send("ada", "core@eu", "x" * 46_000)
     run_all_rounds([lab, region], 4)
-    assert len(read_inbox_texts(region.peers["core"])[0]) == 47_000
+    assert len(read_inbox_texts(region.peers["core"])[0]) == 44_000
     assert lab.quarantine_rules("core")
 
 

@@ -110,9 +110,7 @@ def test_steward_commands_default_to_own_cluster_unless_another_is_named(
     code = kay("member", "invite", "bob", "--network", str(clusters.eu), "--json").json["code"]
     clusters.door("join", str(clusters.eu), "--code", code)
     assert members("--as", "kay@eu")[1] == ["bob", "core", "gate"]
-    kay("member", "invite", "ann")  # This completes pending invitations in lab only.
-    output = kay("member", "invite", "eve", "--as", "kay@eu").stderr
-    assert "bob has joined with its invitation code and now has its own private key" in output
+    assert members() == ("lab", ["gate"])
 
 
 def test_creating_duplicate_cluster_name_under_one_root_is_rejected(

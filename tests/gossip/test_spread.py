@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from peer.gossip.alerts import MAX_DAILY_ALERTS_PER_AUTHOR
-from peer.gossip.pull import MAX_PULLED_PER_ORIGIN
 from peer.mail.erase import erase_item
 from peer.mail.send import send_items
 from soma_protocol import DAY_MS, HOUR_MS
@@ -277,13 +276,15 @@ def test_full_link_forwards_the_best_endorsed_first_and_the_rest_later(
 
 
 @pytest.mark.integration
-def test_question_pulls_a_few_valid_insights_over_two_full_links(small_budget: int) -> None:
-    """LINK-25."""
+def test_question_fetches_only_valid_matching_insights_over_two_full_links(
+    small_budget: int,
+) -> None:
+    """LINK-25, QUERY-3."""
     lab, region, plant = networks = make_linked_clusters("lab", "eu", "plant")
     share_many(lab, small_budget + 2)
     share_many(plant, small_budget + 2)
     run_all_rounds(networks, 4)
-    on_topic = share_many(lab, 8, "valves")
+    share_many(lab, 8, "valves")
     closest = share(lab, "grease helps against frost", topics=("valves",))
     share_invalid_insights(lab)
     run_all_rounds(networks, 2)
@@ -292,8 +293,6 @@ def test_question_pulls_a_few_valid_insights_over_two_full_links(small_budget: i
     plant.send("core", ALL, Question(text="who sells kilns?", topics=("kilns",)))
     [asked] = plant.send("core", ALL, Question(text="what about frost?", topics=("valves",))).ids
     run_all_rounds(networks, 5)
-    pulled = list_insight_ids(plant) - before
-    assert pulled - on_topic == {closest}
-    assert len(pulled) == MAX_PULLED_PER_ORIGIN
+    assert list_insight_ids(plant) - before == {closest}
     assert [node.id for node in homes.list_nodes(lab.peers["core"], "question")] == [asked]
     assert_nothing_leaked(region)
