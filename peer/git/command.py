@@ -17,7 +17,8 @@ import errno
 import os
 import re
 import subprocess
-from collections.abc import Mapping, Sequence
+import tempfile
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from typing import IO
 
@@ -125,6 +126,10 @@ class Git:
         git._config_listing = listing.lower()
         return git
 
+    def with_environment(self, extend: Callable[[Mapping[str, str]], Mapping[str, str]]) -> Git:
+        """Return a runner whose environment `extend` has derived from this one's."""
+        return Git(self._directory, extend(self._environment))
+
     def may_have_setting(self, name_part: str) -> bool:
         """Return False if no setting had this text in its name when the runner was created.
 
@@ -203,6 +208,30 @@ class Git:
                 raise GitCrashError(f"git {arguments[0]} ended unexpectedly: {reason}")
             raise GitError(f"git {arguments[0]}: {reason}") from _find_disk_error(messages)
         return process.stdout
+
+    def run_to_completion(self, *arguments: str) -> None:
+        """Run a command that neither Ctrl-C nor, on POSIX, the end of this process interrupts.
+
+        Raises:
+            GitError: The command failed.
+        """
+        with tempfile.TemporaryFile() as messages:  # A pipe without a reader would end git.
+            process = start_process_tree(
+                [find_git(), *arguments],
+                cwd=self._directory,
+                env=self._environment,
+                stdin=subprocess.DEVNULL,
+                stdout=messages,
+                stderr=messages,
+            )
+            try:
+                process.wait()
+            finally:
+                process.wait()
+            if process.returncode:
+                messages.seek(0)
+                text = messages.read().decode(errors="replace")
+                raise GitError(f"git {arguments[0]}: {_describe_failure(text, process.returncode)}")
 
     def query(self, *arguments: str) -> str:
         """Run a command that fails when it finds nothing, and return an empty string then.

@@ -10,7 +10,7 @@ import os
 import re
 import tempfile
 from collections.abc import Collection, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 from peer.git.command import Git, GitError, join_paths, split_paths
 from peer.git.mirror import TaskMirror
@@ -38,7 +38,13 @@ class MergeResult:
 
 
 def merge_trees(
-    mirror: TaskMirror, base: str, ours: str, theirs: str, *, attributes_from: str = ""
+    mirror: TaskMirror,
+    base: str,
+    ours: str,
+    theirs: str,
+    *,
+    attributes_from: str = "",
+    labels: tuple[str, str] | None = None,
 ) -> MergeResult:
     """Apply the change from `base` to `theirs` to `ours`, whatever their histories are.
 
@@ -48,6 +54,8 @@ def merge_trees(
         ours: The state to which it is applied.
         theirs: The end of the change.
         attributes_from: The commit whose `.gitattributes` files apply. The default is `ours`.
+        labels: The names of `ours` and `theirs` in conflict markers. They become temporary refs,
+            so concurrent merges need different ones. `list_leftover_markers` ignores them.
 
     Raises:
         GitError: An object is missing.
@@ -63,11 +71,14 @@ def merge_trees(
         mirror.git.create_commit(tree, [ancestor], "peer", "side")
         for tree in (our_tree, their_tree)
     ]
-    options = ("--write-tree", "-z", "--name-only", "--no-messages")
-    with _open_attributes(mirror, attributes_from or ours) as git:
+    arguments = ("--write-tree", "-z", "--name-only", "--no-messages", *(labels or sides))
+    with _open_attributes(mirror, attributes_from or ours) as git, ExitStack() as refs:
+        for label, commit in zip(labels or (), sides, strict=False):
+            mirror.git.run("update-ref", f"refs/{label}", commit)
+            refs.callback(mirror.git.run, "update-ref", "-d", f"refs/{label}")
         # Status 1 stands for conflicts, and for some errors, after which there is no output.
         output = git.run(
-            "-c", "core.attributesFile=../global", "merge-tree", *options, *sides, max_status=1
+            "-c", "core.attributesFile=../global", "merge-tree", *arguments, max_status=1
         )
     if not output:
         raise GitError("git merge-tree: no result")

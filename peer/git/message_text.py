@@ -50,16 +50,17 @@ _ATTESTATION = re.compile(
     re.IGNORECASE,
 )
 # A forge's bots obey such a line in the description of the user's pull request.
-_BOT_COMMAND = re.compile(r"(?i)\s*/(?:approve|lgtm|merge|ok-to-test|override|close)(?!\S)")
+BOT_COMMAND = re.compile(r"(?i)\s*/(?:approve|lgtm|merge|ok-to-test|override|close)(?!\S)")
 _AGENT_TRAILER = re.compile(r"(?i)(?:refs|see-also|changelog|breaking-change|fixes|closes): ")
 _CI_NAME = r"(?:ci|cd|actions|azp|azure-?pipelines|travis|appveyor|netlify|builds?|checks?|tests?)"
 _SKIP_CI = re.compile(
     rf"(?i) ?(\[(?:(?:skip|no)[\s_-]*{_CI_NAME}|{_CI_NAME}[\s_-]*skip)\]|\*\*\*NO_CI\*\*\*)"
 )
-_ISSUE = r"(?:[\w./-]{0,200}#|GH-|https?://\S{1,200}/(?:issues|pull|work_items)/)\d+"
-# The closing keywords of GitHub and GitLab. GitLab also accepts a list of issues.
+_ISSUE = r"(?:[\w./-]{0,200}[#!]|GH-|https?://\S{1,200}/(?:issues|pulls?|work_items)/)\d+"
+# The keywords that close or reopen an issue on GitHub, Gitea or GitLab, which also accepts a list.
 _CLOSING = re.compile(
-    r"(?i)(?<![a-z0-9])(?:(?:clos|resolv)(?:e[sd]?|ing)|fix(?:e[sd]|ing)?|implement(?:s|ed|ing)?)"
+    r"(?i)(?<![a-z0-9])(?:(?:clos|resolv)(?:e[sd]?|ing)|fix(?:e[sd]|ing)?"
+    r"|(?:implement|reopen)(?:s|ed|ing)?)"
     rf"(?![a-z0-9])((?>[\s:,*_\[]*(?:and\s+)?(?:issues?\s+)?{_ISSUE})+)"
 )
 _SUBJECT_MARKUP = re.compile(r"\A(?:(?:fixup!|squash!|amend!|#+)\s+)+")
@@ -161,8 +162,8 @@ def _clean_once(text: str, user_text: str) -> Message:
     if "@" in subject and _is_attestation(subject):  # `group-by: add tests` is a valid subject.
         subject = ""
     lines = [subject, *(line for line in body if not _is_attestation(line))]
-    text = "\n".join(line for line in lines if not _BOT_COMMAND.match(line)).strip()
-    text = _SUBJECT_MARKUP.sub("", _remove_directives(text, user_text))
+    text = "\n".join(line for line in lines if not BOT_COMMAND.match(line)).strip()
+    text = _SUBJECT_MARKUP.sub("", remove_directives(text, user_text))
     prose, trailers = _split_trailers(text, _CERTAIN_TRAILER)
     prose = _derive_subject(_PATCH_START.sub("    ", prose), _MAX_SUBJECT_CHARS)
     subject, *body = prose.split("\n")
@@ -175,7 +176,7 @@ def _is_attestation(line: str) -> bool:
     return bool(_ATTESTATION.match(re.sub(r"\A[\W_]+", "", plain)))
 
 
-def _remove_directives(text: str, user_text: str) -> str:
+def remove_directives(text: str, user_text: str) -> str:
     """Remove requests to skip CI, and turn closing keywords into references."""
     requested = user_text[:MAX_MESSAGE_BYTES].lower()
     closed = _list_issues(" ".join(_CLOSING.findall(requested)))

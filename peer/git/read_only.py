@@ -15,11 +15,11 @@ from __future__ import annotations
 
 import codecs
 import os
-import re
 from collections.abc import Collection, Sequence
 
 from peer.git.command import NO_FILTER, SUBMODULE_MODE, Git, join_paths, split_paths
 from peer.git.mirror import StagingRepository
+from peer.git.path_text import format_paths
 from peer.git.user_repository import UserRepository
 from peer.platform.encoding import encode_losslessly
 from peer.platform.temporary import open_temporary_directory
@@ -28,8 +28,6 @@ from soma_protocol.records import record
 
 REGULAR_FILE_MODES = ("100644", "100755")
 
-_MAX_NAMED_PATHS = 5
-_MAX_PATH_CHARS = 80
 _ATTRIBUTES_FILE = ".gitattributes"
 _BYTE_ORDER_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_BE, codecs.BOM_UTF16_LE)
 
@@ -143,19 +141,6 @@ def read_filters(git: Git, source: str, paths: Sequence[str]) -> dict[str, str]:
         fields = split_paths(git.run(*arguments, stdin=join_paths(paths), GIT_INDEX_FILE=index))
     filters = zip(fields[::3], fields[2::3], strict=True)
     return {path: name for path, name in filters if name not in NO_FILTER}
-
-
-def format_paths(paths: Collection[str]) -> str:
-    """Return a short list of untrusted paths for a message."""
-    names = [mask_syntax(path[:_MAX_PATH_CHARS]) for path in sorted(paths)[:_MAX_NAMED_PATHS]]
-    if len(paths) > len(names):
-        names.append(f"and {len(paths) - len(names)} more")
-    return ", ".join(names)
-
-
-def mask_syntax(text: str) -> str:
-    """Replace the characters of an untrusted name that a terminal or an agent could act on."""
-    return re.sub(r"[^\w .,:'()/+-]", "?", text)
 
 
 def _check_attributes_file(git: Git, change: Change) -> None:

@@ -28,7 +28,7 @@ from soma_protocol.task_messages import ChangeStat
 from soma_protocol.task_records import MAX_LANDED_COMMITS
 
 MAX_LISTED_FILES = 500
-_FOLLOW_UP = " (follow-up)"
+FOLLOW_UP = " (follow-up)"
 
 
 @record
@@ -115,11 +115,11 @@ def propose_message(peer: LocalPeer, mirror: TaskMirror, task: Task, tip: str) -
         parts.append(clean_message(peer, task, task.result_metadata.commit_message or ""))
     prose = "\n\n".join(
         dict.fromkeys(
-            [parts[0].prose, *(part.prose for part in parts if not part.prose.endswith(_FOLLOW_UP))]
+            [parts[0].prose, *(part.prose for part in parts if not part.prose.endswith(FOLLOW_UP))]
         )
     )
     if any(read_message(peer, mirror, task, commit).prose == prose for commit in task.code.landed):
-        prose = prose.partition("\n")[0] + _FOLLOW_UP
+        prose = prose.partition("\n")[0] + FOLLOW_UP
     message = Message(prose).add_trailers(line for part in parts for line in part.trailers)
     return clean_message(peer, task, message.format())
 
@@ -134,7 +134,7 @@ def clean_message(peer: LocalPeer, task: Task, proposal: str) -> Message:
     return compose_message(
         mask_message(peer, proposal[:MAX_MESSAGE_BYTES]),
         mask_message(peer, task.text),
-        is_user_text=not task.origin.by_agent,
+        is_user_text=not (task.origin.by_agent or task.origin.is_from_issue),
     )
 
 

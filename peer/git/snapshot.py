@@ -37,12 +37,11 @@ from peer.git.command import (
 )
 from peer.git.external_content import LfsFile, TreeEntry, format_lfs_pointer, list_external_content
 from peer.git.mirror import StagingRepository, TaskMirror, borrow_objects
+from peer.git.path_text import format_paths, mask_syntax
 from peer.git.read_only import (
     REGULAR_FILE_MODES,
     ChangeRefusedError,
-    format_paths,
     list_changes,
-    mask_syntax,
     refuse_submodule_changes,
 )
 from peer.platform.deletion import delete_tree, is_real_directory

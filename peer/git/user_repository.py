@@ -129,17 +129,21 @@ class UserRepository:
         name, _, rest = self.open_as_user().run("var", f"GIT_{role}_IDENT").partition(" <")
         return name, rest.partition(">")[0]
 
-    def create_user_commits(self, parent: str, changes: Sequence[tuple[str, str]]) -> str:
+    def create_user_commits(
+        self, parent: str, changes: Sequence[tuple[str, str]], merged: str = ""
+    ) -> str:
         """Create a chain of commits with the user's identity and signing, and return the last.
 
         Args:
             parent: The parent of the first commit.
             changes: The tree and the message of each commit.
+            merged: The second parent of the first commit, or "".
         """
         git = self.open_as_user()
         options = ["-S"] if git.read_setting("commit.gpgSign", "bool") == "true" else []
-        for tree, message in changes:
-            parent = git.run("commit-tree", tree, "-p", parent, *options, stdin=message)
+        for index, (tree, message) in enumerate(changes):
+            second = ["-p", merged] if merged and index == 0 else []
+            parent = git.run("commit-tree", tree, "-p", parent, *second, *options, stdin=message)
         return parent
 
     def fast_forward(self, commit: str) -> None:

@@ -7,16 +7,18 @@ index, branches and stash stay as they are. A snapshot is stored only in a mirro
 
 from __future__ import annotations
 
+import filecmp
 import io
 import os
 import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from peer.git.command import SUBMODULE_MODE, Git, join_paths, quote_path, split_paths
 from peer.git.mirror import TaskMirror
-from peer.git.read_only import Change, format_paths, list_changes, read_filters
+from peer.git.path_text import format_paths
+from peer.git.read_only import Change, list_changes, read_filters
 from peer.git.user_repository import UserRepository, read_status
 from peer.platform.temporary import open_temporary_directory
 from soma_protocol.errors import SomaError, UsageError
@@ -32,6 +34,10 @@ _OPERATIONS = {
     "CHERRY_PICK_HEAD": "cherry-pick",
     "REVERT_HEAD": "revert",
 }
+
+
+class PartialUpdateError(SomaError):
+    """An update of the working tree failed, and so did its rollback."""
 
 
 @record(kw_only=True)
@@ -157,17 +163,142 @@ def update_working_tree(
         dry_run: Whether only to check that the change can be applied.
 
     Raises:
-        SomaError: An affected file differs from `old` or cannot be replaced. Nothing was changed.
+        PartialUpdateError: A write failed, and some files could not be restored.
+        SomaError: An affected file differs from `old` or cannot be written. Nothing was changed.
     """
-    for path in mirror.list_changed_files(old, new):
+    paths = mirror.list_changed_files(old, new)
+    for path in paths:
         directory = next(filter(Path.is_dir, Path(repository.path, path).parents))
         if not os.access(directory, os.W_OK):
             raise SomaError(f"the directory of {format_paths([path])} is not writable")
     with _open_temporary_index(repository, mirror.objects) as (git, _):
         git.run(*_WHOLE_INDEX, "read-tree", old)
         git.run(*_WHOLE_INDEX, "update-index", "-q", "--ignore-submodules", "--refresh")
-        options = ["-m", "-u", "--no-sparse-checkout", *(["--dry-run"] if dry_run else [])]
-        git.run(*_WHOLE_INDEX, "read-tree", *options, old, new)
+        update = (*_WHOLE_INDEX, "read-tree", "-m", "-u", "--no-sparse-checkout")
+        with open_temporary_directory("peer-tree-") as folder:
+            backup = _FileBackup(repository.path, () if dry_run else paths, folder)
+            # An edit made during the backup is refused here, so that no rollback undoes it.
+            git.run(*update, "--dry-run", old, new)
+            if dry_run:
+                return
+            try:
+                git.run_to_completion(*update, old, new)
+            except SomaError as error:
+                try:
+                    backup.restore()
+                except OSError as restore_error:
+                    raise PartialUpdateError(str(error)) from restore_error
+                raise
+
+
+class _FileBackup:
+    """Copies of the files that an update replaces. Restoring them needs no additional space."""
+
+    def __init__(self, top: str, paths: Iterable[str], folder: str) -> None:
+        root = Path(top).resolve()
+        self._paths = [root / path for path in paths]
+        parents = {parent for path in self._paths for parent in path.parents}
+        self._new_directories = [path for path in parents if not _is_real_directory(path)]
+        files = filter(_is_file_or_link, self._paths)
+        self._copies = {path: Path(folder, str(number)) for number, path in enumerate(files)}
+        try:
+            for path, copy in self._copies.items():
+                shutil.copy2(path, copy, follow_symlinks=False)
+        except OSError as error:
+            raise SomaError(f"the files cannot be backed up: {error.strerror}") from error
+
+    def restore(self) -> None:
+        """Delete what the update has written and put the old files back, or raise OSError."""
+        for path in filter(_is_file_or_link, self._paths):
+            copy = self._copies.get(path)
+            if copy is None or not _is_same_file(path, copy):
+                path.unlink()
+        for directory in filter(_is_real_directory, sorted(self._new_directories, reverse=True)):
+            if not any(directory.iterdir()):
+                directory.rmdir()
+        for path, copy in self._copies.items():
+            if not _is_file_or_link(path):
+                path.parent.mkdir(parents=True, exist_ok=True)
+                if path.is_dir():
+                    path.rmdir()  # Otherwise the file would be moved into it.
+                shutil.move(copy, path)
+
+
+def _is_real_directory(path: Path) -> bool:
+    """Return whether a path is a directory that is reached without following a symbolic link."""
+    return os.path.isdir(path) and not any(map(os.path.islink, (path, *path.parents)))
+
+
+def _is_file_or_link(path: Path) -> bool:
+    return _is_real_directory(path.parent) and (os.path.islink(path) or os.path.isfile(path))
+
+
+def _is_same_file(path: Path, copy: Path) -> bool:
+    if path.is_symlink() or path.lstat().st_mode != copy.lstat().st_mode:
+        return False
+    return filecmp.cmp(path, copy, shallow=False)
+
+
+def list_ignored_additions(
+    repository: UserRepository, mirror: TaskMirror, old: str, new: str
+) -> list[str]:
+    """Return the files that a change adds although the user's rules, or its own, ignore them.
+
+    If git cannot tell, all added files are returned. The arguments are as for
+    `update_working_tree`.
+    """
+    changes = list_changes(mirror.git, old, new)
+    # The prefix keeps a name from being read as a pathspec's magic.
+    added = [f"./{change.path}" for change in changes if change.old_mode == "000000"]
+    rules = [change for change in changes if Path(change.path).name.lower() == ".gitignore"]
+    ignored = set[str]()
+    with open_temporary_directory("peer-tree-") as folder:
+        try:
+            for path, content in _read_contents(mirror.git, rules).items():
+                file = Path(folder, path).resolve()
+                file.relative_to(Path(folder).resolve())  # This raises ValueError if it is outside.
+                file.parent.mkdir(parents=True, exist_ok=True)
+                file.write_bytes(content)
+            for top in (repository.path, folder) if added else ():
+                git = Git.with_user_config(top, GIT_DIR=repository.git_directory, GIT_WORK_TREE=top)
+                check = ("check-ignore", "--no-index", "-z", "--stdin")
+                ignored.update(split_paths(git.run(*check, stdin=join_paths(added), max_status=1)))
+        except (OSError, ValueError, SomaError):
+            ignored.update(added)
+    return sorted(path.removeprefix("./") for path in ignored)
+
+
+def restore_torn_files(mirror: TaskMirror, current: str, old: str, new: str) -> str:
+    """Return the tree of a snapshot without the traces of an interrupted `update_working_tree`.
+
+    Git deletes each file and then writes it. A file that is missing, or has the start of its new
+    content, therefore gets its old content. Any other difference is an edit of the user.
+
+    Args:
+        mirror: The mirror that has the three commits.
+        current: A snapshot of the working tree after the interruption.
+        old: The snapshot before the update.
+        new: The commit with the files that were being written.
+    """
+    git = mirror.git
+    intended = {change.path: change for change in list_changes(git, old, new)}
+    originals = {change.path: change for change in list_changes(git, new, old)}
+    entries = []
+    for change in list_changes(git, old, current):
+        if goal := intended.get(change.path):
+            written, wanted = (
+                _read_contents(git, [version]).get(change.path, b"") for version in (change, goal)
+            )
+            if wanted.startswith(written):
+                original = originals[change.path]
+                entries.append(f"{original.new_mode} {original.new_hash}\t{change.path}")
+    with open_temporary_directory("peer-tree-") as folder:
+        index = os.path.join(folder, "index")
+        git.run("read-tree", current, GIT_INDEX_FILE=index)
+        git.run(
+            "update-index", "-z", "--index-info", stdin=join_paths(entries), GIT_INDEX_FILE=index
+        )
+        return git.run("write-tree", GIT_INDEX_FILE=index)
 
 
 @contextmanager

@@ -289,21 +289,21 @@ def test_plaintext_from_a_coordinator_that_ignores_a_git_filter_is_never_merged(
 @pytest.mark.slow
 @needs_lfs
 @needs_git_crypt
-def test_remote_task_gets_no_external_or_decrypted_content_and_cannot_add_any(
+def test_remote_task_gets_read_only_external_content_and_no_decrypted_content(
     shop: RepositoryPeer,
 ) -> None:
-    """REPO-1, REPO-5, REPO-7."""
+    """REPO-1, REPO-2, REPO-5, REPO-7."""
     add_external_content(shop.repo)
     add_encrypted_file(shop.repo)
     run_git(shop.repo, "config", "user.name", "Me")
     run_git(shop.repo, "config", "user.email", "me@example.org")
-    is_missing = "grep -qa GITCRYPT old.secret && grep -q sha256 prices.csv"
+    has_content = f"grep -qa GITCRYPT old.secret && {READ_ALL_CONTENT}"
     script = (
-        f"{is_missing} || exit 1; rm vendor/library/new && echo right > price.txt"
+        f"{has_content} || exit 1; rm vendor/library/new && echo right > price.txt"
         " || touch vendor/library/new; echo done"
     )
-    assert _run_remote_task(shop, script, f"{is_missing} && sh test.sh").state == "done"
-    merge_tasks(shop.peer, [], recheck=False)  # This check passes only where content is missing.
+    assert _run_remote_task(shop, script, f"{has_content} && sh test.sh").state == "done"
+    merge_tasks(shop.peer, [], recheck=False)  # This check passes only on the encrypted file.
     subprocess.run(["sh", "-c", f"{READ_ALL_CONTENT} && sh test.sh"], cwd=shop.repo, check=True)
     assert (shop.repo / "old.secret").read_text() == "plaintext\n"
     assert_no_plaintext(shop.repo, *shop.list_mirrors(), *_list_remote_mirrors(shop))

@@ -20,7 +20,7 @@ from peer.git.clone.manifest import MAX_PACKS, URL_PATTERN, CloneManifest, Repos
 from peer.git.command import Git, quote_path
 from peer.git.external_content import LocalContent, locate_content, select_sent_content
 from peer.git.mirror import TaskMirror, read_shallow_commits
-from peer.git.read_only import format_paths
+from peer.git.path_text import format_paths
 from peer.git.user_repository import UserRepository, is_partial_clone
 from peer.platform.encoding import encode_losslessly
 from peer.platform.temporary import open_temporary_directory

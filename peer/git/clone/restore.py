@@ -25,7 +25,7 @@ from peer.git.external_content import (
     read_submodule_names,
 )
 from peer.git.mirror import TaskMirror, read_shallow_commits
-from peer.git.read_only import format_paths
+from peer.git.path_text import format_paths
 from peer.git.rules import GitRules, append_settings, install_rules
 from peer.platform.cloning import copy_file
 from peer.platform.deletion import delete_tree

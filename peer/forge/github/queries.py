@@ -1,0 +1,78 @@
+"""GraphQL queries for the facts that GitHub's REST API lacks or spreads over many requests.
+
+Each query gives its result the alias `subject`, and has at most one connection to page through.
+"""
+
+# REST has no time of an issue's last edit. A new title is an event, and does not count as an edit.
+LABEL_EVENTS = """
+query LabelEvents($owner: String!, $name: String!, $number: Int!, $cursor: String) {
+  repository(owner: $owner, name: $name) {
+    subject: issue(number: $number) {
+      lastEditedAt
+      timelineItems(first: 100, after: $cursor, itemTypes: [LABELED_EVENT, RENAMED_TITLE_EVENT]) {
+        pageInfo { hasNextPage endCursor }
+        nodes {
+          __typename
+          ... on LabeledEvent { id createdAt label { name } actor { __typename login } }
+          ... on RenamedTitleEvent { createdAt }
+        }
+      }
+    }
+  }
+}
+"""
+
+# REST does not count reviews, so it would hide one from the same second as the previous change.
+PULL_REQUEST = """
+query PullRequest($owner: String!, $name: String!, $number: Int!) {
+  repository(owner: $owner, name: $name) {
+    subject: pullRequest(number: $number) {
+      number url state updatedAt mergeable baseRefName baseRefOid headRefName headRefOid
+      author { __typename login }
+      baseRef { target { oid } }
+      comments { totalCount }
+      reviews(states: [COMMENTED, APPROVED, CHANGES_REQUESTED, DISMISSED]) { totalCount }
+    }
+  }
+}
+"""
+
+# REST does not report whether a thread is resolved.
+REVIEW_THREADS = """
+query ReviewThreads($owner: String!, $name: String!, $number: Int!, $cursor: String) {
+  repository(owner: $owner, name: $name) {
+    subject: pullRequest(number: $number) {
+      reviewThreads(first: 100, after: $cursor) {
+        pageInfo { hasNextPage endCursor }
+        nodes { isResolved comments(first: 1) { nodes { fullDatabaseId } } }
+      }
+    }
+  }
+}
+"""
+
+# REST needs one request for statuses, one for check runs, and one for the steps of each job.
+CHECKS = """
+query Checks($owner: String!, $name: String!, $commit: GitObjectID!, $cursor: String) {
+  repository(owner: $owner, name: $name) {
+    subject: object(oid: $commit) {
+      ... on Commit {
+        statusCheckRollup {
+          contexts(first: 100, after: $cursor) {
+            pageInfo { hasNextPage endCursor }
+            nodes {
+              __typename
+              ... on StatusContext { id createdAt context state description targetUrl }
+              ... on CheckRun {
+                databaseId name status conclusion title summary url
+                steps(first: 1) { totalCount }
+                checkSuite { workflowRun { event workflow { name } } }
+              }
+            }
+          }
+        }
+      }
+    }
+  }
+}
+"""
