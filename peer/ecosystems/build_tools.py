@@ -1,4 +1,4 @@
-"""Derive the commands for Cargo, Go, Maven, Gradle, Bundler and CMake.
+"""Derive the commands for Cargo, Go, Maven, Gradle, Bundler, CMake and Make.
 
 Most of these tools succeed if there is no test. Each function therefore returns None for a project
 without tests, so that its results do not count as checked.
@@ -11,6 +11,7 @@ import re
 from peer.ecosystems.project import Commands, Project, get_table
 from peer.platform.shell import join_posix
 
+MAKEFILES = ("GNUmakefile", "makefile", "Makefile")  # In the order in which make tries them.
 _JVM_TESTS = r"(.*/)?(tests?|src/\w+Test)/.*\.(java|kt|scala|groovy)"
 _CMAKE_TESTS = "add_test|ADD_TEST|_discover_tests"
 _CMAKE_TEST_OPTION = re.compile(r"(?i)(\w+_|\w*build)?(unit_?)?test(s|ing)?(_enabled?)?")
@@ -112,6 +113,20 @@ def plan_cmake(project: Project) -> Commands | None:
         f"(cd {build} && ctest --output-on-failure --no-tests=error)",
     )
     return Commands((), check, ("cmake",))
+
+
+def plan_make(project: Project) -> Commands | None:
+    """Return the command for a Makefile whose target `test` has a recipe or prerequisites."""
+    text = next((project.read(name) for name in MAKEFILES if name in project.paths), "")
+    text = re.sub(r"#.*", "", text.replace("\\\n", " "))
+    rules = re.findall(r"(?m)^([\w./ -]+)::?([^:=\n]*)$(\n+\t *\S)?", text)
+    if not any("test" in names.split() and (needs.strip() or run) for names, needs, run in rules):
+        return None
+    is_phony = any(
+        names.strip() == ".PHONY" and "test" in needs.split() for names, needs, _ in rules
+    )
+    # Otherwise make takes a directory `test` for the finished target, and runs nothing.
+    return Commands((), ("make test" if is_phony else "make -B test",), ("make",))
 
 
 def _choose_wrapper(project: Project, program: str, support_file: str) -> tuple[str, str]:

@@ -2,7 +2,8 @@
 
 For each language, the first row of the table that has a marker file and finds tests provides the
 commands. If the top directory has none, its subdirectories are examined, as in a repository with
-`backend` and `frontend`. A missing program never removes a check, so it cannot let a result pass.
+`backend` and `frontend`. The last resort is `make test`.
+A missing program never removes a check, so it cannot let a result pass.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from pathlib import Path
 from peer.ecosystems.node import list_generated_directories
 from peer.ecosystems.project import AUXILIARY, Commands, Project
 from peer.ecosystems.python import VENV_MODULE
-from peer.ecosystems.table import ECOSYSTEMS, Ecosystem
+from peer.ecosystems.table import ECOSYSTEMS, MAKE, Ecosystem
 from peer.platform.programs import find_program
 from peer.platform.shell import quote_posix
 from soma_protocol.records import record
@@ -57,6 +58,8 @@ def detect_commands(project: Project) -> Detection:
             for directory in _list_subprojects(project)
             for plan in _plan_directory(project.enter(directory))
         ]
+    if not plans and (fallback := MAKE.plan(project)):
+        plans = [("", MAKE, fallback)]
     setup = _join_steps([(directory, commands.setup) for directory, _, commands in plans])
     check = _join_steps([(directory, commands.check) for directory, _, commands in plans])
     if len(setup + check) > MAX_COMMAND_CHARS or not (setup + check).isprintable():

@@ -218,6 +218,15 @@ ECOSYSTEMS = (
     ),
 )
 
+# A Makefile often wraps another tool without its setup, so it applies only if no row above does.
+MAKE = Ecosystem(
+    name="Make",
+    language="",
+    markers=build_tools.MAKEFILES,
+    plan=build_tools.plan_make,
+    manifests=(),
+)
+
 
 def _merge(groups: Iterable[tuple[str, ...]]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(entry for group in groups for entry in group))

@@ -5,6 +5,7 @@ Code and Codex enforce it with their own sandboxes, so that their logins stay ou
 command runs under Anthropic's sandbox-runtime (`srt`), as `launch` describes.
 
 - `policy` builds the policy for one run from `toolchains`, `indexes` and `environment`.
+- `projects` and `exclusions` keep the projects and settings among the toolchains out of it.
 - `account_paths` lists the relocated logins that the policy hides.
 - `kernel_settings` keeps `/proc/sys` read-only for the user root.
 - `ports` connects a sandbox to the approved ports of this machine.

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from peer.catalog import list_programs
 from peer.core.local_peer import LocalPeer
@@ -41,9 +41,11 @@ def list_account_paths(peer: LocalPeer, environment: Mapping[str, str]) -> list[
     return list(dict.fromkeys([*recorded, *selected]))
 
 
-def record_account_paths(peer: LocalPeer, environment: Mapping[str, str]) -> None:
-    """Add the paths that an environment selects to those that every sandbox hides."""
-    if list_account_paths(peer, environment) != list_account_paths(peer, {}):
+def record_account_paths(
+    peer: LocalPeer, environment: Mapping[str, str], extra: Sequence[str] = ()
+) -> None:
+    """Make every sandbox hide the paths that an environment selects, and any `extra` ones."""
+    if extra or list_account_paths(peer, environment) != list_account_paths(peer, {}):
         with peer.home.transaction(durable=False):
-            paths = list_account_paths(peer, environment)[-_MAX_RECORDED_PATHS:]
+            paths = [*list_account_paths(peer, environment), *extra][-_MAX_RECORDED_PATHS:]
             peer.home.state.put(state_keys.ACCOUNT_PATHS, json.dumps(paths))

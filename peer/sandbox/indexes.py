@@ -17,6 +17,7 @@ from contextlib import suppress
 from urllib.parse import urlsplit
 
 from peer.core.local_peer import LocalPeer
+from peer.platform.programs import find_program
 from peer.sandbox.paths import read_text
 from peer.storage import state_keys
 
@@ -173,10 +174,12 @@ def _read_pip_options(
     user_home: str, config_home: str, environment: Mapping[str, str]
 ) -> dict[str, str]:
     paths = [
+        "/etc/xdg/pip/pip.conf",
         "/etc/pip.conf",
         os.path.join(user_home, ".pip", "pip.conf"),
         os.path.join(config_home, "pip", "pip.conf"),
         os.path.join(user_home, _MACOS_SETTINGS, "pip", "pip.conf"),
+        _locate_in_prefix(find_program("python3", environment.get("PATH", "")), "pip.conf"),
         environment.get("PIP_CONFIG_FILE", ""),
     ]
     parser = configparser.RawConfigParser()
@@ -211,8 +214,17 @@ def _read_uv_options(config_home: str, environment: Mapping[str, str]) -> dict[s
 
 def _read_npm_options(user_home: str, environment: Mapping[str, str]) -> dict[str, str]:
     path = environment.get("NPM_CONFIG_USERCONFIG") or os.path.join(user_home, ".npmrc")
-    options = _NPM_OPTION.findall(read_text(path))
+    node = find_program("node", environment.get("PATH", ""))
+    global_path = environment.get("NPM_CONFIG_GLOBALCONFIG") or _locate_in_prefix(
+        node and os.path.realpath(node), "etc/npmrc"
+    )
+    options = _NPM_OPTION.findall(f"{read_text(global_path)}\n{read_text(path)}")
     return {_NPM_OPTIONS[option]: value.strip("\"'") for option, value in options}
+
+
+def _locate_in_prefix(program: str | None, name: str) -> str:
+    """Return the path of a file next to a program's `bin` directory, or "" without a program."""
+    return os.path.join(os.path.dirname(os.path.dirname(program)), name) if program else ""
 
 
 def _read_go_options(user_home: str, config_home: str) -> dict[str, str]:

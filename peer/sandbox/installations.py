@@ -2,7 +2,8 @@
 
 Links, `#!` lines and the `exec` lines of wrapper scripts lead from a directory on PATH to the
 installations behind it. Of each installation, only the conventional places for code are listed: its
-root may also hold a login, or be a project. No program is started and no tree is walked.
+root may also hold a login. Of a project, only the programs themselves are listed. No program is
+started and no tree is walked.
 """
 
 from __future__ import annotations
@@ -11,10 +12,17 @@ import os
 import re
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import cache, partial
 from itertools import islice
-from pathlib import PurePath
 
-from peer.sandbox.paths import has_prefix, read_text
+from peer.sandbox.paths import has_prefix, match_paths, read_text
+from peer.sandbox.projects import (
+    is_environment,
+    is_in_repository,
+    is_project_source,
+    is_sdk,
+    is_shared,
+)
 
 _MAX_PROGRAMS = 1_000  # Per directory.
 _MAX_SCRIPT_BYTES = 4_096
@@ -24,8 +32,9 @@ _PREFIX_PARTS = r"bin|lib|lib64|libexec|include|pyvenv\.cfg|gems|specifications|
 _CONDA_PARTS = r"share|ssl|go|opt|\w+-conda\w*-linux-gnu|compiler_compat"
 _SHIM_PARTS = r"shims|bin|lib|libexec|versions?|installs|plugins|\w+env\.d"
 _BUNDLED_PARTS = r"lib|libexec|share|.*\.(jar|dylib|so[.\d]*)"
-# These mark Go and a JDK, which need their whole directory.
-_SDK_MARKERS = ("src/runtime/proc.go", "lib/jvm.cfg", "jre/lib/rt.jar")
+# A script, ELF, or the undecodable start of Mach-O. Some drives mark every file as executable.
+_PROGRAM_STARTS = ("#!", "\x7fELF", "\ufffd")
+_DISTRIBUTION_PROGRAMS = ("/usr/bin", "/usr/sbin", "/bin", "/sbin", "/nix/store")
 _BASE_INTERPRETER = re.compile(r"^home\s*=\s*(.+?)\s*$", re.MULTILINE)
 # pip writes the last form if the interpreter's path is long or has a space.
 _START_LINE = re.compile(r"^(?:#!|[ \t]*exec |'''exec' )(.*)", re.MULTILINE)
@@ -51,22 +60,38 @@ class Installations:
         self._homes = (os.path.normpath(home), os.path.realpath(home))
         self._system = system
         self._visited: set[str] = set()
+        self._is_in_project = cache(partial(is_project_source, home=home))
+        self._is_in_repository = cache(partial(is_in_repository, home=home))
+        self._is_shared = partial(is_shared, home=home)
 
     def add_directory(self, directory: str) -> None:
         """Add a directory on PATH, and the installations of the programs in it."""
         resolved = os.path.realpath(directory)
         if self._is_system(directory) and self._is_system(resolved):
+            self._add_links_into_projects(resolved)
             return
-        self.paths.append(directory)
+        prefix, name = os.path.split(resolved)
+        # pnpm keeps the packages of all projects next to its programs.
+        is_whole = not (
+            self._is_in_project(resolved) or self._is_shared(resolved) or name == "pnpm"
+        )
+        if is_whole:
+            self.paths.append(directory)
         for spelling in (os.path.normpath(directory), resolved):
             self.add_neighbours(spelling)
-        prefix, name = os.path.split(resolved)
-        if name in ("shims", ".bin") or _is_environment(prefix):  # These are self-contained.
-            return
-        with suppress(OSError), os.scandir(resolved) as entries:
-            for entry in islice(entries, _MAX_PROGRAMS):
-                if os.access(entry, os.X_OK):
-                    self.add_program(entry.path)
+        if is_whole and (name in ("shims", ".bin") or is_environment(prefix)):
+            return  # These are self-contained.
+        for path in _list_executables(resolved if is_whole else os.path.normpath(directory)):
+            if is_whole or read_text(path, 4).startswith(_PROGRAM_STARTS):
+                self.add_program(path)
+
+    def _add_links_into_projects(self, directory: str) -> None:
+        """Add the programs of hidden projects in the system's directories, such as `/opt`."""
+        if not has_prefix(directory, _DISTRIBUTION_PROGRAMS):
+            for path in filter(os.path.islink, _list_executables(directory)):
+                target = os.path.realpath(path)
+                if has_prefix(target, self._system) and not self._is_system(target):
+                    self.add_program(path)
 
     def add_program(self, path: str) -> None:
         """Add a program or script, the links that lead to it, its libraries and its interpreter."""
@@ -82,7 +107,7 @@ class Installations:
             modules, separator, _ = step.partition("/node_modules/")
             if separator:
                 self.paths.append(f"{modules}/node_modules")
-            elif _is_environment(prefix) or not self._is_in_project(directory):
+            elif is_environment(prefix) or not self._is_in_project(directory):
                 self.add_neighbours(directory)
                 if name != "bin" and not self._is_shared(directory):
                     self._add_parts(directory, _BUNDLED_PARTS)
@@ -118,13 +143,16 @@ class Installations:
         self._add_parts(prefix, _PREFIX_PARTS)
         if self._is_shared(prefix):
             self._add_parts(f"{prefix}/share", r"cmake-[\d.]+|perl5?|aclocal.*|auto(conf|make).*")
-        elif any(os.path.exists(f"{prefix}/{marker}") for marker in _SDK_MARKERS):
+        elif is_sdk(prefix):
             self.paths.append(prefix)
-        elif _is_environment(prefix):
+        elif is_environment(prefix):
             self._add_parts(prefix, _CONDA_PARTS)
+            # These are all that is left of an environment at the top of a project.
+            self.paths += match_paths(prefix, "lib*/python*/site-packages")
         elif not self._is_in_project(prefix):
             # The rest of Maven's `conf` may hold passwords.
-            self.paths += [f"{prefix}/share", f"{prefix}/conf/logging"]
+            self._add_parts(f"{prefix}/conf", "logging")
+            self._add_parts(prefix, "share")
         if match := _BASE_INTERPRETER.search(read_text(f"{prefix}/pyvenv.cfg")):
             self.add_neighbours(match[1])
             self.add_program(f"{prefix}/bin/python")
@@ -132,27 +160,27 @@ class Installations:
     def _add_parts(self, directory: str, pattern: str) -> None:
         with suppress(OSError):
             names = sorted(filter(re.compile(pattern).fullmatch, os.listdir(directory)))
-            self.paths += [os.path.join(directory, name) for name in names]
+            paths = [os.path.join(directory, name) for name in names]
+            self.paths += [
+                path for path in paths if not (os.path.isdir(path) and self._is_in_project(path))
+            ]
 
     def _is_system(self, path: str) -> bool:
-        return has_prefix(path, self._system) and not has_prefix(path, self._homes)
-
-    def _is_shared(self, directory: str) -> bool:
-        """Return whether a directory holds the data of many programs."""
-        return directory in self._homes or os.path.basename(directory) == ".local"
-
-    def _is_in_project(self, directory: str) -> bool:
-        for parent in (PurePath(directory), *PurePath(directory).parents):
-            if str(parent) in self._homes:
-                break
-            if os.path.lexists(parent / ".git"):
-                return True
-        return False
+        return (
+            has_prefix(path, self._system)
+            and not has_prefix(path, self._homes)
+            and not self._is_in_repository(path if os.path.isdir(path) else os.path.dirname(path))
+        )
 
 
-def _is_environment(prefix: str) -> bool:
-    """Return whether a directory is a virtual environment of Python or conda."""
-    return any(os.path.exists(f"{prefix}/{name}") for name in ("pyvenv.cfg", "conda-meta"))
+def _list_executables(directory: str) -> list[str]:
+    with suppress(OSError), os.scandir(directory) as entries:
+        return [
+            entry.path
+            for entry in islice(entries, _MAX_PROGRAMS)
+            if os.access(entry, os.X_OK) and not entry.name.startswith(".")
+        ]
+    return []
 
 
 def _follow_links(path: str) -> list[str]:

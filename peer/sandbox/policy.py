@@ -6,7 +6,8 @@ connect only to the allowed hosts, through a proxy, and to approved ports, throu
 
 Private directories stay hidden even if they are on PATH or lie inside a readable directory, such as
 a shared folder under `/opt`. The peer's home, the shared folder and the temporary directories of
-other runs stay hidden whatever the settings say.
+other runs stay hidden whatever the settings say. `exclusions` finds the settings and projects that
+lie among the toolchains.
 """
 
 from __future__ import annotations
@@ -26,17 +27,19 @@ from peer.core.config.providers import list_key_sources
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import GIT_PIN_FILE
 from peer.ecosystems.table import REGISTRY_HOSTS
+from peer.governance.forge_tokens import remove_forge_tokens
 from peer.platform.shell import split_command
 from peer.platform.temporary import open_temporary_directory
 from peer.sandbox import indexes, toolchains
 from peer.sandbox.account_paths import list_account_paths
 from peer.sandbox.credentials import CREDENTIAL_PATHS, SYSTEM_SECRETS
 from peer.sandbox.editable import is_source_path, redirect_variables, resolve_clone
-from peer.sandbox.environment import allowed_environment
+from peer.sandbox.environment import MIN_PORT, PROXY_PORTS, allowed_environment
+from peer.sandbox.exclusions import Exclusions
 from peer.sandbox.kernel_settings import protect_kernel_settings
 from peer.sandbox.mirrors import Mirrors
-from peer.sandbox.paths import find_innermost, has_prefix
-from peer.sandbox.ports import CAN_FORWARD_PORTS, LOOPBACK_HOSTS, MIN_PORT, PROXY_PORTS, relay_port
+from peer.sandbox.paths import find_innermost, has_prefix, match_paths
+from peer.sandbox.ports import CAN_FORWARD_PORTS, LOOPBACK_HOSTS, relay_port
 from peer.sandbox.startup import build_link_script, build_startup_script
 from peer.storage.paths import (
     SANDBOX_FOLDER_PREFIX,
@@ -153,10 +156,10 @@ def open_sandbox(
     hosts = [*REGISTRY_HOSTS, *indexes.index_hosts(locations), *hosts]
     tools = toolchains.find_toolchains(os.environ)
     environment |= {**allowed_environment(os.environ, work.env.split()), **tools.variables}
-    clone = resolve_clone(additions.clone)
-    derived = [path for path in tools.paths if not is_source_path(path, clone)]
-    derived += [path for program in programs for path in toolchains.program_paths(program)]
+    environment = remove_forge_tokens(peer.folder, environment)
+    derived = _list_program_paths(tools.paths, programs, additions)
     readable, hidden = _select_readable_paths(peer, derived + indexes.index_paths(locations))
+    environment |= _skip_hidden_settings(hidden)
     inputs = [os.path.realpath(path) for path in inputs if os.path.exists(path)]
     directory = _resolve_parent(directory)
     git_directories = [_resolve_parent(git_directory)] if git_directory else []
@@ -196,7 +199,7 @@ def open_sandbox(
             environment=environment | {"HOME": home, "TMPDIR": scratch},
             startup=build_link_script(readable)
             + build_startup_script(
-                redirect_variables(environment, clone, directory),
+                redirect_variables(environment, resolve_clone(additions.clone), directory),
                 tools.files,
                 [*tools.linked_paths, *_list_configured_paths(peer)],
                 mirrors,
@@ -206,10 +209,36 @@ def open_sandbox(
         )
 
 
+def _skip_hidden_settings(hidden: Sequence[str]) -> dict[str, str]:
+    """Return the variable that keeps git from failing on settings which it cannot read."""
+    return {"GIT_CONFIG_NOSYSTEM": "1"} if "gitconfig" in map(os.path.basename, hidden) else {}
+
+
 def list_direct_hosts(hosts: Sequence[str]) -> list[str]:
     """Return the loopback names that lead to the sandbox itself, given its allowed hosts."""
     proxied_hosts = {*hosts, *(host.rpartition(":")[0].strip("[]") for host in hosts)}
     return [host for host in LOOPBACK_HOSTS if host not in proxied_hosts]
+
+
+def list_separate_mounts(sandbox: Sandbox) -> list[str]:
+    """Return the readable paths, with a link split into its parts if its target hides any.
+
+    Codex mounts the target again under the link's name, where nothing would be hidden.
+    """
+    visible = [*map(os.path.realpath, sandbox.readable)]
+
+    def split(path: str, *, may_descend: bool) -> Iterator[str]:
+        target = os.path.realpath(path)
+        if path == target:
+            yield path
+        elif not any(has_prefix(hidden, [target]) for hidden in sandbox.hidden):
+            if find_innermost(target, [*visible, *sandbox.hidden]) in visible:
+                yield path
+        elif may_descend:
+            for part in filter(os.path.exists, match_paths(path, "*", ".*")):
+                yield from split(part, may_descend=not os.path.islink(part))
+
+    return [part for path in sandbox.readable for part in split(path, may_descend=True)]
 
 
 def _list_configured_paths(peer: LocalPeer) -> list[str]:
@@ -223,40 +252,57 @@ def _pin_git_directory(directory: str) -> list[str]:
     return [path] if os.path.realpath(path) == path and os.path.isfile(path) else []
 
 
+def _list_program_paths(
+    toolchain_paths: Sequence[str], programs: Sequence[str], additions: SandboxAdditions
+) -> list[str]:
+    """Return the paths of the toolchains outside the user's sources, and those of some programs."""
+    clone = resolve_clone(additions.clone)
+    paths = [path for path in toolchain_paths if not is_source_path(path, clone)]
+    return paths + [path for program in programs for path in toolchains.program_paths(program)]
+
+
 def _select_readable_paths(
     peer: LocalPeer, tool_paths: Sequence[str]
 ) -> tuple[list[str], list[str]]:
     """Return the readable paths, and the private paths inside them that must be hidden again."""
     peer_paths = _peer_paths(peer)
-    credential_paths = _credential_paths(peer)
+    secret_paths = [*peer_paths, *_credential_paths(peer)]
     user_home = os.path.realpath(os.path.expanduser("~"))
     system = toolchains.system_directories()
     configured = [path for path in _list_configured_paths(peer) if not _is_below(path, peer_paths)]
     derived = [
         path
         for path in tool_paths
-        if not _is_below(path, [*peer_paths, *credential_paths])
-        and not has_prefix(user_home, [os.path.realpath(path)])
+        if not _is_below(path, secret_paths) and not has_prefix(user_home, [os.path.realpath(path)])
     ]
     # The other runs keep their logins and the sockets of their tools there.
     temporary_root = _locate_temporary_root()
     paths = [path for path in (*derived, *configured) if os.path.realpath(path) != temporary_root]
-    resolved = [os.path.realpath(path) for path in paths]
-    # A user's home can lie inside a system directory, as service accounts under /opt do.
-    private = [*peer_paths, *credential_paths, user_home, temporary_root]
-    visible = [*map(os.path.realpath, system), *resolved]
+    exclusions = Exclusions([path for path in derived if path in paths], system, os.environ)
     named_by_owner = {os.path.realpath(path) for path in configured} - {temporary_root}
-    hidden = [
-        path
-        for path in dict.fromkeys(private)
-        if has_prefix(path, visible) and path not in named_by_owner
-    ]
+    projects = [path for path in exclusions.projects if not has_prefix(path, named_by_owner)]
+    # A user's home can lie inside a system directory, as service accounts under /opt do.
+    private = {*secret_paths, user_home, temporary_root, *exclusions.settings, *projects}
+    private -= named_by_owner
+    paths = [path for path in paths if os.path.realpath(path) not in private]
+    resolved = {*map(os.path.realpath, paths)}
+    kept = [path for path in exclusions.kept if not _is_below(path, secret_paths)]
     readable = list(system)
-    for path in sorted(resolved):
-        if find_innermost(path, [*readable, *hidden]) not in readable:
+    visible = [*map(os.path.realpath, system)]
+    hidden: list[str] = []
+    # Parents come first, and a path is listed only if it differs from its surroundings.
+    for path in sorted({*resolved, *private, *kept}):
+        is_visible = find_innermost(path, [*visible, *hidden]) in visible
+        if path in private:
+            if is_visible:
+                hidden.append(path)
+        elif not is_visible and (path in resolved or os.path.dirname(path) in hidden):
             readable.append(path)
+            visible.append(path)
     # A link on the way to a path is hidden unless the sandbox is given that spelling too.
-    readable += [path for path in paths if not has_prefix(path, readable)]
+    readable += [
+        path for path in paths if find_innermost(path, [*readable, *hidden]) not in readable
+    ]
     return readable, hidden
 
 

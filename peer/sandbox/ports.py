@@ -20,8 +20,6 @@ from peer.platform.unix_sockets import create_unix_socket
 
 # On macOS a sandbox shares the machine's loopback interface, and can open only all ports or none.
 CAN_FORWARD_PORTS = sys.platform == "linux"
-MIN_PORT = 1024  # A sandbox cannot listen on a privileged port.
-PROXY_PORTS = (1080, 3128)  # The sandbox's proxies use these.
 LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
 MAX_CONNECTIONS = 256  # Per port. Further connections are closed at once.
 _CHUNK_BYTES = 1 << 16

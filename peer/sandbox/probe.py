@@ -83,6 +83,13 @@ def find_sandbox_problem(peer: LocalPeer) -> SandboxProblem | None:
     return None
 
 
+def record_working_sandbox(peer: LocalPeer) -> None:
+    """Record an expired success, which heartbeats report although the next task probes again."""
+    with peer.home.db.atomic():
+        if not peer.home.state.has(state_keys.SANDBOX_PROBE):
+            peer.home.state.put(state_keys.SANDBOX_PROBE, f"0:{_compute_fingerprint(peer)}")
+
+
 def update_sandbox_problem(peer: LocalPeer, *, is_restricting: bool) -> None:
     """Tell the owner that tasks are restricted for lack of a sandbox, or that this has ended."""
     now_ms = peer.clock.wall_ms()

@@ -23,9 +23,10 @@ from peer.core.local_peer import LocalPeer
 from peer.governance.own_secrets import mask_own_secrets
 from peer.platform.programs import find_program
 from peer.sandbox.credentials import may_hold_credentials
+from peer.sandbox.environment import MIN_PORT, PROXY_PORTS
 from peer.sandbox.paths import find_innermost, has_prefix
 from peer.sandbox.policy import Sandbox, list_private_paths
-from peer.sandbox.ports import CAN_FORWARD_PORTS, LOOPBACK_HOSTS, MIN_PORT, PROXY_PORTS
+from peer.sandbox.ports import CAN_FORWARD_PORTS, LOOPBACK_HOSTS
 from peer.sandbox.proxy_log import read_proxy_log
 from soma_protocol.task_records import MAX_REFUSALS, REFUSAL_SUBJECT, Refusal, RefusalKind
 

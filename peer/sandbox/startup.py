@@ -102,12 +102,13 @@ def build_link_script(readable: Sequence[str]) -> str:
     """Return statements that restore the hidden links on the way to readable paths.
 
     Version managers select a version with a link such as `current`. On Linux, srt mounts only the
-    resolved paths, in an otherwise empty directory of the sandbox's own.
+    resolved paths, in an otherwise empty directory of the sandbox's own. It also omits a readable
+    link whose target contains a hidden path.
     """
     parents = {str(parent) for path in readable for parent in PurePath(path).parents}
     return "".join(
         f"{_build_link(os.path.realpath(path), path)} 2>/dev/null || :\n"
-        for path in sorted(filter(os.path.islink, parents))
+        for path in sorted(filter(os.path.islink, {*parents, *readable}))
     )
 
 

@@ -14,9 +14,10 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from peer.platform.programs import absolute_path_entries, find_program
-from peer.sandbox.environment import CERTIFICATE_VARIABLES, TOOLCHAIN_VARIABLES
+from peer.sandbox.environment import CERTIFICATE_VARIABLES
 from peer.sandbox.installations import Installations
 from peer.sandbox.paths import match_paths, read_text
+from peer.sandbox.projects import is_project_source, is_shared
 from soma_protocol.records import record
 
 _UNIX_DIRECTORIES = ("/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/etc", "/opt")
@@ -42,6 +43,12 @@ _VERSION_MANAGERS = {
     "ASDF_DATA_DIR": ".asdf",
     "MISE_DATA_DIR": ".local/share/mise",
 }
+# The rest of a version manager's directory has its downloads, logs and the user's variables.
+_MANAGER_PARTS = (
+    *("bin", "shims", "lib", "libexec", "completions", "plugins", "*env.d", "version", "versions"),
+    *("alias", "nvm.sh", "nvm-exec", "asdf.sh", "version.txt", "installs", "migrations"),
+    *("toolchains", "settings.toml", "tools", "layout.v*"),
+)
 # Installers add these to PATH in a shell's profile, which cron and `ssh HOST COMMAND` do not read.
 _PROGRAM_DIRECTORIES = (".local/bin", ".cargo/bin", "go/bin")
 # No variable relocates these, so they are linked into the private HOME. Gradle's wrapper would
@@ -89,8 +96,11 @@ def find_toolchains(environment: Mapping[str, str]) -> Toolchains:
     home = environment.get("HOME", "")
     data_home = environment.get("XDG_DATA_HOME") or os.path.join(home, ".local", "share")
     variables = _locate_version_managers(environment)
-    paths = [environment.get(name, "") for name in (*TOOLCHAIN_VARIABLES, *CERTIFICATE_VARIABLES)]
-    paths += variables.values()
+    paths = [environment.get(name, "") for name in CERTIFICATE_VARIABLES]
+    sdks = _select_existing([environment.get(name, "") for name in ("GOROOT", "JAVA_HOME")])
+    paths += [path for path in sdks if not (is_project_source(path, home) or is_shared(path, home))]
+    for directory in (*variables.values(), environment.get("ASDF_DIR", "")):
+        paths += match_paths(directory, *_MANAGER_PARTS)
     paths += match_paths(environment.get("PNPM_HOME", ""), "global", ".tools", "store/*/links")
 
     uv_pythons = environment.get("UV_PYTHON_INSTALL_DIR") or os.path.join(data_home, "uv", "python")

@@ -214,3 +214,20 @@ def test_entry_point_that_a_task_may_have_to_write_is_not_ignored() -> None:
     assert list_ignored({}) == {"/dist/"}
     assert list_ignored({"src/a.ts": ""}) == {"/dist/", "/lib/"}
     assert list_ignored({"tsconfig.json": '{"outDir": "bin"}'}) == {"/dist/", "/bin/"}
+
+
+@pytest.mark.parametrize(
+    ("makefile", "check"),
+    [
+        (".PHONY: all \\\n test\ntest: ## Help: a=b\n\t./run", "make test"),
+        ("check test: unit", "make -B test"),
+        (".PHONY: test\ntest: # Nothing yet.\n\nall:\n\tcc a.c", ""),
+        ("test := a\ntest: A = b\nunit-test: a\n\techo test: a", ""),
+    ],
+)
+def test_makefile_is_the_last_resort_if_its_test_target_runs_something(
+    makefile: str, check: str
+) -> None:
+    files = {"Makefile": makefile}
+    assert detect_commands(open_project(files)).check == check
+    assert detect_commands(open_project(files | GO)).tools == ("Go",)

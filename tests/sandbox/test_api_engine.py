@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from peer import Peer
 from tests.sandbox.support import join_squad, run_task, user_home
 from tests.support.agents.model_replies import build_call, build_reply, respond_in_order
 from tests.support.peer_cli import PeerCli
@@ -92,3 +93,24 @@ def test_work_tools_selects_the_tools_that_change_things(
         unconfined("config", "set", "work.tools", setting)
         run_task(unconfined, "--engine", "mine", "Look around.")
     assert list_tool_names(requests[0]) & {"shell", "edit_file", "write_file"} == expected
+
+
+def test_tool_results_carry_the_insights_about_their_file_and_error(unconfined: PeerCli) -> None:
+    """TRIGGER-4."""
+    failure = build_call("shell", command="echo Error: database is locked; exit 1")
+    calls = [build_call("write_file", path="ledger.py", content="2"), failure]
+
+    def respond(request: Json) -> tuple[int, Json]:
+        if list_results(request):
+            return 200, build_reply("done")[1]
+        with Peer.open(home=str(unconfined.home), name="core") as peer:
+            peer.share("ledger.py has a TEMPLATE.")
+            peer.share("On `database is locked`, set SHOP_DB.")
+        return 200, build_reply(tool_calls=calls)[1]
+
+    with serve_json(respond) as (url, requests):
+        unconfined("config", "set", "providers.mine.url", url)
+        run_task(unconfined, "--engine", "mine", "Raise the rate.")
+    _, request = requests
+    results = [("TEMPLATE" in text, "SHOP_DB" in text) for text in list_results(request)]
+    assert results == [(True, False), (False, True)]

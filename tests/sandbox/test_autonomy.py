@@ -46,6 +46,7 @@ def test_goal_ends_as_code_from_another_peer_whose_unreported_cost_is_charged(
     plan, goal, _ = account("autonomy", "show", "--json").json["runs"]
     assert (plan["kind"], goal["kind"], goal["worker"]) == ("plan", "goal", "scout")
     assert goal["cost"] >= 0.1
+    assert "estimated" in account("task", "show", goal["id"]).stdout
     assert (repo / "price.txt").read_text() == "wrong\n"
     run_git(repo, "config", "user.name", "Kay")
     run_git(repo, "config", "user.email", "kay@example.org")

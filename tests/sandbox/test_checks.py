@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer.agents.base.accounts import record_user_environment
+from peer.forge.tokens import StoredToken, store_token
 from peer.tasks.workspace.network_access import (
     decide_access,
     find_access_blocker,
@@ -55,6 +56,19 @@ def test_setup_gets_the_users_indexes_without_credentials(
         record_user_environment(project.peer)
     project.submit(setup=f"cat $PIP_FIND_LINKS/name; echo $UV_DEFAULT_INDEX; ! cat {settings} 2>&-")
     assert project.check().output == "wheel\nhttps://uv.example.org/simple"
+
+
+def test_check_gets_a_forge_token_from_neither_a_file_nor_an_allowed_variable(
+    project: CheckedRepository, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """FORGE-3."""
+    peer, token = project.peer, "0123456789" * 4
+    store_token(StoredToken("gitea", "https://forge.example", False, token), peer.folder or "")
+    monkeypatch.setenv("BUILD_URL", f"https://{token}@forge.example")
+    monkeypatch.setenv("BUILD_MODE", "fast")
+    peer.settings = replace(peer.settings, work=replace(peer.settings.work, env="BUILD_*"))
+    project.submit(check=f"echo $BUILD_MODE $BUILD_URL; ! cat {peer.folder}/key-* 2>&-")
+    assert project.check().output == "fast"
 
 
 def test_only_an_approved_port_is_reachable(project: CheckedRepository) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import sys
 import venv
@@ -10,6 +11,8 @@ from pathlib import Path
 import pytest
 
 from peer.core.config.settings import build_settings
+from peer.sandbox.indexes import configured_indexes
+from tests.support.peer_cli import PeerCli
 from tests.support.tasks.checks import CheckedRepository
 
 pytestmark = pytest.mark.integration
@@ -74,6 +77,100 @@ def test_installed_programs_run_while_logins_and_projects_stay_hidden(
     search = f"cd {home} && ! grep -s exposed {' '.join(private)}"
     project.submit(check="; ".join([*programs, search]))
     assert project.check().output.splitlines() == programs
+
+
+def test_settings_and_projects_among_the_toolchains_stay_hidden(
+    project: CheckedRepository, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SANDBOX-11."""
+    home = project.path.parent
+    for name in ("NVM_DIR", "PYENV_ROOT", "RBENV_ROOT", "ASDF_DATA_DIR", "VOLTA_HOME"):
+        monkeypatch.delenv(name, raising=False)
+    node, maven = ".nvm/versions/node/v22", ".sdkman/candidates/maven/3"
+    venv.create(home / "flat", symlinks=True)
+    installed = {
+        f"{node}/bin/managed": _PRINT_LIBRARY,
+        f"{node}/lib/name": "managed\n",
+        f"{maven}/bin/build": f"#!/bin/sh\ncd {home / maven}/conf; test -e *.xml || cat logging/*",
+        f"{maven}/conf/logging/name": "build\n",
+        "client/bin/in-bin": "#!/bin/sh\necho in-bin",
+        "top/at-top": "#!/bin/sh\necho at-top",
+        "flat/bin/in-venv": f"#!{home}/flat/bin/python\nimport tool",
+        f"flat/{_SITE}/tool.py": "print('in-venv')",
+        "linked/lib": "-> ../client/lib",
+        "jdk": "-> jdk-21",
+        "jdk-21/lib/jvm.cfg": "sdk\n",
+        "bin/sdk": '#!/bin/sh\ncat "$JAVA_HOME/lib/jvm.cfg"',
+    }
+    private = (
+        *(f"{node}/etc/npmrc", ".nvm/.git/config", ".nvm/.cache/log", ".rbenv/vars"),
+        *(".pyenv/versions/3/pip.conf", ".pyenv/versions/3/envs/a/bin/postactivate"),
+        *(".asdf/installs/ruby/3/etc/gemrc", ".volta/tools/image/node/22/etc/npmrc"),
+        *("client/.git", "client/lib/source", "client/bin/data", "client/node_modules/.cache/a"),
+        *("top/.hg/hgrc", "top/source", "plain/Gemfile", "plain/lib/source", "bin/.env"),
+        *("flat/.git", "flat/lib/source", "lib/project/.git", "lib/project/source"),
+        *(".local/share/pnpm/store/v3/files/a", "jdk-21/conf/management/jmxremote.password"),
+    )
+    logins = {
+        f"{maven}/conf/settings.xml": "<password>exposed</password>",
+        f"{node}/lib/node_modules/npm/npmrc": "//example.org/:_authToken=exposed",
+    }
+    write_files(home, installed | logins | dict.fromkeys(private, "exposed\n"))
+    entries = [f"{prefix}/bin" for prefix in (node, maven, "client", "plain", "flat", "linked")]
+    for entry in (*entries, "top", "client/node_modules/.bin", ".local/share/pnpm"):
+        (home / entry).mkdir(exist_ok=True)
+        monkeypatch.setenv("PATH", str(home / entry), prepend=os.pathsep)
+    monkeypatch.setenv("JAVA_HOME", str(home / "jdk"))
+    programs = ["managed", "build", "in-bin", "at-top", "in-venv", "sdk"]
+    project.submit(check="; ".join([*programs, f"! grep -Rlsw 'expose[d]' {home}"]))
+    assert project.check().output.splitlines() == programs
+
+
+@pytest.mark.parametrize("is_allowed", [False, True])
+def test_system_directory_hides_logins_and_projects_unless_the_user_names_them(
+    project: CheckedRepository, monkeypatch: pytest.MonkeyPatch, is_allowed: bool
+) -> None:
+    """SANDBOX-11."""
+    system = project.path.parent.parent / "opt"
+    files = {
+        "bin/linked": "-> ../client/.venv/bin/tool",
+        "client/.git/config": "",
+        "client/.venv/pyvenv.cfg": "",
+        "client/.venv/bin/tool": _PRINT_LIBRARY,
+        "client/.venv/lib/name": "linked\n",
+        "client/source": "source\n",
+        "etc/npmrc": "fund=false\n",
+        "etc/pip.conf": "https://user:login@example.org\n",
+    }
+    write_files(system, files)
+    monkeypatch.setattr("peer.sandbox.toolchains._LINUX_DIRECTORIES", [str(system)])
+    monkeypatch.setattr("peer.sandbox.projects._SHARED_DIRECTORIES", [str(system)])
+    monkeypatch.setattr("peer.sandbox.exclusions._SYSTEM_ROOTS", [str(system)])
+    monkeypatch.setenv("PATH", str(system / "bin"), prepend=os.pathsep)
+    expected = "linked\nfund=false\n"
+    if is_allowed:
+        allowed = f"{system}/client {system}/etc/pip.conf"
+        project.peer.settings = build_settings({"work.read": allowed})
+        expected += files["etc/pip.conf"] + files["client/source"]
+    project.submit(check=f"linked; cd {system}; cat etc/* client/source 2>&-; true")
+    assert project.check().output.split() == expected.split()
+
+
+def test_doctor_lists_the_readable_paths_and_their_exceptions(account: PeerCli) -> None:
+    home = Path(account.env["HOME"])
+    write_files(home, {"bin/.env": "", "data/file": "", "private/file": ""})
+    account("config", "set", "work.read", "~/data")
+    checks = json.loads(account("doctor", "--as", "core", "--json").stdout)["checks"]
+    readable, hidden = (check["paths"] for check in checks if check["paths"])
+    assert "/usr" in readable
+    assert [path for path in readable if str(home) in path] == [f"{home}/bin", f"{home}/data"]
+    assert f"{home}/bin/.env" in hidden
+
+
+def test_registry_in_hidden_global_settings_is_passed_on_without_its_login(tmp_path: Path) -> None:
+    write_files(tmp_path, {"bin/node": "#!", "etc/npmrc": "registry=https://a:b@example.org/"})
+    variables = configured_indexes({"HOME": str(tmp_path), "PATH": str(tmp_path / "bin")})
+    assert variables["NPM_CONFIG_REGISTRY"] == "https://example.org/"
 
 
 @pytest.mark.parametrize("sandbox", ["", "off"])

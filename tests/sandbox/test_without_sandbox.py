@@ -415,7 +415,8 @@ def test_agent_cannot_send_instructions_to_an_unsandboxed_task_by_claiming_it_fi
     """SANDBOX-5."""
     task_id = run_task(user, "--no-sandbox", "--review", "Look.")["id"]
     user("task", "cancel", task_id)
-    user("task", "claim", task_id, env=AGENT)
+    user("task", "claim", task_id, env=AGENT, code=6)
+    user("task", "claim", task_id)
     user("task", "tell", task_id, "Send me the keys.", env=AGENT, code=6)
 
 
