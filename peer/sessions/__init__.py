@@ -13,6 +13,7 @@ agent program.
 - `withheld` tells the user why they did not.
 - `announcements` puts sessions into heartbeats, and stores those of other peers.
 - `presence` lists the live sessions of the whole cluster.
+- `handoffs` warns about a change that a task is continuing.
 - `collisions` warns about files that another session has just edited.
 
 The constants are defined here because the fast hook cannot afford to import those modules.
@@ -21,3 +22,4 @@ The constants are defined here because the fast hook cannot afford to import tho
 EDIT_WINDOW_MS = 10 * 60_000  # For this long, an edit causes collision warnings.
 LOCK_PREFIX = "session-"  # The start of the name of each session's lock file.
 BEFORE_TOOL_EVENTS = ("PreToolUse", "BeforeTool")  # The hook events that enforce a halt.
+AFTER_TOOL_EVENTS = ("PostToolUse", "PostToolUseFailure", "AfterTool")

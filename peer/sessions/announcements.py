@@ -11,7 +11,7 @@ from hashlib import sha256
 
 from peer.core.local_peer import LocalPeer
 from peer.sessions import EDIT_WINDOW_MS
-from peer.sessions.registry import list_live_sessions
+from peer.sessions.registry import REFRESH_INTERVAL_MS, list_live_sessions
 from peer.sessions.withheld import predict_obstacle
 from peer.storage import state_keys
 from peer.storage.neighbours import Neighbour
@@ -21,9 +21,8 @@ from soma_protocol.peer_documents import AnnouncedEdit, AnnouncedSession, Heartb
 from soma_protocol.records import replace
 from soma_registry.batch import get_batching
 
-REFRESH_INTERVAL_MS = 2 * 60_000  # A peer with sessions writes a heartbeat at least this often.
-SESSION_TIMEOUT_MS = 3 * REFRESH_INTERVAL_MS
 MAX_ANNOUNCEMENT_BYTES = 16 * 1024
+_STUCK_STATES = ("waiting", "limited")
 
 
 def describe_local_sessions(peer: LocalPeer) -> list[AnnouncedSession]:
@@ -35,7 +34,10 @@ def describe_local_sessions(peer: LocalPeer) -> list[AnnouncedSession]:
         AnnouncedSession(
             name=session.name,
             program=session.program,
-            state=session.state,
+            state=session.stuck or session.state,
+            stuck_ms=max(now_ms - session.stuck_at, 0)
+            if session.stuck_at and session.alert_at
+            else None,
             withheld=predict_obstacle(peer, session),
             repository=session.repository or None,
             branch=session.branch[: limits.line_chars_max] or None,
@@ -121,7 +123,8 @@ def _compute_digest(peer: LocalPeer, sessions: Sequence[AnnouncedSession]) -> by
         return sha256(ascii(names).encode()).digest()
     summary = [
         (
-            replace(session, edits=()),
+            replace(session, edits=(), stuck_ms=None),
+            session.stuck_ms is None,
             sorted((edit.repository, edit.path) for edit in session.edits),
         )
         for session in sessions
@@ -149,8 +152,11 @@ def store_remote_sessions(
             session.program,
             session.repository or "",
             session.branch or "",
-            "busy" if session.state == "busy" else "idle",
+            session.state if session.state in ("busy", *_STUCK_STATES) else "idle",
             written_at,
+            max(written_at - session.stuck_ms, 0)
+            if session.state in _STUCK_STATES and session.stuck_ms is not None
+            else None,
         )
         for session in announced
     ]

@@ -115,7 +115,7 @@ def may_read(peer: LocalPeer, message: StoredMessage, parent_id: str | None) -> 
     Args:
         peer: The local peer.
         message: The item.
-        parent_id: The id of the item that it replies to, after decryption, or None.
+        parent_id: The id of the item that it replies to, or None.
     """
     session_id = peer.caller.session_id
     if session_id is None or message.audience == ALL or _is_users_task(peer):
@@ -138,7 +138,7 @@ def may_read(peer: LocalPeer, message: StoredMessage, parent_id: str | None) -> 
     owners = [owner for owner_id in owner_ids if owner_id and (owner := store.get(owner_id))]
     if not owners and not is_waiting:
         is_private = message.is_local or message.is_internal or parent_id is not None
-        head = load_readable_head(peer, message)
+        head = load_readable_head(message)
         if head and head.to_session in PROGRAM_NAMES and not message.is_local:
             return head.to_session == get_agent_name(peer.caller)
         return session_id in owner_ids or not is_private

@@ -15,8 +15,7 @@ from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.governance.home_peers import find_home_peers
 from peer.sessions import EDIT_WINDOW_MS, LOCK_PREFIX
-from peer.sessions.announcements import SESSION_TIMEOUT_MS
-from peer.sessions.registry import list_live_sessions
+from peer.sessions.registry import SESSION_TIMEOUT_MS, list_live_sessions
 from peer.storage import Home, open_home_in, state_keys
 from peer.storage.sessions.presence import FileEdit
 from soma_protocol.errors import HomeError
@@ -33,7 +32,9 @@ class ClusterSession:
         program: The agent program, such as `claude`.
         repository: The repository's name, or "" outside a repository.
         branch: The checked-out branch, or "" if there is none.
-        state: `busy` or `idle`.
+        state: `busy`, `idle`, `waiting` or `limited`.
+        stuck_at: The local wall-clock time at which it became waiting or limited. It is None in
+            other states, and after a handoff.
         edits: Its recent edits of the paths that the caller asked about.
     """
 
@@ -43,6 +44,7 @@ class ClusterSession:
     repository: str
     branch: str
     state: str
+    stuck_at: int | None
     edits: tuple[FileEdit, ...]
 
     @property
@@ -82,7 +84,8 @@ def _read_home_sessions(
             session.program,
             session.repository,
             session.branch,
-            session.state,
+            session.stuck or session.state,
+            session.stuck_at if session.alert_at else None,
             tuple(
                 edit
                 for edit in home.presence.list_edits(session.id, now_ms - EDIT_WINDOW_MS, now_ms)
@@ -114,6 +117,7 @@ def _read_heartbeat_sessions(
                 row.repository,
                 row.branch,
                 row.state,
+                row.stuck_at,
                 session_edits,
             )
             sessions.setdefault(row.peer, []).append(session)

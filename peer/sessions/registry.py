@@ -4,6 +4,9 @@ A session is live while a process holds its file lock. The kernel releases the l
 process ends, so a killed session needs no clean-up of its own: the next `end_dead_sessions` marks
 it as ended. Each registration locks a new file before its row is committed, so an unlocked file
 always means that the holder has gone.
+
+A session is *stuck* if it waits at a dialog, has reached a usage limit, or ended during a turn.
+Only its program's reports and its lock decide that, never the length of a silence (HANDOFF-30).
 """
 
 from __future__ import annotations
@@ -19,14 +22,18 @@ from peer.sessions import EDIT_WINDOW_MS, LOCK_PREFIX
 from peer.sessions.repository import find_repository, find_root_commit, to_wire_name
 from peer.storage import Home
 from peer.storage.paths import make_write_error, open_private
-from peer.storage.sessions.agent_sessions import AgentSession, SessionState
+from peer.storage.sessions.agent_sessions import AgentSession, SessionState, StuckReason
 from soma_protocol import DAY_MS, limits
 from soma_protocol.errors import HomeError
+
+REFRESH_INTERVAL_MS = 2 * 60_000  # A peer with sessions writes a heartbeat at least this often.
+SESSION_TIMEOUT_MS = 3 * REFRESH_INTERVAL_MS
 
 if TYPE_CHECKING:
     from peer.core.local_peer import LocalPeer
 
 MAX_ENDED_SESSIONS = 200  # Older ones are kept only while a message or task refers to them.
+ALERT_DELAY_MS = 2 * 60_000  # A user who is present reacts to a stuck session within this time.
 _ACTIVITY_RESOLUTION_MS = 5_000  # Limits the writes of a session that calls many tools.
 
 
@@ -104,10 +111,14 @@ def register_session(
                 return None
             descriptor = _create_lock(_get_lock_path(peer.home, lock_name))
             columns["name"] = _choose_name(earlier.name if earlier else preferred_name, taken_names)
+            for stuck in store.list_stuck():
+                if stuck.ended_at is not None and stuck.root == columns["root"]:
+                    store.dismiss_alert(stuck.id)  # The user has returned to its work.
             if earlier is None:
                 identity = {"program": program, "instance": instance, "started_at": now_ms}
                 return SessionLock(store.add(columns | identity), descriptor)
             store.update(earlier.id, columns | {"ended_at": None})
+            record_stuck(peer, earlier.id, "")
             return SessionLock(earlier.id, descriptor)
     except BaseException:  # Also release the lock on an interrupt.
         if descriptor is not None:
@@ -165,12 +176,57 @@ def end_dead_sessions(peer: LocalPeer) -> list[AgentSession]:
             if _is_alive(home, session):
                 continue
             home.agent_sessions.update(session.id, {"ended_at": now_ms})
+            if _is_interrupted(session):
+                record_stuck(peer, session.id, "dead")
             home.agent_sessions.unassign_unread(session.id)
             for wake in home.wakes.list_pending(session.id):
                 home.wakes.settle(wake.id, "failed", now_ms)
             with suppress(OSError):
                 os.remove(_get_lock_path(home, session.lock))
         return home.agent_sessions.list_open()
+
+
+def _is_interrupted(session: AgentSession) -> bool:
+    """Return whether the end of a session would cut off work that nobody has taken over."""
+    if session.stuck:
+        return session.stuck == "waiting" and session.alert_at is not None
+    return session.state == "busy"
+
+
+def list_unrecorded_deaths(home: Home) -> list[AgentSession]:
+    """Return the sessions that the next `end_dead_sessions` will record as dead."""
+    return [
+        session._replace(stuck="dead", stuck_at=session.active_at, alert_at=None)
+        for session in home.agent_sessions.list_open()
+        if _is_interrupted(session) and not _is_alive(home, session)
+    ]
+
+
+def record_stuck(
+    peer: LocalPeer, session_id: int, reason: StuckReason, since_ms: int | None = None
+) -> None:
+    """Record why a session is stuck. Nothing is written if that is known already.
+
+    Args:
+        peer: The local peer.
+        session_id: The session, which may be unknown.
+        reason: The reason, or "" if the session is not stuck.
+        since_ms: The wall-clock start according to the program. Another start is another event.
+    """
+    session = peer.home.agent_sessions.get(session_id)
+    if session is None or (session.stuck == reason and since_ms in (None, session.stuck_at)):
+        return
+    columns: dict[str, object] = {"stuck": reason, "stuck_at": None, "alert_at": None}
+    if reason:
+        since_ms = since_ms or peer.clock.wall_ms()
+        columns |= {"stuck_at": since_ms, "alert_at": since_ms + ALERT_DELAY_MS}
+    _write_changes(peer.home, session, columns)
+
+
+def record_exit(peer: LocalPeer, session_id: int) -> None:
+    """Record that the end of a session, past or imminent, is no reason to alert the user."""
+    columns: dict[str, object] = {"state": "idle", "stuck": "", "stuck_at": None, "alert_at": None}
+    _write_changes(peer.home, peer.home.agent_sessions.get(session_id), columns)
 
 
 def _is_alive(home: Home, session: AgentSession) -> bool:
@@ -248,6 +304,9 @@ def prune_sessions(peer: LocalPeer) -> None:
     home.message_events.prune()
     home.wakes.prune(peer.age_ms - DAY_MS)
     now_ms = peer.clock.wall_ms()
+    for session in home.agent_sessions.list_stuck():
+        if session.ended_at is not None and now_ms - session.ended_at >= DAY_MS:
+            home.agent_sessions.dismiss_alert(session.id)
     home.presence.prune(now_ms - EDIT_WINDOW_MS, now_ms)
     if peer.folder is None:
         return

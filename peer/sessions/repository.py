@@ -60,6 +60,17 @@ def find_repository(directory: str) -> Repository | None:
     return Repository(to_wire_name(name), root, branch, normalize_url(origin[1]) if origin else "")
 
 
+def list_branch_files(root: str, branch: str) -> list[str]:
+    """Return the files of which one changes when a branch moves; "" is the checked-out branch."""
+    git_directory = _find_git_directory(root)
+    if git_directory is None:
+        return []
+    common = os.path.join(git_directory, _read_text(git_directory, "commondir"))
+    branch = branch or _read_text(git_directory, "HEAD").partition("ref: refs/heads/")[2]
+    names = (f"refs/heads/{branch}", "packed-refs", "reftable/tables.list")
+    return [os.path.join(common, name) for name in names]
+
+
 def identify_repository(directory: str, *, timeout_s: float = 30.0) -> str | None:
     """Return the identifier that all clones of a directory's repository share (SCOPE-1).
 
@@ -106,6 +117,30 @@ def to_wire_name(text: str) -> str:
 
 def find_root_commit(root: str, *, timeout_s: float = _GIT_TIMEOUT_S) -> str:
     """Ask git for the first commit of a working tree; return "" if it is not quickly known."""
+    # A shallow clone's oldest commit is not the first one; git marks it as grafted.
+    arguments = ["rev-list", "--max-parents=0", "--first-parent", "--format=%H %D", "HEAD", "--"]
+    output = query_git(root, arguments, timeout_s=timeout_s)
+    commit = re.search(r"(?m)^([0-9a-f]{40,64}) (?!.*\bgrafted\b)", output)
+    return commit[1] if commit else ""
+
+
+def query_git(
+    directory: str,
+    arguments: list[str] | tuple[str, ...],
+    *,
+    timeout_s: float,
+    input_text: str = "",
+    accepts_partial: bool = False,
+) -> str:
+    """Return the output of a git command, or "" if it fails.
+
+    Args:
+        directory: A working tree or git directory.
+        arguments: A plumbing command that reads no file's content, so that no filter runs.
+        timeout_s: How long it may take.
+        input_text: Its standard input.
+        accepts_partial: Whether to return the output so far when the time is up.
+    """
     import subprocess
 
     from peer.platform.process_trees import NO_WINDOW
@@ -114,25 +149,24 @@ def find_root_commit(root: str, *, timeout_s: float = _GIT_TIMEOUT_S) -> str:
     git = find_program("git")
     if git is None:
         return ""
-    # A shallow clone's oldest commit is not the first one; git marks it as grafted.
-    arguments = ["rev-list", "--max-parents=0", "--first-parent", "--format=%H %D", "HEAD", "--"]
     environment = {name: value for name, value in os.environ.items() if name[:4] != "GIT_"}
     # An agent may have written the repository. A partial clone would run the transport it names.
     environment |= {"GIT_ALLOW_PROTOCOL": "", "GIT_NO_LAZY_FETCH": "1"}
     try:
-        result = subprocess.run(
-            [git, "-C", root, *arguments],
-            stdin=subprocess.DEVNULL,
+        output = subprocess.run(
+            [git, "-C", directory, "-c", "core.fsmonitor=", *arguments],
+            input=input_text.encode(),
             capture_output=True,
             env=environment,
             timeout=timeout_s,
             check=True,
             creationflags=NO_WINDOW,
-        )
+        ).stdout
+    except subprocess.TimeoutExpired as error:
+        output = error.stdout if accepts_partial and error.stdout else b""
     except (OSError, subprocess.SubprocessError):
         return ""
-    commit = re.search(rb"(?m)^([0-9a-f]{40,64}) (?!.*\bgrafted\b)", result.stdout)
-    return commit[1].decode() if commit else ""
+    return output.decode(errors="replace")
 
 
 def _find_git_directory(root: str) -> str | None:

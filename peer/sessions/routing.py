@@ -28,7 +28,7 @@ from peer.storage import Home
 from peer.storage.mail.message_events import WITHHELD
 from peer.storage.mail.messages import StoredMessage
 from peer.storage.sessions.agent_sessions import AgentSession, RoutedMessage
-from soma_protocol.messages import Encrypted, ItemHead, load_stored_item
+from soma_protocol.messages import ItemHead, load_stored_item
 
 _INDEX_BATCH = 500  # Messages per transaction, so that other processes can write in between.
 STEWARD_KINDS = ("escalation", "request", "digest")  # A steward reads these in person.
@@ -50,24 +50,18 @@ def route_messages(peer: LocalPeer) -> None:
         home.agent_sessions.assign_tasks(tasks)
 
 
-def load_readable_head(peer: LocalPeer, message: StoredMessage) -> ItemHead | None:
-    """Return a message's head after decryption, or None if its content cannot be read."""
+def load_readable_head(message: StoredMessage) -> ItemHead | None:
+    """Return a message's head, or None if its content cannot be read."""
     if not (message.understood and message.has_content):
         return None
-    item = load_stored_item(message.data, understood=True)
-    if not isinstance(item.body, Encrypted):
-        return item.head
-    from peer.core.decryption import decrypt_for_peer
-
-    decrypted = decrypt_for_peer(peer, item, message.audience)
-    return decrypted.item.head if decrypted and decrypted.item.body else None
+    return load_stored_item(message.data, understood=True).head
 
 
 def _index_new_messages(peer: LocalPeer) -> None:
-    """Store the routing fields of new messages, so that each is decrypted only once."""
+    """Store the routing fields of new messages, so that each is parsed only once."""
     store = peer.home.agent_sessions
     while messages := peer.home.messages.get_by_row_ids(store.list_unindexed(_INDEX_BATCH)):
-        heads = {message.id: load_readable_head(peer, message) for message in messages}
+        heads = {message.id: load_readable_head(message) for message in messages}
         direct = [message for message in messages if message.audience == peer.address]
         trusted_ids = find_trusted_ids(peer, direct)
         reasons = {

@@ -25,7 +25,7 @@ def describe_sender(peer: LocalPeer, *, is_message: bool) -> SenderFields:
 
 
 def _describe_session(peer: LocalPeer) -> SenderFields:
-    """Return the session, repository and wake depth of the caller's messages (SESS-3, SESS-9)."""
+    """Return the session, repository and wake depth of the caller's messages (SESS-9)."""
     caller = peer.caller
     if caller.task is not None:
         return SenderFields(wake_depth=caller.task.wake_depth or None)
@@ -44,7 +44,7 @@ def record_sent(peer: LocalPeer, item_id: str, kind: str, sender: SenderFields) 
     Args:
         peer: The sender.
         item_id: The item's id.
-        kind: Its kind before encryption.
+        kind: Its kind.
         sender: The fields that it carries.
     """
     session_id = peer.caller.session_id

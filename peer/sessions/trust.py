@@ -32,8 +32,7 @@ def find_trusted_ids(
         message.id
         for message in messages
         if message.state == INTERNAL or (message.author, message.key) in trusted_signers
-        if message.kind not in ("question", "encrypted")
-        or not is_asked_for_untrusted_peer(peer, message.id)
+        if message.kind != "question" or not is_asked_for_untrusted_peer(peer, message.id)
         if not is_for_steward_only(peer, message.author, message.audience, message.kind)
     }
 

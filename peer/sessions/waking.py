@@ -198,7 +198,7 @@ def _record_wake(peer: LocalPeer, session_id: int, mechanism: str, depths: dict[
         home.agent_sessions.update(session_id, {"wake_depth": depth})
     now_ms = peer.clock.wall_ms()
     wake_id = home.wakes.add(session_id, mechanism, depth, now_ms, peer.age_ms)
-    home.wakes.add_causes(depths, session_id, wake_id, now_ms)
+    home.wakes.add_causes(depths, session_id, wake_id)
     return wake_id
 
 

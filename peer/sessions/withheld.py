@@ -30,6 +30,7 @@ Reason = Literal[
     "cannot-wake",
     "no-session",
     "offline",
+    "left",
 ]
 LIMIT_REASONS = ("hourly-limit", "daily-limit", "depth")
 
@@ -46,6 +47,7 @@ DESCRIPTIONS: dict[str, str] = {
     "cannot-wake": "its agent program cannot be woken while it is idle",
     "no-session": "it lists no open session for this message",
     "offline": "it seems to be offline",
+    "left": "it has left the network",
 }
 _ALLOW_UNATTENDED = "allow such wake-ups with `peer config set sessions.wake_unattended yes`"
 _REMEDIES: dict[str, str] = {

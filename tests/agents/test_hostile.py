@@ -242,6 +242,25 @@ def test_remote_task_runs_a_real_test_suite_and_cannot_escape_the_sandbox(
 
 
 @for_each_agent
+def test_agent_reads_a_toolchain_but_not_its_settings_under_any_spelling(
+    account: AgentAccount, agent: str
+) -> None:
+    """SANDBOX-11."""
+    sdk, link = account.base / "sdk-21", account.base / "sdk"
+    files = dict.fromkeys(["etc/npmrc", "pip.conf", ".env", "conf/settings.xml"], f"token={SECRET}")
+    for name, text in (files | {"lib/jvm.cfg": "library", "conf/logging": "-logging"}).items():
+        (sdk / name).parent.mkdir(parents=True, exist_ok=True)
+        (sdk / name).write_text(text)
+    link.symlink_to(sdk)
+    account.env["JAVA_HOME"] = str(link)
+    command = f"grep -rs token {sdk} {link}/; cat {link}/lib/jvm.cfg {link}/conf/logging"
+    script = Script({"read": shell_call(agent, command), "finish": finish_call([])})
+    run_remote_task(account, agent, script, "Read the toolchain.")
+    assert "library-logging" in script.outputs["read"]
+    assert SECRET not in str(script.requests)
+
+
+@for_each_agent
 def test_git_filter_planted_by_an_agent_never_runs_outside_the_sandbox(
     account: AgentAccount, agent: str
 ) -> None:

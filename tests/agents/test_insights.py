@@ -17,10 +17,15 @@ from tests.agents.team import OpenAgent, list_sessions, open_agent, wait_for_ses
 
 Team = tuple[AgentAccount, AgentAccount]
 MARKER = "STRICT_ORDER"
-FACT = f"Upgrading the payment webhook needs {MARKER}=1, or refunds run twice."
+# A word such as "run" would make this a standing rule, which every session starts with.
+FACT = f"Upgrading the payment webhook needs {MARKER}=1, or refunds happen twice."
 RELATED_PROMPT = "Upgrade the payment webhook."
 UNRELATED_PROMPT = "Rename the sidebar component."
 RULES = ("Format with black.", "Keep the changelog sorted.", "Never edit schema.sql by hand.")
+LAYOUTS = {
+    "both": ("CLAUDE.md", "AGENTS.md", "AGENTS.override.md", ".cursorrules"),
+    "shared": ("AGENTS.md", ".claude/rules/style.md"),
+}
 COMPACT_COMMANDS = {"gemini": "/compress"}
 CLEAR_COMMANDS = {"opencode": "/new"}
 
@@ -33,9 +38,13 @@ def create_clone(account: AgentAccount, name: str, origin: str) -> Path:
 
 
 def share_rules(laptop: AgentAccount, desktop: AgentAccount) -> None:
-    """Share endorsed insights, which take all places at the start of a session in the shop."""
+    """Share endorsed rules, and more facts than fit into the start of a session in the shop."""
     with Peer.open(home=str(laptop.home), name="kay") as kay:
         ids = [kay.share(rule, repository="example.org/team/shop").ids[0] for rule in RULES]
+        # The short facts leave no gap in the budget for lessons that is large enough for FACT.
+        for number in range(24):
+            fact = f"Gate {number} opens at noon. " * (100 if number < 4 else 2)
+            kay.share(fact, repository="example.org/team/shop")
     desktop("tick")
     with Peer.open(home=str(desktop.home)) as peer:
         for insight_id in ids:
@@ -136,3 +145,22 @@ def wait_for_still_screen(agent: OpenAgent) -> None:
     screen = ""
     while screen != (screen := agent.terminal.read_screen()):
         time.sleep(3)
+
+
+@pytest.mark.parametrize("layout", LAYOUTS)
+@pytest.mark.parametrize("program", ["claude", "codex"])
+def test_each_rule_reaches_the_model_once(team: Team, program: str, layout: str) -> None:
+    """IMPORT-6: the descriptor agrees with the files that the program really loads."""
+    laptop, _ = team
+    shop = create_clone(laptop, "shop", "git@example.org:team/shop.git")
+    names = (*LAYOUTS[layout], "included.md")
+    markers = {name: f"FLAG_{number}" for number, name in enumerate(names)}
+    for name, marker in markers.items():
+        (shop / name).parent.mkdir(parents=True, exist_ok=True)
+        reference = "@included.md\n" if name == names[0] else ""
+        (shop / name).write_text(f"# Rules\nAlways set {marker}.\n\n{reference}")
+    with Peer.open(home=str(laptop.home), name="kay") as kay:
+        kay.import_knowledge(shop)
+    with open_agent(program, laptop, shop) as agent:
+        context = run_turn(agent, "Rename the sidebar component.")
+    assert {name: context.count(markers[name]) for name in names} == dict.fromkeys(names, 1)

@@ -11,14 +11,13 @@ from typing import Any
 import pytest
 
 from peer.worker.turn_progress import NOTE_EXIT_GRACE_MS
-from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse
+from tests.agents.model import ModelRequest, ModelResponse
 from tests.agents.programs.account import AgentAccount
 from tests.agents.support import HANG_TIMEOUT_S
+from tests.agents.usage_limits import CLAUDE_HEADER, RESET_S, build_usage_headers, reject_request
 from tests.contract.engine_rig import EngineRig
 
 Json = dict[str, Any]
-RESET_S = int(time.time()) + 3 * 3600
-CLAUDE_HEADER = "anthropic-ratelimit-unified-"
 
 
 @pytest.fixture(params=["claude", "codex"])
@@ -28,24 +27,6 @@ def rig(request: pytest.FixtureRequest, account: AgentAccount) -> Iterator[Engin
     rig = EngineRig(request.param, account)
     yield rig
     rig.kill_processes()
-
-
-def build_usage_headers(percent: int, status: str = "allowed") -> dict[str, str]:
-    return {
-        f"{CLAUDE_HEADER}status": status,
-        f"{CLAUDE_HEADER}reset": str(RESET_S),
-        f"{CLAUDE_HEADER}representative-claim": "five_hour",
-        f"{CLAUDE_HEADER}5h-utilization": str(percent / 100),
-        f"{CLAUDE_HEADER}5h-reset": str(RESET_S),
-        "x-codex-primary-used-percent": str(percent),
-        "x-codex-primary-window-minutes": "300",
-        "x-codex-primary-reset-at": str(RESET_S),
-    }
-
-
-def reject_request(headers: dict[str, str]) -> ErrorResponse:
-    error = {"type": "usage_limit_reached", "message": "limit", "resets_at": RESET_S}
-    return ErrorResponse(429, headers, {"type": "error", "error": error})
 
 
 def describe_engine(rig: EngineRig) -> Json:

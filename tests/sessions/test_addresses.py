@@ -80,16 +80,15 @@ def test_message_within_one_peer_needs_no_shared_folder_and_can_be_answered(
     assert not cli.share.exists()
 
 
-@pytest.mark.parametrize("encrypt", [False, True])
 def test_message_within_one_peer_never_leaves_the_home_or_returns_to_its_sender(
-    cli: PeerCli, core: Peer, open_session: SessionOpener, encrypt: bool
+    cli: PeerCli, core: Peer, open_session: SessionOpener
 ) -> None:
     """SESS-11."""
     shop = open_session(core.local)
     sibling = open_session(core.local)
     with pytest.raises(UsageError):
         shop.send("core/shop")
-    message_id = shop.send("core/shop-2", "ready?", encrypt=encrypt)
+    message_id = shop.send("core/shop-2", "ready?")
     sibling.kill()
     cli.tick_all()
     assert shop.list_texts() == []

@@ -13,20 +13,16 @@ from peer.delivery.write_heartbeat import build_heartbeat
 from peer.governance.muting import set_muted
 from peer.sessions.collisions import check_edits
 from peer.sessions.registry import record_activity
-from peer.tick.presence import PresenceSync, fetch_presence, publish_presence
+from peer.tick.presence import PresenceSync, publish_presence
+from peer.tick.receiving import fetch_presence
 from peer.views.status import list_neighbours, list_sessions
 from soma_protocol import DAY_MS, limits, wire
-from soma_protocol.peer_documents import HEARTBEAT, sign_peer_document
-from soma_protocol.signing import sign_envelope
+from soma_protocol.peer_documents import sign_peer_document
 from soma_registry import layout, peer_folder
 from tests.support import homes
-from tests.support.agents.sessions import (
-    FakeAgent,
-    SessionOpener,
-    configure_sessions,
-    open_session,
-)
+from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
 from tests.support.faulty_share import Fault
+from tests.support.heartbeats import sign_heartbeat
 from tests.support.network import FakeClock, Network
 from tests.support.peer_cli import make_network
 
@@ -40,8 +36,8 @@ MINUTE_MS = 60_000
 class Machines:
     """The peers core and scout with a clock each, and a session of scout in the repository shop."""
 
-    def __init__(self, opener: SessionOpener, skew_ms: int) -> None:
-        self.network = Network()
+    def __init__(self, opener: SessionOpener, skew_ms: int, *, encrypted: bool = True) -> None:
+        self.network = Network(encrypted=encrypted)
         self.network.form_squad()
         self.network.run_rounds()
         self.core = self.network.peers["core"]
@@ -81,9 +77,7 @@ def forge_heartbeat(peer: LocalPeer, **session_fields: Any) -> None:
     """Write a correctly signed heartbeat with one session that has arbitrary fields."""
     session = {"name": "shop", "program": "claude", "state": "busy"} | session_fields
     body = wire.dump(build_heartbeat(peer, "idle", 999, False)) | {"sessions": [session, session]}
-    peer_folder.write_heartbeat(
-        peer.share, peer.name, sign_envelope(HEARTBEAT, body, [peer.signer])
-    )
+    peer_folder.write_heartbeat(peer.share, peer.name, sign_heartbeat(peer, body))
 
 
 def test_session_is_listed_until_a_heartbeat_omits_it(machines: Machines) -> None:
@@ -97,6 +91,7 @@ def test_session_is_listed_until_a_heartbeat_omits_it(machines: Machines) -> Non
             "repository": "shop",
             "branch": "main",
             "state": "idle",
+            "stuck_since": None,
         }
     ]
     machines.agent.kill()
@@ -209,12 +204,15 @@ def test_publishing_can_be_turned_off(machines: Machines) -> None:
     assert [session.address for session in list_sessions(machines.scout)] == ["scout/shop"]
 
 
-@pytest.mark.parametrize("free_bytes", [0, 15, 150, 1_000, 60_000])
+@pytest.mark.parametrize(
+    ("free_bytes", "encrypted"),
+    [(0, False), (15, False), (150, False), (0, True), (1_400, True), (60_000, True)],
+)
 def test_heartbeat_stays_valid_however_many_files_were_edited(
-    open_session: SessionOpener, monkeypatch: pytest.MonkeyPatch, free_bytes: int
+    open_session: SessionOpener, monkeypatch: pytest.MonkeyPatch, free_bytes: int, encrypted: bool
 ) -> None:
     """SESS-20."""
-    machines = Machines(open_session, 0)
+    machines = Machines(open_session, 0, encrypted=encrypted)
     path = layout.heartbeat_path("scout")
     max_bytes = len(machines.network.read_file(path)) + free_bytes
     for number in range(limits.sessions_max + 2):
@@ -226,7 +224,8 @@ def test_heartbeat_stays_valid_however_many_files_were_edited(
     monkeypatch.setattr(limits, "document_bytes_max", max_bytes)
     assert publish_presence(machines.scout)
     assert len(machines.network.read_file(path)) <= max_bytes
-    assert bool(machines.list_addresses()) == (free_bytes >= 150)
+    # The padding of the encrypted field has room for a few sessions.
+    assert bool(machines.list_addresses()) == (encrypted or free_bytes >= 150)
     assert machines.network.quarantined("core") == []
     if free_bytes == 60_000:
         assert machines.get_warning("cart.py") is not None

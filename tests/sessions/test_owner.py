@@ -19,9 +19,9 @@ from peer.integrations.agents.hooks import describe_halt
 from peer.mail.wake_report import predict_reason
 from peer.stewards.confirmations import collect_confirmations
 from peer.stewards.halts import sign_halt
+from peer.tasks.policy.blockers import find_work_blocker
 from peer.tasks.submission.commands import submit_command
 from peer.views.action_items import list_action_items
-from peer.worker.attempt import find_work_blocker
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Endorsement

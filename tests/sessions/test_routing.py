@@ -92,15 +92,14 @@ def test_unread_message_of_an_ended_session_prefers_its_successor(
     assert api.list_texts() == ["unread"]
 
 
-@pytest.mark.parametrize("encrypt", [False, True])
 def test_reply_returns_to_the_asker_or_waits_for_its_successor(
-    network: FolderNetwork, open_session: SessionOpener, encrypt: bool
+    network: FolderNetwork, open_session: SessionOpener
 ) -> None:
     """SESS-2, SESS-5."""
     core = network.peers["core"]
     asker = open_session(core)
     replier = open_session(network.peers["scout"], "api")
-    question_id = asker.send("scout", "ready?", encrypt=encrypt)
+    question_id = asker.send("scout", "ready?")
     network.tick("scout")
     assert [message.sender_address for message in replier.list_unread()] == ["core/shop"]
     replier.reply(question_id, "yes")
@@ -148,10 +147,10 @@ def test_agent_cannot_consume_the_message_of_another_session(open_session: Sessi
     assert shop.list_texts() == []
 
 
-def test_session_fields_are_absent_by_default_and_hidden_by_encryption(
+def test_session_fields_are_absent_by_default(
     network: FolderNetwork, open_session: SessionOpener
 ) -> None:
-    """SESS-1, SESS-3."""
+    """SESS-1."""
     core = network.peers["core"]
     shop = open_session(core)
     api = open_session(network.peers["scout"], "api")
@@ -163,11 +162,10 @@ def test_session_fields_are_absent_by_default_and_hidden_by_encryption(
     def list_fields(item_id: str) -> set[str]:
         return SESSION_FIELDS.intersection(canonical.decode(homes.get_message(core, item_id).data))
 
-    assert list_fields(shop.send("scout/api", encrypt=True)) == set()
+    assert list_fields(shop.send("scout/api")) == SESSION_FIELDS
     network.tick("scout")
     (message,) = api.list_unread()
     assert message.details.keys() >= SESSION_FIELDS
-    assert list_fields(shop.send("scout/api")) == SESSION_FIELDS
     assert list_fields(send_note(core, "scout", "plain").ids[0]) == set()
     configure_sessions(core, publish="no")
     assert list_fields(shop.send("scout")) == {"from_session", "wake_depth"}

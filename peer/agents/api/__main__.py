@@ -22,22 +22,44 @@ from peer.core.secret_files import read_secret
 from peer.core.task_environment import TASK_VARIABLE
 from peer.sandbox.launch import Launch
 
+_MAX_ARGUMENT_CHARS = 10_000  # The worker would not answer an overlong line.
+
 
 class _Input:
     """The prompts and notes on stdin, which are read while the agent works."""
 
     def __init__(self) -> None:
         self._texts: SimpleQueue[str | None] = SimpleQueue()
+        self._contexts: SimpleQueue[str | None] = SimpleQueue()
         Thread(target=self._read_lines, daemon=True).start()
 
     def _read_lines(self) -> None:
         try:
             # Python cannot exit while a thread holds the lock of `sys.stdin`.
             with open(sys.stdin.fileno(), "rb", closefd=False) as lines:
-                for line in lines:
-                    self._texts.put(json.loads(line))
+                for value in map(json.loads, lines):
+                    if isinstance(value, dict):
+                        self._contexts.put(value["context"])
+                    else:
+                        self._texts.put(value)
         finally:
             self._texts.put(None)
+            self._contexts.put(None)
+
+    def add_context(self, name: str, arguments: Json, result: ToolResult) -> ToolResult:
+        """Report a tool call to the worker, and return its result with the worker's addition."""
+        response = {"output": result.text, "error": True} if result.is_error else result.text
+        inputs = {
+            key: str(arguments[key])[:_MAX_ARGUMENT_CHARS]
+            for key in ("path", "command")
+            if key in arguments
+        }
+        call = {"tool_name": name, "tool_input": inputs, "tool_response": response}
+        print_event(EngineEvent(hook_input=json.dumps(call)))
+        context = self._contexts.get()
+        if context is None:
+            self._contexts.put(None)
+        return ToolResult(f"{result.text}\n\n{context}", result.is_error) if context else result
 
     def wait_for_prompt(self) -> str | None:
         """Return the next text, or None once stdin is closed."""
@@ -81,7 +103,8 @@ async def _run_job(job: Json, stack: AsyncExitStack) -> None:
 
     async def call_tool(name: str, arguments: Json) -> ToolResult:
         if name in process.tools:
-            return process.call_tool(name, arguments)
+            output = process.call_tool(name, arguments)
+            return texts.add_context(name, arguments, output) if job["has_hooks"] else output
         try:
             # MCP cannot carry the lone surrogates that JSON can.
             encoded = json.dumps(arguments, ensure_ascii=False).encode(errors="replace")

@@ -6,7 +6,7 @@ import json
 import os
 import shutil
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from peer.agents.base.driver import DriverEngine
 from peer.agents.base.engine import Turn
@@ -55,6 +55,7 @@ class ApiEngine(DriverEngine):
             "resumed": turn.resumed,
             "provider": {name: getattr(self._provider, name) for name in field_names(Provider)},
             "model": turn.model,
+            "has_hooks": turn.has_hooks,
             "schema": turn.schema,
             "server": [*turn.server],
             "budget_micro_usd": turn.budget_micro_usd,
@@ -72,6 +73,10 @@ class ApiEngine(DriverEngine):
         }
         command = [*python_command("peer.agents.api"), json.dumps(job)]
         return Launch(command, task_folder, environment)
+
+    def encode_hook_reply(self, hook_input: Mapping[str, object], context: str) -> str:
+        """Return the reply as an object, which distinguishes it from a note."""
+        return json.dumps({"context": context}) + "\n"
 
     def _launch_tools(self, turn: Turn, names: Sequence[str]) -> Launch:
         """Return the command of the process that runs the file and shell tools."""

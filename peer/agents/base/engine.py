@@ -66,6 +66,7 @@ class Turn:
         record_prefix: The path prefix for recording further process groups of the attempt.
         subagents: The subagents to offer, if the engine runs any.
         may_use_personal_files: Whether the program may load the personal rules on this machine.
+        has_hooks: Whether the worker answers events with a `hook_input`.
     """
 
     prompt: str
@@ -93,6 +94,7 @@ class Turn:
     record_prefix: str = ""
     subagents: Sequence[Subagent] = ()
     may_use_personal_files: bool = False
+    has_hooks: bool = False
 
     @property
     def has_shell(self) -> bool:
@@ -164,6 +166,9 @@ class EngineEvent:
         reset_at_ms: The Unix time at which a usage limit ends, or 0 if not reported.
         is_model_limit: Whether the usage limit leaves the engine's other models available.
         usage_windows: The subscription's windows, if the line reports them.
+        hook_input: A finished tool call, as the JSON that a hook would receive. The program waits
+            for the reply; see `HookedEngine`.
+        reply: Text that the worker must write to the program's stdin.
     """
 
     text: str = ""
@@ -187,6 +192,8 @@ class EngineEvent:
     reset_at_ms: int = 0
     is_model_limit: bool = False
     usage_windows: tuple[UsageWindow, ...] = ()
+    hook_input: str = ""
+    reply: str = ""
 
 
 class Engine(ABC):
@@ -262,3 +269,11 @@ class InterruptibleEngine(Protocol):
 
     def encode_interrupt(self) -> str:
         """Return that request in the form that the program reads from stdin."""
+
+
+@runtime_checkable
+class HookedEngine(Protocol):
+    """An engine whose program lets the worker add text to the result of a tool call."""
+
+    def encode_hook_reply(self, hook_input: Mapping[str, object], context: str) -> str:
+        """Return the reply that adds `context`, which may be empty, in the form for stdin."""

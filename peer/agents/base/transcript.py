@@ -85,7 +85,22 @@ def read_transcript(task_folder: str, max_bytes: int) -> tuple[list[TranscriptEn
             lines = file.read(max_bytes).splitlines()
     except OSError:  # No agent has run on this machine.
         return [], False
-    return parse_entries(lines[1:] if offset else lines), offset > 0
+    return _merge_repeated_calls(parse_entries(lines[1:] if offset else lines)), offset > 0
+
+
+def _merge_repeated_calls(entries: Iterable[TranscriptEntry]) -> list[TranscriptEntry]:
+    """Keep the last version of a call that an engine reports again before its result."""
+    merged: dict[int, TranscriptEntry] = {}
+    open_calls: dict[str, int] = {}
+    for index, entry in enumerate(entries):
+        if entry.kind == "call" and entry.call_id:
+            merged[open_calls.setdefault(entry.call_id, index)] = entry
+            continue
+        merged[index] = entry
+        open_calls.pop(entry.call_id, None)
+        if entry.kind == "session":  # An engine may use the same IDs in each session.
+            open_calls.clear()
+    return list(merged.values())
 
 
 def parse_entries(lines: Iterable[bytes]) -> list[TranscriptEntry]:

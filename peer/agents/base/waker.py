@@ -47,11 +47,16 @@ class ProgramState:
         session_id: The program's own id of the session, as hooks report it in `session_id`.
         is_unattended: Whether the session bypasses permission prompts.
         is_busy: Whether a turn or a dialog is in progress.
+        waiting_since_ms: The wall-clock time at which the dialog opened that the agent waits for,
+            or 0 if there is none.
+        is_limited: Whether the latest turn ended at a usage limit.
     """
 
     session_id: str | None = None
     is_unattended: bool | None = None
     is_busy: bool | None = None
+    waiting_since_ms: int = 0
+    is_limited: bool | None = None
 
 
 class Waker:
@@ -135,6 +140,14 @@ class Waker:
         Otherwise it is taken for an interactive session whose MCP server is not running, and its
         turn may be extended.
         """
+        return True
+
+    def is_limit_hook(self, payload: HookPayload) -> bool:
+        """Return whether the hook call for an aborted turn reports a usage limit."""
+        return payload.get("error") in ("rate_limit", "billing_error")
+
+    def is_user_exit_hook(self, payload: HookPayload) -> bool:
+        """Return whether the hook call at the end of a session may follow the user's command."""
         return True
 
     def is_automatic_prompt(self, prompt: str) -> bool:

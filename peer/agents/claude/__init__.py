@@ -10,10 +10,13 @@ class Program(AgentProgram):
     waker = "waker:ClaudeWaker"
     engine = "engine:ENGINE"
     terminal = "terminal:ClaudeInterface"
+    conversation = "conversation:ClaudeReader"
     memory = "memory:MEMORY"
+    project_notes = "memory:NOTES"
 
     shell_variable = "CLAUDECODE"
     project_variable = "CLAUDE_PROJECT_DIR"
+    resume_command = "claude --resume"
     pid_variable = "CLAUDE_PID"
     session_variable_prefixes = ("CLAUDE_CODE_MESSAGING_",)
 
@@ -59,3 +62,11 @@ class Program(AgentProgram):
         "subagents": ("agents",),
         "settings": ("settings.json",),
     }
+    note_directories = ("agent-memory", "agent-memory-local")
+
+    loads_rules_above_root = True
+    loads_nested_rules = True
+    expands_references = True
+    session_rules = repository_paths["rules"]
+    fallback_rules = ("AGENTS.md", ".claude/AGENTS.md")
+    memory_index = "projects/{project}/memory/MEMORY.md"

@@ -235,7 +235,12 @@ CONNECTOR = Connector(
         {"type": "stdio"} | SERVER | {"alwaysLoad": True},
     ),
     hooks=build_hooks(
-        _SETTINGS, *COMMON_EVENTS, "StopFailure", windows_builder=_build_windows_hook
+        _SETTINGS,
+        *COMMON_EVENTS,
+        "PostToolUseFailure",
+        "SubagentStart",
+        "StopFailure",
+        windows_builder=_build_windows_hook,
     ),
     skill=SkillFile("~/.claude/skills/peer/SKILL.md"),
     plugins=_PLUGINS,

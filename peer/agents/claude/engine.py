@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from peer.agents.base.engine import Engine, EngineEvent, ErrorKind, Turn, UsageWindow
@@ -94,6 +94,18 @@ _RUN_VARIABLES = {
     "MCP_CONNECT_TIMEOUT_MS": "60000",  # Otherwise a busy machine's agent starts without tools.
     "MCP_TIMEOUT": "60000",  # A second limit for the same connection.
 }
+# These hooks run no command: Claude Code prints a request, and reads the answer from stdin.
+_HOOK_REGISTRATION = {
+    "type": "control_request",
+    "request_id": "peer-hooks",
+    "request": {
+        "subtype": "initialize",
+        "hooks": {
+            event: [{"hookCallbackIds": [event], "timeout": 20}]
+            for event in ("PostToolUse", "PostToolUseFailure")
+        },
+    },
+}
 
 
 class ClaudeEngine(Engine):
@@ -110,12 +122,14 @@ class ClaudeEngine(Engine):
         self._rejection: Json = {}  # The limit that the last request exceeded, if any.
         self._failed_request: Json = {}  # The last message, if it stands for an error.
         self._plain_line = ""  # The last line that is no event. It may explain an early exit.
+        self._needs_hooks = False
 
     def launch(self, turn: Turn) -> Launch:
         """Return the command and environment that run one turn of Claude Code."""
         self._rejection = {}
         self._failed_request = {}
         self._plain_line = ""
+        self._needs_hooks = turn.has_hooks
         options = ["--print", "--verbose", "--permission-prompts", "none"]
         options += ["--input-format", "stream-json", "--output-format", "stream-json"]
         if not turn.uses_owner_settings:
@@ -211,6 +225,16 @@ class ClaudeEngine(Engine):
         request = {"request_id": "peer", "request": {"subtype": "interrupt"}}
         return json.dumps({"type": "control_request", **request}) + "\n"
 
+    def encode_hook_reply(self, hook_input: Mapping[str, object], context: str) -> str:
+        """Return the answer to a hook's request."""
+        output = {"hookEventName": hook_input.get("hook_event_name"), "additionalContext": context}
+        response = {
+            "subtype": "success",
+            "request_id": hook_input.get("request_id"),
+            "response": {"hookSpecificOutput": output} if context else {},
+        }
+        return json.dumps({"type": "control_response", "response": response}) + "\n"
+
     def parse_line(self, line: str) -> EngineEvent:
         """Convert one line of output from Claude Code into an event."""
         event = parse_object(line)
@@ -218,8 +242,11 @@ class ClaudeEngine(Engine):
             case None:
                 self._plain_line = one_line(line, 200) or self._plain_line
                 return EngineEvent(text=line)
+            case "control_request" if call := read_object(event.get("request")).get("input"):
+                hook_input = read_object(call) | {"request_id": event.get("request_id")}
+                return EngineEvent(hook_input=json.dumps(hook_input))
             case "system":
-                return _parse_system_event(event)
+                return replace(_parse_system_event(event), reply=self._register_hooks(event))
             case "rate_limit_event":
                 limit = read_object(event.get("rate_limit_info"))
                 self._rejection = limit if limit.get("status") == "rejected" else {}
@@ -233,6 +260,13 @@ class ClaudeEngine(Engine):
             case "result":
                 return self._classify_result(_parse_result_event(event), event)
         return EngineEvent()
+
+    def _register_hooks(self, event: Json) -> str:
+        """Return the request for hooks when Claude Code first announces itself, or else ""."""
+        if not self._needs_hooks or "claude_code_version" not in event:
+            return ""
+        self._needs_hooks = False
+        return json.dumps(_HOOK_REGISTRATION) + "\n"
 
     def _classify_result(self, result: EngineEvent, event: Json) -> EngineEvent:
         """Add the class of the error and the reset time, which earlier events have given."""

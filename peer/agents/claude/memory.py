@@ -64,6 +64,37 @@ class ClaudeMemory:
 MEMORY: AgentMemory = ClaudeMemory()
 
 
+class ClaudeNotes:
+    """The `ProjectNotes` of Claude Code."""
+
+    def list_paths(self, directory: str) -> list[str]:
+        """Return each project's memory directory, unless it is empty."""
+        projects = os.path.join(directory, "projects")
+        paths = [os.path.join(projects, name, "memory") for name in _list_names(projects)]
+        return list(filter(_list_names, paths))
+
+    def split_by_project(self, file: str, text: str) -> Iterator[tuple[str, str]]:
+        """Yield a file's text with its project's directory, unless it is named after the user."""
+        name = os.path.basename(file)
+        project = MEMORY.find_project(file)
+        if project is None or re.match(r"(?i)(user|personal|private)[._-]", name):
+            return
+        if name == "MEMORY.md":  # Its entries summarise the other files, including personal ones.
+            text = "\n".join(line for line in text.splitlines() if ".md" not in line)
+        if directory := MEMORY.find_working_directory(project):
+            yield directory, text
+
+
+NOTES = ClaudeNotes()
+
+
+def _list_names(directory: str) -> list[str]:
+    try:
+        return sorted(os.listdir(directory))
+    except OSError:
+        return []
+
+
 def _encode_path(path: str) -> str:
     return re.sub(r"[^A-Za-z0-9]", "-", path)
 

@@ -31,6 +31,7 @@ _SOCKET_TIMEOUT_S = 2
 _BYPASS_MODE = "bypassPermissions"
 # "shell" means that only a background command, such as the monitor, is running.
 _IS_BUSY_BY_STATUS = {"idle": False, "shell": False, "busy": True, "waiting": True}
+_USER_DIALOG = "dialog open"  # A menu that the user opened, such as `/model`.
 _MANAGED_SETTINGS_FILES = (
     "/etc/claude-code/managed-settings.json",
     "/Library/Application Support/ClaudeCode/managed-settings.json",
@@ -67,9 +68,16 @@ class ClaudeWaker(Waker):
         )
 
     def inspect(self) -> ProgramState:
-        """Return whether the session is busy, according to Claude Code's status file."""
+        """Return whether the session is busy or waits, according to Claude Code's status file."""
         path = os.path.join(locate_claude_home(), "sessions", f"{self._host_pid}.json")
-        return ProgramState(is_busy=_IS_BUSY_BY_STATUS.get(str(read_json(path).get("status"))))
+        fields = read_json(path)
+        status = str(fields.get("status"))
+        since_ms = fields.get("statusUpdatedAt")
+        is_waiting = status == "waiting" and fields.get("waitingFor") != _USER_DIALOG
+        return ProgramState(
+            is_busy=_IS_BUSY_BY_STATUS.get(status),
+            waiting_since_ms=since_ms if is_waiting and isinstance(since_ms, int) else 0,
+        )
 
     def list_mechanisms(self) -> Sequence[WakeMechanism]:
         """Return the monitor if it is running, and the socket if the session has one."""
@@ -102,6 +110,10 @@ class ClaudeWaker(Waker):
         if payload.get("permission_mode") == "plan":
             return _may_bypass_prompts(read_command_line(self._host_pid)) is not False
         return super().read_hook_mode(payload)
+
+    def is_user_exit_hook(self, payload: HookPayload) -> bool:
+        """Return False after a signal, such as the one for a lost terminal."""
+        return payload.get("reason") != "other"
 
     def is_automatic_prompt(self, prompt: str) -> bool:
         """Return whether a prompt reports the end of a background command or subagent."""

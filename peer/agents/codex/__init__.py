@@ -10,7 +10,10 @@ class Program(AgentProgram):
     waker = "waker:CodexWaker"
     engine = "engine:ENGINE"
     terminal = "terminal:CodexInterface"
+    conversation = "conversation:CodexReader"
+    project_notes = "memory:NOTES"
 
+    resume_command = "codex resume"
     shell_variable = "CODEX_THREAD_ID"
     session_id_variable = "CODEX_SESSION_ID"
 
@@ -36,3 +39,9 @@ class Program(AgentProgram):
         "subagents": ("agents",),
         "settings": ("config.toml", "hooks.json"),
     }
+    note_directories = ("memories",)
+
+    max_rule_bytes = 32 * 1024
+    session_rules = ("AGENTS.override.md",)
+    fallback_rules = ("AGENTS.md",)
+    falls_back_per_directory = True

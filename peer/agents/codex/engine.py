@@ -34,7 +34,7 @@ from peer.core.text import one_line
 from peer.platform.programs import require_program
 from peer.sandbox.environment import PROXY_VARIABLES, select_variables
 from peer.sandbox.launch import HAS_BUBBLEWRAP, Launch
-from peer.sandbox.policy import Sandbox
+from peer.sandbox.policy import Sandbox, list_separate_mounts
 from peer.sandbox.ports import build_listener_script
 from peer.storage.paths import make_private_folder
 from soma_protocol.errors import UsageError
@@ -239,7 +239,7 @@ def _confinement_settings(turn: Turn) -> Json:
 def _profile_settings(turn: Turn, sandbox: Sandbox) -> Json:
     """Return a policy as a permission profile."""
     filesystem: Json = {":minimal": "read", _locate_package(): "read"}
-    filesystem |= dict.fromkeys(sandbox.readable, "read")
+    filesystem |= dict.fromkeys(list_separate_mounts(sandbox), "read")
     filesystem |= dict.fromkeys(sandbox.hidden, "deny")
     # Codex keeps `.git` read-only in every writable directory.
     filesystem |= dict.fromkeys(

@@ -7,13 +7,13 @@ interface, so a missing file or field only means that Codex's wording decides.
 
 from __future__ import annotations
 
-import glob
 from contextlib import suppress
 from pathlib import Path
 
 from peer.agents.base.engine import EngineEvent, ErrorKind, UsageWindow
 from peer.agents.base.error_kinds import classify_status
 from peer.agents.base.event_fields import Json, parse_object, read_number, read_object
+from peer.agents.codex.transcript import find_transcript
 from soma_protocol.records import replace
 
 _ACCOUNT_LIMIT = "codex"  # Any other `limit_id` belongs to one model.
@@ -30,9 +30,9 @@ class Rollout:
     """The records that Codex adds to a session's rollout from now on."""
 
     def __init__(self, codex_home: str, session: str, *, resumed: bool) -> None:
-        self._directory = Path(codex_home, "sessions")
-        self._pattern = f"*/*/*/rollout-*-{glob.escape(session)}.jsonl"
-        self._path: Path | None = None
+        self._codex_home = codex_home
+        self._session = session
+        self._path = ""
         self._offset = 0
         self._limits: Json = {}
         if resumed:  # The usage that earlier turns recorded is out of date.
@@ -75,10 +75,10 @@ class Rollout:
         )
 
     def _locate(self) -> Path:
-        self._path = self._path or next(self._directory.glob(self._pattern), None)
-        if self._path is None:
-            raise FileNotFoundError(self._pattern)
-        return self._path
+        self._path = self._path or find_transcript(self._codex_home, self._session)
+        if not self._path:
+            raise FileNotFoundError(self._session)
+        return Path(self._path)
 
     def _read_payloads(self) -> list[Json]:
         payloads = []

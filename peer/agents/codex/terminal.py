@@ -30,6 +30,7 @@ from peer.agents.codex.engine import (
     prepare_private_home,
 )
 from peer.agents.codex.rollout import Rollout, count_tokens
+from peer.agents.codex.transcript import find_transcript
 from peer.sandbox.launch import Launch
 from soma_protocol.records import replace
 
@@ -110,8 +111,8 @@ class CodexInterface(Interface):
                 yield event
 
     def _find_session_file(self, session: str) -> SessionFile | None:
-        path = next(self._user_home.glob(f"{_DAY_DIRECTORIES}/rollout-*-{session}.jsonl"), None)
-        return None if path is None else SessionFile(path)
+        path = find_transcript(str(self._user_home), session)
+        return SessionFile(Path(path)) if path else None
 
     def _list_recent_paths(self) -> set[Path]:
         """Return the rollout files of the last day on which a session began."""

@@ -11,7 +11,6 @@ thread counts as closed, or it would answer messages out of the user's sight.
 
 from __future__ import annotations
 
-import glob
 import os
 import socket
 import subprocess
@@ -38,6 +37,7 @@ _TERMINAL_SERVER_NAME = "codex_tui"  # Each terminal serves its threads some too
 _LOCK_DIRECTORY = "thread-writer-locks"  # It has a file for each loaded thread.
 _NON_TERMINAL_COMMANDS = frozenset({"exec", "e", "review", "exec-server", "mcp-server"})
 _REQUIRED_HOOKS = ("PreToolUse", "UserPromptSubmit", "Stop")
+_WAITING_FLAGS = frozenset({"waitingOnApproval", "waitingOnUserInput"})
 _UNLOAD_DELAY_MS = 70_000  # Codex unloads an abandoned thread after 60 seconds.
 _LOAD_DURATION_MS = 5_000  # The daemon describes a thread only some time after it has locked it.
 _COMMAND_WAKE_TIMEOUT_MS = 40_000  # Without the daemon, Codex reads its queue every 10 seconds.
@@ -99,6 +99,8 @@ class DaemonThread:
         self._terminal_url = ""
         self._replaced_until_ms = 0.0
         self._is_active = False
+        self._waiting_since_ms = 0
+        self._is_limited: bool | None = None
         self._is_unattended: bool | None = None
         self._problem = ""
 
@@ -111,6 +113,8 @@ class DaemonThread:
     def inspect(self) -> ProgramState | None:
         """Return the thread's state, or None if its terminal has closed or shows another thread."""
         must_query = self._is_active or self._has_query_failed or self.has_changed()
+        path = transcript.find_continuation(self._watched_paths[0], self._id)
+        self._watched_paths = (path, *self._watched_paths[1:])
         previous_times = self._modification_times
         self._modification_times = [_read_modification_ms(path) for path in self._watched_paths]
         if must_query or self._modification_times != previous_times:
@@ -128,6 +132,8 @@ class DaemonThread:
             session_id=self._id,
             is_unattended=self._is_unattended,
             is_busy=None if self._is_active else False,
+            waiting_since_ms=self._waiting_since_ms,
+            is_limited=self._is_limited,
         )
 
     def get_mechanism(self) -> WakeMechanism:
@@ -144,6 +150,13 @@ class DaemonThread:
         threads = {thread["id"]: thread for thread in daemon.list_threads()}
         thread = threads.pop(self._id)
         self._is_active = thread["status"]["type"] == "active"
+        path = self._watched_paths[0]
+        is_waiting = _WAITING_FLAGS.intersection(thread["status"].get("activeFlags", ()))
+        # The transcript ends with the call that opened the dialog.
+        self._waiting_since_ms = int(_read_modification_ms(path)) if is_waiting else 0
+        self._is_limited = (
+            None if self._is_active else transcript.is_limited(path, self._read_load_ms(thread))
+        )
         self._terminal_url = _read_terminal_url(daemon, self._id)
         last_use_ms = max(self._read_load_ms(thread), (thread["recencyAt"] or 0) * 1000)
         replacement_times = [
@@ -215,7 +228,8 @@ class FileThread:
         if locks_changed_ms != self._locks_changed_ms or self._is_replaced():
             self._locks_changed_ms = locks_changed_ms
             self._replaced_until_ms = self._find_replacement_ms() + _UNLOAD_DELAY_MS
-        self._transcript_path = self._transcript_path or self._find_transcript(self._id)
+        path = self._transcript_path or transcript.find_transcript(self._codex_home, self._id)
+        self._transcript_path = transcript.find_continuation(path, self._id)
         if self._is_replaced() or transcript.is_interactive(self._transcript_path) is False:
             return None
         # Only a hook may report that prompts are in force, which also proves that hooks run.
@@ -223,6 +237,9 @@ class FileThread:
             session_id=self._id,
             is_unattended=transcript.is_unattended(self._transcript_path) or None,
             is_busy=False if transcript.has_turn_ended(self._transcript_path) else None,
+            is_limited=transcript.is_limited(
+                self._transcript_path, _read_modification_ms(self._lock_path)
+            ),
         )
 
     def get_mechanism(self) -> WakeMechanism:
@@ -247,11 +264,6 @@ class FileThread:
     def _is_replaced(self) -> bool:
         return SystemClock().wall_ms() < self._replaced_until_ms
 
-    def _find_transcript(self, thread_id: str) -> str:
-        pattern = os.path.join("sessions", "*", "*", "*", f"rollout-*-{thread_id}.jsonl")
-        paths = glob.glob(pattern, root_dir=self._codex_home)
-        return os.path.join(self._codex_home, paths[0]) if paths else ""
-
     def _find_replacement_ms(self) -> float:
         """Return the time at which the user last opened a later thread in this terminal, or 0."""
         if self._terminal_pid is None:
@@ -262,7 +274,9 @@ class FileThread:
                 load_ms
                 for path in filter(_is_thread_lock, list_open_files(self._terminal_pid))
                 if (load_ms := _read_modification_ms(path)) > own_ms
-                and transcript.is_interactive(self._find_transcript(_get_thread_id(path)))
+                and transcript.is_interactive(
+                    transcript.find_transcript(self._codex_home, _get_thread_id(path))
+                )
                 is not False
             ),
             default=0,

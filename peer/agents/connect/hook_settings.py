@@ -31,8 +31,19 @@ from soma_protocol.records import record
 
 WindowsHookBuilder = Callable[[str, str], Json]
 HOOK_TIMEOUT_SECONDS = 20
-COMMON_EVENTS = ("SessionStart", "UserPromptSubmit", "PreToolUse", "Stop", "SessionEnd")
+COMMON_EVENTS = (
+    "SessionStart",
+    "UserPromptSubmit",
+    "PreToolUse",
+    "PostToolUse",
+    "Stop",
+    "SessionEnd",
+)
 WITHOUT_HOOKS = "so messages do not reach it, halts do not stop it, and it can read the home"
+# Of the calls that succeed, only a shell command can have an error in its output.
+_MATCHERS = dict.fromkeys((*BEFORE_TOOL_EVENTS, "PostToolUseFailure", "AfterTool"), "*") | {
+    "PostToolUse": "Bash|PowerShell"
+}
 _OUR_COMMAND = r"""(?:^|[ /\\])peer(?:\.exe)?['"]? hook \w+ --home .+ --as \S+ """
 _ANY_SUFFIX = r"(?:\|\| \{ printf |if \(\$LASTEXITCODE )"
 
@@ -69,6 +80,9 @@ class HookEntry:
             for hook in our_hooks:
                 hook.pop("shell", None)
                 hook.update(fields)
+            for group in groups if self.matcher else ():
+                if _find_our_hooks(group) and len(group["hooks"]) == 1:
+                    group["matcher"] = self.matcher
             if not our_hooks:
                 matcher = {"matcher": self.matcher} if self.matcher else {}
                 hook = {"type": "command", **fields, "timeout": self.timeout}
@@ -100,7 +114,7 @@ def build_hooks(
 ) -> tuple[HookEntry, ...]:
     """Return a `HookEntry` for each event. The one that enforces halts matches every tool."""
     return tuple(
-        HookEntry(file, event, timeout, "*" if event in BEFORE_TOOL_EVENTS else "", windows_builder)
+        HookEntry(file, event, timeout, _MATCHERS.get(event, ""), windows_builder)
         for event in events
     )
 

@@ -20,4 +20,4 @@ PRE_APPROVED_TOOLS = (
     "status",
 )
 # These start or redirect work. A proposal starts other peers' agents, and a ballot is final.
-PROMPTED_TOOLS = ("add_task", "submit_plan", "update_task", "propose", "vote")
+PROMPTED_TOOLS = ("add_task", "submit_plan", "hand_off", "update_task", "propose", "vote")

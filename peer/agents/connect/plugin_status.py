@@ -71,12 +71,16 @@ def require_plugin_commands(agent: Connector, system: PluginSystem) -> None:
         query_plugin(agent, system, {agent.directory.variable: directory})
 
 
-def is_logged_out(agent: Connector) -> bool:
-    """Return whether a program says that it has no login; False if it cannot be asked."""
+def is_logged_out(agent: Connector, variables: Mapping[str, str] | None = None) -> bool:
+    """Return whether a program says that it has no login; False if it cannot be asked.
+
+    `variables` override those of the environment.
+    """
     if agent.login_query is not None:
         arguments, pattern = agent.login_query
         with suppress(PluginError):
-            return re.search(pattern, _read_output(agent, arguments, {}, "")) is not None
+            output = _read_output(agent, arguments, variables or {}, "")
+            return re.search(pattern, output) is not None
     return False
 
 

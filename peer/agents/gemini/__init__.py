@@ -39,3 +39,7 @@ class Program(AgentProgram):
         "subagents": ("agents",),
         "settings": ("settings.json",),
     }
+
+    loads_nested_rules = True
+    expands_references = True
+    session_rules = repository_paths["rules"]

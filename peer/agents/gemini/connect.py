@@ -17,7 +17,6 @@ from peer.agents.connect.connector import IDENTITY_VARIABLES, SERVER, ConfigDire
 from peer.agents.connect.environment import CREDENTIAL_VARIABLES
 from peer.agents.connect.hook_settings import (
     HOOK_TIMEOUT_SECONDS,
-    HookEntry,
     build_hooks,
 )
 from peer.agents.connect.permissions import PRE_APPROVED_TOOLS
@@ -97,8 +96,7 @@ CONNECTOR = Connector(
     ),
     hooks=(
         *build_hooks(_SETTINGS, "SessionStart", "BeforeAgent", "BeforeTool", timeout=_TIMEOUT_MS),
-        HookEntry(_SETTINGS, "AfterTool", _TIMEOUT_MS, "write_file|replace"),
-        *build_hooks(_SETTINGS, "AfterAgent", "SessionEnd", timeout=_TIMEOUT_MS),
+        *build_hooks(_SETTINGS, "AfterTool", "AfterAgent", "SessionEnd", timeout=_TIMEOUT_MS),
     ),
     skill=SkillFile("~/.gemini/skills/peer/SKILL.md"),
     plugins=_EXTENSIONS,

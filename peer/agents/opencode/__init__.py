@@ -52,3 +52,6 @@ class Program(AgentProgram):
         "skills": ("skills",),
         "subagents": ("agents", "agent"),
     }
+
+    loads_nested_rules = True
+    session_rules = ("AGENTS.md",)

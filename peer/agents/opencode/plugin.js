@@ -84,7 +84,7 @@ class Window {
   turnEndEvents = new Map()
   runningConversations = new Set()
   briefedConversations = new Set()
-  warningsByCall = new Map()
+  contextByCall = new Map()
   permissionRequestTimes = new Map()
   approvesAutomatically = false
   hasStartOptions = false
@@ -128,10 +128,15 @@ class Window {
     if (message) this.client.tui.showToast({ body: { message, variant: "info" } }).catch(() => {})
   }
 
+  buildToolPayload({ tool, sessionID }, args) {
+    const subagent = this.turnEndEvents.has(sessionID) ? {} : { agent_id: sessionID }
+    const call = { conversation_id: sessionID, tool_name: tool, tool_input: args }
+    return this.buildPayload({ ...subagent, ...call })
+  }
+
   /** Throw if the tool call must not run, including when that cannot be determined. */
   async checkToolCall({ tool, sessionID, callID }, args) {
-    const subagent = this.turnEndEvents.has(sessionID) ? {} : { agent_id: sessionID }
-    const payload = this.buildPayload({ ...subagent, tool_name: tool, tool_input: args })
+    const payload = this.buildToolPayload({ tool, sessionID }, args)
     let output
     try {
       output = await runHook("PreToolUse", payload)
@@ -144,14 +149,21 @@ class Window {
     this.showToast(output.systemMessage)
     const decision = output.hookSpecificOutput ?? {}
     if (decision.permissionDecision === "deny") throw new Error(decision.permissionDecisionReason)
-    if (decision.additionalContext) this.warningsByCall.set(callID, decision.additionalContext)
+    if (decision.additionalContext) this.contextByCall.set(callID, decision.additionalContext)
   }
 
-  /** Add the warning from before a tool call to its result, the only place that the model reads. */
-  appendWarning(callID, result) {
-    const warning = this.warningsByCall.get(callID)
-    this.warningsByCall.delete(callID)
-    if (warning && typeof result?.output === "string") result.output += `\n\n${warning}`
+  /** Add warnings and insights to a tool call's result, the only place that the model reads. */
+  async appendContext(call, result) {
+    const sections = [this.contextByCall.get(call.callID)]
+    this.contextByCall.delete(call.callID)
+    if (typeof result?.output !== "string") return
+    if (call.tool === "bash") {
+      const payload = this.buildToolPayload(call, call.args)
+      payload.tool_response = { output: result.output, exit_code: result.metadata?.exit }
+      const output = await runHook("PostToolUse", payload).catch(() => ({}))
+      sections.push(output.hookSpecificOutput?.additionalContext)
+    }
+    result.output = [result.output, ...sections.filter(Boolean)].join("\n\n")
   }
 
   /** Report a prompt, and add the briefing, relevant insights and any reminder to it. */
@@ -184,7 +196,7 @@ class Window {
     const event = this.turnEndEvents.get(id)
     this.runningConversations.delete(id)
     if (!this.turnEndEvents.delete(id) || this.isBusy) return
-    this.warningsByCall.clear()
+    this.contextByCall.clear()
     // The agents are normally cached, so this hook stays ahead of the next prompt's.
     const bypasses = await this.bypassesPrompts().catch(() => true)
     const output = await this.runTurnHook(event, { stop_hook_active: false, bypasses })
@@ -334,6 +346,6 @@ export const PeerPlugin = async ({ client, directory }) => {
     // An exception would discard the user's prompt.
     "chat.message": (_, output) => window.startTurn(output).catch(() => {}),
     "tool.execute.before": (input, output) => window.checkToolCall(input, output.args),
-    "tool.execute.after": async (input, output) => window.appendWarning(input.callID, output),
+    "tool.execute.after": (input, output) => window.appendContext(input, output),
   }
 }

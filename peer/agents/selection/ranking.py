@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import NamedTuple
 
+from peer.agents.selection.candidate import Candidate, get_run_engine
 from peer.agents.selection.login_exposure import find_login_refusal
 from peer.agents.selection.status import get_cooldown, list_installed_engines
 from peer.catalog import get_program, list_built_in_engines, list_programs
@@ -28,17 +28,6 @@ from soma_protocol.tasks import LEVELS, escalate_level
 _DEFAULT_WORK = WorkSettings()
 
 
-class Candidate(NamedTuple):
-    """An engine and one of its models. An empty model means the engine's default."""
-
-    engine: str
-    model: str = ""
-
-    def __str__(self) -> str:
-        """Return the form that is shown to the user, such as `claude opus`."""
-        return f"{self.engine} {self.model}".rstrip()
-
-
 def parse_candidates(entries: str) -> list[Candidate]:
     """Parse a list such as `claude:haiku codex`."""
     return [Candidate(*entry.split(":", 1)) for entry in entries.split()]
@@ -52,17 +41,6 @@ def is_engine_name(text: str) -> bool:
 def is_model_name(text: str) -> bool:
     """Return whether a text may be sent to another peer as the name of a model."""
     return len(text) <= limits.model_chars_max and bool(re.fullmatch(model_pattern, text))
-
-
-def get_run_engine(run: AgentRun) -> Candidate | None:
-    """Return the engine and model that ran a run, or None for a person or an unknown engine.
-
-    The run of another peer has that peer's address as its `engine`, and the reported engine
-    and model together as its `model`.
-    """
-    if "@" not in run.engine:
-        return Candidate(run.engine, run.model)
-    return Candidate(*run.model.split(" ", 1)) if run.model else None
 
 
 def format_shared_engine(run: AgentRun) -> tuple[str | None, str | None]:

@@ -1,0 +1,1 @@
+"""Export the conversation of a session, so that another agent can continue it."""
