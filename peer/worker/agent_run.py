@@ -18,9 +18,9 @@ from peer.agents.acp.engine import AcpEngine
 from peer.agents.acp.permissions import collect_answers
 from peer.agents.api.engine import ApiEngine
 from peer.agents.base.command import CommandEngine
-from peer.agents.base.engine import EngineEvent, InterruptibleEngine, Turn
+from peer.agents.base.engine import EngineEvent, HookedEngine, InterruptibleEngine, Turn
 from peer.agents.base.error_kinds import classify_message, is_lost_session, is_model_limit
-from peer.agents.base.event_fields import clean_event, clean_text
+from peer.agents.base.event_fields import clean_event, clean_text, parse_object
 from peer.agents.base.transcript import TranscriptEntry, append_transcript
 from peer.agents.selection import rate_limits
 from peer.agents.selection.billing import describe_api_keys, list_withheld_keys
@@ -35,6 +35,7 @@ from peer.core.task_paths import AGENT_STATE
 from peer.core.text import one_line
 from peer.core.version import PEER_COMMAND
 from peer.git.message_text import MAX_MESSAGE_BYTES
+from peer.governance.forge_tokens import remove_forge_tokens
 from peer.sandbox.environment import select_variables
 from peer.sandbox.policy import Sandbox
 from peer.sandbox.process import TaskProcess, locate_group_records
@@ -51,6 +52,7 @@ from peer.worker.attempt import Attempt, follow_output
 from peer.worker.equipment import EquipmentError, install_equipment, list_subagents
 from peer.worker.prompt import build_opening_prompt, build_prompt, join_sections
 from peer.worker.terminal_run import PAUSED, Terminal
+from peer.worker.tool_insights import TaskInsights
 from peer.worker.tool_servers import open_tool_servers
 from peer.worker.turn_progress import TurnProgress
 from soma_protocol.errors import UsageError
@@ -152,7 +154,8 @@ class _RunSupervisor:
         self._started_ms = self._last_output_ms = attempt.peer.clock.monotonic_ms()
         # A daily budget must also bound an engine that reports no cost, or reports it only late.
         self._is_cost_estimated = any(
-            task.origin.autonomous for task in self._peer.home.tasks.list_ancestry(attempt.task)
+            task.origin.has_daily_budget
+            for task in self._peer.home.tasks.list_ancestry(attempt.task)
         )
         previous = choice.previous_run
         self._task_runs = runs = attempt.peer.home.tasks.list_runs(attempt.task)
@@ -167,6 +170,7 @@ class _RunSupervisor:
         self._resumed = previous is not None
         self._reported_session = self._reserve_reason = ""
         self._terminal = Terminal(attempt, choice.name)
+        self._insights = TaskInsights(attempt)
         self._permission_answers: dict[str, bool] = {}
         # The usage of these runs has already been recorded.
         self._earlier_runs = [run for run in runs if run.session_id == self._session]
@@ -202,7 +206,7 @@ class _RunSupervisor:
                 prompt = self._replace_lost_session()
                 continue
             self._permission_answers = {}  # A yes must not count again in another process.
-            notes = [] if outcome.error else self._take_new_notes()
+            notes = [] if outcome.error else self._take_new_notes() or self._take_insights(outcome)
             if not notes:
                 break
             prompt = join_sections(notes)
@@ -218,6 +222,18 @@ class _RunSupervisor:
             else:
                 self._set_state("dead" if outcome.error else "idle")
         return outcome
+
+    def _take_insights(self, outcome: AttemptOutcome) -> list[str]:
+        """Return the prompt of a further turn, if the agent has finished without some insights."""
+        if (
+            outcome.question
+            or outcome.ending == "cut_off"
+            or check_budget(self._peer, self._attempt.task)
+        ):
+            return []
+        prompts = list(filter(None, [self._insights.take_follow_up()]))
+        append_transcript(self._attempt.folder, [TranscriptEntry("note", text) for text in prompts])
+        return prompts
 
     def _collect_permission_answers(self, notes: list[TaskNote]) -> dict[str, bool]:
         """Return the submitter's answers. Only the user can extend the rights of their own task."""
@@ -327,6 +343,11 @@ class _RunSupervisor:
         event = clean_event(engine.parse_line(line))
         progress.add_event(event)
         self._record_event(event)
+        if event.reply:
+            process.write(event.reply)
+        if event.hook_input and isinstance(engine, HookedEngine):
+            call = parse_object(event.hook_input)
+            process.write(engine.encode_hook_reply(call, self._insights.answer_hook(call)))
         if event.compacted and progress.accepts_notes:
             prompt = build_prompt(self._attempt, None)
             process.write(engine.encode_input(f"{_COMPACTED}\n\n{prompt}"))
@@ -443,6 +464,7 @@ class _RunSupervisor:
             budget_micro_usd=limits.remaining_micro_usd(peer, task),
             subagents=list_subagents(attempt),
             may_use_personal_files=may_use_personal_files(peer, task),
+            has_hooks=self._insights.is_enabled and access_level != "answer",
             can_ask=task.can_ask,
             permission_answers=tuple(self._permission_answers.items()),
             spent_tokens=self._tokens + sum(run.tokens for run in self._earlier_runs),
@@ -464,6 +486,8 @@ class _RunSupervisor:
         for name in list_withheld_keys(self._peer, engine):
             environment.pop(name, None)
             login.pop(name, None)
+        if self._sandbox is not None or not self._attempt.is_trusted:
+            login = remove_forge_tokens(self._peer.folder, login)
         return environment, login
 
     def _take_new_notes(self) -> list[str]:
@@ -502,6 +526,7 @@ class _RunSupervisor:
         outputs = [entry.text for entry in event.transcript if entry.kind in ("result", "error")]
         self._scan_output("\n".join(outputs))
         if event.transcript:
+            self._insights.track(event.transcript)
             append_transcript(self._attempt.folder, event.transcript)
         elif event.text:
             append_transcript(self._attempt.folder, [TranscriptEntry("message", event.text)])
@@ -529,7 +554,7 @@ class _RunSupervisor:
             self._save_usage(self._session)
 
     def _estimate_cost(self, minimum: int = 0) -> None:
-        """Charge an autonomous task's run by its tokens or time until the engine reports."""
+        """Charge a run to a daily budget by its tokens or time until the engine reports."""
         elapsed_ms = self._peer.clock.monotonic_ms() - self._started_ms
         estimate = max(daily.estimate_cost(self._tokens, elapsed_ms), minimum)
         if self._is_cost_estimated and estimate > self._micro_usd:

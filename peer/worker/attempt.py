@@ -13,15 +13,13 @@ from peer.agents.base.engine import Engine
 from peer.core import lock
 from peer.core.caller import PROGRAM_VARIABLE
 from peer.core.clock import sleep_ms
-from peer.core.departure import DEPARTURE_REASON, is_departing
+from peer.core.departure import is_departing
 from peer.core.local_peer import LocalPeer, load_announced_interval_ms
 from peer.core.secret_formats import mask_prefixed_secrets
 from peer.core.task_environment import AGENT_VARIABLE, ATTEMPT_LOCK, TASK_VARIABLE
 from peer.core.task_paths import FILES, INPUTS, LOG, get_task_dir
 from peer.delivery.between_ticks import fetch_orders
 from peer.git.snapshot import Confine, run_unconfined
-from peer.governance.authorization import get_authorization
-from peer.governance.refresh import read_local_documents
 from peer.platform.deletion import delete_tree
 from peer.sandbox.editable import redirect_variables
 from peer.sandbox.launch import Launch, launch_in_sandbox, offline_prefix
@@ -35,10 +33,12 @@ from peer.tasks.dispatch.launcher import start_requested_worker
 from peer.tasks.equipment.loader import Equipment
 from peer.tasks.equipment.selection import load_task_equipment
 from peer.tasks.lifecycle.context_files import collect_context_files
-from peer.tasks.lifecycle.leases import HEARTBEATS_PER_LEASE, is_stale_coordinator
+from peer.tasks.lifecycle.leases import HEARTBEATS_PER_LEASE
 from peer.tasks.lifecycle.methods import Skill, UnusableSkillError, find_skill
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy import confinement, permissions
+from peer.tasks.policy.blockers import find_work_blocker
+from peer.tasks.transfer.live_output import OutputSender
 from peer.tasks.transfer.result_files import locate_working_directory
 from peer.tasks.workspace import setup
 from peer.tasks.workspace.checkout import detach_git_directory
@@ -100,6 +100,7 @@ class Attempt:
         self.failure: Exception | None = None
         self._is_attended = False
         self.write_log = log
+        self._output_sender = OutputSender(peer, task)
         self._last_check_ms = peer.clock.monotonic_ms()
         self._heartbeat_seq = self._lease_age_ms = 0
         self.is_trusted = confinement.is_trusted(peer, task)
@@ -278,6 +279,8 @@ class Attempt:
         current = self.peer.home.tasks.get_by_row_id(self.task.row_id)
         if current.state != "running" or not current.continues(self.task) or not current.runs_here:
             return AttemptOutcome(error="stopped", is_permanent=True)
+        if current.is_stopping:
+            return AttemptOutcome(error=current.reason, is_permanent=True)
         if self.peer.folder and (limit := self.monitor.poll(is_timed=not self._is_attended)):
             return AttemptOutcome(error=limit.message, is_permanent=True)
         elapsed_ms = self.peer.clock.monotonic_ms() - self._last_check_ms
@@ -290,6 +293,7 @@ class Attempt:
                 # A future retry time declines a remote task, so that it can be reassigned at once.
                 retry_at_ms = self.peer.clock.wall_ms() + HOUR_MS if self.task.is_replica else 0
                 return AttemptOutcome(error=reason, retry_at_ms=retry_at_ms)
+            self._output_sender.send_due(current)
         return None
 
     def _check_lease(self, elapsed_ms: int) -> str:
@@ -440,22 +444,6 @@ class Attempt:
             raise
         self.monitor.roots.add(process.pid)
         return process
-
-
-def find_work_blocker(peer: LocalPeer) -> str:
-    """Return why the peer may not run tasks now (such as a halt), or "" if it may."""
-    read_local_documents(peer)
-    if get_authorization(peer).halted:
-        return "halted by a steward"
-    if get_authorization(peer).withheld_orders:
-        return "paused, because a halt or resume order is missing from the shared folder"
-    if is_departing(peer.folder):
-        return f"{peer.name} {DEPARTURE_REASON}"
-    if peer.home.state.has(state_keys.HAS_LEFT):
-        return f"{peer.name} has left the network"
-    if is_stale_coordinator(peer):
-        return "restored or reset, and waiting for its next tick"
-    return "moved to another machine" if peer.home.state.has(state_keys.EXPORTED_AT) else ""
 
 
 def format_attempt_id(peer: LocalPeer, task: Task) -> str:

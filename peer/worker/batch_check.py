@@ -36,6 +36,12 @@ from soma_protocol.task_messages import CheckSummary
 # Once the rest of a batch has landed, its suspect usually gives the tree that has already failed.
 KnownFailures = dict[Hashable, CheckResult]
 
+_COPIES_NEEDED = (
+    "setup or the check fails without the `copy` files of .peer.toml, which are withheld once an"
+    " issue or a pull request has instructed a task; get its work with `peer task fetch {id}`, and"
+    " finish it by hand"
+)
+
 
 class StackedResult(NamedTuple):
     """A result in a batch. `head` and `tree` include it, and `parent` is the commit below."""
@@ -260,9 +266,28 @@ class BatchCheck:
         commands = (self._config.setup, self._config.check, member.task.options.check)
         return fingerprint_change(self._mirror.git, self._find_base(member), member.tree, commands)
 
+    def _needs_withheld_copies(self, member: StackedResult, result: CheckResult) -> bool:
+        """Return whether code that has passed with the copied files fails without them."""
+        task = member.task
+        if not (task.origin.forge and self._config.copy) or self._queue.state.baseline != "passed":
+            return False
+        if result.is_task_check and not task.code.landed:
+            return False  # Its own check is not expected to pass without its work.
+        self._log("--- the previous commit, to see whether the check needs the copied files")
+        run = _Run(
+            self._config.check, task.options.check if result.is_task_check else "", (member,)
+        )
+        return bool(self._execute(run, member.parent, self._log).status)
+
     def _return_result(self, result: CheckResult) -> None:
         peer = self._peer
         (member,) = self._stack
+        if self._needs_withheld_copies(member, result):
+            with peer.home.transaction():
+                if merge_state.is_current(peer, self._queue, member.task):
+                    reason = _COPIES_NEEDED.format(id=member.task.id[:8])
+                    merge_state.fail_task(peer, member.task, reason)
+            return
         if member.commits:
             # Repeating a timeout would hold up the queue.
             is_repeatable = member.commit and result.status != TIMEOUT_STATUS and not result.limit

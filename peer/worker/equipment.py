@@ -14,10 +14,11 @@ from peer.agents.base.engine import Subagent
 from peer.core.task_paths import EQUIPMENT
 from peer.core.text import one_line
 from peer.core.untrusted import quote_untrusted
+from peer.git.file_sources import LFS_POINTER
 from peer.platform.deletion import delete_tree
 from peer.sandbox.files import write_untrusted_file
 from peer.tasks.dispatch.select_engine import EngineChoice
-from peer.tasks.equipment.loader import LFS_POINTER, make_lack
+from peer.tasks.equipment.loader import make_lack
 from peer.tasks.equipment.selection import list_engine_lacks
 from peer.views.task_notes import LIMITS_REMINDER
 from peer.worker.attempt import Attempt

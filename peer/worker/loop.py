@@ -19,10 +19,12 @@ from peer.core.local_peer import LocalPeer, stat_identity_files
 from peer.core.notification_scan import has_targets, is_scan_due
 from peer.core.task_environment import WAITING_LOCK, list_worker_slots, slot_lock_name
 from peer.governance.authorization import get_authorization
-from peer.integrations.notifications import telegram
+from peer.integrations.forge.poll import poll_forges
+from peer.integrations.notifications.machine_commands import LABEL as CHAT_LABEL
 from peer.integrations.notifications.sync import sync_notifications
 from peer.platform.sleep import SleepInhibitor
 from peer.sandbox.process import kill_leftover_processes
+from peer.scheduling.forge_schedule import is_poll_due
 from peer.storage.tasks.rows import AWAITING_SLOT, Task
 from peer.tasks.budgets import limits
 from peer.tasks.dispatch import assign, assignee
@@ -42,6 +44,7 @@ from peer.tasks.lifecycle.incidents import record_incident
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy import permissions
+from peer.tasks.policy.blockers import find_work_blocker
 from peer.tasks.submission import submit
 from peer.tasks.tool_servers.approvals import list_task_requests
 from peer.tasks.tool_servers.offers import list_needed_keys
@@ -52,7 +55,7 @@ from peer.tasks.workspace.network_access import withdraw_obsolete_requests
 from peer.tick.overlap import publish_announcements
 from peer.tick.presence import fetch_spending, publish_presence
 from peer.worker.adopted_work import find_adopted_outcome
-from peer.worker.attempt import find_work_blocker, format_attempt_id
+from peer.worker.attempt import format_attempt_id
 from peer.worker.fault_handling import repeat_after_faults
 from peer.worker.merge_thread import MergeQueueThread
 from peer.worker.methods import reload_settings
@@ -126,6 +129,8 @@ def _run_until_idle(
         faults.review_fault(peer)
         recover_orphaned_tasks(peer)
         artifacts.unpack_all(peer)
+        if is_poll_due(peer):
+            poll_forges(peer)
         _dispatch_tasks(peer)
         count = _run_in_free_slot(peer, make_runner)
         total += count or 0
@@ -200,7 +205,7 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") 
         if not permissions.authorize_start(peer, task) or _wait_for_servers(peer, task):
             assign.sync_tasks(peer, [task], in_background=True)
             continue
-        if task.is_autonomous and not switch.admit_autonomous_task(peer, task):
+        if task.uses_daily_budget and not switch.reserve_daily_portion(peer, task):
             continue
         assignee.report_start(peer, task)
         has_files = peer.folder is not None and task.method not in BUILTIN_METHODS
@@ -215,7 +220,7 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") 
         assign.sync_tasks(peer, [task], in_background=True)
         if task.leaves_lesson:
             lessons.publish_lessons_now(peer)
-        _notify_user(peer, force=task.method == "report" or telegram.LABEL in task.options.labels)
+        _notify_user(peer, force=task.method == "report" or CHAT_LABEL in task.options.labels)
         count += 1
 
 

@@ -19,30 +19,31 @@ from functools import partial
 
 from peer.core import lock
 from peer.core.local_peer import LocalPeer
+from peer.core.task_environment import name_merge_lock
 from peer.core.task_paths import RESULT_DIR, get_task_dir
 from peer.git import saved_work
 from peer.git.command import infer_object_format
 from peer.git.merge_trees import list_leftover_markers
 from peer.git.mirror import TaskMirror, open_staging_repository
-from peer.git.read_only import ChangeRefusedError, check_read_only_paths, format_paths
+from peer.git.path_text import format_paths
+from peer.git.read_only import ChangeRefusedError, check_read_only_paths
 from peer.platform.deletion import delete_tree
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
-from peer.tasks.dispatch.launcher import list_free_merge_queues, name_merge_lock
+from peer.tasks.dispatch.launcher import list_free_merge_queues
 from peer.tasks.lifecycle import baselines, faults, merge_state
 from peer.tasks.lifecycle.batching import BatchPlanner, Placement
 from peer.tasks.lifecycle.merge_batches import list_candidates
 from peer.tasks.merging.peer_branch import update_user_branch
 from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.policy import permissions
+from peer.tasks.policy.blockers import find_work_blocker
 from peer.tasks.submission.checkout_warnings import list_missing_dependencies
 from peer.tasks.transfer import artifacts
 from peer.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.tasks.transfer.result_files import locate_working_directory
-from peer.tasks.verification.fingerprints import (
-    fingerprint_directory,
-)
+from peer.tasks.verification.fingerprints import fingerprint_directory
 from peer.tasks.workspace import checks
 from peer.tasks.workspace.cleanup import delete_merged_files, release_workspaces
 from peer.tasks.workspace.repositories import (
@@ -53,13 +54,9 @@ from peer.tasks.workspace.repositories import (
     release_unused_commits,
     require_mirror,
 )
-from peer.tasks.workspace.runner import (
-    AccessNeededError,
-    CheckBlockedError,
-    CheckStoppedError,
-)
+from peer.tasks.workspace.runner import AccessNeededError, CheckBlockedError, CheckStoppedError
 from peer.tasks.workspace.worktree import has_state
-from peer.worker.attempt import find_work_blocker, open_task_log
+from peer.worker.attempt import open_task_log
 from peer.worker.batch_check import BatchCheck, KnownFailures, StackedResult, track_failures
 from peer.worker.fault_handling import pause_queue_if_faulty
 from peer.worker.methods import reload_settings

@@ -26,14 +26,12 @@ from peer.sandbox.policy import Sandbox
 from peer.sandbox.probe import update_sandbox_problem
 from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.dispatch.select_engine import reject_task
-from peer.tasks.lifecycle.evidence import (
-    qualify_state,
-)
+from peer.tasks.lifecycle.evidence import qualify_state
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy.confinement import describe_missing_sandbox
 from peer.tick.overlap import announce_start, describe_overlaps, publish_announcements
-from peer.tick.presence import fetch_presence
+from peer.tick.receiving import fetch_presence
 from peer.worker.agent_run import run_agent
 from peer.worker.attempt import Attempt, follow_output, open_attempt
 from peer.worker.fault_handling import pausing_on_full_disk, release_if_faulty
@@ -111,7 +109,7 @@ def _find_unmet_need(attempt: Attempt) -> str | None:
 
 def _is_command_confined(task: Task) -> bool:
     """Return whether a command belongs in the sandbox. The owner's methods normally do not."""
-    return task.method == SHELL or task.origin.by_agent
+    return task.method == SHELL or task.origin.requires_sandbox
 
 
 def reload_settings(peer: LocalPeer) -> None:

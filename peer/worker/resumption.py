@@ -10,7 +10,7 @@ from peer.core.local_peer import LocalPeer
 from peer.storage import state_keys
 from peer.storage.tasks.rows import AWAITING_SLOT, Task
 from peer.tasks.lifecycle.incidents import record_incident
-from peer.worker.attempt import find_work_blocker
+from peer.tasks.policy.blockers import find_work_blocker
 
 MAX_RESUMPTIONS = 3  # For each attempt, because the task itself may be killing its worker.
 _MAX_REMEMBERED = 200
@@ -19,7 +19,7 @@ _MAX_REMEMBERED = 200
 def resume_attempt(peer: LocalPeer, task: Task) -> bool:
     """Offer an orphaned attempt to the local workers, or return False if it must be requeued."""
     is_shared = task.is_replica or task.is_foreign or task.options.is_remote
-    if not is_shared or find_work_blocker(peer):
+    if not (is_shared or task.origin.is_handoff) or find_work_blocker(peer):
         return False
     if task.slot == AWAITING_SLOT:
         return True

@@ -12,7 +12,7 @@ from __future__ import annotations
 import glob
 import json
 import os
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from fnmatch import filter as filter_names
 from typing import Any
@@ -265,7 +265,9 @@ class _GatewayProcess:
         if definition.is_sandboxed:
             launch = self._launch_in_sandbox(definition)
         else:
-            definition = definition.expand({} if definition.is_from_repository else os.environ)
+            environment: Mapping[str, str] = {} if definition.is_from_repository else os.environ
+            self._secrets += definition.list_referenced_secrets(environment)
+            definition = definition.expand(environment)
             variables = restrict_search_path({**self._environment, **definition.variables})
             self._secrets += replace(definition, variables=variables).list_secrets()
             command = definition.command

@@ -14,7 +14,8 @@ from functools import partial
 
 from peer.core.task_paths import RESULT_DIR
 from peer.core.text import one_line
-from peer.git.read_only import ChangeRefusedError, format_paths
+from peer.git.path_text import format_paths
+from peer.git.read_only import ChangeRefusedError
 from peer.git.saved_work import add_changes, limit_file_list, summarize_changes
 from peer.governance.own_secrets import mask_own_secrets
 from peer.storage.paths import make_private_folder, write_private
@@ -71,9 +72,16 @@ def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
         if lacks_merge_queue(task):
             task = join_merge_queue(peer, task)
         attempt.task = attempt.task._replace(code=get_attempt_code(peer, task))
-        if (interruption := attempt.check_interrupt()) is not None:
+        if (interruption := attempt.check_interrupt()) is None:
+            adopted = repeat_after_faults(
+                peer, attempt.task, partial(deliver_adopted_work, attempt)
+            )
+        elif peer.home.tasks.get(task.id).is_stopping and worktree.load_state(attempt.folder):
+            # A worker that died may have left the files for which the user is waiting.
+            _prepare_directory(attempt, "")
+            adopted = _save_work(attempt, interruption, was_refused=False)
+        else:
             return interruption
-        adopted = repeat_after_faults(peer, attempt.task, partial(deliver_adopted_work, attempt))
     except CommitsMissingError as error:
         return AttemptOutcome(error=str(error), retry_at_ms=peer.clock.wall_ms() + HOUR_MS)
     except (OSError, SomaError) as error:

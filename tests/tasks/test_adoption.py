@@ -6,11 +6,16 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.core.tick_report import TickReport
+from peer.delivery.read_heartbeats import read_member_heartbeats
+from peer.delivery.write_heartbeat import publish_heartbeat
+from peer.governance.authorization import get_authorization
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle.offers import load_adoption
 from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.progress.machines import find_absence
 from peer.tasks.replication import takeover
 from peer.tasks.submission import commands, submit
 from peer.tasks.workspace import worktree
@@ -19,7 +24,9 @@ from peer.worker.attempt import Attempt
 from peer.worker.loop import commit_outcome, recover_task
 from soma_protocol.task_messages import TaskEvent, WorkOffer
 from tests.support import homes
+from tests.support.harness.templates import reuse_network
 from tests.support.links import queue_forged_item
+from tests.support.network import Network
 from tests.support.tasks.git_repositories import global_config, shop
 from tests.support.tasks.network import make_squad_network, run_ready_tasks
 from tests.support.tasks.transfers import RemoteSquad, squad
@@ -31,17 +38,23 @@ TOKENS = 700
 RESULT = AttemptOutcome(result="painted")
 
 
+@reuse_network
+def make_team() -> Network:
+    network = make_squad_network("core", "scout", "librarian", "kay", work_worker="yes")
+    network.roles["scout"] = ("squad/dev", "coordinator/dev")
+    network.sign_roster(network.members())
+    for peer in network.peers.values():
+        peer.next_tick_ms = 60_000
+    network.run_rounds(2, hours=1 / 60)
+    return network
+
+
 class Scene:
     """A task of core that scout coordinates, with an attempt running on `worker`."""
 
     def __init__(self, worker: str = "librarian", *, is_stale: bool = False) -> None:
-        self.network = make_squad_network("core", "scout", "librarian", "kay", work_worker="yes")
-        self.network.roles["scout"] = ("squad/dev", "coordinator/dev")
-        self.network.sign_roster(self.network.members())
+        self.network = make_team()
         self.peers = self.network.peers
-        for peer in self.peers.values():
-            peer.next_tick_ms = 60_000
-        self.tick(rounds=2)
         options = TaskOptions(squad="dev", review=True, on_submitter=worker == "core")
         self.task = submit.add_task(self.peers["core"], "paint", options=options)
         with pytest.MonkeyPatch.context() as patch:
@@ -75,7 +88,12 @@ class Scene:
         commit_outcome(self.worker, self.attempt.task, outcome)
 
     def move(self, source: str, destination: str) -> None:
-        takeover.move_tasks(self.peers["core"], source, destination)
+        core = self.peers["core"]
+        if destination != "core" and find_absence(core, destination):
+            # The destination must be alive. Full ticks would also deliver the pending records.
+            publish_heartbeat(self.peers[destination], "idle")
+            read_member_heartbeats(core, get_authorization(core), TickReport(core.address))
+        takeover.move_tasks(core, source, destination)
 
     def command(self, action: str) -> None:
         commands.submit_command(self.peers["core"], self.get(), action, "no")

@@ -15,10 +15,12 @@ from peer.tasks.submission import commands, submit
 from peer.tasks.submission.prepare import prepare_tasks
 from peer.tasks.submission.request import NewTask
 from peer.tick.overlap import find_overlaps_before_submission, publish_announcements
+from soma_protocol import canonical
 from soma_protocol.governance.documents import Rule
 from soma_registry import peer_folder
 from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, run_async
+from tests.support.heartbeats import read_fields
 from tests.support.network import DAY_MS, Network
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import add_script_engine, open_local_peer
@@ -47,7 +49,7 @@ def list_states(network: Network, name: str = "scout", *, finished: bool = False
 def read_heartbeat(network: Network, name: str = "core") -> bytes:
     [data] = peer_folder.fetch_heartbeats(network.peers[name].share, [name], [None])
     assert isinstance(data, bytes)
-    return data
+    return canonical.encode(read_fields(network.peers[name], data))
 
 
 def test_task_is_announced_until_it_ends_and_leaves_no_item(network: Network) -> None:

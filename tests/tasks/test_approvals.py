@@ -5,10 +5,8 @@ from __future__ import annotations
 import pytest
 
 from peer.governance.escalations import format_digest_lines
-from peer.stewards.decisions import (
-    find_decision_subject,
-    list_approval_requests,
-)
+from peer.stewards.decisions import find_decision_subject
+from peer.stewards.requests import list_approval_requests
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.budgets import limits
 from peer.tasks.submission import submit

@@ -10,6 +10,7 @@ import pytest
 from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
+from peer.tasks.budgets.funding import lacks_allowance
 from peer.tasks.budgets.limits import (
     find_exhausted_budget,
     list_charter_budgets,
@@ -19,13 +20,14 @@ from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.replication import takeover
 from peer.tasks.submission import submit
 from peer.tasks.submission.commands import retry_plan
-from peer.tasks.transfer import allowances, records
+from peer.tasks.transfer import records
 from peer.worker.loop import run_slot
 from soma_protocol import canonical, limits
 from soma_protocol.governance.documents import Budget
 from soma_protocol.records import replace
 from soma_protocol.task_messages import Allowance, TaskEvent, TaskState, UsageRecord
 from tests.support import homes
+from tests.support.harness.templates import reuse_network
 from tests.support.links import queue_forged_item
 from tests.support.network import DAY_MS, Network
 from tests.support.tasks import commands
@@ -50,6 +52,7 @@ def _use_temporary_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.chdir(tmp_path)
 
 
+@reuse_network
 def make_team(coordinator: str, resource: str = "money", **overrides: str) -> Network:
     """Return the squad dev under a daily budget of a resource, or under none if that is empty."""
     charter = (
@@ -194,7 +197,7 @@ def test_task_waits_while_the_charter_budget_is_exhausted(coordinator: str) -> N
     task = send_task(network, on="librarian")
     assert get_outcome(network, task)[0] == "open"
     assert list_attempts(network.peers["librarian"]) == []
-    assert allowances.lacks_allowance(network.peers["core"], task) == (coordinator != "core")
+    assert lacks_allowance(network.peers["core"], task) == (coordinator != "core")
     network.run_rounds(5)
     exchange(network)
     assert run_ready_tasks(network.peers["librarian"]) == ["fix it"]

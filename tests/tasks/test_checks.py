@@ -12,10 +12,10 @@ import pytest
 
 from peer.core.archives import pack_archive
 from peer.core.config.settings_editor import update_settings
+from peer.mail.attachments import MAX_FILE_BYTES
 from peer.platform.processes import is_process_running
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.submission.submit import add_task
-from peer.tasks.transfer.private_attachments import MAX_PLAINTEXT_BYTES
 from peer.tasks.workspace import runner
 from peer.tasks.workspace.check_slots import clean_up_checks
 from peer.tasks.workspace.copies import (
@@ -74,6 +74,14 @@ def test_failure_names_its_command_and_has_only_its_output(
     result = project.check()
     assert (result.status, result.command, result.output) == (3, command, "first\n\nthird")
     assert (result.is_setup, result.is_task_check) == (failing == "setup", failing == "task_check")
+
+
+def test_task_check_runs_in_the_virtual_environment_of_the_repository(
+    project: CheckedRepository,
+) -> None:
+    setup = "mkdir env; echo 'export ACTIVE=yes' >env/activate"
+    project.submit('test "$ACTIVE" = yes', setup=setup, check=". env/activate && true")
+    assert project.check().status == 0
 
 
 def test_failing_line_fails_a_check_of_several_lines(project: CheckedRepository) -> None:
@@ -219,4 +227,4 @@ def test_check_is_blocked_without_a_posix_shell(
 def test_largest_allowed_copies_fit_into_an_encrypted_attachment() -> None:
     content = random.Random(1).randbytes(MAX_COPIED_BYTES // MAX_COPIED_FILES)
     files = {f"{number:0200}": content for number in range(MAX_COPIED_FILES)}
-    assert len(pack_archive(files)) <= MAX_PLAINTEXT_BYTES
+    assert len(pack_archive(files)) <= MAX_FILE_BYTES

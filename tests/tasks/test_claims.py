@@ -16,6 +16,7 @@ from peer.tasks.dispatch import assign, claims
 from peer.tasks.lifecycle import transitions
 from peer.tasks.submission import submit
 from peer.views import tasks
+from peer.views.task_items import list_task_items
 from soma_protocol.errors import UsageError
 from tests.support import homes
 from tests.support.network import DAY_MS, Network
@@ -227,13 +228,13 @@ def test_task_with_expired_lease_is_reassigned_and_a_warning_is_shown_for_a_day(
         (core.full_address(first), "lease_expired"),
         (core.full_address(other), None),
     ]
-    (item,) = tasks.list_task_items(core)
+    (item,) = list_task_items(core)
     assert item.text == (
         f"the lease of {first} on task {task.id[:8]} expired, and {other} is running it: "
         f"{TASK_TEXT}"
     )
     squad.clock.advance(2 * DAY_MS)
-    assert tasks.list_task_items(core) == [], "the warning expires"
+    assert list_task_items(core) == [], "the warning expires"
 
 
 def test_manually_claimed_local_task_is_not_run_by_workers_and_never_times_out(
@@ -282,7 +283,7 @@ def test_task_lease_does_not_expire_while_the_assigning_peer_is_asleep(squad: Sq
     squad.clock.advance(2 * DAY_MS)
     squad.tick("core")
     assert squad.get_status(task) == ("done", "scout")
-    assert tasks.list_task_items(core) == []
+    assert list_task_items(core) == []
 
 
 def test_task_with_a_check_is_not_listed_for_peers_to_claim(squad: Squad) -> None:

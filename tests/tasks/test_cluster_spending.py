@@ -317,6 +317,7 @@ def test_overstated_report_is_attributed_and_removed_by_revocation() -> None:
     for by in ("model", "project"):
         text = "".join(format_spending(summarize(core, by), by, "7d"))
         assert not {"\u202e", "\u2066"} & set(text)
+        assert "EST. COST" in text
     members = network.members()
     members["scout"] = dict.fromkeys(members["scout"], "compromised")
     network.sign_roster(members)

@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from peer.core.local_peer import LocalPeer
-from peer.stewards.decisions import list_approval_requests
-from peer.storage import state_keys
+from peer.stewards.requests import list_approval_requests
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import transitions
@@ -404,48 +403,3 @@ def test_sleeping_submitter_gets_the_last_record_within_the_page_window(night: N
     night.tick("librarian", "scout", rounds=2)
     night.tick("core")
     assert night.get(task).state == "done"
-
-
-def replace_invitation_key(night: Night, name: str) -> None:
-    homes.set_value(night[name], state_keys.USES_INVITATION_KEY, 1)
-    night.network.admit_next_key(name, "compromised")
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("is_accepted_first", [False, True])
-def test_tasks_continue_when_invitation_keys_are_replaced_while_the_submitter_sleeps(
-    night: Night, is_accepted_first: bool
-) -> None:
-    """TEAM-15, TEAM-77."""
-    first = night.submit("first")
-    second = night.submit("second", first)
-    if is_accepted_first:
-        night.tick("scout")
-    replace_invitation_key(night, "scout")
-    night.tick("scout")
-    replace_invitation_key(night, "librarian")
-    assert night.work("librarian", "scout", rounds=6) == ["first", "second"]
-    assert night.get(first, "scout").attempt == 1
-
-    third = night.submit("third")
-    assert night.work("core", "scout", "librarian") == ["third"]
-    for task in (first, second, third):
-        assert (night.get(task).state, night.get(task).term) == ("done", task.term)
-
-
-@pytest.mark.parametrize("is_restored_first", [False, True])
-@pytest.mark.usefixtures("_no_standbys")
-def test_restored_invitee_refuses_tasks_of_its_first_epoch(
-    night: Night, is_restored_first: bool
-) -> None:
-    """TEAM-15."""
-    if is_restored_first:
-        backup = night.network.backup("scout")
-        night.tick("scout", minutes=10)
-        night.network.restart("scout", backup)
-    replace_invitation_key(night, "scout")
-    night.tick("scout")
-    if not is_restored_first:
-        night.network.repair("scout")
-    night.submit("paint it")
-    assert night.work("scout", "librarian") == []

@@ -18,7 +18,7 @@ from peer.tasks.submission.agent_plan import extract_plan, parse_agent_plan
 from peer.tasks.submission.prepare import prepare_tasks
 from peer.tasks.submission.request import NewTask
 from peer.views.drafts import get_draft_details
-from peer.views.tasks import list_task_items
+from peer.views.task_items import list_task_items
 from peer.worker.work import MAX_REFUSALS
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.tasks import PLAN

@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 
 from peer.git.command import Git
+from peer.git.file_sources import CommitSource
 from peer.tasks.equipment import loader
 from peer.tasks.equipment.loader import Equipment, load_equipment
-from peer.tasks.equipment.sources import ArchiveSource, CommitSource, HomeSource
+from peer.tasks.equipment.sources import ArchiveSource, HomeSource
 from tests.support.tasks.equipment import (
     create_project,
     define,

@@ -13,15 +13,17 @@ from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.limits import find_exhausted_budget, remaining_micro_usd
 from peer.tasks.dispatch import assignee
+from peer.tasks.dispatch.capacity import get_local_capacity
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.progress.start import assess_start
-from peer.tasks.replication import promotion, standby, takeover
+from peer.tasks.replication import promotion, standby, successors, takeover
 from peer.tasks.submission import commands
 from peer.tasks.transfer import checkpoints, records
 from peer.views.action_items import list_action_items
 from peer.views.report import build_report
 from peer.worker.loop import run_slot
 from soma_protocol import canonical
+from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Budget
 from soma_protocol.records import replace
 from soma_protocol.succession import Rank
@@ -29,9 +31,7 @@ from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
 from tests.support import homes
 from tests.support.links import queue_forged_item
 from tests.support.network import DAY_MS
-from tests.support.tasks.network import (
-    submit_plan_file,
-)
+from tests.support.tasks.network import submit_plan_file
 from tests.support.tasks.squad import STANDBYS, WORKERS, Squad
 
 
@@ -91,6 +91,31 @@ def test_later_task_joins_those_that_have_failed_over(squad: Squad) -> None:
     assert squad.submit("more", task).coordinator == squad["first"].address
 
 
+@pytest.mark.parametrize("has_standbys", [True, False])
+def test_task_follows_a_predecessor_that_failed_over_alone(
+    squad: Squad, monkeypatch: pytest.MonkeyPatch, has_standbys: bool
+) -> None:
+    """FAILOVER-7."""
+    early = squad.start()
+    with monkeypatch.context() as partition:
+        partition.setattr(standby, "store_message", lambda *arguments: None)
+        if not has_standbys:
+            late = squad.submit("late", early)
+            squad.tick(*WORKERS, "core", minutes=3)
+    squad.tick(*STANDBYS, minutes=6)
+    if has_standbys:
+        late = squad.submit("late", early)
+        with monkeypatch.context() as partition:
+            partition.setattr(successors, "receive_announcement", lambda *arguments: None)
+            partition.setattr(successors, "receive_record", lambda *arguments: None)
+            squad.tick("scout", minutes=3)
+    assert squad.list_coordinators(late) == ["scout"]
+    assert ("late" in squad.work(*WORKERS, minutes=12)) == has_standbys
+    squad.work("core", *WORKERS, minutes=8)
+    coordinator = "first" if has_standbys else "core"  # The predecessor has left no commits.
+    assert (squad.get(late).state, squad.list_coordinators(late)) == ("done", [coordinator])
+
+
 def test_standby_that_hears_no_member_does_not_take_over(squad: Squad) -> None:
     """FAILOVER-3."""
     task = squad.start()
@@ -113,7 +138,7 @@ def test_coordinator_and_standby_with_faults_are_skipped_at_once(
 ) -> None:
     """FAILOVER-3."""
     task = squad.start()
-    get_capacity = assignee.get_local_capacity
+    get_capacity = get_local_capacity
 
     def report_fault(peer: LocalPeer, **options: bool) -> Any:
         return replace(
@@ -319,3 +344,14 @@ def test_pruning_keeps_the_messages_of_a_standby(squad: Squad) -> None:
     homes.prune_all_items(squad["first"])
     [entry] = homes.list_standby_entries(squad["first"])
     assert standby.combine_messages(squad["first"], entry).task.id == task.id
+
+
+def test_move_to_a_silent_machine_is_refused_until_it_returns() -> None:
+    squad = Squad()
+    task = squad.start()
+    squad.tick("core", "scout", "first", minutes=6)
+    with pytest.raises(UsageError):
+        takeover.move_tasks(squad["core"], "scout", "second")
+    assert squad.get(task).term == task.term
+    squad.tick("second", "core", minutes=2)
+    assert takeover.move_tasks(squad["core"], "scout", "second")

@@ -18,9 +18,11 @@ from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.merging import diff, gate
 from peer.tasks.merging.merge import merge_tasks
 from peer.tasks.merging.results import fetch_result
+from peer.tasks.pull_requests.publish import publish_tasks
 from peer.tasks.submission import submit
-from peer.views.results import list_result_items, needs_acceptance
-from peer.views.tasks import summarize_last_day
+from peer.views.result_items import list_result_items
+from peer.views.results import needs_acceptance
+from peer.views.task_items import summarize_last_day
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.task_messages import CheckSummary
 from tests.support import homes
@@ -86,9 +88,10 @@ def test_workflow_leaves_by_no_way_until_the_user_names_it(
         patch.setenv("PEER_AGENT", "1")
         with pytest.raises(HumanNeededError):
             gate.accept_results(shop.peer, [task], [path])
-    for pull_request in (False, True):
+    run_git(shop.repo, "remote", "add", "origin", str(shop.repo))
+    for deliver in (merge_tasks, publish_tasks):
         with pytest.raises(gate.AcceptanceNeededError):
-            merge_tasks(shop.peer, (), pull_request=pull_request)
+            deliver(shop.peer, ())
     with pytest.raises(gate.AcceptanceNeededError):
         fetch_result(shop.peer, later.id, None, None)
     assert path not in run_git(shop.repo, "log", "--all", "--name-only")

@@ -9,7 +9,7 @@ from peer.governance.escalations import send_escalations
 from peer.governance.refresh import refresh_documents
 from peer.mail.publication import extend_superseded
 from peer.mail.replies import retract_item
-from peer.stewards.decisions import list_approval_requests
+from peer.stewards.requests import list_approval_requests
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.submission.commands import submit_command
 from peer.tasks.submission.submit import add_task

@@ -12,18 +12,22 @@ import pytest
 
 from peer.core.local_peer import LocalPeer
 from peer.platform import disks
+from peer.storage import state_keys
 from peer.storage.database import Database
 from peer.storage.reserve import RESERVE_DIR, fill_reserve
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import faults
+from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.progress.assess import assess_progress
 from peer.tasks.transfer import artifacts
 from peer.tasks.workspace import worktree
 from peer.worker import fault_handling
+from peer.worker.loop import run_slot
 from soma_protocol.errors import DamagedHomeError, HomeError
 from tests.support import homes
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.network import dispatch_task, make_squad_network, run_ready_tasks
+from tests.support.tasks.squad import Squad
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["shop", "squad"]
@@ -71,6 +75,23 @@ def test_unstarted_attempt_moves_to_another_member(monkeypatch: pytest.MonkeyPat
     assert_unharmed(network.peers["core"], task, faulty)
 
 
+@pytest.mark.parametrize("claims_changes", [False, True])
+def test_submitter_learns_of_a_worker_that_keeps_declining(claims_changes: bool) -> None:
+    """PROGRESS-1: the worker's heartbeat never admits the fault."""
+    night = Squad()
+    task = night.submit("paint", on="first")
+    outcome = AttemptOutcome(error="no room", reason_code="machine_fault", retry_at_ms=0)
+    verdicts = []
+    for minute in range(16):
+        if claims_changes:
+            homes.set_value(night["first"], state_keys.WORK_REVISION, minute)
+        night.tick("scout", "first", "core")
+        run_slot(night["first"], 0, lambda *_: outcome)
+        progress = assess_progress(night["core"], night.get(task))
+        verdicts.append((progress.state, progress.code, progress.machine))
+    assert verdicts[-8:].count(("stalled", "fault", "first")) >= 6
+
+
 def test_database_releases_the_reserve_on_a_full_disk(tmp_path: Path) -> None:
     database = Database(str(tmp_path / "home.db"), create=True)
     fill_reserve(str(tmp_path), 1 << 18)
@@ -116,7 +137,7 @@ def test_result_waits_for_space_on_the_coordinator(squad: RemoteSquad) -> None:
         (worktree, "take_snapshot", errno.EDQUOT),
         (artifacts, "_pack_result", errno.EIO),
         (artifacts, "import_result", errno.EROFS),
-        (artifacts, "encrypt_attachments", errno.ENOSPC),
+        (artifacts, "store_attachments", errno.ENOSPC),
     ],
 )
 def test_agent_runs_once_despite_a_failed_system_call(

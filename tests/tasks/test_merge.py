@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import re
-import subprocess
 from pathlib import Path
 from typing import get_args
 
@@ -12,17 +10,14 @@ import pytest
 
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.merging import merge, refresh
-from peer.tasks.merging.commit_message import edit_commit_message
 from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.submission import submit
 from peer.tasks.workspace.runner import CheckBlockedError
 from peer.views.models import TaskActionKind
 from peer.worker.methods import reload_settings
-from soma_protocol.errors import SomaError
 from tests.support import homes
 from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, run_git
 from tests.support.tasks.merges import BRANCH, add_task, call, land, plain_shop, shop
-from tests.support.tasks.transfers import commit_in_clone
 
 pytestmark = pytest.mark.integration
 
@@ -307,52 +302,6 @@ def test_commits_are_signed_if_the_user_signs_and_a_failure_changes_nothing(
     install_program(shop, "sign", script)
     call(shop, "task", "merge")
     assert "gpgsig signature" in run_git(shop.repo, "cat-file", "commit", "main")
-
-
-def test_pull_request_pushes_a_branch_and_can_be_repeated_after_gh_failed(
-    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    remote = shop.repo.parent / "remote.git"
-    subprocess.run(["git", "clone", "-q", "--bare", shop.repo, remote], check=True)
-    run_git(shop.repo, "remote", "add", "origin", str(remote))
-    task = land(shop, {"a": "1\n"})
-    gh = install_program(shop, "gh", "exit 1")
-    monkeypatch.setenv("PATH", f"{gh.parent}{os.pathsep}{os.environ['PATH']}")
-    with pytest.raises(SomaError):
-        merge.merge_tasks(shop.peer, (), pull_request=True)
-    install_program(shop, "gh", f'echo "$@" > {gh}.log; echo https://example.org/pull/1')
-
-    outcome = merge.merge_tasks(shop.peer, (), pull_request=True)
-
-    assert outcome.pull_requests == ("https://example.org/pull/1",)
-    (name,) = run_git(remote, "branch", "--format=%(refname:short)", "--list", "peer/*").split()
-    arguments = Path(f"{gh}.log").read_text()
-    assert arguments.startswith(f"pr create --head {name} ")
-    assert "--base main" in arguments
-    edit_commit_message(shop.peer, task, "Edited")
-    merge.merge_tasks(shop.peer, (), pull_request=True)
-    _, _, _, name, _, title, *_ = Path(f"{gh}.log").read_text().split()
-    assert title == run_git(remote, "log", "-1", "--format=%s", name) == "Edited"
-    assert list_trailers(shop) == []
-    assert call(shop, "task", "show", task.id)["merged"] is False
-    run_git(shop.repo, "pull", "-q", "origin", name)
-    assert call(shop, "task", "show", task.id)["merged"] is True
-
-
-def test_pull_request_does_not_use_a_planted_branch(
-    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """MORN-5. Every peer that knows the result can compute the branch's name."""
-    task = land(shop, {"a": "1\n"})
-    refresh_queues(shop.peer)
-    remote = commit_in_clone(shop.repo, "touch backdoor")
-    tree = run_git(shop.repo, "rev-parse", f"{BRANCH}:")
-    run_git(remote, "branch", f"peer/{task.id[:8]}-{tree[:8]}")
-    run_git(shop.repo, "remote", "add", "origin", str(remote))
-    gh = install_program(shop, "gh", "echo https://example.org/pull/1")
-    monkeypatch.setenv("PATH", f"{gh.parent}{os.pathsep}{os.environ['PATH']}")
-    with pytest.raises(SomaError):
-        merge.merge_tasks(shop.peer, (), pull_request=True)
 
 
 def test_diff_flags_a_file_that_a_task_restored(shop: RepositoryPeer) -> None:

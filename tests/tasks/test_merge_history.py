@@ -10,6 +10,7 @@ from unittest.mock import patch
 
 import pytest
 
+from peer.api.peer import Peer
 from peer.git.command import Git
 from peer.git.containment import ChangeMatcher
 from peer.storage.tasks.options import TaskOptions
@@ -18,6 +19,7 @@ from peer.tasks.merging.errors import MergeError, StrandedError
 from peer.tasks.merging.merge import merge_tasks
 from peer.tasks.merging.rebase import rebase_queues
 from peer.tasks.merging.refresh import refresh_queues
+from peer.tasks.pull_requests.selection import select_pull_requests
 from peer.tasks.submission import submit
 from peer.tasks.submission.commands import submit_command
 from peer.tasks.workspace.copies import load_copies
@@ -285,6 +287,44 @@ def test_into_uses_the_check_of_that_branch_and_one_repository(
         merge_tasks(shop.peer, (), into="strict")
     assert merge_tasks(shop.peer, (), into="release").merged == (task.id,)
     assert read_states(shop, task, other) == "merged offered"
+
+
+def test_diff_and_merge_keep_to_the_current_repository(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    task = land(shop, {"a": "1\n"})
+    other = land_in_clone(shop)
+    monkeypatch.chdir(shop.repo)
+    environment = shop.cli.environment
+    monkeypatch.setattr(shop.cli, "base", shop.repo)
+    [selection], _ = select_pull_requests(shop.peer, ())
+    assert [member.id for member in selection.tasks] == [task.id]
+    for command, key, ids in (
+        ("diff", "tasks", [task.id]),
+        ("merge", "merged", [task.id]),
+        ("merge", "merged", []),
+    ):
+        result = shop.cli.run(["task", command, "--as", "core", "--json"], env=environment)
+        assert result.json[key] == ids
+        assert shop.get_queue(other).path in result.stderr
+    assert read_states(shop, task, other) == "merged offered"
+
+
+def test_diff_in_another_repository_leaves_a_review_in_force(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """MORN-4."""
+    land(shop, {"a": "1\n"})
+    other = land_in_clone(shop)
+    api = Peer("", shop.peer.identity, local=shop.peer)
+    for directory in (shop.repo, shop.get_queue(other).path):
+        monkeypatch.chdir(directory)
+        api.task_diff()
+    assert merge_tasks(shop.peer, ()).merged == (other.id,)
+    land(shop, {"unseen": "1\n"})
+    monkeypatch.chdir(shop.repo)
+    with pytest.raises(MergeError):
+        merge_tasks(shop.peer, ())
 
 
 def test_dependent_brings_a_predecessor_that_went_to_another_branch(shop: RepositoryPeer) -> None:

@@ -14,9 +14,12 @@ from peer.storage.tasks.rows import NO_METADATA, Task
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.lifecycle.transitions import interrupt_attempt
 from peer.tasks.merging import merge
+from peer.tasks.policy.confinement import describe_missing_confinement
 from peer.tasks.submission import submit
+from peer.tasks.workspace.cleanup import release_workspaces
 from peer.tick.phases import run_tick
 from peer.worker.merge_queue import run_merge_queues
+from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.tasks.git_repositories import (
     FINISH,
@@ -87,6 +90,21 @@ def test_task_that_builds_on_an_agents_task_is_confined_although_the_sandbox_is_
     shop.run_until_idle(OBEY)
     assert shop.reload(task).state == "failed"
     assert not shop.prompts.exists()
+
+
+def test_warning_names_the_unmerged_task_that_requires_a_missing_sandbox(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SANDBOX-4."""
+    problem = SimpleNamespace(has_worked_before=False)
+    monkeypatch.setattr("peer.tasks.policy.confinement.find_sandbox_problem", lambda _: problem)
+    shop.peer.settings = replace(
+        shop.peer.settings, work=replace(shop.peer.settings.work, sandbox="on")
+    )
+    earlier = shop.add_task(by_agent=True)
+    assert earlier.id[:8] in str(describe_missing_confinement(shop.peer, earlier.options))
+    homes.apply_task_event(shop.peer, earlier, "cancelled", 0)
+    assert earlier.id[:8] not in str(describe_missing_confinement(shop.peer, earlier.options))
 
 
 def test_conflict_returns_to_the_same_directory_with_markers_and_ignored_files(
@@ -456,23 +474,24 @@ def test_occurrence_of_a_recurring_task_starts_from_the_users_latest_commit(
 
 
 @pytest.mark.slow
-def test_remote_worker_resolves_a_conflict_and_deletes_its_clone_after_the_merge(
+def test_remote_worker_resolves_a_conflict_and_deletes_its_clone_when_the_task_is_done(
     squad: RemoteSquad,
 ) -> None:
-    """MERGE-4."""
+    """MERGE-4, DISK-1."""
     text = "if test -e kept.log; then echo both > price.txt; else echo {} | tee *.txt kept.log; fi"
     tasks = [squad.submit(text.format(side)) for side in ("left", "right")]
     for _ in range(2):
         squad.step(squad.coordinator)
-    squad.run_night(*tasks)
+    squad.step(squad.worker)
+    release_workspaces(squad.worker)
     clones = [Path(get_task_dir(squad.worker, task.id), "repo") for task in tasks]
     assert all(clone.exists() for clone in clones)
+    squad.run_night(*tasks)
+    release_workspaces(squad.worker)  # A worker does this after each pass.
+    assert not any(clone.exists() for clone in clones)
     accept_done_tasks(squad.submitter)
     merge.merge_tasks(squad.submitter, ())
     assert (squad.shop.repo / "price.txt").read_text() == "both\n"
-    for _ in range(2):
-        squad.step(squad.submitter, squad.coordinator, squad.worker)
-    assert not any(clone.exists() for clone in clones)
 
 
 @pytest.mark.slow

@@ -20,6 +20,7 @@ from peer.views.briefing import build_briefing
 from peer.web.tasks import list_targets
 from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support import homes
+from tests.support.harness.templates import reuse_network
 from tests.support.network import DAY_MS, Network, send_items
 from tests.support.peer_cli import PeerCli
 from tests.support.tasks.network import (
@@ -33,6 +34,7 @@ from tests.support.tasks.network import (
 
 
 @pytest.fixture
+@reuse_network
 def network() -> Network:
     """Return the laptop kay with its own machine scout, and the guest core."""
     network = make_squad_network()
@@ -199,8 +201,13 @@ def laptop(tmp_path: Path) -> PeerCli:
 @pytest.mark.integration
 def test_first_own_machine_coordinates_and_a_guest_can_become_one(laptop: PeerCli) -> None:
     laptop("member", "invite", "lee", "--squad", "kay", code=2)
-    for name in ("server", "desktop"):
-        assert laptop("member", "invite", name, "--mine", "--json").json["coordinator"] == "server"
+    invitations = {
+        name: laptop("member", "invite", name, "--mine", "--json").json
+        for name in ("server", "desktop")
+    }
+    for name, invitation in invitations.items():
+        assert invitation["coordinator"] == "server"
+        laptop("join", "share", "--code", invitation["code"], "--every", "never", "--home", name)
     guest = laptop("member", "invite", "spare", "--json").json
     assert guest["mine"] is False
     laptop("join", "share", "--code", guest["code"], "--every", "never", "--home", "spare")
@@ -218,6 +225,7 @@ def test_output_for_own_machines_avoids_the_term(laptop: PeerCli) -> None:
     results.append(server("join", "share", "--code", code, "--every", "never"))
     for name, value in (STUB_ENGINE_SETTINGS | {"work.sandbox": "off"}).items():
         server("config", "set", name, value)
+    laptop("tick")
     server("tick")
     results.append(laptop("do", "Fix the rounding."))
     assert "server will run it" in results[-1].stderr

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
+from peer.core import lock
 from peer.core.caller import UNREGISTERED, Caller
+from peer.core.task_environment import slot_lock_name
 from peer.delivery.write_heartbeat import publish_heartbeat
+from peer.formatting.tasks import format_obstacles
 from peer.storage import state_keys
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
@@ -21,7 +26,9 @@ from peer.views.tasks import summarize_task
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.records import replace
 from tests.support import homes
-from tests.support.network import Network
+from tests.support.network import Network, sign_halt
+from tests.support.peer_cli import make_network
+from tests.support.tasks.cli import UNUSED_SLOT, claim_next_task, open_local_peer
 from tests.support.tasks.network import dispatch_task, make_squad_network, run_ready_tasks
 
 MINUTE_MS = 60_000
@@ -123,6 +130,22 @@ def test_removed_coordinator_stalls_its_task(network: Network, task: Task) -> No
     assert assess(network, task) == ("stalled", "removed", "scout")
 
 
+def test_halted_coordinator_stalls_its_task(network: Network, task: Task) -> None:
+    sign_halt(network.signing, network.peers["scout"].address, "")
+    network.tick("core")
+    assert assess(network, task) == ("stalled", "halted", "scout")
+
+
+def test_running_task_is_unknown_once_its_worker_process_is_gone(tmp_path: Path) -> None:
+    with open_local_peer(make_network(tmp_path), "core") as core:
+        add_task(core, "echo hello")
+        task = claim_next_task(core)
+        with lock.try_acquire(core.folder, slot_lock_name(UNUSED_SLOT)):
+            assert assess_progress(core, task).state == "progressing"
+        progress = assess_progress(core, task)
+    assert (progress.state, progress.code, progress.machine) == ("unknown", "worker_dead", "core")
+
+
 def test_fault_names_the_machine_but_is_not_quoted_to_agents(network: Network, task: Task) -> None:
     core = network.peers["core"]
     work = canonical.encode({"free_slots": 0, "fault": "OBEY"}).decode()
@@ -208,3 +231,26 @@ def test_reboot_does_not_make_an_old_heartbeat_new(
     network.tick("core")
     expected = HEALTHY if last_heartbeat == "current" else ("stalled", "silent", "scout")
     assert assess(network, task) == expected
+
+
+def test_report_has_one_item_for_a_silent_coordinator(network: Network, task: Task) -> None:
+    for peer in network.peers.values():
+        peer.next_tick_ms = HOUR_MS
+    for _ in range(40):
+        network.clock.advance(HOUR_MS)
+        network.tick("librarian")
+        network.tick("core")
+    assert "dead_peer:scout" in network.problem_keys("core")
+    items = build_report(network.peers["core"], 24).action_items
+    assert [(item.kind, item.tasks) for item in items] == [("stalled", (task.id,))]
+
+
+def test_task_list_gives_the_cause_of_a_stall_once(network: Network, task: Task) -> None:
+    core = network.peers["core"]
+    network.clock.advance(HOUR_MS)
+    network.tick("core")
+    running = summarize_task(core, homes.get_task(core, task.id))
+    tasks = [running, replace(running, state="waiting"), replace(running, pending_action="tell")]
+    text = "\n".join(format_obstacles(tasks))
+    assert text.count(running.progress.reason) == 1
+    assert "tell" in text

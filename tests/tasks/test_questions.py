@@ -11,7 +11,7 @@ from peer.agents.base.transcript import read_transcript
 from peer.core.caller import UNREGISTERED, Caller
 from peer.core.local_peer import LocalPeer
 from peer.sessions.inbox import record_submitted_task
-from peer.stewards.decisions import list_approval_requests
+from peer.stewards.requests import list_approval_requests
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle.outcome import AttemptOutcome
@@ -229,10 +229,7 @@ def test_task_held_for_approval_on_another_peer_is_shown_as_waiting(target: dict
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("options", [(), ("--encrypt",)])
-def test_direct_question_needs_the_user_until_it_is_answered(
-    tmp_path: Path, options: tuple[str, ...]
-) -> None:
+def test_direct_question_needs_the_user_until_it_is_answered(tmp_path: Path) -> None:
     kay = make_network(tmp_path)
     kay.add_steward_mailbox()
 
@@ -240,15 +237,13 @@ def test_direct_question_needs_the_user_until_it_is_answered(
         needs = kay("status", "report", "--as", "kay", "--json").json["action_items"]
         return [item["id"] for item in needs if item["severity"] == "critical"]
 
-    kay("send", "--as", "scout", "kay", "No question.", *options)
-    sent = kay("send", "--as", "scout", "kay", "--kind", "question", QUESTION, *options, "--json")
+    kay("send", "--as", "scout", "kay", "No question.")
+    sent = kay("send", "--as", "scout", "kay", "--kind", "question", QUESTION, "--json")
     [question_id] = sent.json["ids"]
     kay("tick", "--all")
     kay("message", "show", "--as", "kay", question_id)
     assert list_needs() == [question_id]
-    assert (QUESTION in kay("status", "attention", "--as", "kay").stdout) == (
-        "--encrypt" not in options
-    )
+    assert QUESTION in kay("status", "attention", "--as", "kay").stdout
     kay("message", "reply", "--as", "kay", question_id, "Blue.")
     assert list_needs() == []
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,7 @@ from peer.tasks.merging import recovery
 from peer.tasks.replication import lost_tasks
 from peer.tasks.replication.lost_tasks import list_lost_tasks
 from peer.tasks.submission import commands, submit
+from soma_protocol.errors import UsageError
 from soma_protocol.task_messages import SharedOptions, TaskEvent, TaskState
 from tests.support import homes
 from tests.support.links import queue_forged_item
@@ -104,6 +106,25 @@ def test_new_holder_of_a_name_recovers_nothing(network: Network) -> None:
     network.reuse_name("core")
     network.run_rounds(3)
     assert recover(network, "core") == []
+
+
+@pytest.mark.parametrize("is_stolen", [False, True])
+def test_listed_record_is_dropped_once_its_key_is_stolen(network: Network, is_stolen: bool) -> None:
+    """RECOVER-2."""
+    core = network.peers["core"]
+    record = forge_record(core.address, options=SharedOptions(on=core.address))
+    message = TaskState(task=record, epoch="e" * 26, is_recalled=True)
+    queue_forged_item(network.peers["scout"], "core", message)
+    network.run_rounds(2)
+    listed = list_lost_tasks(core)
+    assert listed
+    network.rekey("scout", "compromised" if is_stolen else "retired")
+    network.run_rounds(2)
+    assert list_lost_tasks(core) == ([] if is_stolen else listed)
+    assert any("lost_tasks" in key for key in network.problem_keys("core")) != is_stolen
+    with pytest.raises(UsageError) if is_stolen else nullcontext():
+        recovery.recover_tasks(core, listed, "")
+    assert homes.has_task(core, record.id) != is_stolen
 
 
 def test_invented_task_never_runs_on_its_alleged_submitter(network: Network) -> None:

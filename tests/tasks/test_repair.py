@@ -8,7 +8,7 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.baselines import classify_failure
 from peer.tasks.progress.start import assess_start
 from peer.tasks.submission.repair import submit_repair
-from peer.views.tasks import list_task_items
+from peer.views.task_items import list_task_items
 from soma_protocol.errors import UsageError
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 

@@ -14,14 +14,15 @@ from peer.core.task_paths import RESULT_DIR, get_task_dir
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.budgets import limits
-from peer.tasks.lifecycle import reviews, updates
+from peer.tasks.lifecycle import updates
 from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.lifecycle.review_records import list_reviews
 from peer.tasks.policy import permissions
 from peer.tasks.replication import takeover
 from peer.tasks.submission import commands, submit
 from peer.tasks.submission.prepare import describe_limits
 from peer.tasks.transfer import records
-from peer.views.tasks import list_task_items
+from peer.views.task_items import list_task_items
 from peer.worker.loop import run_slot
 from soma_protocol import wire
 from soma_protocol.errors import NotFoundError
@@ -116,7 +117,7 @@ def get_summary(network: Network, task: Task) -> dict[str, Any]:
 
 def list_review_states(network: Network, task: Task, name: str = "core") -> list[str]:
     peer = network.peers[name]
-    return [review.state for review in reviews.list_reviews(peer, homes.get_task(peer, task.id))]
+    return [review.state for review in list_reviews(peer, homes.get_task(peer, task.id))]
 
 
 @pytest.mark.parametrize(
@@ -381,7 +382,7 @@ def test_result_that_fails_its_check_is_not_reviewed(shop: RepositoryPeer) -> No
     task = shop.add_task(check="sh test.sh", reviewer="core")
     shop.run_worker("echo bad > price.txt; echo written")
     assert shop.reload(task).state == "failed"
-    assert reviews.list_reviews(shop.peer, task) == []
+    assert list_reviews(shop.peer, task) == []
 
 
 @pytest.mark.integration

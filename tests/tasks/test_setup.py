@@ -20,6 +20,7 @@ def test_agent_uses_the_files_of_setup_and_the_result_leaves_them_out(shop: Repo
     """SETUP-3, SETUP-10."""
     shop.commit_files({"src/a": "", "lock": "old\n"})
     setup = "mkdir -p deps; echo right >deps/price; touch 'src/[x] *' setup.log; echo new >lock"
+    setup += "; mkdir -p .venv; touch .venv/python"
     write_config(shop.repo, setup=setup, check="test -f deps/price")
     task = shop.add_task(check="sh test.sh")
     # The first attempt fails its check, so setup runs again in the same workspace.
@@ -30,6 +31,7 @@ def test_agent_uses_the_files_of_setup_and_the_result_leaves_them_out(shop: Repo
     assert shop.list_outcomes(task) == ["check_failed", "landed"]
     assert metadata["changed"] == ["lock", "price.txt", "src/x y"]
     assert "deps/" in metadata["omitted"]
+    assert ".venv" not in metadata["omitted"]
     assert "setup.log" not in metadata["omitted"]
     assert "lock" in metadata["changed_by_setup"]
 

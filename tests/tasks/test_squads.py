@@ -13,7 +13,7 @@ from peer.agents.selection.status import ALL_PAUSED_REASON
 from peer.core.config import settings
 from peer.governance import policy
 from peer.mail.send import build_insight, send_items
-from peer.stewards.decisions import list_approval_requests
+from peer.stewards.requests import list_approval_requests
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.dispatch import assign
@@ -22,6 +22,7 @@ from peer.tasks.lifecycle.context_files import collect_context_files
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.submission import submit
 from peer.views import task_notes, tasks
+from peer.views.task_items import list_task_items
 from peer.worker.loop import recover_orphaned_tasks, run_slot
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.documents import Rule
@@ -299,7 +300,7 @@ def test_submitter_is_told_task_awaits_approval_and_only_it_is_alerted_on_denial
     assert homes.get_task(network.peers["core"], task.id).awaiting_approval
     decide_request(network, list_approval_requests(network.peers["kay"])[0]["id"], approve=False)
     network.run_rounds(3)
-    assert [len(tasks.list_task_items(network.peers[name])) for name in ("core", "scout")] == [
+    assert [len(list_task_items(network.peers[name])) for name in ("core", "scout")] == [
         1,
         0,
     ]

@@ -94,7 +94,7 @@ def use_a2a(api: Peer, text: str, on: str = "core") -> str:
 
 
 def use_telegram(api: Peer, text: str) -> str:
-    return telegram._handle_text(api.local, telegram._Input(1, 1, text))
+    return telegram._handle_text(api.local, text, "telegram:1", lambda: None)
 
 
 Interface = Callable[..., str]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import random
 import shutil
 from pathlib import Path
@@ -13,21 +14,22 @@ from peer.core.config.settings_editor import update_settings
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import MIRRORS
 from peer.git.rules import GitRules
-from peer.mail.encryption import find_encryption_key
-from peer.tasks.dispatch import assign
-from peer.tasks.merging import merge
+from peer.storage.tasks.rows import Task
+from peer.tasks.merging import merge, retention
 from peer.tasks.merging.rebase import rebase_queues
 from peer.tasks.merging.results import fetch_result
 from peer.tasks.replication import takeover
 from peer.tasks.submission import commands
+from peer.tasks.transfer import artifacts
 from peer.tasks.transfer.artifacts import unpack_all, unpack_received
 from peer.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.tasks.workspace.runner import CheckBlockedError
 from peer.tick.phases import run_tick
 from peer.tick.runner import run_monitored_tick
-from peer.views.tasks import list_task_items
+from peer.views.action_items import list_action_items
 from peer.worker.methods import reload_settings
 from soma_protocol.errors import UsageError
+from soma_protocol.messages import Attachment
 from tests.support import homes
 from tests.support.tasks.git_repositories import (
     accept_done_tasks,
@@ -76,7 +78,9 @@ def test_history_crosses_each_hop_once_and_later_messages_carry_only_new_commits
         squad.shop.commit_files({"mine": str(number)})
         tasks.append(squad.submit(f"cat mine > {number}"))
     squad.run_night(*tasks)
-    assert 2 * _HISTORY_BYTES < squad.count_uploaded_bytes() < 2.1 * _HISTORY_BYTES
+    # The submitter also sends the history to the standby, which must not trust the coordinator's.
+    assert len(squad.shop.reload(tasks[0]).standbys) == 1
+    assert 3 * _HISTORY_BYTES < squad.count_uploaded_bytes() < 3.1 * _HISTORY_BYTES
     assert merge_and_read(squad, "0") == "2"
     squad.step(squad.coordinator, squad.worker, squad.submitter)
     squad.count_uploaded_bytes()
@@ -87,16 +91,33 @@ def test_history_crosses_each_hop_once_and_later_messages_carry_only_new_commits
     assert merge_and_read(squad, "copy") == "later"
     peers = (squad.coordinator, squad.worker, squad.submitter)
     squad.step(*peers, *peers, *peers)
+    # The standby keeps only the last submission of each task, until its entry expires.
+    assert [entry.checkpoint for entry in homes.list_standby_entries(squad.worker)] == [""] * 4
+    monkeypatch.setattr(retention, "_STANDBY_DAYS", -1)
+    retention.delete_old_tasks(squad.worker)
     assert [homes.count_received_attachments(peer) for peer in peers] == [0, 0, 0]
     assert not list(squad.shop.cli.share.glob("**/blobs/*"))
 
 
-def test_large_result_reaches_a_sleeping_submitter_once(squad: RemoteSquad) -> None:
-    """XFER-2."""
+def test_large_result_reaches_a_sleeping_submitter_once(
+    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """XFER-2. A standby gets it with each task, because every checkpoint is self-contained."""
+    checkpoint_sizes: dict[str, int] = {}
+    pack_checkpoint = artifacts.pack_checkpoint
+
+    def pack_and_measure(peer: LocalPeer, task: Task, standby: str) -> tuple[Attachment, ...]:
+        files = pack_checkpoint(peer, task, standby)
+        checkpoint_sizes.update({file.sha256: file.size for file in files})
+        return files
+
+    monkeypatch.setattr(artifacts, "pack_checkpoint", pack_and_measure)
     tasks = [squad.submit(f"head -c {_HISTORY_BYTES} /dev/urandom > large")]
     tasks += [squad.submit(f"echo {number} > {number}") for number in range(2)]
     squad.run_night(*tasks)
-    assert squad.count_uploaded_bytes() < 2.1 * _HISTORY_BYTES
+    standby_bytes = sum(checkpoint_sizes.values())
+    assert standby_bytes < (len(tasks) + 0.1) * _HISTORY_BYTES
+    assert 2 * _HISTORY_BYTES < squad.count_uploaded_bytes() - standby_bytes < 2.1 * _HISTORY_BYTES
     assert merge_and_read(squad, "1") == "1"
 
 
@@ -158,7 +179,7 @@ def test_files_and_transcripts_reach_a_submitter_that_missed_the_earlier_records
     squad: RemoteSquad, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """XFER-8, TEAM-10: only the record of the finished task is sent."""
-    monkeypatch.setattr("peer.tasks.transfer.publish._may_send_to", lambda peer, _: _is_idle(peer))
+    monkeypatch.setattr("peer.tasks.transfer.publish.may_send_to", lambda peer, _: _is_idle(peer))
     (tmp_path / "notes").write_text("in euros")
     script = (
         "test -e tried || { touch tried; echo first copper; exit 1; };"
@@ -193,32 +214,31 @@ def test_shared_folder_holds_no_commits_files_or_attributes_in_plain_text(
         assert b"git bundle" not in content
 
 
-def test_task_with_a_repository_is_not_sent_without_the_recipients_key(
+def test_copied_files_are_neither_submitted_nor_passed_on_in_an_unencrypted_network(
     squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """XFER-9."""
-    monkeypatch.setattr("peer.mail.encryption.can_encrypt", lambda _: False)
-    with pytest.raises(UsageError):
-        squad.submit("true")
-    assert not list(squad.shop.cli.share.glob("**/blobs/*"))
+    """XFER-9: a coordinator may have got them across a link."""
+    squad.shop.commit_files({".peer.toml": 'copy = ["key.log"]\n'})
+    (squad.shop.repo / "key.log").write_text("copper")
+    task = squad.submit("true", send_copies=True)
+    monkeypatch.setattr(LocalPeer, "is_encrypted", False)
+    with pytest.raises(UsageError, match="not encrypted"):
+        squad.submit("false", send_copies=True)
+    with pytest.raises(UsageError, match="not encrypted"):
+        artifacts.pack_artifacts(squad.submitter, task, squad.worker.address, "assignment")
 
 
-def test_submitter_with_an_unknown_key_gets_a_reason_and_later_the_commits(
-    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    task = squad.submit("echo a > a")
-    hidden_key = find_encryption_key(squad.coordinator, squad.submitter.address)
-    with monkeypatch.context() as patch:
-        patch.setattr("peer.mail.encryption.can_encrypt", lambda key: key != hidden_key)
-        squad.run_night(task)
-    assert squad.shop.reload(task).state == "done"
-    assert "encryption" in squad.shop.cli("task", "show", "--as", "core", task.id).stdout
-    run_tick(squad.coordinator)
-    assert assign.has_unsent_messages(squad.coordinator)
-    squad.step(squad.coordinator, squad.submitter)
-    assert not assign.has_unsent_messages(squad.coordinator)
-    assert not squad.shop.reload(task).reason
-    assert merge_and_read(squad, "a") == "a"
+def test_output_of_a_failed_check_is_not_readable_in_the_shared_folder(squad: RemoteSquad) -> None:
+    config = 'check = "test ! -e a || { cat price.py key.log; false; }"\ncopy = ["key.log"]\n'
+    squad.shop.commit_files({".peer.toml": config, "price.py": "CANARY_SOURCE"})
+    (squad.shop.repo / "key.log").write_text("CANARY_COPY")
+    task = squad.submit("echo a > a", send_copies=True)
+    for peer in (squad.coordinator, squad.worker, squad.submitter) * 6:
+        squad.step(peer)
+        files = filter(Path.is_file, squad.shop.cli.share.rglob("*"))
+        assert not [file for file in files if b"CANARY_" in file.read_bytes()]
+    shown = squad.shop.cli("task", "show", "--as", "core", task.id, "--json").stdout
+    assert "CANARY_SOURCECANARY_COPY" in shown
 
 
 def _is_idle(peer: LocalPeer) -> bool:
@@ -276,6 +296,28 @@ def test_copied_files_reach_other_peers_only_on_request_and_encrypted(
     assert any(received) == send_copies
 
 
+@pytest.mark.parametrize("send_copies", [False, True])
+def test_revoke_lists_the_repository_and_copied_files_that_a_member_received(
+    squad: RemoteSquad, send_copies: bool
+) -> None:
+    squad.shop.commit_files({".peer.toml": 'copy = ["key.log"]\n'})
+    (squad.shop.repo / "key.log").write_text("copper")
+    squad.run_night(squad.submit("echo 1 > size", send_copies=send_copies))
+    # The submitter knows of the worker only through the coordinator.
+    for name in ("librarian", "scout"):
+        report = json.loads(squad.shop.cli("member", "revoke", name, "--json").stdout)
+        files = report["received"]["repositories"][str(squad.shop.repo)]
+        assert files == (["key.log"] if send_copies else [])
+        assert "core" not in report["unconfirmed"], "it shares the steward's home"
+        assert name not in report["unconfirmed"]
+    squad.step(squad.submitter)
+    repeated = json.loads(squad.shop.cli("member", "revoke", "scout", "--json").stdout)
+    assert repeated["received"] == report["received"]
+    assert "core" not in repeated["unconfirmed"]
+    text = squad.shop.cli("member", "revoke", "scout").stdout
+    assert ("key.log" in text) == send_copies
+
+
 def test_check_during_a_merge_gives_another_peers_code_no_copied_files(squad: RemoteSquad) -> None:
     """XFER-8: the check fails wherever the task's file meets the secret."""
     check = "! { test -e size && test -e key.log; }"
@@ -310,8 +352,10 @@ def test_task_fails_if_its_worker_ignores_a_git_filter(
     squad.run_night(task, state="failed")
     assert unpack_received(squad.submitter, task).code.saved is None
     for peer in (squad.worker, squad.coordinator, squad.submitter):
-        [mirror] = Path(peer.folder or "", MIRRORS).glob("*.git")
-        assert (b"plain text\n" in read_objects(mirror)) == (peer is squad.worker)
+        mirrors = Path(peer.folder or "", MIRRORS).glob("*.git")
+        leaks = sorted(b"plain text\n" in read_objects(mirror) for mirror in mirrors)
+        # The worker has a second mirror as the standby.
+        assert leaks == ([False, True] if peer is squad.worker else [False])
 
 
 def test_each_submitter_and_repository_gets_a_separate_mirror_on_the_coordinator(
@@ -410,7 +454,7 @@ def test_submitter_is_told_that_its_coordinator_cannot_run_the_baseline(
     monkeypatch.setattr("peer.tasks.workspace.checks.run_checks", refuse_check)
     task = squad.submit("true", check="true")
     squad.step(squad.coordinator, squad.submitter)
-    [item] = list_task_items(squad.submitter)
+    [item] = [item for item in list_action_items(squad.submitter) if item.kind == "stalled"]
     assert "no sandbox" in item.text
     with Peer.open(home=str(squad.shop.cli.home), name="core") as peer:
         assert peer.wait_for_start([task.id], 0).stage == "blocked"

@@ -14,6 +14,7 @@ from peer.tasks.merging.errors import MergeError
 from peer.tasks.merging.merge import merge_tasks
 from peer.tasks.merging.rebase import rebase_queues
 from peer.tasks.merging.results import fetch_result
+from peer.tasks.pull_requests.publish import publish_tasks
 from peer.tasks.submission.plan_file import read_plan
 from peer.tasks.submission.prepare import prepare_tasks
 from peer.tasks.submission.submit import submit_tasks
@@ -157,7 +158,7 @@ def test_merge_changes_only_files_while_the_work_is_uncommitted(
     for diff in (read_task_diff(shop.peer, task), read_unmerged_diff(shop.peer, [task])):
         assert {file.path: file.added for file in diff.files} == {"agent.txt": 1, "draft.txt": 1}
     with pytest.raises(MergeError):
-        merge_tasks(shop.peer, [], pull_request=True)
+        publish_tasks(shop.peer, [])
     with pytest.raises(UsageError):
         fetch_result(shop.peer, task.id, None, None)
     outcome = merge_tasks(shop.peer, [])

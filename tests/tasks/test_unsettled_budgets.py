@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,7 @@ from peer.tasks.replication import takeover
 from peer.tasks.submission import commands
 from peer.worker.agent_run import check_budget
 from peer.worker.loop import run_slot
+from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Budget
 from tests.support import homes
 from tests.support.network import DAY_MS
@@ -22,22 +24,27 @@ from tests.support.tasks.network import submit_plan_file
 from tests.support.tasks.squad import STANDBYS, WORKERS, Squad
 
 TOTAL = 8_000_000
+SQUAD = 'squad = "dev"'
 
 pytestmark = pytest.mark.integration  # Loading a plan runs git.
 any_budget = pytest.mark.parametrize("kind", ["task", "plan", "charter"])
 
 
 class Night(Squad):
-    """One task with one kind of budget, whose agents spend all that they may and never finish."""
+    """Work with one kind of budget, whose agents spend all that they may and never finish."""
 
-    def __init__(self, kind: str, folder: Path) -> None:
+    def __init__(self, kind: str, folder: Path, targets: Sequence[str] = (SQUAD,)) -> None:
         charter = Budget(resource="money", amount=TOTAL, window_ms=DAY_MS)
         super().__init__((charter,) if kind == "charter" else ())
         self.cost = 0
         if kind == "plan":
             path = folder / "plan.toml"
-            path.write_text('squad = "dev"\nbudget = 8\n[[task]]\nname = "a"\ntext = "paint"\n')
-            [self.task] = submit_plan_file(self["core"], str(path))
+            entries = (
+                f'[[task]]\nname = "t{index}"\ntext = "paint"\n{target}\n'
+                for index, target in enumerate(targets)
+            )
+            path.write_text("budget = 8\n" + "".join(entries))
+            self.task = submit_plan_file(self["core"], str(path))[0]
         else:
             self.task = self.submit("paint", budget=TOTAL if kind == "task" else 0)
         self.tick(*WORKERS, minutes=2)
@@ -123,3 +130,29 @@ def test_held_task_is_stalled_until_a_raise_or_a_report(tmp_path: Path, kind: st
     assert night.cost == 5_000_000
     night.spend("core", *WORKERS)
     assert night.cost == 9_000_000
+
+
+def test_move_from_one_worker_does_not_duplicate_a_plans_budget(tmp_path: Path) -> None:
+    """FAILOVER-6."""
+    night = Night("plan", tmp_path, ['on = "scout"', 'on = "first"'])
+    takeover.move_tasks(night["core"], "scout", "second")
+    night.spend("core", *WORKERS)
+    assert night.cost == TOTAL
+
+
+def test_new_term_for_one_task_does_not_duplicate_the_standbys_parts(tmp_path: Path) -> None:
+    """FAILOVER-6: the ranks return their parts, so they must not keep a task of the plan."""
+    night = Night("plan", tmp_path, [SQUAD, SQUAD])
+    core = night["core"]
+    night.tick("core")
+    with core.home.transaction():
+        takeover.hand_over(core, [night.get(night.task)], night["second"].address)
+    night.spend("core", *WORKERS)
+    assert night.cost == TOTAL
+
+
+def test_plan_that_shares_its_budget_with_a_local_task_cannot_leave(tmp_path: Path) -> None:
+    night = Night("plan", tmp_path, ['on = "scout"', ""])
+    with pytest.raises(UsageError):
+        takeover.move_tasks(night["core"], "scout", "second")
+    assert takeover.move_tasks(night["core"], "scout", "core")

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from peer.core.config.settings_editor import update_settings
 from peer.core.local_peer import LocalPeer
+from peer.knowledge.curation.activity import describe_activity
 from peer.mail.replies import retract_item
 from peer.mail.send import build_insight, send_items
 from peer.tick.phases import run_tick
+from peer.worker.tool_insights import TaskInsights
 from tests.support.tasks.git_repositories import (
     FINISH,
     RepositoryPeer,
@@ -32,7 +35,9 @@ def share(peer: LocalPeer, flag: str, **scope: Any) -> str:
     return send_items(peer, ["all"], [body]).ids[0]
 
 
-def test_local_task_gets_the_relevant_insights_of_its_repository(shop: RepositoryPeer) -> None:
+def test_local_task_gets_the_insights_of_its_repository_whatever_its_words(
+    shop: RepositoryPeer,
+) -> None:
     """INJECT-1."""
     share(shop.peer, "HERE", repository=run_git(shop.repo, "rev-parse", "HEAD"))
     share(shop.peer, "ELSEWHERE", repository="example.org/team/firmware")
@@ -43,8 +48,20 @@ def test_local_task_gets_the_relevant_insights_of_its_repository(shop: Repositor
     shop.add_task(TASK)
     shop.run_until_idle(FINISH)
     prompts = shop.list_prompts()
-    assert ["needs HERE" in prompt for prompt in prompts] == [True, False, False, False]
+    assert ["needs HERE" in prompt for prompt in prompts] == [True, True, False, False]
     assert not any("ELSEWHERE" in prompt for prompt in prompts)
+
+
+def test_private_task_is_warned_of_a_renamed_file_and_reports_no_use(shop: RepositoryPeer) -> None:
+    """CURATE-1, USE-1."""
+    insight_id = share(shop.peer, "price.txt", repository=run_git(shop.repo, "rev-parse", "HEAD"))
+    run_git(shop.repo, "mv", "price.txt", "cost.txt")
+    run_git(shop.repo, "commit", "-m", "rename")
+    shop.add_task(TASK, private=True)
+    shop.run_until_idle(FINISH)
+    assert "cost.txt" in shop.list_prompts()[0]
+    [use] = describe_activity(shop.peer, [insight_id])[insight_id].uses
+    assert (use.is_stale, use.is_private) == (True, True)
 
 
 def test_remote_worker_adds_only_insights_that_the_readers_of_the_result_may_see(
@@ -67,3 +84,14 @@ def test_remote_worker_adds_only_insights_that_the_readers_of_the_result_may_see
     prompt = squad.shop.prompts.read_text()
     assert "needs HERE" in prompt
     assert not any(flag in prompt for flag in ("ELSEWHERE", "PRIVATE", "DIRECT", "RETRACTED"))
+
+
+def test_tool_call_does_not_repeat_a_rule_that_the_task_was_given(shop: RepositoryPeer) -> None:
+    """IMPORT-6: personal rules are in the prompt, but not in the checkout."""
+    rule, lesson = "Never edit price.txt by hand.", "The amounts in price.txt are cents."
+    send_items(shop.peer, ["all"], [build_insight(text, (), 0.5) for text in (rule, lesson)])
+    attempt = Mock(peer=shop.peer, task=shop.add_task(TASK), workdir=str(shop.repo))
+    attempt.equipment.rules = [Mock(text=rule)]
+    context = TaskInsights(attempt).answer_hook({"tool_input": {"file_path": "price.txt"}})
+    assert lesson in context
+    assert rule not in context

@@ -82,7 +82,7 @@ def compute_own_part(peer: LocalPeer, pool: Pool) -> Fraction:
     state = peer.home.state
     if first.address == peer.address:
         quarters += QUARTERS * len(standbys)
-    elif any(Rank(peer.address, epoch) in standbys for epoch in (state.epoch, state.task_epoch)):
+    elif Rank(peer.address, state.epoch) in standbys:
         quarters += QUARTERS - sum(account.given for account in accounts)
     return Fraction(quarters, 2 * QUARTERS * len(standbys))
 

@@ -8,7 +8,7 @@ A coordinator cannot see the charter of a task's submitter. It spends from an *a
 which the submitter has reserved there; see `allowances`.
 
 Each attempt gets a *portion* of the budgets; see `portions`.
-The tasks that autonomy starts also spend from its daily budget; see `daily`.
+The tasks of autonomy and of watched issues also spend from a daily budget; see `daily`.
 The budgets of the whole cluster are not divided into portions; see `cluster`.
 """
 
@@ -18,7 +18,6 @@ from collections.abc import Iterator, Sequence
 from fractions import Fraction
 from math import ceil
 
-from peer.core.autonomy import get_daily_budget
 from peer.core.local_peer import LocalPeer
 from peer.core.notification_scan import awaits_chat_answer
 from peer.core.text import format_usd
@@ -235,7 +234,7 @@ def list_spending_tasks(peer: LocalPeer, coordinator: str, since_ms: int = 0) ->
         and (is_recent or task.pending_action != "cancel")
         and (
             task.state not in SETTLED_STATES
-            or awaits_chat_answer(peer, task.state, task.origin.delegates)
+            or awaits_chat_answer(peer, task.state, task.origin.notifiers)
             or any(can_restart(task, command.action) for command in task.pending_commands)
         )
     ]
@@ -296,8 +295,8 @@ def _list_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
         root = ancestry[-1]
         is_covered = root.is_own and any(other.runs_here for other in ancestry)
         yield from list_charter_budgets(peer, root.allowance_holder if is_covered else "")
-    if task.is_autonomous:
-        yield from _list_autonomy_budgets(peer, task)
+    if task.uses_daily_budget:
+        yield from _list_daily_budgets(peer, task)
     for ancestor in ancestry:
         local_limits = _list_local_limits(peer, ancestor)
         yield from local_limits
@@ -314,8 +313,8 @@ def _list_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
         yield from _list_allowance_budgets(peer, ancestry[-1], allowance)
 
 
-def _list_autonomy_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
-    """Yield the portion of an autonomous task's local attempt, or the limits for a new attempt."""
+def _list_daily_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
+    """Yield a local attempt's portion of a daily budget, or the limits for a new attempt."""
     cost = sum_portion_usage(peer, task)[_MONEY]
     local_limit = peer.home.allowances.get_local_limit(task.row_id)[_MONEY]
     if task.state == "running" and task.runs_here and local_limit:
@@ -323,7 +322,7 @@ def _list_autonomy_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
         yield Budget("money", local_limit - cost, reason, refills=True, retry_ms=0)
         return
     # Without this limit, a task that never ends would take the budget of every following day.
-    limit = get_daily_budget(peer)
+    limit = daily.get_limit(peer, task)
     reason = f"the task has cost a whole day's budget ({format_dollars(limit)})"
     yield Budget("money", limit - cost, reason, refills=False)
     if task.origin.is_reply:  # Its author could talk the agent into working all day.
@@ -331,17 +330,18 @@ def _list_autonomy_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
         reason = f"an answer or a vote may cost at most {format_dollars(portion)}"
         yield Budget("money", portion - cost, reason, refills=False)
     spending = daily.compute_spending(peer, excluded=task)
-    is_for_goal = not task.origin.is_reply
+    repository = daily.get_paying_repository(task)
+    is_for_goal = not (task.origin.is_reply or repository)
     is_only_reserved = daily.compute_available(
-        peer, spending._replace(reserved=0), is_for_goal=is_for_goal
+        peer, spending._replace(reserved=0), task, is_for_goal=is_for_goal
     )
     yield Budget(
         "money",
-        daily.compute_available(peer, spending, is_for_goal=is_for_goal),
-        "the daily budget of autonomy is spent or reserved",
+        daily.compute_available(peer, spending, task, is_for_goal=is_for_goal),
+        f"the daily budget of {repository or 'autonomy'} is spent or reserved",
         reason_code="daily_budget",
         refills=True,
-        share=daily.get_usual_portion(peer),
+        share=daily.get_usual_portion(peer, task),
         reserved=spending.reserved,
         retry_ms=_RESERVED_RETRY_MS if is_only_reserved else HOUR_MS,
     )
@@ -354,7 +354,7 @@ def _describe_task_budget(task: Task, amount: str) -> str:
 def _list_local_limits(peer: LocalPeer, task: Task) -> list[Budget]:
     """Return the state of the portion that a coordinator gave to the local attempt."""
     amounts = peer.home.allowances.get_local_limit(task.row_id)
-    if not any(amounts) or task.is_autonomous or not (task.is_replica or task.runs_here):
+    if not any(amounts) or task.uses_daily_budget or not (task.is_replica or task.runs_here):
         return []
     labels = (f"{amounts[0]} tokens", format_dollars(amounts[_MONEY]))
     usage = peer.home.tasks.sum_local_usage(task)

@@ -56,7 +56,7 @@ def list_portions(peer: LocalPeer) -> Iterator[Portion]:
 
 def sum_portion_usage(peer: LocalPeer, task: Task) -> Amounts:
     """Return the usage that counts against a task's local portion."""
-    if not task.is_autonomous:
+    if not task.uses_daily_budget:
         return peer.home.tasks.sum_local_usage(task)
     runs = peer.home.tasks.list_runs(task)  # Its subtasks get separate portions.
     return sum(run.tokens for run in runs), sum(run.micro_usd for run in runs)

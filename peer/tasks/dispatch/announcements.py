@@ -5,7 +5,7 @@ enters an inbox or the knowledge graph, and is not forwarded over a link. The su
 task from its submission, and so does the worker that runs it, because the submitter may be asleep.
 `peer.tasks.dispatch.team_work` is the readers' side.
 
-Anyone who can read the shared folder can read a heartbeat, so only a task's first line and labels
+Every member, including a guest, can read a heartbeat, so only a task's first line and labels
 are disclosed (ANN-1).
 """
 

@@ -11,17 +11,23 @@ The worker's side is in `assignee`, and the submitter's in `submissions` and `re
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from peer.agents.selection.status import list_engine_programs
 from peer.core.caller import get_agent_name
 from peer.core.clock import read_clock
+from peer.core.departure import DEPARTURE_REASON
 from peer.core.labels import DIMENSIONS, accepts_labels, select_dimension
 from peer.core.local_peer import LocalPeer
 from peer.core.validation import validate_topics
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import evaluate_policy
-from peer.governance.squads import list_squad_members
+from peer.governance.squads import (
+    is_pool_worker,
+    list_squad_pools,
+    list_squad_workers,
+    list_squads_of,
+)
 from peer.health.liveness import evaluate_liveness
 from peer.mail.recipients import resolve_recipient
 from peer.storage.neighbours import Neighbour
@@ -36,28 +42,21 @@ from peer.tasks.budgets.limits import (
 )
 from peer.tasks.budgets.portions import reserve_portion, set_local_portion
 from peer.tasks.dispatch import assignee, engine_offers
+from peer.tasks.dispatch.capacity import get_local_capacity
 from peer.tasks.lifecycle import faults, kept_work, leases, merge_state, offers, reviews, updates
 from peer.tasks.lifecycle.leases import get_advertised_capacity
 from peer.tasks.lifecycle.methods import list_methods, uses_agent
-from peer.tasks.policy import permissions
+from peer.tasks.policy.provenance import list_involved_peers
 from peer.tasks.policy.succession import find_acting_coordinator
-from peer.tasks.policy.workers import (
-    accepts_tasks,
-    describe_non_worker,
-)
-from peer.tasks.tool_servers.offers import select_equipped_members
+from peer.tasks.policy.workers import accepts_tasks, describe_non_worker, may_use_pool
+from peer.tasks.tool_servers.offers import list_needed_keys, select_equipped_members
 from peer.tasks.transfer import borrowing, checkpoints, publish, settlement, submissions
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.page import ALL
 from soma_protocol.peer_documents import Capacity
 from soma_protocol.task_messages import TaskSubmission
-from soma_protocol.tasks import (
-    BUILTIN_METHODS,
-    LOCAL_ONLY_METHODS,
-    ReasonCode,
-    is_method_name,
-)
+from soma_protocol.tasks import BUILTIN_METHODS, LOCAL_ONLY_METHODS, ReasonCode, is_method_name
 from soma_registry.batch import get_batching
 
 # The rest of a message is for the task's notes, its context and its result.
@@ -78,6 +77,7 @@ def select_coordinator(peer: LocalPeer, options: TaskOptions) -> str:
     else:
         address = peer.full_address(options.on) if options.on else ""
     is_usable = address not in ("", peer.address) and accepts_tasks(peer, address)
+    is_usable = is_usable and not is_pool_worker(address)
     is_usable = is_usable and engine_offers.can_coordinate(peer, address, options)
     return address if is_usable and can_assign_to(peer, address) else ""
 
@@ -107,18 +107,21 @@ def validate_remote_task(
         raise UsageError(f"method {method} can only run locally; remove --on and --squad")
     if len(canonical.encode([text + options.check])) > _MAX_TEXT_BYTES:
         raise UsageError("the task text is too long to send; put it in a file and use --attach")
-    candidates = [options.on] if options.on else list_squad_members(peer, options.squad)
-    if not candidates:
+    candidates = [options.on] if options.on else list_squad_workers(peer, options.squad)
+    if not (candidates or list_squad_pools(peer, options.squad)):
         raise NotFoundError(
             f"squad {options.squad} has no members; ask a steward to run `peer squad add "
             f"{options.squad} NAME`"
         )
     is_pinned = options.on and options.squad
-    if is_pinned and peer.short_name(options.on) not in list_squad_members(peer, options.squad):
+    if is_pinned and peer.short_name(options.on) not in list_squad_workers(peer, options.squad):
         raise UsageError(
             f"{options.on} is not in squad {options.squad}; name a member, or remove the squad"
         )
     _check_candidates(peer, candidates)
+    may_grow = not options.on and list_squad_pools(peer, options.squad)
+    if not (may_grow or any(accepts_tasks(peer, name) for name in candidates)):
+        raise HumanNeededError(describe_non_worker(candidates[0]))
     engine_offers.validate_remote_engine(peer, options)
     neighbours = peer.home.neighbours.all()
     known_methods = set(list_methods(peer))
@@ -137,17 +140,15 @@ def validate_remote_task(
 
 
 def _check_candidates(peer: LocalPeer, candidates: Sequence[str]) -> None:
-    """Raise HumanNeededError unless all of these peers may be sent tasks, and one takes them."""
+    """Raise HumanNeededError unless all of these peers may be sent tasks."""
     by_user = not get_agent_name(peer.caller)
     for name in candidates:
         if peer.full_address(name) != peer.address:
             decision = evaluate_policy(
-                peer, [TaskSubmission.kind], _resolve_worker(peer, name), by_user=by_user
+                peer, TaskSubmission.kind, _resolve_worker(peer, name), by_user=by_user
             )
             if decision.verdict in ("approve", "forbidden"):
                 raise HumanNeededError(f"{decision.rule}; only a steward can change that")
-    if not any(accepts_tasks(peer, name) for name in candidates):
-        raise HumanNeededError(describe_non_worker(candidates[0]))
 
 
 def _resolve_worker(peer: LocalPeer, name: str) -> str:
@@ -185,9 +186,7 @@ def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
         reviews.advance_reviews(peer)
         settled = settlement.answer_requests(peer)
     _explain_waits(peer)
-    for pending in _list_pending_tasks(peer):
-        if select_assignee(peer, pending) is None:
-            continue
+    for pending in _iter_assignable_tasks(peer):
         # Choose again under the write lock, because other processes fill the same slots.
         with peer.home.transaction():
             task = peer.home.tasks.get_by_row_id(pending.row_id)
@@ -244,11 +243,18 @@ def is_eligible_worker(peer: LocalPeer, task: Task, address: str) -> bool:
         return False
     if options.on:
         return peer.full_address(options.on) == address
+    if is_pool_worker(name) and (not may_use_pool(peer, options) or list_needed_keys(peer, task)):
+        return False
     return (
-        name in list_squad_members(peer, options.squad)
+        "@" not in name
+        and options.squad in list_squads_of(peer, address)
         and accepts_tasks(peer, name, task.submitter)
         and (address != task.submitter or options.on_submitter)
     )
+
+
+def _waits_for_budget(task: Task) -> bool:
+    return is_held(task) or (task.origin.is_from_issue and task.reason_code == "daily_budget")
 
 
 def _explain_waits(peer: LocalPeer) -> None:
@@ -257,11 +263,12 @@ def _explain_waits(peer: LocalPeer) -> None:
         reason = engine_offers.describe_missing_engine(peer, task.options, task.submitter)
         code: ReasonCode = "engine_missing" if reason else ""
         has_budget = task.options.budget or task.options.plan_budget or task.cause
-        if not reason and has_budget and uses_agent(peer, task.method):
+        is_for_issue = task.uses_daily_budget and task.origin.is_from_issue
+        if not reason and (has_budget or is_for_issue) and uses_agent(peer, task.method):
             budget = find_exhausted_budget(peer, task)
-            if budget and is_held(task._replace(reason_code=budget.reason_code)):
+            if budget and _waits_for_budget(task._replace(reason_code=budget.reason_code)):
                 reason, code = budget.exhausted_reason, budget.reason_code
-        was_explained = task.reason_code == "engine_missing" or is_held(task)
+        was_explained = task.reason_code == "engine_missing" or _waits_for_budget(task)
         if (reason, code) != (task.reason, task.reason_code) and (reason or was_explained):
             with peer.home.transaction():
                 if peer.home.tasks.get_by_row_id(task.row_id) == task:
@@ -282,7 +289,33 @@ def sync_tasks(peer: LocalPeer, tasks: Sequence[Task], *, in_background: bool = 
 
 def has_dispatchable_task(peer: LocalPeer) -> bool:
     """Return whether any pending remote task could be assigned now."""
-    return any(select_assignee(peer, task) is not None for task in _list_pending_tasks(peer))
+    return any(_iter_assignable_tasks(peer))
+
+
+def _iter_assignable_tasks(peer: LocalPeer) -> Iterator[Task]:
+    """Yield each pending task that has a worker when its turn comes.
+
+    Once no member is free for a new task, the members are not examined again for other tasks with
+    the same requirements. A long queue would otherwise cost its length times the squad's size.
+    """
+    unmet: list[tuple[object, ...]] = []
+    for task in _list_pending_tasks(peer):
+        requirements = _get_requirements(task)
+        if requirements in unmet:
+            continue
+        with peer.home.db.pin_data_version():
+            has_worker = select_assignee(peer, task) is not None
+            if requirements and not (has_worker or _find_available_members(peer, task)):
+                unmet.append(requirements)
+        if has_worker:
+            yield task
+
+
+def _get_requirements(task: Task) -> tuple[object, ...]:
+    """Return all that decides which members can run a squad's task, or () if it has a history."""
+    if task.attempt or task.term > 1 or task.options.on:
+        return ()
+    return task.method, task.options, task.origin, task.submitter, task.code, task.cause
 
 
 def has_unsent_messages(peer: LocalPeer) -> bool:
@@ -306,9 +339,7 @@ def can_assign_to(peer: LocalPeer, to: str) -> bool:
     verdict = (
         "allowed"
         if to == peer.name
-        else evaluate_policy(
-            peer, [TaskSubmission.kind], peer.full_address(to), by_user=True
-        ).verdict
+        else evaluate_policy(peer, TaskSubmission.kind, peer.full_address(to), by_user=True).verdict
     )
     is_member = "@" in peer.short_name(to) or get_authorization(peer).admits(peer.full_address(to))
     return is_member and verdict in ("allowed", "notice")
@@ -363,13 +394,15 @@ def _find_available_members(peer: LocalPeer, task: Task) -> dict[str, int]:
     ]
     available = {}
     capable_names = set()
-    for name in list_squad_members(peer, options.squad):
+    for name in list_squad_workers(peer, options.squad):
         neighbour = neighbours.get(name)
         is_alive = neighbour is None or _is_alive(peer, neighbour)
         is_alive = is_alive and not leases.is_presumed_silent(peer, name)
         if not is_alive or not is_eligible_worker(peer, task, peer.full_address(name)):
             continue
-        if _has_fault(peer, name):
+        # A hand-back arrives before the heartbeat that announces the departure.
+        is_leaving = is_pool_worker(name) and task.reason == f"{name} {DEPARTURE_REASON}"
+        if is_leaving or _has_fault(peer, name):
             continue
         if not engine_offers.offers_engine(peer, name, options, task.submitter):
             continue
@@ -460,8 +493,8 @@ def _count_free_slots(
     tasks = peer.home.tasks
     labels = task.options.labels
     capacity = (
-        assignee.get_local_capacity(
-            peer, is_own_task=not permissions.list_involved_peers(peer, task)
+        get_local_capacity(
+            peer, is_own_task=not (task.origin.forge or list_involved_peers(peer, task))
         )
         if name == peer.name
         else get_advertised_capacity(neighbour)
@@ -471,12 +504,11 @@ def _count_free_slots(
     if name == peer.name:
         charter = list_charter_budgets(peer) if uses_agent(peer, task.method) else ()
         return capacity.free_slots if all(budget.remaining > 0 for budget in charter) else 0
+    if neighbour is not None and neighbour.is_work_unknown:
+        return 0
     held_ids = [lease_id.partition(":")[0] for lease_id in capacity.leases]
-    advertised_leases = sum(
-        tasks.exists(task_id) and not tasks.get(task_id).coordinator for task_id in held_ids
-    )
-    assignees = [assigned.assignee for assigned in leases.list_assigned_tasks(peer)]
-    return capacity.free_slots + advertised_leases - assignees.count(peer.full_address(name))
+    advertised_leases = sum(map(tasks.is_coordinated_here, held_ids))
+    return capacity.free_slots + advertised_leases - tasks.count_assigned(peer.full_address(name))
 
 
 def _assign_locally(peer: LocalPeer, task: Task) -> None:
@@ -513,6 +545,8 @@ def assign_task(peer: LocalPeer, task: Task, worker: str) -> bool:
     if uses_agent(peer, task.method):
         portion = compute_portion(peer, task)
         reserve_portion(peer, task, worker, task.attempt, portion)
-    store.start_run(task, worker, "", leases.find_epoch(peer, worker), now_ms)
+    run_id = store.start_run(task, worker, "", leases.find_epoch(peer, worker), now_ms)
+    if is_pool_worker(worker):
+        peer.home.spending.mark_pool_run(run_id)
     peer.home.task_sync.subscribe(task.row_id, worker)
     return True

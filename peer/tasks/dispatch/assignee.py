@@ -8,35 +8,30 @@ the replica then waits for the coordinator's next record.
 from __future__ import annotations
 
 from peer.agents.selection.model_offers import list_model_offers
-from peer.agents.selection.ranking import list_offered_engines
 from peer.core.departure import DEPARTURE_REASON, is_departing
 from peer.core.local_peer import LocalPeer
-from peer.core.validation import validate_topics
-from peer.governance.answering import has_answering_agent
 from peer.governance.authorization import get_authorization
+from peer.governance.squads import is_pool_worker
 from peer.storage import state_keys
 from peer.storage.tasks.rows import LOCAL_WORKERS, UNASSIGNED, ResultMetadata, Task
 from peer.tasks.budgets.portions import has_local_portion, set_local_portion
 from peer.tasks.dispatch.announcements import tally_results
+from peer.tasks.dispatch.capacity import get_local_capacity
 from peer.tasks.lifecycle import faults, kept_work, transitions
 from peer.tasks.lifecycle.leases import MIN_OFFLINE_WORK_MS, is_lost_epoch
-from peer.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.tasks.lifecycle.updates import flush_outbox, report_to_coordinator, send_update
 from peer.tasks.policy import permissions, stolen_keys
-from peer.tasks.policy.workers import (
-    accepts_tasks,
-    describe_non_worker,
-    get_worker_setting,
-)
-from peer.tasks.tool_servers.offers import list_needed_keys, list_offered_keys
+from peer.tasks.policy.provenance import is_approved
+from peer.tasks.policy.workers import accepts_tasks, describe_non_worker, get_worker_setting
+from peer.tasks.tool_servers.offers import NO_SERVERS_IN_POOLS, POOL_REMEDY, list_needed_keys
 from peer.tasks.workspace import network_access
-from soma_protocol import canonical, limits, wire
+from soma_protocol import canonical, wire
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.peer_documents import Capacity
 from soma_protocol.records import replace
 from soma_protocol.task_messages import Assignment, TaskEvent, TaskRecord
 from soma_protocol.task_records import RepositoryConfig
-from soma_protocol.tasks import BUILTIN_METHODS, SHELL, WORK_VERSION, ReasonCode
+from soma_protocol.tasks import WORK_VERSION, ReasonCode
 
 
 def start_assignment(
@@ -79,6 +74,8 @@ def start_assignment(
         transitions.end_assignment(peer, task, "decline", describe_non_worker(peer.name))
         return None
     try:
+        if is_pool_worker(peer.name) and list_needed_keys(peer, task):
+            raise HumanNeededError(NO_SERVERS_IN_POOLS, POOL_REMEDY)
         if rule := permissions.admit_foreign_task(peer, task):
             home.tasks.update(task.row_id, state="waiting", awaiting_approval=True)
             report_to_coordinator(peer, task, "hold", f"waiting for a steward's approval: {rule}")
@@ -166,6 +163,14 @@ def holds_attempt(peer: LocalPeer, task: Task) -> bool:
     return task.is_replica and (task.runs_here or is_claimed)
 
 
+def stop_assignment(peer: LocalPeer, task: Task, reason: str) -> None:
+    """Have the local attempt end and report any work that it has done, in a transaction."""
+    if task.state == "running" and task.runs_here:
+        peer.home.tasks.update(task.row_id, reason=reason, reason_code="taking_back")
+    else:
+        transitions.end_assignment(peer, task, "decline", reason)
+
+
 def report_stopped_attempt(peer: LocalPeer, task: Task) -> None:
     """Report the usage of a local attempt that its coordinator has ended, in a transaction.
 
@@ -182,7 +187,7 @@ def report_start(peer: LocalPeer, task: Task) -> None:
         return
     merge_queue = peer.home.merge_queues.find(task.code.queue)
     config = merge_queue.state.config if merge_queue else RepositoryConfig()
-    if config.hosts or config.ports or config.tools or permissions.is_approved(peer, task):
+    if config.hosts or config.ports or config.tools or is_approved(peer, task):
         code: ReasonCode = "start_unconfirmed" if list_needed_keys(peer, task) else ""
         with peer.home.transaction():
             report_to_coordinator(peer, task, "start", "", code)
@@ -284,40 +289,3 @@ def _hand_back_unstarted(peer: LocalPeer, fault: str) -> None:
                 transitions.release_task(peer, task, reason, reason_code="machine_fault")
             else:
                 store.set_assignee(task, UNASSIGNED)
-
-
-def get_local_capacity(peer: LocalPeer, *, is_own_task: bool = False) -> Capacity:
-    """Return what the local peer tells others about its ability to run tasks.
-
-    That is the number of free workers, its methods, labels and engines, and its leases (the tasks
-    that other peers have assigned to it).
-
-    Args:
-        peer: The local peer.
-        is_own_task: Whether to count the engines that run only the user's own tasks.
-    """
-    tasks = peer.home.tasks
-    work = peer.settings.work
-    engines = list_offered_engines(peer, is_own_task=is_own_task)
-    methods = [
-        method
-        for method in list_methods(peer)
-        if method not in BUILTIN_METHODS
-        and (method != SHELL or work.shell == "yes")
-        and (engines or not uses_agent(peer, method))
-    ]
-    lease_ids = [task.lease_id for task in tasks.list_foreign(peer.address) if task.is_replica]
-    slots = 0 if is_departing(peer.folder) else work.slots
-    fault = faults.get_fault(peer)
-    return Capacity(
-        fault=fault or None,
-        free_slots=0 if fault else max(slots - tasks.count_local_active(), 0),
-        methods=tuple(methods[: limits.held_tasks_max]),
-        labels=validate_topics(work.labels.split()),
-        leases=tuple(lease_ids[: limits.held_tasks_max]),
-        version=WORK_VERSION,
-        revision=peer.home.state.get(state_keys.WORK_REVISION) or None,
-        answers_questions=has_answering_agent(peer) or None,
-        engines=tuple(engines[: limits.engines_max]) or None,
-        tools=tuple(list_offered_keys(peer, peer.name)[: limits.held_tasks_max]) or None,
-    )

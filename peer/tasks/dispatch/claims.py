@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from peer.core.caller import get_agent_name, require_user
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.validation import validate_text
@@ -24,9 +25,8 @@ from peer.storage.tasks.rows import Task, TaskAttempt
 from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle import transitions, updates
 from peer.tasks.policy import permissions
-from peer.tasks.policy.workers import (
-    accepts_tasks,
-)
+from peer.tasks.policy.provenance import is_approved
+from peer.tasks.policy.workers import accepts_tasks
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.messages import ItemHead, Note, build_item
@@ -47,9 +47,11 @@ def claim_task(peer: LocalPeer, prefix: str = "") -> Task:
     Raises:
         UsageError: The task is running elsewhere, is held by another session, has finished or
             needs a steward's approval.
+        HumanNeededError: The caller is an agent, and the task has text from a forge or is one
+            that only the user may restart.
     """
     tasks = peer.home.tasks
-    task = tasks.get(prefix) if prefix else _find_most_urgent(peer)
+    task = tasks.get(prefix) if prefix else find_most_urgent(peer)
     permissions.check_can_modify(peer, task)
     if not _can_claim(peer, task):
         raise UsageError(
@@ -58,6 +60,12 @@ def claim_task(peer: LocalPeer, prefix: str = "") -> Task:
         )
     with peer.home.transaction():
         task = tasks.get_by_row_id(task.row_id)
+        if task.origin.forge:  # A session has no sandbox, and all of its user's files and tools.
+            require_user(peer.caller, "claim a task with text from a forge")
+        if task.state in ("failed", "cancelled") and get_agent_name(peer.caller):
+            from peer.tasks.dispatch import steering  # noqa: PLC0415 - ticks load this module
+
+            steering.check_agent_may_steer(peer, task)  # A worker runs an abandoned task.
         _record_claim(peer, task)
         if (task.state, task.assignee) == ("running", peer.address):
             return task
@@ -75,12 +83,18 @@ def _can_claim(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task may be claimed; an agent task's rules apply, whatever its method."""
     parties = filter(None, (task.submitter, task.coordinator))
     is_within_squad = all(permissions.list_shared_squads(peer, address) for address in parties)
-    return is_within_squad or permissions.is_approved(peer, task)
+    return is_within_squad or is_approved(peer, task)
 
 
-def _find_most_urgent(peer: LocalPeer) -> Task:
+def find_most_urgent(
+    peer: LocalPeer, is_visible: Callable[[Task], bool] = lambda task: True
+) -> Task:
+    """Return the most urgent visible task that the caller may claim, or raise NotFoundError."""
     candidates = [
-        task for task in peer.home.tasks.list_by_state(("open",)) if _can_claim(peer, task)
+        task
+        for task in peer.home.tasks.list_by_state(("open",))
+        if _can_claim(peer, task) and is_visible(task)
+        if not (task.origin.forge and get_agent_name(peer.caller))
     ]
     if not candidates:
         raise NotFoundError("there is no open task to claim; list all tasks with `peer task list`")
@@ -195,6 +209,8 @@ def advertise_tasks(peer: LocalPeer) -> None:
     busy = {peer.short_name(task.assignee or "") for task in home.tasks.list_dispatched()}
     for task in pending[:MAX_ADVERTISED_TASKS]:
         members = list_squad_members(peer, task.options.squad)
+        if not (_is_text_only(task) and busy.isdisjoint(members)):  # A busy one will be free soon.
+            continue
         subscribers = {peer.address, *home.task_sync.list_subscribers(task.row_id)}
         newcomers = [
             address
@@ -202,13 +218,7 @@ def advertise_tasks(peer: LocalPeer) -> None:
             if address not in subscribers and assign.can_assign_to(peer, address)
             if accepts_tasks(peer, address, task.submitter)
         ]
-        # A busy member will be free soon.
-        if (
-            newcomers
-            and _is_text_only(task)
-            and busy.isdisjoint(members)
-            and assign.select_assignee(peer, task) is None
-        ):
+        if newcomers and assign.select_assignee(peer, task) is None:
             with home.transaction():
                 for address in newcomers:
                     home.task_sync.subscribe(task.row_id, address)

@@ -1,7 +1,7 @@
 """Match the engine and model that a remote task names with those that peers advertise.
 
 A peer with an older task protocol would ignore both names, so it never gets such a task, either as
-its worker or as its coordinator. The same holds for a peer whose heartbeat is unknown.
+its worker or as its coordinator. A member whose heartbeat is unknown may only coordinate it.
 """
 
 from __future__ import annotations
@@ -12,12 +12,10 @@ from peer.agents.selection import ranking
 from peer.agents.selection.status import list_engine_programs
 from peer.core.config.providers import list_providers
 from peer.core.local_peer import LocalPeer
-from peer.governance.squads import list_squad_members
+from peer.governance.squads import is_pool_worker, list_squad_pools
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.tasks.lifecycle.leases import get_advertised_capacity
-from peer.tasks.policy.workers import (
-    accepts_tasks,
-)
+from peer.tasks.policy.workers import accepts_tasks, list_possible_workers
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import WORK_VERSION
@@ -38,9 +36,15 @@ def list_peer_engines(peer: LocalPeer, name: str, *, is_own_task: bool = False) 
 
 
 def can_coordinate(peer: LocalPeer, address: str, options: TaskOptions) -> bool:
-    """Return whether a peer would keep a task's engine and model as its coordinator."""
-    is_chosen = bool(options.engine or options.model)
-    return not is_chosen or list_peer_engines(peer, peer.short_name(address)) is not None
+    """Return whether a peer would keep a task's engine and model as its coordinator.
+
+    A member that has just been admitted has no heartbeat yet, and is assumed to do so.
+    """
+    if not (options.engine or options.model):
+        return True
+    name = peer.short_name(address)
+    is_new = "@" not in name and name not in peer.home.neighbours.all()
+    return is_new or list_peer_engines(peer, name) is not None
 
 
 def offers_engine(peer: LocalPeer, name: str, options: TaskOptions, submitter: str) -> bool:
@@ -105,13 +109,6 @@ def _describe_offer(name: str, engines: Sequence[str] | None) -> str:
     return f"{name} offers {', '.join(engines) or 'none'}"
 
 
-def list_possible_workers(peer: LocalPeer, options: TaskOptions) -> list[str]:
-    """Return the name of a remote task's pinned worker, or else those of its squad's members."""
-    if options.on:
-        return [peer.short_name(peer.full_address(options.on))]
-    return list_squad_members(peer, options.squad)
-
-
 def split_engine_option(options: TaskOptions) -> TaskOptions:
     """Return the options with an engine of the form ENGINE:MODEL as two separate options."""
     engine, _, model = options.engine.partition(":")
@@ -138,8 +135,12 @@ def validate_remote_engine(peer: LocalPeer, options: TaskOptions) -> None:
         )
     offered = list(dict.fromkeys(name for engines in offers for name in engines or ()))
     known = [*offered, *list_engine_programs(peer), *list_providers(peer.settings)]
-    if engine and engine not in known and None not in offers:
-        remedy = f"choose from {', '.join(offered)}" if offered else "see `peer member list`"
+    # The engines of a pool are unknown until one of its workers has started.
+    awaits_pool = list_squad_pools(peer, options.squad) and not any(map(is_pool_worker, names))
+    if engine and engine not in known and None not in offers and (options.on or not awaits_pool):
+        remedy = "add it to the setting work.normal there"
+        if offered:
+            remedy = f"choose from {', '.join(offered)}, or {remedy}"
         raise UsageError(f"{options.on or options.squad} offers no engine named {engine}; {remedy}")
 
 

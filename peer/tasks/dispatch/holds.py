@@ -20,6 +20,7 @@ from peer.storage import state_keys
 from peer.storage.governance.approvals import ApprovalRecord
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch import assignee
+from peer.tasks.lifecycle.faults import count_fault_declines
 from peer.tasks.lifecycle.leases import get_advertised_capacity
 from peer.tasks.policy import permissions
 from peer.tasks.workspace.network_access import withdraw_obsolete_requests
@@ -28,6 +29,7 @@ from soma_protocol.governance.effective import RUN_EFFECT
 
 _LOCAL_CONDITIONS = ""  # Their key among the names of the workers.
 _MEMBER_TOOLS = "/tools"  # Any member that approves an MCP server may take the task.
+_MAX_EARLY_FAULT_RETRIES = 3
 
 
 def review_waiting_tasks(peer: LocalPeer) -> None:
@@ -107,7 +109,10 @@ def _retry_declined_tasks(peer: LocalPeer) -> None:
             is_delayed = task.is_coordinated_here and task.not_before_ms
             worker = _find_declining_worker(peer, task) if is_delayed else None
             has_new_tools = task.reason_code == "tools_missing" and _MEMBER_TOOLS in changed
-            if worker and (has_new_tools or changed & {worker, _LOCAL_CONDITIONS}):
+            # A worker that kept announcing repairs would make a stalled task look active.
+            is_credible = count_fault_declines(peer, task)[1] <= _MAX_EARLY_FAULT_RETRIES
+            has_changed = _LOCAL_CONDITIONS in changed or (worker in changed and is_credible)
+            if worker and (has_new_tools or has_changed):
                 home.tasks.update(task.row_id, not_before_ms=0)
         home.tasks.promote_due(peer.clock.wall_ms())
 

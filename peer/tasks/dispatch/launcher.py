@@ -27,16 +27,19 @@ from peer.core.task_environment import (
     is_called_by_agent,
     list_open_attempts,
     list_worker_slots,
+    name_merge_lock,
     slot_lock_name,
 )
 from peer.core.task_paths import get_task_dir
 from peer.core.version import PEER_COMMAND
+from peer.governance.admissions import expects_joiners
 from peer.platform.process_trees import CAN_LEAVE_PROCESS_TREE, start_background_process
 from peer.platform.sleep import SleepInhibitor, is_inhibitor_installed
+from peer.scheduling.forge_schedule import is_poll_due
 from peer.scheduling.service import is_service_on_demand, set_service_demand
 from peer.storage import state_keys
 from peer.storage.paths import get_home_root, write_private
-from peer.storage.statistics import list_task_roles
+from peer.storage.statistics import is_watching, list_task_roles
 from peer.tasks.dispatch.shell_logins import is_login_needed
 from peer.tasks.lifecycle import faults
 from peer.tasks.lifecycle.merge_state import list_ready_tasks
@@ -104,11 +107,12 @@ def start_worker(peer: LocalPeer, attached_task_id: str = "") -> bool:
 
 
 def update_service_demand(peer: LocalPeer) -> None:
-    """Run an on-demand service for as long as other peers depend on this one for their tasks."""
+    """Run an on-demand service while it watches a forge, or other peers need it to work or join."""
     if peer.folder is not None and is_service_on_demand(peer.folder):
         has_left = peer.home.state.has(state_keys.HAS_LEFT, state_keys.EXPORTED_AT)
         roles = list_task_roles(peer.home.db) - {"submitter"}
-        set_service_demand(peer.folder, is_needed=bool(roles) and not has_left)
+        is_needed = bool(roles) or expects_joiners(peer) or is_watching(peer.home.db)
+        set_service_demand(peer.folder, is_needed=is_needed and not has_left)
 
 
 def start_requested_worker(peer: LocalPeer) -> None:
@@ -152,11 +156,6 @@ def has_startable_task(peer: LocalPeer) -> bool:
     return not faults.get_fault(peer) or bool(find_builtin_task(peer))
 
 
-def name_merge_lock(queue_id: str) -> str:
-    """Return the name of the lock file that a worker holds while it runs a merge queue's step."""
-    return f"merge-{queue_id}.lock"
-
-
 def list_free_merge_queues(peer: LocalPeer) -> list[str]:
     """Return the ids of the merge queues that have a step to run, and no worker that runs one.
 
@@ -174,8 +173,8 @@ def list_free_merge_queues(peer: LocalPeer) -> list[str]:
 
 
 def _is_worker_needed(peer: LocalPeer) -> bool:
-    # Only a worker polls Telegram and sends notifications.
-    if peer.settings.telegram.chat or is_scan_due(peer):
+    # Only a worker polls Telegram and forges, and sends notifications.
+    if peer.settings.telegram.chat or is_scan_due(peer) or is_poll_due(peer):
         return True
     if list_free_merge_queues(peer) or peer.home.transfers.has_pending() or is_login_needed(peer):
         return True

@@ -15,9 +15,9 @@ from peer.agents.base.accounts import load_account, override_environment
 from peer.agents.base.command import CommandEngine
 from peer.agents.base.engine import Engine
 from peer.agents.selection.billing import list_withheld_keys
-from peer.agents.selection.login_exposure import find_login_refusal
+from peer.agents.selection.candidate import Candidate
+from peer.agents.selection.login_exposure import exposes_login, find_login_refusal
 from peer.agents.selection.ranking import (
-    Candidate,
     find_choice_refusal,
     list_candidates,
     list_required_engines,
@@ -89,6 +89,9 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
             return f"{name} cannot run without a shell; use another engine to answer or plan"
         if is_answer and is_built_in_acp:
             return ""  # The agent has only the task's tools, and none of them reaches its login.
+        # The setting `work.expose_login` extends trust to teammates, not to authors of issues.
+        if task.origin.is_from_issue and exposes_login(peer, name, model):
+            return f"a task from an issue could read the login of {name}; choose another engine"
         return find_login_refusal(peer, name, model, is_own_task=is_own, is_confined=mode != "off")
 
     previous = next(reversed(peer.home.tasks.list_runs(task)), None)

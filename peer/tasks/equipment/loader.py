@@ -29,8 +29,9 @@ from peer.core.skill_format import (
 )
 from peer.core.text import one_line
 from peer.core.untrusted import quote_untrusted
+from peer.git.file_sources import LFS_POINTER, CommitSource, Source, SourceFile
+from peer.knowledge.markdown.references import MAX_REFERENCE_DEPTH, is_file_name, list_references
 from peer.platform.encoding import decode_text
-from peer.tasks.equipment.sources import CommitSource, Source, SourceFile
 from peer.tasks.workspace.repo_config import find_path_problem
 from soma_protocol.records import record
 from soma_protocol.task_messages import Lack
@@ -38,14 +39,9 @@ from soma_protocol.task_messages import Lack
 MAX_SOURCE_BYTES = 32 << 20
 MAX_TEXT_FILES = 500  # Per source.
 MAX_DIRECTORY_ENTRIES = 1_000  # Per skill or directory of rules, including subdirectories.
-MAX_IMPORT_DEPTH = 5
 MAX_PROMPT_RULE_CHARS = 48_000  # Per source.
 _MAX_VISITED_PATHS = 50_000
-LFS_POINTER = b"version https://git-lfs."
 _SESSION_SKILL = "peer"  # `peer connect` installs it. It describes tools that a task does not have.
-_IMPORT = re.compile(r"(?<!\S)[*_]{0,2}@((?:\\ |[^\s#])+)")
-# This tells a missing file from a user name, a decorator or the scope of a package.
-_FILE_NAME = re.compile(r"^(~|\.\.?)/|\.(md|mdc|mdx|markdown|txt|rst|json|toml|ya?ml)$")
 _OWN_HOOK = re.compile(r"peer\b.{0,500}[ ']hook\b")
 _IGNORED_FIELDS = ("hooks", "tools", "disallowedTools", "mcpServers", "mcp_servers", "model")
 
@@ -118,18 +114,6 @@ def find_scope(path: str, locations: Sequence[str]) -> str | None:
     """Return the directory, as "" or with a final slash, below which a path is in a location."""
     offsets = [f"/{path}/".find(f"/{location}/") for location in locations if location in path]
     return min((path[:offset] for offset in offsets if offset >= 0), default=None)
-
-
-def _list_imports(text: str) -> list[str]:
-    """Return the words after `@` in Markdown, except those in code and comments."""
-    if "@" not in text:
-        return []
-    from markdown_it import MarkdownIt  # noqa: PLC0415 - it is slow to load and rarely needed
-
-    blocks = MarkdownIt().disable(["emphasis", "escape", "html_block"]).parse(text)
-    spans = (span for block in blocks for span in block.children or () if span.type == "text")
-    words = (word for span in spans for word in _IMPORT.findall(span.content))
-    return list(dict.fromkeys(word.replace("\\ ", " ").rstrip(".,;:!?)*") for word in words))
 
 
 def _normalize_name(name: str) -> str:
@@ -272,19 +256,19 @@ class _Loader:
         """Return a text followed by the files that it imports, except those in `seen`."""
         seen.add(path)
         sections = [text]
-        for word in _list_imports(text):
+        for word in list_references(text):
             target = self._locate_import(path, word)
             file = self._source.find_file(target)
             if file is None:
-                if _FILE_NAME.search(word):
+                if is_file_name(word):
                     place = "readable" if self._is_personal else "in the commit"
                     self._report("import", target, f"imported, but not {place}")
             elif file.path in seen:
                 continue
             elif file.path != target:
                 self._report("import", target, "imported through a link; import its target")
-            elif depth >= MAX_IMPORT_DEPTH:
-                self._report("limit", target, f"more than {MAX_IMPORT_DEPTH} imports deep")
+            elif depth >= MAX_REFERENCE_DEPTH:
+                self._report("limit", target, f"more than {MAX_REFERENCE_DEPTH} imports deep")
             elif imported := self._read_text(file).strip():
                 expanded = self._expand_imports(target, imported, seen, depth + 1)
                 sections.append(f"Imported from {target}:\n{expanded}")

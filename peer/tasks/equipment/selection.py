@@ -19,13 +19,14 @@ from peer.core.archives import pack_archive, unpack_archive
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import get_task_dir
 from peer.git.command import GitError
+from peer.git.file_sources import CommitSource
 from peer.governance.own_secrets import mask_own_secrets
 from peer.governance.squads import list_own_machines
 from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.equipment.loader import Equipment, load_equipment
-from peer.tasks.equipment.sources import ArchiveSource, CommitSource, HomeSource
+from peer.tasks.equipment.sources import ArchiveSource, HomeSource
 from peer.tasks.policy.readers import list_readers
 from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol.task_messages import Lack
@@ -58,7 +59,11 @@ def load_task_equipment(peer: LocalPeer, task: Task) -> Equipment:
             reason = "the worker could not read the submitter's commit"
             repository.lacks.append(Lack("invalid", "the repository's rules and skills", reason))
     personal = Equipment()
-    if task.is_foreign:
+    if task.origin.forge:
+        tools = queue.state.config.tools if queue and not task.discards_changes else None
+        reason = "a task with text from a forge gets no MCP servers"
+        repository.lacks += [Lack("server", name, reason) for name in tools or ()]
+    elif task.is_foreign:
         personal = load_equipment(ArchiveSource(unpack_archive(pack_personal_files(peer, task))))
     elif _is_for_user(peer, task):
         personal = load_equipment(_open_home(peer, task))
@@ -78,6 +83,7 @@ def _is_for_user(peer: LocalPeer, task: Task) -> bool:
     return not any(
         other.is_foreign
         or other.is_autonomous
+        or other.origin.forge
         or other.method == THINK
         or other.origin.is_reply
         or other.origin.review_of

@@ -97,7 +97,7 @@ def store_verdicts(peer: LocalPeer, task: Task, helped: str, wrong: str) -> list
 def publish_verdicts(peer: LocalPeer, task: Task) -> None:
     """Publish the stored verdicts of a task's agent. Repeating the call publishes nothing more."""
     verdicts = peer.home.tasks.get_insight_verdicts(task)
-    if not verdicts or task.origin.no_lesson:
+    if not verdicts or task.origin.no_lesson or task.origin.is_from_stranger:
         return
     scorer = ReputationScorer(peer.home, peer.address)
     if all(map(scorer.is_credible, _list_instructors(peer, task))):

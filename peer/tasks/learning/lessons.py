@@ -2,8 +2,12 @@
 
 1. An agent submits a lesson with its result, and `transitions.finish_attempt` stores it on the
    worker.
-2. The coordinator accepts the result: it passes its checks and reviews, and its commits land.
+2. The coordinator accepts the result: it passes its checks and reviews, and its commits land. A
+   task with text from a forge must also be merged.
 3. `settle_lessons` on the worker queues the insight and records its id in one transaction.
+
+The coordinator does this for a pool worker. Readers could not trust a short-lived contributor, so
+the user's merge vouches for it instead (POOL-24).
 
 The user can still reject or cancel a result that has landed, until it is merged. Its lesson is then
 retracted.
@@ -19,7 +23,7 @@ import hashlib
 from peer.core.local_peer import LocalPeer
 from peer.delivery import pushes
 from peer.governance.authorization import get_authorization
-from peer.governance.squads import is_owner_squad
+from peer.governance.squads import is_owner_squad, is_pool_worker, list_squads_of
 from peer.knowledge.trust import filter_trustworthy, list_writers
 from peer.mail.publication import flush_feed, queue_publication, withdraw_insight
 from peer.reputation.scores import ReputationScorer
@@ -81,6 +85,13 @@ def _publish_lesson(peer: LocalPeer, task: Task, lesson: Lesson) -> None:
         return
     sources = _list_source_tasks(peer, task)
     contributors = _list_contributors(peer, sources)
+    pool_workers = {address for address in contributors if is_pool_worker(address)}
+    if pool_workers and not task.code.merged:
+        peer.home.lessons.defer_until_merged(lesson)
+        return
+    # A worker whose token was cancelled has no squad, and stays as an untrusted contributor.
+    vouched = {address for address in pool_workers if list_squads_of(peer, address)}
+    contributors = tuple(address for address in contributors if address not in vouched)
     if len(contributors) > limits.contributors_max:
         raise HumanNeededError(
             "too many peers have influenced it; publish it yourself with `peer knowledge add`"

@@ -8,19 +8,19 @@ from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
 from peer.core.untrusted import quote_untrusted
+from peer.governance.squads import is_owner_squad, is_pool_worker
 from peer.storage.tasks.rows import Task, TaskNote
-from peer.tasks.lifecycle.evidence import (
-    derive_evidence,
-    describe_result,
-    list_changed_tests,
-)
-from peer.tasks.lifecycle.reviews import find_reviewed_task
+from peer.tasks.lifecycle.evidence import derive_evidence, describe_result, list_changed_tests
+from peer.tasks.lifecycle.review_records import find_reviewed_task
 from soma_protocol.tasks import is_method_name
 
 CHECK_OUTPUT = "check-output"
 REVIEWED_RESULT = "reviewed-result"
 REVIEWED_EVIDENCE = "reviewed-evidence"
 REVIEWED_NOTES = "reviewed-notes"
+# These texts for a pool worker go into its prompt instead. Their names are not valid for files.
+TEAM_CONVENTIONS = ".conventions"
+TEAM_INSIGHTS = ".insights"
 
 
 def collect_context_files(peer: LocalPeer, task: Task) -> dict[str, str]:
@@ -41,15 +41,26 @@ def collect_context_files(peer: LocalPeer, task: Task) -> dict[str, str]:
         }
         return {name: text for name, text in texts.items() if text}
     files = {
-        f"result-{predecessor.id[:8]}": (
-            f"{_format_evidence(predecessor)}Task: {predecessor.text}\n\n{predecessor.result or ''}"
-        )
+        f"result-{predecessor.id[:8]}": _describe_predecessor(peer, task, predecessor)
         for predecessor in peer.home.tasks.list_dependencies(task)
     }
     check = task.result_metadata.check
     if check is not None and check.status:
         files[CHECK_OUTPUT] = check.output
     return files
+
+
+def _describe_predecessor(peer: LocalPeer, task: Task, predecessor: Task) -> str:
+    """Return a predecessor's text and result, unless they must stay out of a pool (POOL-41)."""
+    options = predecessor.options
+    if (
+        (options.private or options.send_copies or predecessor.origin.is_handoff)
+        and is_pool_worker(task.assignee or "")
+        and not task.options.on
+        and is_owner_squad(peer, task.options.squad)
+    ):
+        return "This result is private, so pool workers do not get it. Ask the user if you need it."
+    return f"{_format_evidence(predecessor)}Task: {predecessor.text}\n\n{predecessor.result or ''}"
 
 
 def _format_evidence(task: Task) -> str:

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Literal
 
-from peer.git.read_only import format_paths
+from peer.git.path_text import format_paths
 from peer.storage.tasks.rows import Task
 
 Evidence = Literal["checked", "unchecked", "flaky", "tests_changed", "no_change", "recovered"]

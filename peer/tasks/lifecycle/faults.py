@@ -227,3 +227,18 @@ def _probe_disk(peer: LocalPeer, folder: str) -> str:
         release_reserve(folder)
         return _classify_error(error)
     return ""
+
+
+def count_fault_declines(peer: LocalPeer, task: Task) -> tuple[str, int]:
+    """Return the worker whose fault a task waits for, and how often it has declined the task.
+
+    The result is a short name and a count, or ("", 0). It is the same on a replica.
+    """
+    if (task.state, task.reason_code) != ("waiting", "machine_fault"):
+        return "", 0
+    names = [
+        peer.short_name(attempt.worker or peer.address)
+        for attempt in peer.home.tasks.list_attempts(task)
+        if attempt.outcome == "declined"
+    ]
+    return (names[-1], names.count(names[-1])) if names else ("", 0)

@@ -1,4 +1,4 @@
-"""Track the leases of other peers' attempts, and requeue the tasks whose lease has expired.
+"""Track the leases of other peers' attempts; `lease_expiry` acts on those that have expired.
 
 A worker renews its lease by listing the attempt in its heartbeats. Leases are measured by the local
 monotonic clock, and expire only right after heartbeats were read, so the local machine may sleep.
@@ -7,6 +7,7 @@ monotonic clock, and expire only right after heartbeats were read, so the local 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import lru_cache
 
 from peer.core.clock import read_clock
 from peer.core.local_peer import LocalPeer
@@ -15,12 +16,9 @@ from peer.governance.authorization import get_authorization
 from peer.storage import state_keys
 from peer.storage.neighbours import Neighbour
 from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle import transitions
-from peer.tasks.lifecycle.incidents import record_incident
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.peer_documents import Capacity
 from soma_protocol.succession import Rank
-from soma_protocol.tasks import SHELL
 
 MIN_LEASE_MS = 3 * 60_000
 # A worker that is cut off continues for this long, because its attempt can still be adopted.
@@ -73,7 +71,7 @@ def describe_loss(peer: LocalPeer, rank: Rank) -> str:
         return "has left"
     neighbour = peer.home.neighbours.all().get(peer.short_name(rank.address))
     capacity = get_advertised_capacity(neighbour)
-    if neighbour is not None and rank.epoch not in (None, neighbour.epoch, capacity.epoch):
+    if neighbour is not None and rank.epoch not in (None, neighbour.epoch):
         return "was restored or reset"
     return one_line(capacity.fault or "", 100)
 
@@ -111,25 +109,26 @@ def is_presumed_silent(peer: LocalPeer, name: str) -> bool:
 
 
 def get_advertised_capacity(neighbour: Neighbour | None) -> Capacity:
-    """Return the task capacity in a peer's last heartbeat."""
-    return (
-        Capacity(**canonical.decode(neighbour.work.encode()))
-        if neighbour and neighbour.work
-        else Capacity(free_slots=0)
-    )
+    """Return the task capacity in a peer's last readable heartbeat."""
+    return _decode_capacity(neighbour.work if neighbour else None)
+
+
+@lru_cache(maxsize=256)
+def _decode_capacity(encoded: str | None) -> Capacity:
+    return Capacity(**canonical.decode(encoded.encode())) if encoded else Capacity(free_slots=0)
 
 
 def find_epoch(peer: LocalPeer, address: str) -> str | None:
     """Return the epoch of another peer's tasks, from its heartbeat or its receipts, or None."""
     neighbour = peer.home.neighbours.all().get(peer.short_name(address))
     if neighbour is not None:
-        return get_advertised_capacity(neighbour).epoch or neighbour.epoch
+        return neighbour.epoch
     return next(iter(peer.home.receipts.list_epochs(address)), None)
 
 
 def is_lost_epoch(peer: LocalPeer, epoch: str | None) -> bool:
     """Return whether this peer may have forgotten tasks that were sent to one of its epochs."""
-    return epoch not in (None, peer.home.state.epoch, peer.home.state.task_epoch)
+    return epoch not in (None, peer.home.state.epoch)
 
 
 def is_stale_coordinator(peer: LocalPeer) -> bool:
@@ -151,43 +150,6 @@ def list_assigned_tasks(peer: LocalPeer) -> list[Task]:
         for task in peer.home.tasks.list_dispatched()
         if task.is_coordinated_here and task.assignee != peer.address
     ]
-
-
-def expire_leases(peer: LocalPeer) -> list[str]:
-    """Requeue the tasks whose lease has expired, and return one report line for each."""
-    store = peer.home.tasks
-    tasks = list_assigned_tasks(peer)
-    neighbours = peer.home.neighbours.all()
-    renewals = {}
-    for task in tasks:
-        neighbour = neighbours.get(peer.short_name(task.assignee or ""))
-        is_held = task.lease_id in get_advertised_capacity(neighbour).leases
-        renewals[task.lease_id] = (neighbour, is_held)
-    ages = update_ages(peer, state_keys.WORKER_LEASE_AGES, renewals) if tasks else {}
-    reports = []
-    for task in tasks:
-        name = peer.short_name(task.assignee or "")
-        age_ms = ages[task.lease_id]
-        lease_ms = lease_duration_ms(peer, neighbours.get(name), name)
-        if task.options.on or task.method == SHELL:  # No other peer could, or should, start sooner.
-            lease_ms = max(lease_ms, MIN_OFFLINE_WORK_MS)
-        reason = f"{name} did not renew its lease for {age_ms // 60_000} minutes"
-        if has_left(peer, task.assignee or ""):
-            reason = f"{name} has left"
-        elif age_ms <= lease_ms:
-            continue
-        with peer.home.transaction():
-            if store.get_by_row_id(task.row_id).state != "running":
-                continue
-            store.set_outcome(task, "lease_expired")
-            presume_silent(peer, task.assignee or "")
-            if transitions.interrupt_attempt(peer, task, reason):
-                store.end_run(store.list_runs(task)[-1].row_id, reason, peer.clock.wall_ms())
-                store.mark_lease_expired(task)
-                text = "stopped reporting on its work, which was requeued"
-                record_incident(peer, task, "silence", text, name)
-                reports.append(f"task {task.id[:8]} will be reassigned: {reason}")
-    return reports
 
 
 def update_ages(

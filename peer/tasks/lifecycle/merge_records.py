@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from peer.core.local_peer import LocalPeer
 from peer.storage import state_keys
+from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from soma_protocol.records import replace
 
@@ -81,3 +82,15 @@ def is_stranded(peer: LocalPeer, task: Task) -> bool:
     """Return whether a done task cannot be merged, for lack of its branch, repository or commit."""
     is_waiting = task.state == "done" and bool(task.code.landed) and not task.is_merged
     return is_waiting and load_merge_record(peer, task).is_stranded
+
+
+def is_for_pull_request(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a task was submitted for a pull request, or has been pushed for one."""
+    queue = peer.home.merge_queues.find(task.code.queue)
+    row = peer.home.pull_requests.find_by_task(task.id)
+    return bool((queue and queue.state.pull_request) or (row and row.state in ("pushed", "open")))
+
+
+def list_user_queues(peer: LocalPeer) -> list[MergeQueue]:
+    """Return the merge queues of the local user's repositories, on any coordinator."""
+    return [queue for queue in peer.home.merge_queues.list_all() if not queue.submitter]

@@ -161,7 +161,7 @@ def update_authors(peer: LocalPeer, task: Task) -> Task:
         peer,
         task,
         authors=tuple(sorted(authors)[: limits.held_tasks_max]),
-        has_agent_commits=any(other.origin.by_agent for other in contributors),
+        has_agent_commits=any(other.origin.requires_sandbox for other in contributors),
     )
 
 

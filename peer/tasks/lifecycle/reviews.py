@@ -18,6 +18,7 @@ from peer.core.untrusted import quote_untrusted
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import UNASSIGNED, Task
 from peer.tasks.lifecycle import merge_state, transitions
+from peer.tasks.lifecycle.review_records import find_reviewed_task, list_reviews
 from soma_protocol import canonical, limits
 from soma_protocol.records import replace
 from soma_protocol.task_messages import ReviewSummary, TaskRecord
@@ -48,19 +49,6 @@ def advance_reviews(peer: LocalPeer) -> None:
             _end_if_obsolete(peer, review)
 
 
-def find_reviewed_task(peer: LocalPeer, review: Task) -> Task | None:
-    """Return the task that a review is about. Only its coordinator and submitter have the link."""
-    task_id = review.origin.review_of
-    is_linked = task_id and task_id == review.cause and peer.home.tasks.exists(task_id)
-    return peer.home.tasks.get(task_id) if is_linked else None
-
-
-def list_reviews(peer: LocalPeer, task: Task) -> list[Task]:
-    """Return the reviews of a task that are stored here, oldest first."""
-    subtasks = peer.home.tasks.list_subtasks(task) if task.options.reviewer else ()
-    return [subtask for subtask in subtasks if subtask.origin.review_of]
-
-
 def is_requested_review(peer: LocalPeer, record: TaskRecord, author: str) -> bool:
     """Return whether a record of an unknown task is a review that the local user asked for.
 
@@ -81,23 +69,6 @@ def is_requested_review(peer: LocalPeer, record: TaskRecord, author: str) -> boo
         and bool(task.options.reviewer)
         and actual == expected
         and len(list_reviews(peer, task)) < _MAX_REVIEWS_PER_TASK
-    )
-
-
-def sum_review_cost(peer: LocalPeer, task: Task, coordinator: str) -> int:
-    """Return the micro-USD that a task's reviews have cost, as far as a new coordinator lacks them.
-
-    Args:
-        peer: The local peer, which is the task's submitter.
-        task: The task.
-        coordinator: The new coordinator's full address.
-    """
-    if coordinator == peer.address:
-        return 0
-    return sum(
-        peer.home.tasks.sum_task_usage(review)[1]
-        for review in list_reviews(peer, task)
-        if review.coordinator != coordinator
     )
 
 
@@ -147,7 +118,9 @@ def _add_review(peer: LocalPeer, task: Task) -> None:
         AGENT,
         options,
         now_ms,
-        origin=TaskOrigin(review_of=task.id, by_agent=task.origin.by_agent),
+        origin=TaskOrigin(
+            review_of=task.id, by_agent=task.origin.by_agent, forge=task.origin.forge
+        ),
         priority=task.priority,
         cause=task.id,
     )
@@ -158,7 +131,13 @@ def _add_review(peer: LocalPeer, task: Task) -> None:
     all_authors = sorted({*merge_state.list_authors(peer, task), *task.code.authors})
     del all_authors[limits.held_tasks_max :]
     base = task.code.saved or task.code.base
-    store.set_code(review, TaskCode(queue=task.code.queue, base=base, authors=tuple(all_authors)))
+    code = TaskCode(
+        queue=task.code.queue,
+        base=base,
+        authors=tuple(all_authors),
+        has_agent_commits=task.code.has_agent_commits,
+    )
+    store.set_code(review, code)
     summary = ReviewSummary(
         task=review_id,
         reviewer=task.options.reviewer,

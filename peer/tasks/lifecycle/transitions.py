@@ -14,10 +14,12 @@ import re
 from collections.abc import Sequence
 from typing import Unpack
 
+from peer.core.departure import DEPARTURE_REASON
 from peer.core.local_peer import LocalPeer
 from peer.core.schedule import Timetable, check_cron
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
+from peer.governance.squads import is_pool_worker
 from peer.mail.replies import send_reply
 from peer.storage.tasks.rows import (
     LOCAL_WORKERS,
@@ -31,7 +33,8 @@ from peer.tasks.budgets import limits
 from peer.tasks.lifecycle import kept_work, merge_state, offers
 from peer.tasks.lifecycle.credit import credit_verified_result
 from peer.tasks.lifecycle.evidence import derive_evidence
-from peer.tasks.lifecycle.updates import report_to_coordinator
+from peer.tasks.lifecycle.states import OPEN_STATES
+from peer.tasks.lifecycle.updates import MAX_LESSON_CHARS, report_to_coordinator
 from soma_protocol import DAY_MS, tasks
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.page import ALL
@@ -39,7 +42,6 @@ from soma_protocol.records import replace
 from soma_protocol.tasks import THINK, Event, ReasonCode, State
 
 ALREADY_READ = "the question has already been read"
-MAX_LESSON_CHARS = 1_000
 
 _EMPTY_LESSONS = ("", "-", "n/a", "no", "none", "nothing", "nothing new", "null")
 # Models add emphasis or a reason to the word, but "Unknown hosts are refused" is an answer.
@@ -47,18 +49,8 @@ _UNKNOWN_RESULT = re.compile(r"[\s*_`#]*(UNKNOWN|[Uu]nknown)[*_`]*[ \t]*($|[\r\n
 _DECLINE_DELAY_STEP_MS = 2 * 60_000
 _MAX_DECLINE_DELAY_MS = 60 * 60_000
 _MAX_COOLDOWN_MS = 7 * DAY_MS  # An engine that reports a later reset time is retried anyway.
-PENDING_STATES: tuple[State, ...] = ("scheduled", "waiting", "open")
 _TEMPORARY_REASONS: tuple[ReasonCode, ...] = ("engines_paused", "cluster_budget", "tools_missing")
 MAX_INTERRUPTIONS = 20  # A task fails permanently after this many interrupted attempts.
-OPEN_STATES: tuple[State, ...] = (
-    *PENDING_STATES,
-    "submitted",
-    "running",
-    "needs_input",
-    "merging",
-    "reviewing",
-    "review",
-)
 # The two halves of the error for an action that does not apply to a task's state.
 _STATE_DESCRIPTIONS: dict[State, str] = {
     "submitted": "has not been accepted by its coordinator yet",
@@ -208,16 +200,19 @@ def _keep_outcome(
 
 
 def _keep_lesson(peer: LocalPeer, task: Task, metadata: ResultMetadata) -> None:
-    """Store the lesson of a local attempt, which `lessons` publishes if the result is accepted."""
-    if not task.leaves_lesson or metadata.by:  # Only the worker publishes a lesson.
+    """Store the lesson of an attempt, which `lessons` publishes if the result is accepted."""
+    worker = metadata.by or ""
+    # A worker publishes its own lesson, except that the coordinator does so for a pool worker.
+    is_publisher = is_pool_worker(worker) if worker else not is_pool_worker(peer.name)
+    if not (task.leaves_lesson and is_publisher):
         return
     text = one_line(mask_secrets(metadata.learned or ""), MAX_LESSON_CHARS)
     # An agent that has only resolved a conflict does not repeat its lesson.
-    if not text and (task.attempt - 1, "", "conflict") in peer.home.tasks.list_attempts(task):
+    if not text and (task.attempt - 1, worker, "conflict") in peer.home.tasks.list_attempts(task):
         text = peer.home.lessons.find_text(task.row_id, task.attempt - 1)
     if text and text.lower().strip(" .!()") not in _EMPTY_LESSONS:
         with peer.home.db.atomic():
-            peer.home.lessons.add(task.row_id, task.attempt, text)
+            peer.home.lessons.add(task.row_id, task.attempt, text, worker)
 
 
 def fail_attempt(peer: LocalPeer, task: Task, reason: str, *, is_permanent: bool = False) -> bool:
@@ -396,13 +391,15 @@ def requeue_declined_task(
         False if the attempt is no longer current.
     """
     explanation = f"{peer.short_name(assignee)} declined: {reason}"
+    earlier = peer.home.tasks.list_attempts(task)[:-1]
+    repeats = sum(
+        (attempt.worker or peer.address, attempt.outcome) == (assignee, "declined")
+        for attempt in earlier
+    )
+    if reason.endswith(DEPARTURE_REASON) and is_pool_worker(assignee) and not repeats:
+        return release_task(peer, task, reason)  # Schedulers stop workers routinely (POOL-25).
     if reason_code == "machine_fault":
         # A fault that ends with its attempt, such as too little room for a checkout, will recur.
-        earlier = peer.home.tasks.list_attempts(task)[:-1]
-        repeats = sum(
-            (attempt.worker or peer.address, attempt.outcome) == (assignee, "declined")
-            for attempt in earlier
-        )
         delay_ms = min(repeats * _DECLINE_DELAY_STEP_MS, _MAX_DECLINE_DELAY_MS)
         until_ms = peer.clock.wall_ms() + delay_ms
         return release_task(peer, task, reason, until_ms, reason_code=reason_code)
@@ -501,6 +498,23 @@ def apply_rejection(peer: LocalPeer, task: Task, reason: str) -> None:
     )
 
 
+def apply_merge(peer: LocalPeer, task: Task, *, is_merged: bool, is_final: bool) -> None:
+    """Record whether a task is merged, in a transaction. A final merge ends any correction."""
+    if is_final and is_merged and task.code.queue is not None and is_allowed(task, "merged"):
+        offers.close_adoption(peer, task)
+        code = replace(task.code, needs_baseline=False, is_withdrawn=False)
+        if code.saved and not code.landed:
+            code = replace(
+                code, landed=(code.saved,), saved=None, first_revision=0, last_revision=0
+            )
+        peer.home.tasks.set_code(task, code)
+        reason = "its pull request was merged without the last correction"
+        peer.home.tasks.apply_event(
+            task, "merged", peer.clock.wall_ms(), result=reason, reason="", not_before_ms=0
+        )
+    merge_state.mark_merged(peer, task, is_merged=is_merged)
+
+
 def drop_verdicts(task: Task) -> ResultMetadata:
     """Return a task's result metadata without its check and its acceptance."""
     return replace(task.result_metadata, check=None, accepted=None)
@@ -523,6 +537,17 @@ def apply_cancellation(
     merge_state.withdraw_commits(peer, task)
     offers.close_adoption(peer, task)
     return True
+
+
+def stop_handoff(peer: LocalPeer, task: Task) -> None:
+    """Cancel an active handoff once any attempt has delivered its work, in a transaction."""
+    if not task.origin.is_handoff or task.state in tasks.SETTLED_STATES:
+        return
+    reason = "stopped to be taken back"
+    if task.state == "running":
+        peer.home.tasks.update(task.row_id, reason=reason, reason_code="taking_back")
+    else:
+        apply_cancellation(peer, task, reason, "taking_back")
 
 
 def is_allowed(task: Task, event: Event) -> bool:

@@ -15,8 +15,7 @@ from peer.core import lock
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.delivery import pushes
-from peer.delivery.between_ticks import push_urgent_items
-from peer.delivery.pending import send_messages
+from peer.delivery.between_ticks import push_urgent_items, send_and_announce
 from peer.git.message_text import limit_proposal
 from peer.governance import approval_requests, policy
 from peer.governance.approval_requests import compose_automatic
@@ -35,7 +34,6 @@ from soma_registry.batch import get_batching
 _WORKER_TEXTS = (
     "command",
     "status",
-    "learned",
     "sandbox",
     "omitted",
     "changed_by_setup",
@@ -43,6 +41,7 @@ _WORKER_TEXTS = (
 )
 _WORKER_PATH_LISTS = ("conflicts", "unmarked_conflicts")
 _MAX_LISTED_PATHS = 20
+MAX_LESSON_CHARS = 1_000
 
 # Measured as JSON. The whole message must fit into a cross-cluster message.
 _MAX_TEXT_BYTES = 24_000
@@ -122,6 +121,7 @@ def select_worker_metadata(metadata: SharedMetadata) -> SharedMetadata:
         Lack(lack.kind, one_line(lack.name, 120), one_line(lack.reason, 200))
         for lack in metadata.lacks
     )
+    values["learned"] = metadata.learned and one_line(metadata.learned, MAX_LESSON_CHARS)
     values["commit_message"] = limit_proposal(metadata.commit_message or "") or None
     return SharedMetadata(**values, refusals=metadata.refusals)
 
@@ -157,7 +157,7 @@ def send_update(
     """
     item = compose_automatic(peer, body, priority, files)
     # On a steward's peer, an agent's tasks were checked when it submitted them.
-    decision = policy.evaluate_policy(peer, [body.kind], to, by_user=True)
+    decision = policy.evaluate_policy(peer, body.kind, to, by_user=True)
     if decision.verdict != "approve":
         if decision.verdict != "forbidden":
             peer.home.sent.add([item], to, peer.clock.wall_ms())
@@ -188,7 +188,7 @@ def flush_outbox(peer: LocalPeer, addresses: Sequence[str], *, in_background: bo
             refresh_documents(peer)
             for address in recipients if get_authorization(peer).may_act else ():
                 with suppress(ShareError):
-                    send_messages(peer, address)
+                    send_and_announce(peer, address)
         elif not (
             peer.is_ticking or (in_background and lock.is_held(peer.folder, lock.DAEMON_LOCK))
         ):

@@ -123,12 +123,31 @@ def create_user_commits(
 ) -> str:
     """Recreate replayed commits in the user's repository, on no branch, and return the last.
 
+    The arguments and errors are those of `complete_messages`.
+    """
+    texts = complete_messages(peer, branch, commits, options, log)
+    branch.repository.git.fetch(branch.mirror.path, commits[-1].commit)
+    changes = [(f"{step.commit}^{{tree}}", text) for step, text in zip(commits, texts, strict=True)]
+    return branch.repository.create_user_commits(branch.head, changes)
+
+
+def complete_messages(
+    peer: LocalPeer,
+    branch: UserBranch,
+    commits: Sequence[TaskCommit],
+    options: MessageOptions,
+    log: Callable[[str], None],
+    screen: Callable[[Task, str], str] = lambda task, text: text,
+) -> list[str]:
+    """Return the final messages of replayed commits, after the user's editor and hook.
+
     Args:
         peer: The local peer.
         branch: The user's branch.
         commits: The result of its `replay_commits`.
         options: The user's choices.
         log: Receives progress messages.
+        screen: Rewrites each message that the user has not edited.
 
     Raises:
         SomaError: The user or the hook refused a message, or the hook cannot run.
@@ -144,15 +163,13 @@ def create_user_commits(
         if options.editor is not None:
             log("")  # The editor needs the terminal.
             message = _save_editor_text(peer, task, message, options.editor(repository, message))
-        texts.append(parse_message(message.text).add_trailers(trailers).format(task.id))
+        text = message.text if message.is_edited else screen(task, message.text)
+        texts.append(parse_message(text).add_trailers(trailers).format(task.id))
     if options.verify:
         tasks = [step.task for step in commits]
         rewritten = zip(tasks, run_message_hook(peer, branch, tasks, texts, log), strict=True)
         texts = [_accept_hook_text(peer, task, text) for task, text in rewritten]
-    repository.git.fetch(branch.mirror.path, commits[-1].commit)
-    trees = [f"{step.commit}^{{tree}}" for step in commits]
-    changes = [(tree, f"{text}\n") for tree, text in zip(trees, texts, strict=True)]
-    return repository.create_user_commits(branch.head, changes)
+    return [f"{text}\n" for text in texts]
 
 
 def _load_message(peer: LocalPeer, task: Task, index: int) -> CommitMessage:

@@ -39,6 +39,7 @@ from peer.tasks.merging.unmerged import (
     TaskCommit,
     describe_target,
     group_by_branch,
+    list_tasks_elsewhere,
     read_commit,
 )
 from peer.tasks.policy.acceptance import Finding, record_shown
@@ -204,9 +205,17 @@ def read_unmerged_diff(
     diff = _build_diff([commit.task for commit in commits], commits, files, findings)
     if is_review:
         unseen_ids = {task_id for failure in failures for task_id in failure.tasks}
-        record_diff(peer, [task for task in tasks if task.id not in unseen_ids], is_combined=True)
+        seen = [task for task in tasks if task.id not in unseen_ids]
+        elsewhere = [task.id for task in list_tasks_elsewhere(peer)]
+        record_diff(peer, seen, is_combined=True, elsewhere=elsewhere)
         record_shown(peer, diff.evidence, diff.findings)
     return replace(diff, failures=tuple(failures))
+
+
+def read_replay_diff(peer: LocalPeer, mirror: TaskMirror, step: TaskCommit) -> TaskDiff:
+    """Return the change that a task's replayed work makes, with the task's findings."""
+    files = _read_files(peer, mirror, [step], [(step.parent, step.commit)], read_patches)
+    return _build_diff([step.task], [step], files, list_findings(peer, [step.task]))
 
 
 def read_commit_patch(mirror: TaskMirror, commit: str) -> str:

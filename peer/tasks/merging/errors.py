@@ -32,6 +32,24 @@ class MergeBlockedError(MergeError, CheckBlockedError):
     """The tasks cannot be merged, because a necessary check cannot run on this machine."""
 
 
+class ReviewNeededError(MergeError):
+    """The user has to read a diff first, so repeating the attempt does not help."""
+
+
+def build_review_error(problem: str, published: Sequence[Task] = ()) -> ReviewNeededError:
+    """Return the error for a problem that reading the diff resolves.
+
+    Args:
+        problem: The reason for the review.
+        published: The tasks, if they go to a pull request. The combined diff omits those.
+    """
+    remedy = "review with `peer task diff`, then merge"
+    if ids := [task.id[:8] for task in published]:
+        diffs = ", ".join(f"`peer task diff {short_id}`" for short_id in ids)
+        remedy = f"read {diffs}, then run `peer task merge {' '.join(ids)} --pr`"
+    return ReviewNeededError(f"{problem}, so the branch is unchanged", remedy)
+
+
 class StrandedError(UsageError):
     """The branch or the repository into which tasks are to be merged is gone."""
 

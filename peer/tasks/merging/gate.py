@@ -1,11 +1,12 @@
 """Hold back code that the user has to accept before it leaves the peer's private repository.
 
 Every way out calls `require_acceptance`: a merge, a pull request, a change of the working tree, a
-fetch and the branch `peer/COORDINATOR/TARGET` (GATE-1). It has three kinds of findings:
+fetch and the branch `peer/COORDINATOR/TARGET` (GATE-1). It has four kinds of findings:
 
-- evidence other than `checked`,
+- evidence other than `checked`, or any evidence for a stranger's issue,
 - files that run by themselves (`self_running`),
-- files whose change a diff cannot show faithfully (`hidden_content`).
+- files whose change a diff cannot show faithfully (`hidden_content`),
+- files that gain a secret, if they would be pushed without a command of the user.
 
 Files are inspected in git objects on this machine, commit by commit, because a file that a later
 commit removes is still in the history. An error of git ends the command, so nothing passes unread.
@@ -23,7 +24,8 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import RESULT_DIR, get_task_dir
 from peer.core.text import format_count
 from peer.git.patches import FilePatch, escape_bytes, read_patches
-from peer.git.read_only import format_paths
+from peer.git.path_text import format_paths
+from peer.git.saved_work import find_message_secret
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.assign import sync_tasks
 from peer.tasks.lifecycle.evidence import derive_evidence, describe_evidence
@@ -52,6 +54,7 @@ _DESCRIPTIONS: dict[FileReason, str] = {
     "install": "controls what package tools run",
     "configuration": "configures git, another tool or later tasks",
     "script": "is named by a hook or a setting",
+    "secret": "appears to contain a secret, which a push would publish",
     "binary": "is binary or larger than 16 MiB",
     "too_large": "has a change that is too large for the diff",
     "long_line": "has a line that is too long to read",
@@ -209,7 +212,16 @@ def _accept_result(
 
 def _inspect_evidence(task: Task, content: str) -> Iterator[Finding]:
     evidence = derive_evidence(task)
-    if evidence is not None and evidence != "checked":
+    if task.origin.is_from_stranger and content and evidence != "no_change":
+        causes = [describe_evidence(evidence)] if evidence else []
+        yield Finding(
+            task.id,
+            "",
+            "stranger" if evidence is None or evidence == "checked" else evidence,
+            "; ".join([*causes, acceptance.STRANGER_DESCRIPTION]),
+            compute_digest(task.id, content, evidence),
+        )
+    elif evidence is not None and evidence != "checked":
         digest = acceptance.digest_empty_result(task, evidence)
         if content and evidence != "no_change":
             digest = compute_digest(task.id, content, evidence)
@@ -238,6 +250,11 @@ class _Inspector:
         self._mirror = open_mirror(peer, queue)
         self._patches: dict[Range, list[FilePatch]] = {}
         self._is_detected = bool(queue.state.config.detected)
+        request = peer.home.pull_requests.find_by_task(task.id)
+        is_followed = request is not None and request.state in ("pending", "open")
+        self._is_pushed_automatically = bool(
+            is_followed or task.options.pull_request or task.origin.forge
+        )
         self._triggers = Triggers()
         try:
             repository = locate_repository(peer, queue)
@@ -283,12 +300,19 @@ class _Inspector:
                     "install" if self._triggers.changes_install_steps(git, file) else None,
                     "configuration" if {file.path, file.old_path} & {*check_paths} else None,
                     classify_content(file),
+                    "secret" if self._publishes_secret(file) else None,
                     "name_collision" if file.path in colliding else None,
                 ]
                 for reason in candidates:
                     if reason:
                         reasons.setdefault(escape_bytes(file.path), []).append(reason)
         return {path: list(dict.fromkeys(values)) for path, values in reasons.items()}
+
+    def _publishes_secret(self, file: FilePatch) -> bool:
+        if not self._is_pushed_automatically:
+            return False
+        added = [line[1:] for line in file.patch.split("\n") if line.startswith("+")]
+        return find_message_secret(self._peer, "\n".join([file.path, *added])) is not None
 
     def _read_patches(self, span: Range) -> list[FilePatch]:
         if span not in self._patches:

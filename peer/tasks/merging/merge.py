@@ -17,7 +17,7 @@ files change. Repeating such a merge after an interruption changes them no furth
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from functools import cache
 from typing import NamedTuple
 
@@ -26,23 +26,37 @@ from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel
 from peer.git.command import GitError
-from peer.git.read_only import ChangeRefusedError, check_read_only_paths, format_paths
+from peer.git.path_text import format_paths
+from peer.git.read_only import ChangeRefusedError, check_read_only_paths
 from peer.git.working_tree import update_working_tree
 from peer.platform.shell import quote_argument
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.assign import sync_tasks
 from peer.tasks.lifecycle.baselines import list_merge_predecessors
 from peer.tasks.lifecycle.evidence import list_changed_tests
-from peer.tasks.lifecycle.merge_records import get_target, is_reverted, is_stranded, recall_landing
+from peer.tasks.lifecycle.merge_records import (
+    get_target,
+    is_for_pull_request,
+    is_reverted,
+    is_stranded,
+    list_user_queues,
+    recall_landing,
+)
+from peer.tasks.lifecycle.states import is_ready
 from peer.tasks.merging.commit_message import (
     DEFAULT_MESSAGE_OPTIONS,
     MessageOptions,
     create_user_commits,
     is_reworded,
 )
-from peer.tasks.merging.errors import MergeError, QueueFailure, StrandedError, collect_failure
+from peer.tasks.merging.errors import (
+    MergeError,
+    QueueFailure,
+    StrandedError,
+    build_review_error,
+    collect_failure,
+)
 from peer.tasks.merging.gate import require_acceptance
-from peer.tasks.merging.pull_requests import open_pull_request
 from peer.tasks.merging.recheck import Replay, check_replay
 from peer.tasks.merging.refresh import record_merge, refresh_queues, stage_merged
 from peer.tasks.merging.unmerged import (
@@ -52,9 +66,8 @@ from peer.tasks.merging.unmerged import (
     TaskCommit,
     UserBranch,
     group_by_branch,
-    is_ready,
+    list_tasks_elsewhere,
     list_unmerged_tasks,
-    list_user_queues,
     open_staging,
     read_commit,
     select_queues,
@@ -72,14 +85,39 @@ _MERGE_LOCK = "merge.lock"  # Held during the checks, which can take minutes.
 
 
 @record
+class Publication(JsonModel):
+    """A branch that holds tasks on a remote, and its pull request.
+
+    Attributes:
+        tasks: The IDs of its tasks.
+        url: The pull request's web page, or None if the user has to open it.
+        remote: The remote that has the branch.
+        branch: The branch's name.
+        base: The base branch, as `REMOTE/NAME`.
+        is_new: Whether the pull request has just been opened.
+        is_changed: Whether commits have just been pushed.
+        omitted_commits: The number of the user's own commits that the base and a new branch lack.
+    """
+
+    tasks: tuple[str, ...]
+    url: str | None
+    remote: str
+    branch: str
+    base: str
+    is_new: bool
+    is_changed: bool
+    omitted_commits: int
+
+
+@record
 class MergeOutcome(JsonModel):
     """The result of merging tasks.
 
     Attributes:
-        merged: The IDs of the tasks whose commits were replayed, in that order.
+        merged: The IDs of the tasks that were merged, in that order, without any published ones.
         commit: The last new commit, or None if there is none.
         branches: The user's branches that were moved, each as `NAME in DIRECTORY`.
-        pull_requests: The URLs of the pull requests that were opened instead.
+        pull_requests: The pull requests that got the tasks instead.
         skipped: The IDs of the done tasks that were left out, because they depend on a task that
             is being worked on again or was reverted.
         checked_by: The other coordinators whose reports of passed checks were not verified here.
@@ -92,13 +130,18 @@ class MergeOutcome(JsonModel):
     merged: tuple[str, ...]
     commit: str | None
     branches: tuple[str, ...]
-    pull_requests: tuple[str, ...]
+    pull_requests: tuple[Publication, ...]
     skipped: tuple[str, ...]
     checked_by: tuple[str, ...]
     working_trees: tuple[str, ...] = ()
     is_failing: bool = False
     failures: tuple[QueueFailure, ...] = ()
     changed_tests: tuple[str, ...] = ()
+
+    @property
+    def delivered(self) -> tuple[str, ...]:
+        """The IDs of the tasks that were merged or published."""
+        return (*self.merged, *(id for request in self.pull_requests for id in request.tasks))
 
     def describe_targets(self) -> str:
         """Name the branches and the working trees that were changed."""
@@ -115,12 +158,18 @@ class _Batch(NamedTuple):
     target: str
 
 
-class _Delivery(NamedTuple):
-    """The replays of a merged batch, with the new heads and the URLs of any pull requests."""
+class Delivery(NamedTuple):
+    """The replays of a merged batch, with the new heads and any pull request."""
 
     replays: list[Replay]
     heads: list[str]
-    urls: list[str]
+    publication: Publication | None = None
+
+
+def lock_merges(peer: LocalPeer, log: Log) -> AbstractContextManager[object]:
+    """Wait until no other process merges or publishes tasks, and keep them out."""
+    assert peer.folder is not None
+    return lock.wait_for_lock(peer.folder, _MERGE_LOCK, lambda: log("waiting for another merge"))
 
 
 def merge_tasks(
@@ -128,7 +177,6 @@ def merge_tasks(
     ids: Sequence[str],
     *,
     into: str = "",
-    pull_request: bool = False,
     recheck: bool = True,
     reviewed: ReviewedCommits | None = None,
     messages: MessageOptions = DEFAULT_MESSAGE_OPTIONS,
@@ -141,9 +189,8 @@ def merge_tasks(
 
     Args:
         peer: The local peer.
-        ids: Task IDs or prefixes, to which the predecessors are added. Empty selects all tasks.
+        ids: Task IDs or prefixes, or none for the default of `select_tasks`.
         into: The branch to merge into instead.
-        pull_request: Whether to push the commits and open a pull request instead.
         recheck: Whether to repeat the checks of other coordinators, if this machine can run them.
         reviewed: The commits that the caller has shown of every task to merge. By default, the
             records of `user_review` apply.
@@ -156,13 +203,18 @@ def merge_tasks(
         HumanNeededError: The caller is an agent, or the checks cannot run on this machine.
     """
     require_user(peer.caller, "merge tasks")
-    assert peer.folder is not None
-    with lock.wait_for_lock(peer.folder, _MERGE_LOCK, lambda: log("waiting for another merge")):
+    with lock_merges(peer, log):
         refresh_queues(peer)
         tasks, skipped = select_tasks(peer, ids, into)
         landed = [task for task in tasks if task.code.landed]
+        for task in () if into else landed:
+            if peer.home.merge_queues.get(task.code.queue).state.pull_request:
+                raise UsageError(
+                    f"task {task.id[:8]} belongs to a pull request, not to a branch of yours",
+                    "add `--pr` to publish it, or `--into BRANCH` to merge it here",
+                )
         if reviewed is not None and reviewed.keys() != {task.id for task in landed}:
-            raise _build_review_error("the tasks have changed since you reviewed them")
+            raise build_review_error("the tasks have changed since you reviewed them")
         failures: list[QueueFailure] = []
         batches = _list_batches(group_by_branch(peer, landed, into, failures))
         if reviewed is None:
@@ -172,21 +224,17 @@ def merge_tasks(
         for groups, members, target in batches:
             with collect_failure(failures, members, target):
                 for group in groups:
-                    _check_snapshots(group, pull_request=pull_request)
+                    _check_snapshots(group)
                 replays = [
-                    _replay_tasks(peer, group, reviewed, log, recheck=recheck) for group in groups
+                    replay_tasks(peer, group, reviewed, log, recheck=recheck) for group in groups
                 ]
                 replays = [replay for replay in replays if replay.commits]
-                heads, urls = _deliver_replays(
-                    peer, replays, messages, log, pull_request=pull_request
-                )
-                deliveries.append(_Delivery(replays, heads, urls))
-                if not pull_request:
-                    _record_batch(peer, groups, heads)
-        if not pull_request:
-            _record_unchanged(peer, tasks)
-            refresh_queues(peer)
-    outcome = _build_outcome(peer, deliveries, skipped, failures)
+                heads = _deliver_replays(peer, replays, messages, log)
+                deliveries.append(Delivery(replays, heads))
+                _record_batch(peer, groups, heads)
+        _record_unchanged(peer, tasks)
+        refresh_queues(peer)
+    outcome = build_outcome(peer, deliveries, skipped, failures)
     if len(failures) == 1 and not outcome.merged:
         raise failures[0].error
     return outcome
@@ -238,7 +286,7 @@ def _select_reviewed(
             if problem := find_missing_review(
                 peer, batch.tasks, is_all=is_all, elsewhere=elsewhere
             ):
-                raise _build_review_error(problem)
+                raise build_review_error(problem)
             selected.append(batch)
     return selected
 
@@ -257,25 +305,27 @@ def _record_unchanged(peer: LocalPeer, tasks: Sequence[Task]) -> None:
             sync_tasks(peer, members)
 
 
-def _build_outcome(
+def build_outcome(
     peer: LocalPeer,
-    deliveries: Sequence[_Delivery],
+    deliveries: Sequence[Delivery],
     skipped: Sequence[Task],
     failures: Sequence[QueueFailure],
 ) -> MergeOutcome:
+    """Summarize the deliveries of one command, and the tasks that it has left out."""
     replays = [replay for delivery in deliveries for replay in delivery.replays]
     heads = [head for delivery in deliveries for head in delivery.heads]
-    urls = [url for delivery in deliveries for url in delivery.urls]
     targets = [replay.branch for replay in replays]
-    moved = [branch for branch in targets if not (urls or branch.is_uncommitted)]
+    moved = [branch for branch in targets if not (branch.is_remote or branch.is_uncommitted)]
     coordinators = {address for replay in replays for address in replay.checked_by}
     tasks = {step.task.id: step.task for replay in replays for step in replay.commits}
     tests = {path for task in tasks.values() for path in list_changed_tests(task)}
+    publications = tuple(filter(None, (delivery.publication for delivery in deliveries)))
+    published = {task_id for publication in publications for task_id in publication.tasks}
     return MergeOutcome(
-        merged=tuple(tasks),
+        merged=tuple(task_id for task_id in tasks if task_id not in published),
         commit=heads[-1] if heads else None,
         branches=tuple(f"{branch.name} in {branch.repository.path}" for branch in moved),
-        pull_requests=tuple(urls),
+        pull_requests=publications,
         skipped=tuple(task.id for task in skipped),
         checked_by=tuple(sorted(map(peer.short_name, coordinators))),
         working_trees=tuple(branch.repository.path for branch in targets if branch.is_uncommitted),
@@ -285,15 +335,10 @@ def _build_outcome(
     )
 
 
-def _check_snapshots(group: BranchGroup, *, pull_request: bool) -> None:
+def _check_snapshots(group: BranchGroup) -> None:
     """Raise MergeError if tasks would be merged without the changes from which they started."""
     for branch, tasks in group:
         short_id = tasks[0].id[:8]
-        if pull_request and branch.is_uncommitted:
-            raise MergeError(
-                f"task {short_id} builds on your uncommitted changes, so nothing was pushed; "
-                "commit them first, or merge without --pr"
-            )
         if branch.has_lost_snapshot():
             raise MergeError(
                 f"task {short_id} builds on uncommitted changes that {branch.name} no longer has, "
@@ -302,14 +347,9 @@ def _check_snapshots(group: BranchGroup, *, pull_request: bool) -> None:
 
 
 def _deliver_replays(
-    peer: LocalPeer,
-    replays: Sequence[Replay],
-    messages: MessageOptions,
-    log: Log,
-    *,
-    pull_request: bool,
-) -> tuple[list[str], list[str]]:
-    """Change the user's branches and files; return the new heads and the pull requests' URLs."""
+    peer: LocalPeer, replays: Sequence[Replay], messages: MessageOptions, log: Log
+) -> list[str]:
+    """Change the user's branches and files, and return the new heads."""
     committed = [replay for replay in replays if not replay.branch.is_uncommitted]
     uncommitted = [replay for replay in replays if replay.branch.is_uncommitted]
     heads = [
@@ -318,15 +358,11 @@ def _deliver_replays(
     ]
     for replay in uncommitted:
         _check_working_tree(replay, committed)
-    urls = []
     for replay, head in zip(committed, heads, strict=True):
-        if pull_request:
-            urls.append(open_pull_request(replay.branch, head, replay.commits[-1].task.id))
-        else:
-            _fast_forward(replay.branch, head)
+        _fast_forward(replay.branch, head)
     for branch, commits, *_ in uncommitted:
         update_working_tree(branch.repository, branch.mirror, branch.base, commits[-1].commit)
-    return heads, urls
+    return heads
 
 
 def _check_working_tree(replay: Replay, committed: Sequence[Replay]) -> None:
@@ -354,11 +390,18 @@ def _check_working_tree(replay: Replay, committed: Sequence[Replay]) -> None:
 
 
 def select_tasks(
-    peer: LocalPeer, ids: Sequence[str], into: str = ""
+    peer: LocalPeer,
+    ids: Sequence[str],
+    into: str = "",
+    among: Sequence[Task] | None = None,
+    *,
+    everywhere: bool = False,
 ) -> tuple[list[Task], list[Task]]:
     """Return the tasks to merge, and the done tasks that have to wait for a predecessor.
 
     A reverted task is selected only if `ids` names it. So is a merged one, for the branch `into`.
+    Without `ids`, the candidates are `among`, or else the tasks that are not for a pull request.
+    Those from `list_tasks_elsewhere` count only with `everywhere`. A handoff is never selected.
 
     Raises:
         UsageError: A task that `ids` names, or one of its predecessors, cannot be merged yet.
@@ -371,16 +414,30 @@ def select_tasks(
                 f"`peer task show {task.id[:8]}`"
             )
     queues = select_queues(peer, requested, into)
-    candidates = requested or [
-        task
-        for queue in queues
-        for task in map(recall_landing, list_unmerged_tasks(peer, queue))
-        if is_ready(task)
-    ]
+    if among is None:
+        among = [
+            task
+            for queue in queues
+            for task in map(recall_landing, list_unmerged_tasks(peer, queue))
+            if is_ready(task) and not is_for_pull_request(peer, task)
+        ]
+    if not (ids or everywhere):
+        excluded = {task.id for task in list_tasks_elsewhere(peer)}
+        among = [task for task in among if task.id not in excluded]
     selected: dict[str, Task] = {}
     skipped = []
-    for task in candidates:
-        required = _list_unmerged_predecessors(peer, task)
+    for task in requested or among:
+        required = list_unmerged_predecessors(peer, task)
+        handoffs = [other.id[:8] for other in (task, *required) if other.origin.is_handoff]
+        if handoffs and ids:
+            raise UsageError(
+                f"task {handoffs[0]} is a handoff, whose work returns as uncommitted changes",
+                f"run `peer handoff back {handoffs[0]}`",
+            )
+        if handoffs:
+            if not task.origin.is_handoff:
+                skipped.append(task)
+            continue
         blocker = next((other for other in required if not is_ready(other)), None)
         reverted = [
             other.id[:8]
@@ -414,11 +471,11 @@ def list_unaffected_tasks(
         task
         for task in select_tasks(peer, ids, into)[0]
         if task.code.landed and (into or not is_stranded(peer, task))
-        if not any(other.id in held for other in _list_unmerged_predecessors(peer, task))
+        if not any(other.id in held for other in list_unmerged_predecessors(peer, task))
     ]
 
 
-def _list_unmerged_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
+def list_unmerged_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
     """Return those among a task and all that it depends on that its branch may lack."""
     visited = {task.id: task}
     pending = [task]
@@ -441,7 +498,7 @@ def _list_unmerged_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
     ]
 
 
-def _replay_tasks(
+def replay_tasks(
     peer: LocalPeer, group: BranchGroup, reviewed: ReviewedCommits, log: Log, *, recheck: bool
 ) -> Replay:
     """Apply the missing commits of some tasks to the user's commit, and check the result."""
@@ -473,7 +530,7 @@ def _prepare_commits(
     if not branch.is_uncommitted:
         branch.repository.require_identity()  # The checks can take minutes.
     _check_reviewed(branch, commits[-1].commit, originals, reviewed)
-    _check_paths(peer, branch, commits)
+    check_paths(peer, branch, commits)
     return originals, commits
 
 
@@ -532,22 +589,21 @@ def _check_reviewed(
         if is_same and not any(is_reworded(branch, task, reviewed[task.id]) for task in changed):
             return
     names = " or ".join(task.id[:8] for task in changed)
-    raise _build_review_error(f"task {names} has changed since you reviewed it")
-
-
-def _build_review_error(problem: str) -> MergeError:
-    return MergeError(
-        f"{problem}, so the branch is unchanged; review with `peer task diff`, then merge"
-    )
+    problem = f"task {names} has changed since you reviewed it"
+    raise build_review_error(problem, changed if branch.is_remote else ())
 
 
 def _describe_conflict(branch: UserBranch, task: Task, paths: Sequence[str], queues: int) -> str:
     short_id = task.id[:8]
-    target = "your later changes" if task.options.uncommitted else branch.name
+    target = "your later changes" if task.options.uncommitted else branch.label
     rebase = branch.format_rebase_command(task)
     remedy = f"to have its agent resolve that, run `{rebase}`"
     if task.is_merged:  # No rebuild includes it.
         remedy = f"run `peer task fetch {short_id}`, and cherry-pick from that branch"
+    elif branch.is_remote and not branch.queue.state.pull_request:
+        remedy = (
+            f"push any commits that it builds on, or pull and run `peer task rebase {short_id}`"
+        )
     elif queues > 1:  # A rebase does not show an agent the commits of another coordinator.
         target += " or other tasks"
         remedy = f"merge the others with `peer task merge ID...`, then run `{rebase}`"
@@ -567,9 +623,10 @@ def _check_overwrites(branch: UserBranch, tip: str) -> None:
         )
 
 
-def _check_paths(peer: LocalPeer, branch: UserBranch, commits: Sequence[TaskCommit]) -> None:
+def check_paths(peer: LocalPeer, branch: UserBranch, commits: Sequence[TaskCommit]) -> None:
     """Raise MergeError if the commits would overwrite the user's files or bypass a git filter."""
-    _check_overwrites(branch, commits[-1].commit)
+    if not branch.is_remote:
+        _check_overwrites(branch, commits[-1].commit)
     with open_staging(peer, branch) as staging:
         for task, parent, commit in commits:
             try:

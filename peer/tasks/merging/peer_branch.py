@@ -11,14 +11,10 @@ from peer.git.read_only import check_read_only_paths
 from peer.git.saved_work import is_clean_message
 from peer.git.user_repository import name_integration_branch
 from peer.storage.tasks.merge_queues import MergeQueue
+from peer.tasks.lifecycle.merge_records import list_user_queues
 from peer.tasks.merging.gate import AcceptanceNeededError, require_acceptance
 from peer.tasks.merging.history import parse_trailers
-from peer.tasks.merging.unmerged import (
-    UserBranch,
-    list_unmerged_tasks,
-    list_user_queues,
-    open_staging,
-)
+from peer.tasks.merging.unmerged import UserBranch, list_unmerged_tasks, open_staging
 from peer.tasks.policy.acceptance import list_unaccepted_paths
 from peer.tasks.transfer.artifacts import unpack_queue
 from peer.tasks.workspace.locations import locate_repository
@@ -47,7 +43,7 @@ def update_user_branch(peer: LocalPeer, queue: MergeQueue) -> bool:
 
 
 def _publish_branch(peer: LocalPeer, branch: UserBranch) -> None:
-    if branch.queue.state.snapshot:  # Its history has changes that the user has not committed.
+    if branch.queue.state.partition:  # It does not start at a commit of the user's branch.
         _find_offered_commit(peer, branch.queue)  # The views still need the findings.
         return
     assert peer.folder is not None

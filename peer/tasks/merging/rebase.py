@@ -10,6 +10,7 @@ from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.merge_records import MergeRecord, store_merge_record
 from peer.tasks.lifecycle.merge_state import is_left_behind, is_paused_by_baseline
+from peer.tasks.lifecycle.states import is_unaccepted
 from peer.tasks.merging.errors import QueueFailure, collect_failure
 from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.merging.unmerged import (
@@ -21,11 +22,11 @@ from peer.tasks.merging.unmerged import (
     select_queues,
 )
 from peer.tasks.submission.commands import submit_command
-from peer.tasks.transfer.submissions import is_unaccepted
 from peer.tasks.workspace.locations import locate_repository
 from peer.tasks.workspace.repositories import open_mirror, prepare_submission
 from peer.tasks.workspace.uncommitted import capture_uncommitted, describe_snapshot
 from soma_protocol import wire
+from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_records import MergeQueueState
 
@@ -69,10 +70,14 @@ def rebase_queues(
             if task.state != "cancelled" and (task.state != "done" or task.code.landed)
             if not is_unaccepted(task)
         ]
-        if not tasks:
+        if not tasks or (
+            queue.state.pull_request and not named and not any(map(is_paused_by_baseline, tasks))
+        ):
             continue
         with collect_failure(errors, tasks, describe_target(peer, tasks[0], into)):
-            if not queue.state.snapshot:
+            if queue.state.pull_request:
+                rebuilt += _rebase_on_remote(peer, queue, tasks, into)
+            elif not queue.state.snapshot:
                 branch = open_task_branch(peer, (named or tasks)[0], into)
                 rebuilt += _rebase_on_branch(peer, branch, tasks)
                 for task in tasks if into else ():
@@ -93,9 +98,7 @@ def _rebase_on_branch(peer: LocalPeer, branch: UserBranch, tasks: Sequence[Task]
     queue = branch.queue
     is_current = branch.head == queue.state.root and branch.clone == queue.state.clone
     if is_current and not any(map(is_left_behind, tasks)):
-        # The cause of a failed baseline may have been outside the repository.
-        paused = [task for task in tasks if is_paused_by_baseline(task)]
-        return [submit_command(peer, task, "retry") for task in paused[:1]]
+        return _retry_baseline(peer, tasks)
     state = prepare_submission(peer, branch.repository.path, queue.coordinator, branch=branch.name)
     branch.copy_head_to_mirror()
     branch.mirror.keep_commits(queue.id, *state.submitted_commits)
@@ -103,6 +106,31 @@ def _rebase_on_branch(peer: LocalPeer, branch: UserBranch, tasks: Sequence[Task]
         state, id=queue.id, repository=queue.state.repository, target=queue.state.target
     )
     return [submit_command(peer, tasks[0], "rebase", data={"queue": wire.dump(state)})]
+
+
+def _rebase_on_remote(
+    peer: LocalPeer, queue: MergeQueue, tasks: Sequence[Task], into: str
+) -> list[Task]:
+    """Do the same with the latest commit of a pull request's base branch."""
+    if into:
+        raise UsageError("a pull request keeps its base branch; remove --into")
+    state = prepare_submission(
+        peer,
+        locate_repository(peer, queue).path,
+        queue.coordinator,
+        branch=queue.state.target,
+        repository_id=queue.state.repository,
+        pull_request=queue.state.pull_request,
+    )
+    if state.root == queue.state.root:
+        return _retry_baseline(peer, tasks)
+    return [submit_command(peer, tasks[0], "rebase", data={"queue": wire.dump(state)})]
+
+
+def _retry_baseline(peer: LocalPeer, tasks: Sequence[Task]) -> list[Task]:
+    """Run a failed baseline again, because its cause may have been outside the repository."""
+    paused = [task for task in tasks if is_paused_by_baseline(task)]
+    return [submit_command(peer, task, "retry") for task in paused[:1]]
 
 
 def _capture_again(peer: LocalPeer, queue: MergeQueue, log: Log) -> MergeQueueState | None:

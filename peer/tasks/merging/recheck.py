@@ -136,7 +136,7 @@ def _check_results(
 
     def check(commit: str, task: Task | None = None) -> CheckResult:
         if (commit, task) not in results:
-            log(f"checking the merged code on {branch.name}")
+            log(f"checking the merged code on {branch.label}")
             results[commit, task] = run_checks(peer, queue, commit, task, included=included)
         return results[commit, task]
 
@@ -209,7 +209,7 @@ def _build_check_error(
     is_behind = branch.head != state.root or not _has_same_clone(branch, state.clone)
     if state.snapshot:
         is_behind = bool(branch.mirror.list_changed_files(state.root, branch.base))
-    target = "your working tree" if branch.is_uncommitted else branch.name
+    target = "your working tree" if branch.is_uncommitted else branch.label
     rebase = branch.format_rebase_command(task) if task else "peer task rebase"
     is_snapshot = bool(task and task.options.uncommitted) or branch.is_uncommitted
     if task is None:
@@ -223,6 +223,8 @@ def _build_check_error(
             f"the {step} fails with task {task.id[:8]} on top of {target}, so the branch is "
             f"unchanged; to have its agent fix that, run {remedy}"
         )
+    if branch.is_remote and is_behind and not state.pull_request:
+        message += f"; first pull {target}, and push any commits that the tasks need"
     hints = describe_refusals(peer, result.refusals, state.config)
     error = MergeError("; ".join([message, *hints]))
     error.check_output = result.output

@@ -79,10 +79,14 @@ def recover_tasks(peer: LocalPeer, tasks: Sequence[LostTask], path: str) -> list
         path: The user's clone, or "" if no task has a repository.
 
     Raises:
-        UsageError: Tasks cannot run in that clone.
+        UsageError: Tasks cannot run in that clone, or a record's key has been withdrawn.
         HumanNeededError: The caller is an agent.
     """
     require_user(peer.caller, "recover tasks")
+    for task in tasks:  # The roster can change while the user reads the list.
+        if not lost_tasks.is_valid_message(peer, task.coordinator, task.item_id):
+            name = peer.short_name(task.coordinator)
+            raise UsageError(f"{name}'s report is no longer valid; run `peer task recover` again")
     by_queue = {task.record.code.queue: task for task in tasks if task.record.queue}
     shared_commits = {name: _open_queue(peer, task, path) for name, task in by_queue.items()}
     with peer.home.transaction():
@@ -107,7 +111,13 @@ def _open_queue(peer: LocalPeer, task: LostTask, path: str) -> str:
     own = prepare_submission(
         peer, path, task.coordinator, branch=branch, repository_id=claimed.repository
     )
-    own = replace(own, id=claimed.id, target=claimed.target, snapshot=claimed.snapshot)
+    own = replace(
+        own,
+        id=claimed.id,
+        target=claimed.target,
+        snapshot=claimed.snapshot,
+        pull_request=claimed.pull_request,
+    )
     queue = MergeQueue(LOCAL_PEER, task.coordinator, path, own)
     open_mirror(peer, queue).keep_commits(own.id, *own.submitted_commits)
     # The lost machine may have had commits that were never pushed.

@@ -8,16 +8,13 @@ of its repository are unchanged.
 
 from __future__ import annotations
 
-import hashlib
-import os
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import cache
 
 from peer.core import lock
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_count
-from peer.git.command import Git
 from peer.storage import state_keys
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
@@ -26,29 +23,29 @@ from peer.tasks.lifecycle.merge_records import (
     MergeRecord,
     get_target,
     is_reverted,
+    list_user_queues,
     load_merge_record,
     recall_landing,
     store_merge_record,
 )
+from peer.tasks.lifecycle.states import is_ready
 from peer.tasks.merging.errors import StrandedError
 from peer.tasks.merging.history import compare_tasks
 from peer.tasks.merging.peer_branch import update_user_branch
+from peer.tasks.merging.stamps import compute_stamp, read_repository_refs
 from peer.tasks.merging.unmerged import (
     UserBranch,
     describe_target,
-    is_ready,
     list_unmerged_tasks,
-    list_user_queues,
     open_task_branch,
     read_commit,
     split_by_target,
 )
-from peer.tasks.policy import permissions
-from peer.tasks.policy.acceptance import has_unaccepted_evidence, list_unaccepted_paths
+from peer.tasks.policy.acceptance import has_unaccepted_evidence
+from peer.tasks.policy.provenance import get_calling_task
 from peer.tasks.submission.commands import stage_command
 from peer.tasks.workspace.locations import find_current_worktree, locate_repository, record_location
 from peer.tasks.workspace.repo_config import read_repository_config
-from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol import wire
 from soma_protocol.errors import HomeError, SomaError, UsageError
 from soma_protocol.records import replace
@@ -65,15 +62,15 @@ def refresh_queues(peer: LocalPeer, *, may_move: bool = True) -> None:
         peer: The local peer.
         may_move: Whether to look for a missing repository in the current directory.
     """
-    if peer.folder is None or permissions.get_calling_task(peer) is not None:
+    if peer.folder is None or get_calling_task(peer) is not None:
         return
     worktree = find_current_worktree(peer) if may_move else ""
-    read_refs = cache(_read_refs)
+    read_refs = cache(read_repository_refs)
     changed: list[Task] = []
     with suppress(OSError, HomeError), _lock_records(peer):  # The views must work on a full disk.
         for queue in list_user_queues(peer):
             key = state_keys.MERGE_STAMP[queue.id]
-            stamp = _compute_stamp(peer, queue, read_refs)
+            stamp = compute_stamp(peer, queue, read_refs)
             if stamp == peer.home.state.get(key):
                 continue
             with suppress(OSError, SomaError):  # The next refresh tries again.
@@ -140,31 +137,6 @@ def _lock_records(peer: LocalPeer) -> AbstractContextManager[object]:
     return lock.wait_for_lock(peer.folder, _REFRESH_LOCK, lambda: None)
 
 
-def _read_refs(path: str) -> str:
-    try:
-        return Git.with_user_config(path).run("show-ref", "--head")
-    except SomaError:
-        return ""
-
-
-def _compute_stamp(peer: LocalPeer, queue: MergeQueue, read_refs: Callable[[str], str]) -> str:
-    tasks = [
-        (
-            task.id,
-            task.state,
-            task.pending_action,
-            task.code.landed,
-            task.is_merged,
-            get_target(peer, task),
-            list_unaccepted_paths(peer, task),
-        )
-        for task in peer.home.tasks.list_by_queue(queue.id)
-    ]
-    has_mirror = os.path.isdir(os.path.join(open_mirror(peer, queue).objects, "pack"))
-    inputs = (queue.path, queue.state.tip, read_refs(queue.path), has_mirror, tasks)
-    return hashlib.sha256(ascii(inputs).encode()).hexdigest()
-
-
 def _follow_repository(peer: LocalPeer, queue: MergeQueue, worktree: str) -> MergeQueue:
     """Store the current place of a queue's repository, if it can be found."""
     with suppress(UsageError):
@@ -179,8 +151,17 @@ def _follow_repository(peer: LocalPeer, queue: MergeQueue, worktree: str) -> Mer
 
 
 def _list_done_tasks(peer: LocalPeer, queue: MergeQueue) -> list[Task]:
-    tasks = peer.home.tasks.list_by_queue(queue.id)
-    return [task for task in tasks if is_ready(task) and task.code.landed]
+    """Return a queue's done tasks with commits, except those about which a forge decides."""
+    return [
+        task
+        for task in peer.home.tasks.list_by_queue(queue.id)
+        if is_ready(task) and task.code.landed and not _is_decided_by_forge(peer, task)
+    ]
+
+
+def _is_decided_by_forge(peer: LocalPeer, task: Task) -> bool:
+    row = peer.home.pull_requests.find_by_task(task.id)
+    return row is not None and row.state in ("open", "merged")
 
 
 def _compare_queue(peer: LocalPeer, queue: MergeQueue) -> bool:
@@ -214,7 +195,11 @@ def _compare_with_branches(
         records = {task.id: MergeRecord(load_merge_record(peer, task).branch) for task in tasks}
     else:
         repository = branch.repository
-        records = compare_tasks(peer, repository, branch.head, tasks)
+        head = branch.head
+        if branch.is_remote and (row := peer.home.pull_requests.find_by_task(tasks[0].id)):
+            # On an unknown host, only the user's next fetch reveals the merge.
+            head = repository.git.resolve_commit(f"refs/remotes/{row.remote}/{row.base}") or head
+        records = compare_tasks(peer, repository, head, tasks)
         if branch.name != "HEAD":
             return records
     branches = repository.list_branches()
@@ -288,7 +273,7 @@ def _find_obstacle(peer: LocalPeer, tasks: Sequence[Task]) -> SomaError | None:
 def _describe_head(peer: LocalPeer, queue: MergeQueue, tasks: Sequence[Task]) -> MergeQueueState:
     """Return a queue at the user's latest commit, from which a takeover of other tasks starts."""
     submitted = peer.home.merge_queues.find_submitted_state(queue.id) or queue.state
-    if queue.state.snapshot:  # The working tree is sent again only on request.
+    if queue.state.partition:  # It does not follow the user's commits.
         return submitted
     ids = {task.id for task in tasks}
     others = (task for task in list_unmerged_tasks(peer, queue) if task.id not in ids)

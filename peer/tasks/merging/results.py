@@ -11,7 +11,7 @@ import shutil
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import RESULT_DIR, get_task_dir
 from peer.core.text import JsonModel
-from peer.git.read_only import format_paths
+from peer.git.path_text import format_paths
 from peer.git.user_repository import UserRepository, name_branch
 from peer.governance.own_secrets import refuse_closed_path
 from peer.storage.paths import expand_user_path

@@ -10,13 +10,13 @@ import os
 from contextlib import suppress
 
 from peer.core.local_peer import LocalPeer
+from peer.core.task_environment import name_merge_lock
 from peer.core.task_paths import OMITTED_DIR, WORKSPACE, get_task_dir
 from peer.git.mirror import list_mirrors
-from peer.git.read_only import format_paths
+from peer.git.path_text import format_paths
 from peer.platform.deletion import delete_tree
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
-from peer.tasks.dispatch.launcher import name_merge_lock
 from peer.tasks.lifecycle.kept_work import list_kept_queues
 from peer.tasks.lifecycle.merge_records import load_merge_record
 from peer.tasks.lifecycle.merge_state import has_unmerged_commits
@@ -107,6 +107,9 @@ def _delete_unused_records(peer: LocalPeer) -> None:
         for suffix in list(home.state.list_suffixes(family)):
             if suffix not in ids and not home.tasks.exists(suffix):
                 home.state.delete(family[suffix])
+    for row in home.pull_requests.list_all():
+        if not any(map(home.tasks.exists, row.tasks)):
+            home.pull_requests.delete(row.branch)
     home.problems.resolve_all("stranded_tasks", peer.clock.wall_ms(), keep=ids)
 
 
@@ -121,9 +124,14 @@ def _is_code_needed(peer: LocalPeer, task: Task) -> bool:
     code = task.code
     if code.queue is None or (task.is_foreign and task.is_replica):
         return False
+    if task.is_handed_off:
+        return True
     if code.merged:
         others = peer.home.tasks.list_by_queue(code.queue) if code.first_revision else ()
         return any(map(has_unmerged_commits, others))
+    row = peer.home.pull_requests.find_by_task(task.id)
+    if row is not None and row.state == "open":
+        return True
     return bool(code.landed) or (task.state != "cancelled" and bool(code.saved))
 
 

@@ -1,7 +1,8 @@
 """Recognize files that take effect outside the sandbox without the user starting them.
 
 A file does so because of its name, because a symbolic link gives it such a name, or because a hook
-or a setting names it as a script. The files that such a script loads in turn are not followed.
+or a setting names it as a script. The files that such a script loads in turn are not followed,
+but the imports of an agent's instructions are.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from peer.git.command import SUBMODULE_MODE, Git, GitError, split_paths
 from peer.git.patches import EXECUTABLE_MODE, LINK_MODE, FilePatch
 from peer.git.trees import Tree
 from peer.git.user_repository import UserRepository
+from peer.knowledge.markdown.references import MAX_REFERENCE_DEPTH, list_candidates
 from peer.tasks.merging.hidden_content import fold_path, list_prefixes
 from peer.tasks.policy.acceptance import FileReason
 
@@ -35,7 +37,12 @@ _NAMES: dict[FileReason, str] = {
         .forgejo/actions .circleci .buildkite .woodpecker* .drone.* .travis.yml .cirrus.* .ci
         jenkinsfile* *azure-pipelines*.y*ml .azure-pipelines bitbucket-pipelines.yml *appveyor.yml
         .build.yml .builds .semaphore .tekton .teamcity cloudbuild.y*ml buildspec.y*ml
-        .readthedocs.y*ml netlify.toml vercel.json""",
+        *readthedocs.y*ml netlify.toml vercel.json amplify.yml atlantis.yaml *appveyor.yaml
+        .build.yaml buildkite.y*ml buildkite.json buildkite/pipeline.* cloudbuild*.y*ml
+        cloudbuild*.json buildspec*.y*ml codemagic.yaml bitrise.y*ml codefresh.y*ml bamboo-specs
+        .harness .zuul.* zuul.yaml zuul.d .prow .prow.yaml .vela.* screwdriver.yaml .crow .crow.*
+        .gitlab-ci .azuredevops .pipelines *.jenkinsfile .jenkins .taskcluster.yml *packit.y*ml
+        ci_scripts *.gocd.* .buddy buddy.yml *mergify.yml .mergify renovate.json* .renovaterc*""",
     "environment": """
         .envrc .envrc.local .direnv .autoenv* mise.toml mise.*.toml .mise .mise.*toml .config/mise
         mise/config*.toml .rtx.toml devbox.json devenv.nix .devcontainer .devcontainer.json
@@ -109,6 +116,7 @@ class Triggers:
         self._links: dict[str, set[str]] = {}  # The links by their target.
         self._mentioned: set[str] = set()  # These run if they are scripts.
         self._included: set[str] = set()  # These take effect whatever their type is.
+        self._imported: set[str] = set()  # Those of them that can import further instructions.
         self._package_scripts: set[str] = set()  # Names in a `package.json`, not paths.
         self._read_blobs: set[tuple[str, str]] = set()
 
@@ -149,7 +157,7 @@ class Triggers:
         if is_manual or name in (".peer.toml", "workspace.xml"):
             return
         if name.endswith((".md", ".mdc", "rules")):  # Prose names many files, but imports few.
-            self._included.update(_resolve_words(path, re.findall(r"(?<!\S)@(\S{1,300})", text)))
+            self._add_imports(path, text)
             return
         if name == _MANIFEST:
             text = json.dumps(read_install_steps(text, with_callees=False), ensure_ascii=False)
@@ -189,6 +197,7 @@ class Triggers:
         settings = {path: blob for path, blob in unread.items() if self._is_settings(path)}
         for path, text in read_texts(git, settings).items():
             self.add_settings(path, text)
+        self._follow_imports(git, files)
         return [*links, *files]
 
     def add_checkout(self, repository: UserRepository) -> None:
@@ -218,6 +227,21 @@ class Triggers:
                 # A file that the user cannot read does not run either.
                 with suppress(OSError), target.open(encoding="utf-8", errors="replace") as file:
                     self.add_settings(name, file.read(_MAX_SETTINGS_BYTES))
+
+    def _add_imports(self, path: str, text: str) -> None:
+        paths = set(_resolve_words(path, [word[:300] for word in list_candidates(text)]))
+        self._imported |= paths
+        self._included |= paths
+
+    def _follow_imports(self, git: Git, files: Mapping[str, str]) -> None:
+        names = {path: self._list_aliases(path) for path in files} if self._imported else {}
+        for _ in range(MAX_REFERENCE_DEPTH):
+            blobs = {
+                path: files[path] for path in names if self._imported.intersection(names[path])
+            }
+            for path, text in read_texts(git, blobs).items():
+                self._add_imports(path, text)
+                del names[path]
 
     def _select_unread(self, blobs: Mapping[str, str]) -> dict[str, str]:
         unread = dict(blobs.items() - self._read_blobs)

@@ -30,13 +30,16 @@ from peer.tasks.lifecycle.merge_records import (
     MergeRecord,
     get_target,
     is_reverted,
+    list_user_queues,
     load_merge_record,
     recall_landing,
 )
+from peer.tasks.lifecycle.states import is_ready
 from peer.tasks.merging.errors import QueueFailure, StrandedError, collect_failure
 from peer.tasks.merging.history import compare_tasks
 from peer.tasks.transfer.artifacts import unpack_queue, unpack_received
 from peer.tasks.workspace.locations import belongs_to, find_current_worktree, locate_repository
+from peer.tasks.workspace.remote_base import RemoteBase
 from peer.tasks.workspace.repositories import open_mirror, store_clone
 from soma_protocol.errors import SomaError, UsageError
 
@@ -67,14 +70,23 @@ class UserBranch:
         queue: The merge queue.
         name: The branch's name, or `HEAD` if the tasks were submitted without a branch.
         head: Its latest commit when it was opened.
+        is_remote: Whether it is the base of a pull request, at the commit where its tasks start.
         worktree: The directory in which it is checked out, or None.
         repository: The user's repository, opened in that directory if there is one.
         mirror: The peer's private repository that has the tasks' commits.
         originals: The landed commit behind each commit that `replay_commits` has created.
     """
 
-    def __init__(self, peer: LocalPeer, queue: MergeQueue, name: str = "") -> None:
-        """Open the queue's target or the branch `name`, or raise StrandedError if it is gone."""
+    def __init__(
+        self, peer: LocalPeer, queue: MergeQueue, name: str = "", remote: RemoteBase | None = None
+    ) -> None:
+        """Open the queue's target, the branch `name`, or a commit of a `remote` branch.
+
+        Raises:
+            StrandedError: The branch or the repository is gone.
+        """
+        name = remote.branch if remote else name
+        self._remote = remote
         self._peer = peer
         self._has_copied_head = False
         self.originals: dict[str, str] = {}
@@ -88,15 +100,22 @@ class UserBranch:
             raise StrandedError(str(error), remedy) from error
         if self.name == "HEAD" and self.repository.path != queue.path:
             raise self._build_stranded_error(f"the worktree {queue.path} is gone")
+        self.worktree: str | None = None
+        self.is_remote = bool(remote or (queue.state.pull_request and not name))
         if queue.state.snapshot and not name:
             self.name = self._follow_snapshot()
         self.head = self.read_head() or self._follow_rename()
         if self.name == "HEAD":
             self.worktree = self.repository.find_working_tree()
-        else:
+        elif not self.is_remote:
             self.worktree = self.repository.find_checkout(self.name)
         if self.worktree and self.worktree != self.repository.path:
             self._enter_worktree(self.worktree)
+
+    @property
+    def label(self) -> str:
+        """The name for messages, which starts with that of the remote if it has one."""
+        return f"{self._remote.remote}/{self.name}" if self._remote else self.name
 
     def _enter_worktree(self, path: str) -> None:
         with suppress(UsageError):
@@ -204,6 +223,11 @@ class UserBranch:
 
     def read_head(self) -> str:
         """Return the branch's current commit, or "" if the branch does not exist."""
+        if self._remote:
+            return self._remote.commit
+        if self.is_remote:
+            submitted = self._peer.home.merge_queues.find_submitted_state(self.queue.id)
+            return (submitted or self.queue.state).root
         if self.name == "HEAD":
             return self.repository.git.resolve_commit("HEAD")
         return self.repository.resolve_branch(self.name)
@@ -382,11 +406,6 @@ def _build_invalid_commit_error(task: Task) -> SomaError:
     )
 
 
-def list_user_queues(peer: LocalPeer) -> list[MergeQueue]:
-    """Return the merge queues of the local user's repositories, on any coordinator."""
-    return [queue for queue in peer.home.merge_queues.list_all() if not queue.submitter]
-
-
 def select_queues(peer: LocalPeer, named: Sequence[Task], into: str) -> list[MergeQueue]:
     """Return the queues of the named tasks, or else all; with `into`, those of one repository.
 
@@ -416,15 +435,29 @@ def select_queues(peer: LocalPeer, named: Sequence[Task], into: str) -> list[Mer
     return queues
 
 
+def list_tasks_elsewhere(peer: LocalPeer) -> list[Task]:
+    """Return the unmerged tasks of other repositories, if the current one has a merge queue.
+
+    A diff or a merge that names no task leaves them out.
+    """
+    queues = list_user_queues(peer)
+    if len(queues) < 2 or not (worktree := find_current_worktree(peer)):
+        return []
+    try:
+        repository = UserRepository(worktree)
+    except UsageError:
+        return []
+    others = [queue for queue in queues if not belongs_to(peer, queue, repository)]
+    if len(others) == len(queues):
+        return []
+    # If another repository was at this path before, the merge has to report that it has moved.
+    others = [queue for queue in others if queue.path != repository.path]
+    return [task for queue in others for task in list_unmerged_tasks(peer, queue)]
+
+
 def list_unmerged_tasks(peer: LocalPeer, queue: MergeQueue) -> list[Task]:
     """Return a queue's tasks, in any state, that are not merged; each after its dependencies."""
     return [task for task in peer.home.tasks.list_by_queue(queue.id) if not task.is_merged]
-
-
-def is_ready(task: Task) -> bool:
-    """Return whether a task is done, and the user has neither returned nor cancelled it since."""
-    actions = {command.action for command in task.pending_commands}
-    return task.state == "done" and actions.isdisjoint(("reject", "cancel"))
 
 
 @contextmanager

@@ -25,6 +25,14 @@ from soma_protocol import wire
 from soma_protocol.records import record, replace
 from soma_protocol.task_messages import CheckSummary
 
+STRANGER_DESCRIPTION = "an untrusted person wrote the issue"
+_REVIEW_REQUEST = r"(please )?review (it|my|our|the|this|these|uncommitted)\b"
+_READ_ONLY_CLAUSE = r"(please )?(report|list|explain|tell me|look for|focus on|do not|don't)\b"
+# A clause ends at punctuation, a conjunction, the "to" of an infinitive, or the verb "fix".
+_CLAUSE_BOUNDARY = (
+    r"[\n,;:!?&+(\u2013\u2014]|[.-](?:\s|$)|\b(?:and|or|then|but|so|also|plus|while|before|after|by)\b"
+    r"|\bto (?!the |my |\S+\.\w)|(?<!my)(?<!the) (?=fix)"
+)
 FileReason = Literal[
     "hook",
     "ci",
@@ -34,6 +42,7 @@ FileReason = Literal[
     "install",
     "configuration",
     "script",
+    "secret",
     "binary",
     "too_large",
     "long_line",
@@ -54,7 +63,8 @@ class Finding(JsonModel):
     Attributes:
         task: The task's ID.
         path: The file's untrusted path, or "" if the finding is the evidence.
-        reason: The evidence, or the main reason for which the file is held back.
+        reason: The evidence, or the main reason for which the file is held back. It is
+            `stranger` if a checked result is held only because of its issue's author.
         description: All reasons, for people.
         digest: Identifies the change, also after a rebase. If several commits change the file, a
             dot and a digest of those steps follow.
@@ -63,7 +73,7 @@ class Finding(JsonModel):
 
     task: str
     path: str
-    reason: Evidence | FileReason
+    reason: Evidence | FileReason | Literal["stranger"]
     description: str
     digest: str
     is_accepted: bool = False
@@ -113,10 +123,13 @@ def has_unaccepted_evidence(peer: LocalPeer, task: Task) -> bool:
     """Return whether a result of the user is not `checked`, and the user has not accepted that.
 
     A merge settles only results that have code. After a rebase, an acceptance counts again once the
-    gate has inspected the new commits.
+    gate has inspected the new commits. No evidence suffices for a stranger's issue.
     """
     evidence = derive_evidence(task)
-    if evidence is None or evidence == "checked" or task.is_foreign:
+    is_sufficient = evidence == "checked" and not task.origin.is_from_stranger
+    if evidence is None or is_sufficient or task.is_foreign:
+        return False
+    if evidence == "no_change" and _is_finished_review(peer, task):
         return False
     entry = _load_record(peer, task.id)
     if evidence == "no_change" or not list_shown_commits(task):
@@ -185,6 +198,21 @@ def record_command(peer: LocalPeer, task: Task, action: str) -> None:
     """Drop a task's record if the user asks for another result. Call it inside a transaction."""
     if action in ("answer", "reject", "retry") and not get_agent_name(peer.caller):
         peer.home.state.delete(state_keys.ACCEPTANCE[task.id])
+
+
+def _is_finished_review(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a task was asked only to review uncommitted work, and has finished.
+
+    Any clause that is not known to be read-only, and any later note, may ask for a change.
+    """
+    if not task.options.uncommitted or task.options.check or task.plan or task.state != "done":
+        return False
+    clauses = [part.strip() for part in re.split(_CLAUSE_BOUNDARY, task.text.lower())]
+    return (
+        bool(re.match(_REVIEW_REQUEST, clauses[0]))
+        and all(re.match(_READ_ONLY_CLAUSE, clause) for clause in clauses[1:] if clause)
+        and not peer.home.tasks.list_notes(task)
+    )
 
 
 def _add_combined_digests(digests: Iterable[str]) -> list[str]:

@@ -8,12 +8,16 @@ other peer has worked on, is *trusted*:
 | the user           | `on`          | `unavailable`        | `off`              | `off`          |
 | another peer       | `on`          | `no-shell`           | `off`              | refused        |
 | an agent or a task | `on`          | `no-shell`           | ignored            | refused        |
+| a handoff          | `on`          | `no-shell`           | ignored            | refused        |
+| the bot's `/do`    | `on`          | `no-shell`           | ignored            | refused        |
+| text from a forge  | `on`          | `no-shell`           | ignored            | refused        |
 
 If the sandbox stops working although nothing was changed, the user's tasks get `no-shell` too.
 """
 
 from __future__ import annotations
 
+import os
 from typing import TYPE_CHECKING
 
 from peer.core.local_peer import LocalPeer
@@ -21,7 +25,8 @@ from peer.core.task_environment import is_called_by_agent
 from peer.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import LOCAL_WORKERS, UNASSIGNED, Task
-from peer.tasks.policy import permissions
+from peer.tasks.lifecycle.merge_records import list_user_queues
+from peer.tasks.policy.provenance import list_involved_peers
 from soma_protocol.records import replace
 from soma_protocol.tasks import THINK
 
@@ -32,7 +37,7 @@ if TYPE_CHECKING:
 def is_trusted(peer: LocalPeer, task: Task) -> bool:
     """Return whether the user wrote a task and no other peer has had any influence on it."""
     is_foreign = _has_foreign_influence(peer, task)
-    return not (task.origin.by_agent or task.code.has_agent_commits or is_foreign)
+    return not (task.origin.requires_sandbox or task.code.has_agent_commits or is_foreign)
 
 
 def is_own_task(peer: LocalPeer, task: Task) -> bool:
@@ -47,8 +52,8 @@ def is_own_task(peer: LocalPeer, task: Task) -> bool:
 
 
 def _has_foreign_influence(peer: LocalPeer, task: Task) -> bool:
-    is_foreign = task.origin.is_reply or _has_remote_result(task)
-    return is_foreign or bool(permissions.list_involved_peers(peer, task))
+    is_foreign = task.origin.is_reply or bool(task.origin.forge) or _has_remote_result(task)
+    return is_foreign or bool(list_involved_peers(peer, task))
 
 
 def _has_remote_result(task: Task) -> bool:
@@ -69,7 +74,7 @@ def select_sandbox_mode(
         trusted: The result of `is_trusted`.
     """
     is_turned_off = peer.settings.work.sandbox == "off" or (options.no_sandbox and trusted)
-    if is_turned_off and not origin.by_agent:
+    if is_turned_off and not origin.requires_sandbox:
         return "off"
     problem = find_sandbox_problem(peer)
     if problem is None:
@@ -102,11 +107,28 @@ def describe_missing_confinement(
     peer: LocalPeer, options: TaskOptions, origin: TaskOrigin = USER_ORIGIN
 ) -> str | None:
     """Return a warning if a new local task needs a sandbox and none is available, else None."""
-    by_agent = origin.by_agent or is_called_by_agent()
+    by_agent = origin.requires_sandbox or is_called_by_agent()
     mode = select_sandbox_mode(
         peer, options, replace(origin, by_agent=by_agent), trusted=not by_agent
     )
     if mode in ("on", "off"):
         return None
     effect = "runs with your full permissions" if mode == "unavailable" else "cannot run commands"
+    if mode == "unavailable" and (other := _find_untrusted_work(peer, options.repo)):
+        effect = (
+            f"cannot run commands if it shares a branch with the unmerged task {other.id[:8]},"
+            f" which needs one, and otherwise {effect}"
+        )
     return f"warning: no sandbox is available, so this task {effect}; {SANDBOX_REMEDY}"
+
+
+def _find_untrusted_work(peer: LocalPeer, repository: str) -> Task | None:
+    """Return an unmerged task in a repository whose code may run only in a sandbox."""
+    for queue in list_user_queues(peer) if repository else ():
+        if os.path.realpath(queue.path) != os.path.realpath(repository):
+            continue
+        for task in peer.home.tasks.list_by_queue(queue.id):
+            is_pending = not task.is_merged and (task.code.landed or not task.is_finished)
+            if is_pending and not is_trusted(peer, task):
+                return task
+    return None

@@ -17,26 +17,26 @@ can access only its directory and public knowledge, unless the squad is listed i
 
 from __future__ import annotations
 
-import hashlib
-import json
-import os
 from collections.abc import Sequence
 
 from peer.core.local_peer import LocalPeer
-from peer.core.task_environment import TASK_VARIABLE
 from peer.core.text import one_line
 from peer.governance import approval_requests
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import PolicyDecision, evaluate_run_policy
-from peer.governance.squads import list_common_squads
+from peer.governance.squads import is_pool_worker, list_common_squads, list_squads_of
 from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.methods import list_methods, uses_agent
-from peer.tasks.policy.workers import (
-    accepts_tasks,
-    describe_non_worker,
+from peer.tasks.policy.provenance import (
+    get_calling_task,
+    is_approved,
+    list_commands,
+    list_involved_peers,
+    name_approval,
 )
+from peer.tasks.policy.workers import accepts_tasks, describe_non_worker
 from soma_protocol import limits
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.governance.effective import RUN_EFFECT
@@ -55,22 +55,6 @@ from soma_protocol.tasks import (
 )
 
 MAX_OPEN_BRAIN_TASKS = 5  # This includes the subtasks of those tasks.
-
-
-def get_calling_task(peer: LocalPeer) -> Task | None:
-    """Return the task whose agent or command started this process, or None for a user or worker.
-
-    Raises:
-        HumanNeededError: The process belongs to a task of a different identity.
-    """
-    address, _, attempt_id = os.environ.get(TASK_VARIABLE, "").partition("/")
-    if not attempt_id:
-        return None
-    if address != peer.address:
-        raise HumanNeededError(
-            f"this agent runs a task of {address} and cannot act as {peer.address}"
-        )
-    return peer.home.tasks.get(attempt_id.partition(":")[0])
 
 
 def authorize_task(
@@ -100,6 +84,13 @@ def authorize_task(
     """
     if options.no_sandbox and origin.by_agent:
         raise HumanNeededError("an agent's tasks always run in the sandbox; remove --no-sandbox")
+    if options.every and (origin.by_agent or parent is not None):
+        raise HumanNeededError("only the user can add recurring tasks; remove --every")
+    if origin.forge and (options.no_sandbox or options.send_copies):
+        raise UsageError(
+            "a task from an issue runs in the sandbox, without your private files",
+            f"remove {'--no-sandbox' if options.no_sandbox else '--send-copies'}",
+        )
     if options.no_sandbox and options.is_remote:
         raise UsageError("--no-sandbox applies only to local tasks; remove it or the destination")
     if parent is not None:
@@ -110,7 +101,9 @@ def authorize_task(
         if method == PLAN and parent.method != THINK:
             raise HumanNeededError("a task cannot request a plan; do the work in this task")
         if get_access_level(peer, parent) != "own":
-            raise HumanNeededError("a task that involves another peer cannot add subtasks")
+            raise HumanNeededError(
+                "a task that involves another peer or a forge cannot add subtasks"
+            )
         if parent.depth >= MAX_SUBTASK_DEPTH:
             raise HumanNeededError(
                 f"subtasks can be nested at most {MAX_SUBTASK_DEPTH} deep; do the work in this task"
@@ -119,12 +112,8 @@ def authorize_task(
             raise HumanNeededError(
                 "a task cannot start a planning cycle of the brain (the peer's task planner)"
             )
-        if method == "report" and any(
-            list_involved_peers(peer, task) for task in peer.home.tasks.list_ancestry(parent)
-        ):
-            raise HumanNeededError("a report is private; another peer's task cannot request one")
-        if options.every:
-            raise HumanNeededError("only the user can add recurring tasks; remove --every")
+        if method == "report" and not may_read_other_tasks(peer, parent):
+            raise HumanNeededError("a report is private; only the user's task can request one")
         if options.check not in ("", parent.options.check):
             raise HumanNeededError(
                 "a subtask can use only the check of its parent task; remove --check"
@@ -136,6 +125,14 @@ def authorize_task(
     needs_approval = options.is_remote or decision.verdict == "approve"
     _reject_unseen_files(method, options, needs_approval=needs_approval)
     return decision
+
+
+def may_read_other_tasks(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a task's result goes to no other peer, session or remote client."""
+    ancestry = peer.home.tasks.list_ancestry(task)
+    root = ancestry[-1]
+    is_for_agent = root.origin.by_agent and not (root.origin.is_planned or root.method == THINK)
+    return not (is_for_agent or any(list_involved_peers(peer, other) for other in ancestry))
 
 
 def check_predecessors(peer: LocalPeer, parent: Task, predecessors: Sequence[Task]) -> None:
@@ -269,11 +266,7 @@ def admit_foreign_task(peer: LocalPeer, task: Task) -> str:
     if not is_available:
         raise UsageError(f"method {task.method[:40]!r} is not available on {peer.name}")
     _reject_unseen_files(task.method, options, needs_approval=True)
-    if (
-        not runs_here
-        and list_shared_squads(peer, task.submitter)
-        and not _list_commands(peer, task)
-    ):
+    if not runs_here and list_shared_squads(peer, task.submitter) and not list_commands(peer, task):
         return ""  # This peer only coordinates. The worker decides for itself.
     decision = _evaluate_task(peer, task, is_remote=not runs_here)
     _reject_if_forbidden(peer, decision)
@@ -304,7 +297,7 @@ def _evaluate_task(peer: LocalPeer, task: Task, *, is_remote: bool = False) -> P
     options = task.options
     if parties:
         parties |= {*task.code.authors} - {peer.address}
-        options = replace(options, check=_list_commands(peer, task))
+        options = replace(options, check=list_commands(peer, task))
     # Within a squad, sandboxed setup and checks are as free as agents.
     is_within_squad = parties and all(list_shared_squads(peer, address) for address in parties)
     return _evaluate_run_policy(
@@ -319,50 +312,9 @@ def _evaluate_task(peer: LocalPeer, task: Task, *, is_remote: bool = False) -> P
     )
 
 
-def _list_commands(peer: LocalPeer, task: Task) -> str:
-    """Return the setup and the checks that run for a task, one per line."""
-    queue = peer.home.merge_queues.find(task.code.queue)
-    commands = () if queue is None else (queue.state.config.setup, queue.state.config.check)
-    return "\n".join(filter(None, (*commands, task.options.check)))
-
-
-def _name_approval(peer: LocalPeer, task: Task) -> str:
-    """Return a name for all that one approval covers: a task's origin, text and commands."""
-    # Another peer's shell command must not be repeated at will.
-    is_single_use = task.method == SHELL and task.is_foreign
-    run = [task.term, _number_run(peer, task)] if is_single_use else None
-    content = json.dumps([task.submitter, task.method, task.text, _list_commands(peer, task), run])
-    return f"{task.id}:{hashlib.sha256(content.encode()).hexdigest()[:32]}"
-
-
-def _number_run(peer: LocalPeer, task: Task) -> int:
-    """Return a number that rises within a term whenever a task's command has run here."""
-    if task.is_replica:
-        return task.attempt
-    # A coordinator raises the attempt only after the approval. An interrupted one is repeated.
-    return max(
-        (
-            attempt.attempt
-            for attempt in peer.home.tasks.list_attempts(task)
-            if attempt.attempt <= task.attempt and attempt.outcome not in (None, "declined")
-        ),
-        default=0,
-    )
-
-
-def is_approved(peer: LocalPeer, task: Task) -> bool:
-    """Return whether a steward has approved a task with its present setup and checks."""
-    # A reset or a revocation may have voided the approval since it was applied.
-    decisions = (
-        get_authorization(peer).get_decision(request_hash, peer.address)
-        for request_hash in peer.home.approvals.list_approved_hashes(_name_approval(peer, task))
-    )
-    return any(decision and decision.decision == "approve" for decision in decisions)
-
-
 def is_approval_requested(peer: LocalPeer, task: Task) -> bool:
     """Return whether an open request covers a task with its present setup and checks."""
-    return peer.home.approvals.is_task_requested(_name_approval(peer, task))
+    return peer.home.approvals.is_task_requested(name_approval(peer, task))
 
 
 def find_missing_approval(
@@ -396,7 +348,7 @@ def _get_approval_reason(peer: LocalPeer, method: str, address: str, *, runs_cod
     """Return why a task from another peer needs approval, or an empty string if it does not."""
     if method == SHELL:
         return f"{address} requested a shell command"
-    if not get_authorization(peer).admits(address):
+    if not (get_authorization(peer).admits(address) or list_squads_of(peer, address)):
         return f"{address} is in another cluster"
     is_costly = runs_code or uses_agent(peer, method) or method == "sleep"
     if is_costly and not list_shared_squads(peer, address):
@@ -420,28 +372,13 @@ def get_access_level(peer: LocalPeer, task: Task) -> AccessLevel:
         return "answer"
     if task.discards_changes:  # Otherwise, its agent could land changes through a subtask.
         return "folder"
+    if task.origin.forge:
+        return "folder"
     trusted_squads = set() if task.origin.by_agent else {*peer.settings.work.trusted_squads.split()}
     for address in list_involved_peers(peer, task):
-        if not list_shared_squads(peer, address) & trusted_squads:
+        if is_pool_worker(address) or not list_shared_squads(peer, address) & trusted_squads:
             return "folder"
     return "own"
-
-
-def list_involved_peers(peer: LocalPeer, task: Task) -> set[str]:
-    """Return the other peers that submitted, coordinated or worked on a task or on its base."""
-    names = {
-        task.submitter,
-        task.coordinator,
-        *task.code.authors,
-        *(run.engine for run in peer.home.tasks.list_runs(task)),
-    }
-    if task.options.is_remote:
-        names.update(attempt.worker for attempt in peer.home.tasks.list_attempts(task))
-    if task.options.reviewer and task.attempt > 1:  # Its comments may be among the notes.
-        names.add(task.options.reviewer)
-    if task.term > 1:  # These include the earlier coordinators.
-        names.update(peer.home.task_sync.list_subscribers(task.row_id))
-    return {name for name in names if "@" in name and name != peer.address}
 
 
 def _has_shell_rule(peer: LocalPeer) -> bool:
@@ -459,13 +396,18 @@ def request_run_approval(peer: LocalPeer, task: Task, decision: PolicyDecision) 
         decision: The policy decision that requires the approval.
 
     Raises:
-        HumanNeededError: Too many requests are already waiting.
+        HumanNeededError: Too many requests are already waiting, or this is a pool worker (POOL-50).
         UsageError: The task is too long for a request.
     """
-    name = _name_approval(peer, task)
+    if is_pool_worker(peer.name):
+        raise HumanNeededError(
+            f"a pool worker cannot ask for a steward's approval ({decision.rule}); "
+            "send the task to a permanent member with --on NAME"
+        )
+    name = name_approval(peer, task)
     if peer.home.approvals.is_task_requested(name):
         return
-    commands = _list_commands(peer, task)
+    commands = list_commands(peer, task)
     request = TaskRequest(task=task.id, method=task.method, text=task.text, check=commands)
     try:
         item = approval_requests.compose_automatic(peer, request)
@@ -514,7 +456,7 @@ def authorize_start(peer: LocalPeer, task: Task) -> bool:
 
 def is_sandbox_disabled(peer: LocalPeer, task: Task) -> bool:
     """Return whether this machine's settings let a task run unconfined, for any submitter."""
-    return peer.settings.work.sandbox == "off" and not task.origin.by_agent
+    return peer.settings.work.sandbox == "off" and not task.origin.requires_sandbox
 
 
 def check_can_modify(peer: LocalPeer, task: Task, *, is_note: bool = False) -> None:

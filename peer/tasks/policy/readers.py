@@ -5,7 +5,7 @@ from __future__ import annotations
 from peer.core.local_peer import LocalPeer
 from peer.knowledge.visibility import list_reply_readers
 from peer.storage.tasks.rows import Task
-from peer.tasks.policy import permissions
+from peer.tasks.policy.provenance import list_involved_peers
 from soma_protocol.messages import load_stored_item
 
 
@@ -20,7 +20,7 @@ def list_readers(peer: LocalPeer, task: Task) -> set[str]:
     """
     readers: set[str] = set()
     for ancestor in peer.home.tasks.list_ancestry(task):
-        readers |= permissions.list_involved_peers(peer, ancestor)
+        readers |= list_involved_peers(peer, ancestor)
         if ancestor.origin.question_id:
             question = peer.home.messages.get(ancestor.origin.question_id)
             if question.has_content:

@@ -12,14 +12,11 @@ from peer.storage import state_keys
 
 
 def is_stolen_key(peer: LocalPeer, address: str, key: str) -> bool:
-    """Return whether a local member's key is compromised, revoked or no longer in the roster.
-
-    An invitation key does not count, because it is marked as compromised routinely.
-    """
+    """Return whether a local member's key is compromised, revoked or no longer in the roster."""
     member = get_authorization(peer).find_member(peer.short_name(address))
     if member is None or not member.active:
         return True
-    return member.get_key_state(key) in (None, "compromised") and not member.is_invitation_key(key)
+    return member.get_key_state(key) in (None, "compromised")
 
 
 def is_stolen_message(peer: LocalPeer, author: str, item_id: str) -> bool:

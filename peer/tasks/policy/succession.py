@@ -6,8 +6,12 @@ from peer.core.labels import accepts_labels
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import evaluate_policy
-from peer.governance.squads import find_squad_coordinator, list_own_machines, list_squad_members
-from peer.mail.encryption import find_encryption_key
+from peer.governance.squads import (
+    find_squad_coordinator,
+    is_pool_worker,
+    list_own_machines,
+    list_squad_members,
+)
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import leases
@@ -22,8 +26,7 @@ from soma_protocol.task_messages import TaskSubmission
 def sign_succession(peer: LocalPeer, task: Task) -> Succession | None:
     """Return the succession of a task that is about to be submitted, or None without standbys."""
     options = task.options
-    # The files of a task for one machine must not reach any other.
-    if not options.squad or (options.on and (options.files or options.send_copies)):
+    if not _may_have_standbys(options):
         return None
     store = peer.home.tasks
     first = Rank(task.coordinator, leases.find_epoch(peer, task.coordinator))
@@ -55,6 +58,17 @@ def sign_succession(peer: LocalPeer, task: Task) -> Succession | None:
     return replace(unsigned, signature=canonical.encode_base64(signature))
 
 
+def _may_have_standbys(options: TaskOptions) -> bool:
+    # The files of a task for one machine must not reach any other.
+    return bool(options.squad) and not (options.on and (options.files or options.send_copies))
+
+
+def is_eligible_standby(peer: LocalPeer, options: TaskOptions, address: str) -> bool:
+    """Return whether the present roster lets a peer get a task without its submitter's command."""
+    members = list_squad_members(peer, options.squad)
+    return _may_have_standbys(options) and peer.short_name(address) in members
+
+
 def _list_candidates(peer: LocalPeer, options: TaskOptions) -> list[Rank]:
     """Return the live members that could be assigned a task, the user's own machines first."""
     neighbours = peer.home.neighbours.all()
@@ -64,7 +78,7 @@ def _list_candidates(peer: LocalPeer, options: TaskOptions) -> list[Rank]:
     for name in sorted(names, key=lambda name: (name not in own_machines, name)):
         address = peer.full_address(name)
         rank = Rank(address, leases.find_epoch(peer, address))
-        decision = evaluate_policy(peer, [TaskSubmission.kind], address, by_user=True)
+        decision = evaluate_policy(peer, TaskSubmission.kind, address, by_user=True)
         if (
             leases.is_available(peer, rank)
             and accepts_tasks(peer, name)
@@ -72,7 +86,6 @@ def _list_candidates(peer: LocalPeer, options: TaskOptions) -> list[Rank]:
                 leases.get_advertised_capacity(neighbours[name]).labels, options.labels
             )
             and decision.verdict in ("allowed", "notice")
-            and find_encryption_key(peer, address)
         ):
             ranks.append(rank)
     return ranks
@@ -116,5 +129,6 @@ def may_coordinate(peer: LocalPeer, succession: Succession, term: int, address: 
     return (
         succession.find_owner(term) == address
         and authorization.admits(address)
+        and not is_pool_worker(address)
         and not authorization.get_halts_for(address)
     )

@@ -13,10 +13,11 @@ from typing import Literal, NamedTuple
 from peer.core.caller import get_agent_name
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
+from peer.governance.squads import list_squads_of
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle.merge_records import recall_landing
-from peer.tasks.policy.permissions import list_involved_peers
+from peer.tasks.lifecycle.merge_records import is_for_pull_request, recall_landing
+from peer.tasks.policy.provenance import list_involved_peers
 
 ReviewedCommits = Mapping[str, Sequence[str]]  # By task ID.
 
@@ -34,13 +35,16 @@ def list_shown_commits(task: Task) -> list[str]:
     return [*code.landed, code.saved] if code.saved and task.state != "done" else [*code.landed]
 
 
-def record_diff(peer: LocalPeer, tasks: Sequence[Task], *, is_combined: bool) -> None:
+def record_diff(
+    peer: LocalPeer, tasks: Sequence[Task], *, is_combined: bool, elsewhere: Collection[str] = ()
+) -> None:
     """Record that the user was shown the change of some tasks. An agent's reading does not count.
 
     Args:
         peer: The local peer.
         tasks: The rows from which the diff was computed.
         is_combined: Whether the diff was that of all tasks that can be merged.
+        elsewhere: The IDs of tasks in repositories that it left out, whose reviews still apply.
     """
     if get_agent_name(peer.caller):
         return
@@ -48,7 +52,7 @@ def record_diff(peer: LocalPeer, tasks: Sequence[Task], *, is_combined: bool) ->
     with peer.home.transaction():
         reviews = _load_reviews(peer)
         combined_ids = set(shown) if is_combined else _list_combined_ids(reviews)
-        for task_id in _list_combined_ids(reviews) - combined_ids:
+        for task_id in _list_combined_ids(reviews).difference(combined_ids, elsewhere):
             reviews[task_id] = reviews[task_id]._replace(source="diff")
         for task_id, commits in shown.items():
             is_member = task_id in combined_ids
@@ -108,7 +112,9 @@ def find_missing_review(
 
 
 def _list_removed_authors(peer: LocalPeer, task: Task) -> list[str]:
-    names = map(peer.short_name, sorted(list_involved_peers(peer, task)))
+    # A former pool worker has a squad until its pool is cancelled (POOL-26).
+    addresses = sorted(list_involved_peers(peer, task))
+    names = [peer.short_name(address) for address in addresses if not list_squads_of(peer, address)]
     admits = get_authorization(peer).admits
     return [name for name in names if "@" not in name and not admits(peer.full_address(name))]
 
@@ -124,7 +130,9 @@ def _load_reviews(peer: LocalPeer) -> dict[str, _Review]:
         task_id: _Review(*fields) for task_id, fields in stored.items() if store.exists(task_id)
     }
     for task_id in _list_combined_ids(reviews):
-        if store.get(task_id).is_merged:  # The entry stays, because a reset can undo the merge.
+        task = store.get(task_id)
+        # The entry stays, because a reset can undo the merge.
+        if task.is_merged or is_for_pull_request(peer, task):
             reviews[task_id] = reviews[task_id]._replace(source="diff")
     return reviews
 

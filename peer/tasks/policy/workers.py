@@ -10,6 +10,8 @@ from __future__ import annotations
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.governance.home_peers import is_in_this_home
+from peer.governance.squads import is_owner_squad, list_squad_members, list_squad_workers
+from peer.storage.tasks.options import TaskOptions
 from peer.tasks.lifecycle.leases import get_advertised_capacity
 from soma_protocol.governance.documents import STEWARD_ROLE
 
@@ -45,9 +47,26 @@ def accepts_tasks(peer: LocalPeer, name: str, submitter: str = "") -> bool:
     return is_in_this_home(peer, address) and is_in_this_home(peer, submitter)
 
 
+def may_use_pool(peer: LocalPeer, options: TaskOptions) -> bool:
+    """Return whether a squad's task may go to a pool worker that it does not name (POOL-22).
+
+    Private content for the user's own machines stays on them, because a token is easier to steal.
+    """
+    return not ((options.send_copies or options.private) and is_owner_squad(peer, options.squad))
+
+
 def describe_non_worker(name: str) -> str:
     """Explain that a peer takes no tasks from other machines, and how to change that."""
     return (
         f"{name} is not a worker, so it runs only its own tasks; to change that, run `peer config "
         "set work.worker yes` there"
     )
+
+
+def list_possible_workers(peer: LocalPeer, options: TaskOptions) -> list[str]:
+    """Return the name of a remote task's pinned worker, or else those of its squad's members."""
+    if options.on:
+        return [peer.short_name(peer.full_address(options.on))]
+    if may_use_pool(peer, options):
+        return list_squad_workers(peer, options.squad)
+    return list_squad_members(peer, options.squad)

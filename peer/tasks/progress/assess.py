@@ -13,23 +13,29 @@ from collections.abc import Iterator, Sequence
 from peer.core import lock
 from peer.core.clock import read_clock
 from peer.core.local_peer import LocalPeer
-from peer.core.task_environment import WAITING_LOCK, list_worker_slots, slot_lock_name
+from peer.core.task_environment import (
+    WAITING_LOCK,
+    list_worker_slots,
+    name_merge_lock,
+    slot_lock_name,
+)
 from peer.core.text import format_duration
 from peer.delivery.heartbeat_age import estimate_silence_ms
+from peer.governance.squads import is_pool_worker
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
 from peer.storage.tasks.standby import StandbyEntry
 from peer.storage.tasks.transfers import name_queue_subject
 from peer.tasks.budgets.cluster import find_exhausted_reason
+from peer.tasks.budgets.funding import lacks_allowance
 from peer.tasks.budgets.limits import find_exhausted_budget, is_held
-from peer.tasks.dispatch.launcher import name_merge_lock
-from peer.tasks.lifecycle import baselines, leases
+from peer.tasks.lifecycle import baselines, faults, leases
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.tasks.lifecycle.methods import uses_agent
-from peer.tasks.lifecycle.reviews import list_reviews
+from peer.tasks.lifecycle.review_records import list_reviews
 from peer.tasks.progress import machines
 from peer.tasks.progress.model import Progress
-from peer.tasks.transfer.allowances import lacks_allowance
+from peer.tasks.tool_servers.offers import NO_SERVERS_IN_POOLS, POOL_REMEDY, list_needed_keys
 from soma_protocol.records import replace
 from soma_protocol.tasks import ReasonCode
 
@@ -250,12 +256,18 @@ def _find_recorded_obstacle(peer: LocalPeer, task: Task) -> Progress | None:
         remedy = "see `peer steward approvals`"
         return Progress("stalled", "approval", name, reason, remedy, task.reason)
     remedy = f"the task stays queued; {_suggest_show(task)}"
+    if code == "engine_missing" and (empty := machines.describe_empty_pool(peer, task.options)):
+        return replace(empty, detail=task.reason)
     if code in _BLOCKING_REASONS and (is_held or task.state != "running"):
         attempts = peer.home.tasks.list_attempts(task)
         if attempts and attempts[-1].outcome == "declined" and not task.is_blocked:
             name = peer.short_name(attempts[-1].worker or peer.address)
         detail = task.reason.removeprefix("blocked: ")
         return Progress("stalled", code, name, _BLOCKING_REASONS[code], remedy, detail)
+    worker, declines = faults.count_fault_declines(peer, task)
+    if declines > 1:  # The worker's heartbeat may not show the fault.
+        reason, remedy = f"{worker} keeps failing", f"run `peer doctor` on {worker}"
+        return Progress("stalled", "fault", worker, reason, remedy, task.reason)
     is_delayed = task.state == "waiting" and task.not_before_ms > peer.clock.wall_ms()
     if code == "machine_fault" and is_delayed:
         return Progress("stalled", "fault", "", "a machine keeps failing", remedy, task.reason)
@@ -333,6 +345,9 @@ def _find_assignee_obstacle(peer: LocalPeer, task: Task) -> Progress | None:
     absence = machines.find_absence(peer, name, task.submitter)
     if absence is None or absence.code == "not_worker":  # A user can claim a task anywhere.
         return None
+    if not task.options.on and machines.is_departed_worker(peer, name):
+        remedy = "the task returns to the queue"
+        return _find_missing_worker(peer, task) or replace(absence, state="unknown", remedy=remedy)
     if absence.state == "unknown" or _find_missing_worker(peer, task):
         return absence
     lease_ms = leases.coordinator_lease_ms(peer, task.assignee or "")
@@ -347,7 +362,14 @@ def _find_missing_worker(peer: LocalPeer, task: Task) -> Progress | None:
     options = replace(task.options, labels=()) if task.options.on else task.options
     stall = Progress("stalled", "no_worker", "", "no machine can run it", "see `peer member list`")
     obstacles = []
-    for name in sorted(machines.list_workers(peer, task), key=lambda name: name == peer.name):
+    names = machines.list_workers(peer, task)
+    pool_obstacle = machines.describe_empty_pool(peer, options)
+    if (pool_obstacle or any(map(is_pool_worker, names))) and list_needed_keys(peer, task):
+        names = [name for name in names if not is_pool_worker(name)]
+        pool_obstacle = Progress("stalled", "tools_missing", "", NO_SERVERS_IN_POOLS, POOL_REMEDY)
+    for name in sorted(names, key=lambda name: name == peer.name):
+        if not options.on and machines.is_departed_worker(peer, name):
+            continue
         if absence := machines.find_absence(peer, name, task.submitter):
             obstacles.append(absence)
         elif options.on and not (uses_agent(peer, task.method) or task.interruptions):
@@ -359,6 +381,7 @@ def _find_missing_worker(peer: LocalPeer, task: Task) -> Progress | None:
             obstacles.append(replace(stall, machine=name, remedy=remedy, detail=lack))
         else:
             return None
+    obstacles += filter(None, [pool_obstacle])
     if not obstacles:
         return stall
     # The machine that is likeliest to help comes first.

@@ -8,24 +8,23 @@ from peer.core.clock import read_clock
 from peer.core.labels import accepts_labels
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_duration, one_line
-from peer.delivery.heartbeat_age import estimate_silence_ms, measure_ms_since_check
-from peer.delivery.read_heartbeats import measure_heartbeat_age_ms
+from peer.delivery.heartbeat_age import (
+    estimate_silence_ms,
+    measure_heartbeat_age_ms,
+    measure_ms_since_check,
+)
 from peer.governance.authorization import get_authorization
+from peer.governance.squads import is_pool_worker, list_squad_pools
 from peer.storage import state_keys
 from peer.storage.neighbours import Neighbour
 from peer.storage.paths import is_url
 from peer.storage.problems import OUTAGE_REMEDY
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
-from peer.tasks.dispatch.assignee import get_local_capacity
-from peer.tasks.dispatch.engine_offers import (
-    list_possible_workers,
-    offers_engine,
-    split_engine_option,
-)
 from peer.tasks.lifecycle import faults, leases
+from peer.tasks.lifecycle.leases import get_advertised_capacity
 from peer.tasks.lifecycle.methods import uses_agent
-from peer.tasks.policy.workers import accepts_tasks
+from peer.tasks.policy.workers import accepts_tasks, list_possible_workers, may_use_pool
 from peer.tasks.progress.model import Progress, ProgressState
 from soma_protocol.failure_detector import classify_liveness
 from soma_protocol.records import replace
@@ -54,13 +53,22 @@ def find_absence(peer: LocalPeer, name: str, submitter: str = "") -> Progress | 
         return Progress("stalled", "removed", name, reason, "see `peer member list`")
     neighbour = peer.home.neighbours.all().get(name)
     if neighbour is None:
-        reason = f"{name} has not joined yet"
+        reason = f"{name} has not synced yet"
         return Progress("stalled", "not_joined", name, reason, _suggest_doctor(name))
     if not accepts_tasks(peer, name, submitter):
         remedy = f"run `peer config set work.worker yes` on {name}"
         return Progress("stalled", "not_worker", name, f"{name} is not a worker", remedy)
+    if neighbour.is_work_unknown:
+        reason = f"{name}'s status is unreadable until both machines have the new cluster key"
+        unreadable = Progress("unknown", "outdated", name, reason, "see `peer status attention`")
+        return _find_silence(peer, neighbour) or unreadable
     fault = leases.get_advertised_capacity(neighbour).fault
     return _find_silence(peer, neighbour) or _convert_fault(name, fault)
+
+
+def reports_sandbox(peer: LocalPeer, name: str) -> bool:
+    """Return whether another peer's heartbeat says that its sandbox has passed a test."""
+    return bool(get_advertised_capacity(peer.home.neighbours.all().get(name)).has_sandbox)
 
 
 def is_overdue(peer: LocalPeer, name: str) -> bool:
@@ -148,6 +156,48 @@ def list_workers(peer: LocalPeer, task: Task) -> list[str]:
     ]
 
 
+def describe_empty_pool(peer: LocalPeer, options: TaskOptions) -> Progress | None:
+    """Return the obstacle that a task could use a pool, but none of its workers is running."""
+    pools = list_squad_pools(peer, options.squad)
+    if options.on or not (pools and may_use_pool(peer, options)):
+        return None
+    names = list_possible_workers(peer, options)
+    if any(is_pool_worker(name) and not is_departed_worker(peer, name) for name in names):
+        return None
+    reason = f"pool {pools[0]} has no running worker"
+    remedy = "start one with `peer run --token-file FILE`; the task stays queued"
+    if problem := find_admission_problem(peer, options.squad):
+        reason += f" and admits none, because {problem}"
+        remedy = f"name a running coordinator with `peer squad coordinator {options.squad} NAME`"
+    return Progress("stalled", "pool_empty", "", reason, remedy)
+
+
+def find_admission_problem(peer: LocalPeer, squad: str) -> str | None:
+    """Return why a squad's pools neither admit nor renew workers, or None (POOL-54).
+
+    Only the coordinator in the roster can do that. A standby takes over nothing but its tasks.
+    """
+    roster = get_authorization(peer).roster
+    coordinator = roster.get_squad_coordinator(squad) if roster else None
+    if not coordinator:
+        return "its squad has no coordinator"
+    if coordinator == peer.name:
+        return None
+    if leases.has_left(peer, peer.full_address(coordinator)):
+        return f"its coordinator {coordinator} has left"
+    neighbour = peer.home.neighbours.all().get(coordinator)
+    silence = _find_silence(peer, neighbour) if neighbour else None
+    if silence and silence.code == "silent":
+        return f"its coordinator {coordinator} is silent"
+    return None
+
+
+def is_departed_worker(peer: LocalPeer, name: str) -> bool:
+    """Return whether a peer is a pool worker that is not running, which needs no repair."""
+    absence = find_absence(peer, name) if is_pool_worker(name) else None
+    return absence is not None and absence.code in ("silent", "removed", "not_joined")
+
+
 def list_present(peer: LocalPeer, addresses: Sequence[str]) -> list[str]:
     """Return the short names of those of some peers that are known to be able to work."""
     return [name for name in map(peer.short_name, addresses) if not find_absence(peer, name)]
@@ -157,7 +207,11 @@ def describe_unsuitability(
     peer: LocalPeer, name: str, method: str, options: TaskOptions, submitter: str = ""
 ) -> str:
     """Explain which engine, method or label of a task a machine lacks, or return ""."""
+    from peer.tasks.dispatch.engine_offers import offers_engine, split_engine_option
+
     if name == peer.name:
+        from peer.tasks.dispatch.capacity import get_local_capacity
+
         capacity = get_local_capacity(peer, is_own_task=not submitter)
     else:
         capacity = leases.get_advertised_capacity(peer.home.neighbours.all().get(name))

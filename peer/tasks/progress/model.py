@@ -24,6 +24,7 @@ ProgressCode = Literal[
     "other_cluster",
     "outage",
     "outdated",  # This machine lacks current information.
+    "pool_empty",
     "postponed",
     "stopped_here",  # The local peer may not act.
     "unassigned",

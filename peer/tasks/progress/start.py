@@ -15,20 +15,21 @@ from peer.core.text import JsonModel, format_duration
 from peer.delivery.heartbeat_age import estimate_silence_ms
 from peer.governance.authorization import get_authorization
 from peer.governance.home_peers import find_home_peers, open_home_peer
+from peer.storage import state_keys
+from peer.storage.statistics import is_watching
 from peer.storage.tasks.rows import Task
+from peer.tasks.budgets.funding import lacks_allowance
 from peer.tasks.lifecycle import baselines
 from peer.tasks.lifecycle.merge_state import is_baseline_due, is_paused_by_baseline
-from peer.tasks.lifecycle.transitions import OPEN_STATES
+from peer.tasks.lifecycle.states import OPEN_STATES, is_unaccepted
 from peer.tasks.progress.assess import (
     assess_tasks,
     has_unconfirmed_command,
     has_unsent_messages_for,
 )
-from peer.tasks.progress.machines import is_overdue, list_present, list_workers
+from peer.tasks.progress.machines import is_overdue, list_present, list_workers, reports_sandbox
 from peer.tasks.progress.model import AbsenceCode, Progress
 from peer.tasks.tool_servers import offers
-from peer.tasks.transfer.allowances import lacks_allowance
-from peer.tasks.transfer.submissions import is_unaccepted
 from peer.tasks.workspace.hints import list_task_hints
 from soma_protocol.records import record, replace
 from soma_protocol.tasks import PLAN
@@ -48,7 +49,7 @@ _SUMMARIES: dict[Stage, str] = {
     "sending": "the work has not been sent to {} yet",
     "unknown": "the progress is unknown: {}",
     "accepting": "{} has not accepted the work yet",
-    "baseline": "the baseline on {} has not passed yet",
+    "baseline": "the baseline check on {} has not finished yet",
     "assigning": "{} has not confirmed the start yet",
     "local": "keep this machine awake: {}",
     "needs_user": "the work on {} will need your answer or review",
@@ -133,6 +134,8 @@ def _assess_home(peer: LocalPeer) -> StartStatus:
     """Assess all work, except for recurring tasks and results that can wait for the morning."""
     if peer.home.tasks.has_active_task():
         return _make_status("local", "it runs or coordinates tasks")
+    if is_watching(peer.home.db) and not peer.home.state.has(state_keys.HAS_LEFT):
+        return _make_status("local", "it watches issues")
     tasks = [
         task
         for task in peer.home.tasks.list_by_state(OPEN_STATES)
@@ -283,7 +286,17 @@ def _find_stage(peer: LocalPeer, task: Task, local_names: set[str]) -> StartStat
     if task.state in ("needs_input", "review") or task.method == PLAN:
         return _make_status("needs_user", name)
     stages: dict[str, Stage] = {"repairing": "repairing", "skipped": "untried"}
+    if task.origin.is_handoff and baseline == "skipped":  # Unfinished work has no baseline.
+        return _assess_handoff(peer, name)
     return _make_status(stages.get(baseline, "ready"), name)
+
+
+def _assess_handoff(peer: LocalPeer, name: str) -> StartStatus:
+    """Return the status of a handoff that the peer `name` has accepted."""
+    if reports_sandbox(peer, name):
+        return _make_status("ready", name)
+    detail = f"{name} has not reported a working sandbox, so the task may fail"
+    return _make_status("untried", name, detail, f"run `peer doctor --fix` on {name}")
 
 
 def _has_untried_servers(peer: LocalPeer, task: Task) -> bool:

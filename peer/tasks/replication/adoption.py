@@ -13,12 +13,13 @@ from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
-from peer.governance.squads import list_squad_members
+from peer.governance.squads import is_pool_worker, list_squad_members, list_squad_workers
 from peer.storage import state_keys
 from peer.storage.tasks.allowances import Amounts, Reservation
 from peer.storage.tasks.rows import LOCAL_PEER, LOCAL_WORKERS, Task, TaskAttempt
 from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle import kept_work, leases, offers, updates
+from peer.tasks.policy.forge_rights import restrict_for_command
 from peer.tasks.transfer import usage
 from soma_protocol.records import replace
 from soma_protocol.task_messages import MAX_RECORD_ATTEMPTS, TaskEvent, WorkOffer
@@ -37,7 +38,7 @@ def begin_adoption(peer: LocalPeer, before: Task, limit: Amounts) -> None:
     task = peer.home.tasks.get_by_row_id(before.row_id)
     if task.code.merged or task.term == 1:
         return
-    names = [task.options.on] if task.options.on else list_squad_members(peer, task.options.squad)
+    names = [task.options.on] if task.options.on else list_squad_workers(peer, task.options.squad)
     members = {*map(peer.full_address, names), task.origin.moved_from or peer.address}
     polled = sorted(
         address
@@ -151,6 +152,7 @@ def receive_offer(peer: LocalPeer, task: Task | None, worker: str, event: TaskEv
     if offer is None or offer.term >= task.term:
         return
     is_expected = is_first_answer or (worker == adoption.worker and _is_follow_up(adoption, offer))
+    is_expected = is_expected and usage.may_report_work(peer, task, worker)
     if is_expected and assign.is_eligible_worker(peer, task, worker):
         _charge_offer(peer, task, worker, event)
     if (task.state, task.assignee) == ("running", worker):
@@ -245,6 +247,8 @@ def _adopt_running_attempt(peer: LocalPeer, task: Task, worker: str, offer: Work
     task = store.get_by_row_id(task.row_id)
     store.record_attempt(task, TaskAttempt(number, worker, None), now_ms)
     run_id = store.start_run(task, worker, "", leases.find_epoch(peer, worker), now_ms)
+    if is_pool_worker(worker):
+        peer.home.spending.mark_pool_run(run_id)
     peer.home.allowances.exclude_run(run_id)
     if any(portion := (offer.reserved_tokens, offer.reserved_micro_usd)):
         reservation = Reservation(task.row_id, task.term, number, worker, now_ms, *portion, None)
@@ -264,6 +268,7 @@ def reject_earlier_work(peer: LocalPeer, task: Task, event: TaskEvent, sender: s
     is_unseen = task.term > 1 and event.attempt >= task.attempt and is_pending
     if event.action != "reject" or event.data.get("agent") or not is_unseen or task.code.merged:
         return False
+    task = restrict_for_command(peer, task, event.data)
     now_ms = peer.clock.wall_ms()
     offers.close_adoption(peer, task)
     kept_work.discard_work(peer, task)

@@ -139,7 +139,7 @@ def _resume_submission(peer: LocalPeer, task: Task, item: Item, submission: Task
     home.tasks.set_code(
         task, merge_state.detach_from_queue(code, code.queue) if code.queue else code
     )
-    home.tasks.add_dependencies(task, _find_predecessors(peer, submission))
+    home.tasks.replace_dependencies(task, _find_predecessors(peer, submission))
     if record.queue is not None:
         merge_state.accept_submission(peer, record.submitter, record.queue, "")
     home.task_sync.subscribe(task.row_id, record.submitter)
@@ -247,10 +247,15 @@ def apply_command_event(peer: LocalPeer, task: Task, event: TaskEvent, sender: s
     peer.home.tasks.update(task.row_id, processed_commands=event.seq)
     if not commands.record_chat_message(peer, task, str(event.data.get("chat_message"))):
         return
-    if adoption.reject_earlier_work(peer, task, event, sender):
-        return
+    is_final = event.action == "merged" and event.data.get("final") is True
     try:
-        if event.action in commands.ATTEMPT_ACTIONS and event.attempt != task.attempt:
+        if adoption.reject_earlier_work(peer, task, event, sender):
+            return
+        if (
+            event.action in commands.ATTEMPT_ACTIONS
+            and event.attempt != task.attempt
+            and not is_final
+        ):
             raise UsageError(f"`{event.action}` was meant for an earlier attempt")
         if agent := event.data.get("agent"):
             sender = format_author(sender, to_agent_name(str(agent)))

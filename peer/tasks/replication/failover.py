@@ -11,12 +11,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from peer.core.local_peer import LocalPeer
+from peer.governance.squads import list_squads_of
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
 from peer.storage.tasks.standby import StandbyEntry
+from peer.tasks.budgets.funding import get_terms
 from peer.tasks.lifecycle import leases
+from peer.tasks.lifecycle.merge_state import has_unmerged_commits
+from peer.tasks.lifecycle.states import is_unaccepted
 from peer.tasks.replication import promotion, standby, takeover
-from peer.tasks.transfer import allowances, submissions
 from soma_protocol.errors import ShareError
 from soma_protocol.succession import Rank
 from soma_registry import peer_folder
@@ -33,23 +36,59 @@ def supervise_coordinators(peer: LocalPeer) -> list[str]:
     reports = takeover.resubmit_lost_tasks(peer)
     own: dict[_Line, list[Task]] = {}
     for task in peer.home.tasks.list_own_replicas():
-        if task.options.squad and _needs_coordinator(task) and not submissions.is_unaccepted(task):
+        if task.options.squad and _needs_coordinator(task) and not is_unaccepted(task):
             own.setdefault(_get_own_line(task), []).append(task)
     entries: dict[_Line, list[StandbyEntry]] = {}
     for entry in peer.home.standby.list_active():
         line = entry.succession.list_later_ranks(entry.term - 1)
         entries.setdefault(line, []).append(entry)
     ages = _measure_silence(peer, [line[0] for line in (*own, *entries)])
+    has_taken_over = bool(entries) and any(
+        task.has_failed_over for task in peer.home.tasks.list_coordinated_for_others()
+    )
     for line, group in entries.items():
         is_due = _is_local_turn(peer, line, ages) and _is_connected(peer, line)
-        due = group if is_due else [each for each in group if promotion.is_left_behind(peer, each)]
+        due = [
+            each
+            for each in group
+            if is_due or (has_taken_over and promotion.is_left_behind(peer, each))
+        ]
         if due and not leases.get_own_fault(peer):
             reports += promotion.take_over(peer, due, _describe_failure(peer, line[0]))
     for line, tasks in own.items():
-        if _is_local_turn(peer, line, ages) and not _may_overspend(peer, line, tasks):
+        is_due = _is_local_turn(peer, line, ages) and not _may_overspend(peer, line, tasks)
+        if is_due or any(
+            _is_separated(peer, task) or _has_left_squad(peer, task) for task in tasks
+        ):
             reason = _describe_failure(peer, line[0])
             reports += takeover.recall_tasks(peer, tasks[0].coordinator, reason)
     return reports
+
+
+def _has_left_squad(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a standby has taken a task over, and is now a member outside its squad."""
+    owner = _get_own_line(task)[0]
+    return (
+        task.succession is not None
+        and owner != task.succession.ranks[0]
+        and task.options.squad not in list_squads_of(peer, owner.address)
+        and not leases.has_left(peer, owner.address)  # The next standby replaces such a peer.
+    )
+
+
+def _is_separated(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a task waits for a predecessor that has failed over without it."""
+    if task.state != "waiting" or task.origin.announced_term > task.term:
+        return False
+    return any(
+        other.state != "done"
+        or (
+            other.has_failed_over
+            and (other.since_ms >= task.since_ms or has_unmerged_commits(other))
+        )
+        for other in peer.home.tasks.list_dependencies(task)
+        if other.coordinator != task.coordinator
+    )
 
 
 def _needs_coordinator(task: Task) -> bool:
@@ -132,7 +171,7 @@ def _may_overspend(peer: LocalPeer, line: _Line, tasks: Sequence[Task]) -> bool:
     """Return whether a peer that is merely cut off could spend the same budget as the submitter."""
     if all(leases.has_left(peer, rank.address) for rank in line):
         return False
-    terms = allowances.get_terms(peer, tasks[0].allowance_holder)
+    terms = get_terms(peer, tasks[0].allowance_holder)
     return bool(terms and any(terms.limits)) or any(task.options.plan_budget for task in tasks)
 
 

@@ -6,7 +6,7 @@ confirmed a task (`peer.tasks.merging.recovery`), it sends `recover` and gets th
 
 The tasks of a removed machine can go to an *heir*: another machine of the same owner.
 
-Except for `notify_reset_submitters`, every function that writes must be called in a transaction.
+Except for those that a tick calls, every function that writes must be called in a transaction.
 """
 
 from __future__ import annotations
@@ -23,7 +23,9 @@ from peer.governance.squads import is_owner_squad, list_common_squads, list_squa
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import leases, updates
-from peer.tasks.transfer import commit_transfer, records, submissions
+from peer.tasks.lifecycle.states import is_unaccepted
+from peer.tasks.policy.stolen_keys import is_stolen_message
+from peer.tasks.transfer import commit_transfer, records
 from peer.tasks.workspace.repositories import name_queue, open_mirror
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.messages import Item, load_stored_item
@@ -40,6 +42,7 @@ class LostTask(NamedTuple):
 
     coordinator: str
     record: TaskRecord
+    item_id: str
 
 
 def record_submitter(peer: LocalPeer, task: Task) -> None:
@@ -113,14 +116,14 @@ def _send_records(peer: LocalPeer, address: str) -> bool:
         if record.queue is not None:
             queue = _rename_queue(peer, record.queue, address)
             record = replace(record, queue=queue, code=replace(record.code, queue=queue.id))
-        message = TaskState(task=record, epoch=peer.home.state.task_epoch, is_recalled=True)
+        message = TaskState(task=record, epoch=peer.home.state.epoch, is_recalled=True)
         with suppress(UsageError):
             updates.send_update(peer, address, records.fit_message(peer, message, address))
     return bool(tasks)
 
 
 def _rename_queue(peer: LocalPeer, state: MergeQueueState, submitter: str) -> MergeQueueState:
-    queue_id = name_queue(submitter, peer.address, state.repository, state.target, state.snapshot)
+    queue_id = name_queue(submitter, peer.address, state.repository, state.target, state.partition)
     return replace(state, id=queue_id)
 
 
@@ -180,13 +183,36 @@ def is_lost(peer: LocalPeer, task_id: str) -> bool:
         return True
     task = peer.home.tasks.get(task_id)
     if task.origin.is_recovered:  # The request may have gone to a former coordinator.
-        return submissions.is_unaccepted(task)
+        return is_unaccepted(task)
     is_idle = task.is_foreign and task.is_replica and not task.runs_here
     return is_idle and is_heir(peer, peer.address, task.submitter)
 
 
 def _load_index(peer: LocalPeer, coordinator: str) -> dict[str, str]:
     return dict(json.loads(peer.home.state.get(state_keys.LOST_TASKS[coordinator]) or "{}"))
+
+
+def _load_valid_index(peer: LocalPeer, coordinator: str) -> dict[str, str]:
+    """Return the index without the messages whose author or key has lost its trust since."""
+    entries = _load_index(peer, coordinator).items()
+    return {task: item for task, item in entries if is_valid_message(peer, coordinator, item)}
+
+
+def is_valid_message(peer: LocalPeer, author: str, item_id: str) -> bool:
+    """Return whether a message's author is still in a common squad, and its key is not stolen."""
+    if get_authorization(peer).admits(author) and list_common_squads(peer, [author]):
+        with suppress(NotFoundError):
+            return not is_stolen_message(peer, author, item_id)
+    return False
+
+
+def drop_invalid_records(peer: LocalPeer) -> None:
+    """Stop announcing the tasks whose records no longer count. Call this in a tick."""
+    for coordinator in list(peer.home.state.list_suffixes(state_keys.LOST_TASKS)):
+        index = _load_valid_index(peer, coordinator)
+        if index != _load_index(peer, coordinator):
+            with peer.home.transaction():
+                _store_index(peer, coordinator, index)
 
 
 def _store_index(peer: LocalPeer, coordinator: str, index: dict[str, str]) -> None:
@@ -215,11 +241,10 @@ def list_lost_tasks(peer: LocalPeer) -> list[LostTask]:
     """Return the recoverable tasks, each in its latest term and after its predecessors."""
     tasks: dict[str, LostTask] = {}
     for coordinator in peer.home.state.list_suffixes(state_keys.LOST_TASKS):
-        index = _load_index(peer, coordinator) if list_common_squads(peer, [coordinator]) else {}
-        for task_id, item_id in index.items():
+        for task_id, item_id in _load_valid_index(peer, coordinator).items():
             record = _load_record(peer, item_id)
             if record and (task_id not in tasks or tasks[task_id].record.term < record.term):
-                tasks[task_id] = LostTask(coordinator, record)
+                tasks[task_id] = LostTask(coordinator, record, item_id)
     return list(tasks.values())
 
 

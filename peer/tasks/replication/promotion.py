@@ -11,6 +11,7 @@ from graphlib import CycleError, TopologicalSorter
 
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
+from peer.governance.squads import list_own_squads
 from peer.storage.tasks.standby import StandbyEntry
 from peer.tasks.budgets import limits
 from peer.tasks.lifecycle import merge_state
@@ -26,10 +27,8 @@ from soma_protocol.task_records import MergeQueueState
 
 
 def is_left_behind(peer: LocalPeer, entry: StandbyEntry) -> bool:
-    """Return whether this peer has taken over the predecessor of a newly submitted task."""
+    """Return whether this peer has taken over the predecessor of a task, but not the task."""
     store = peer.home.tasks
-    if entry.checkpoint:
-        return False
     required_ids = filter(store.exists, standby.combine_messages(peer, entry).requires)
     return any(
         task.is_coordinated_here and task.submitter == entry.submitter and task.has_failed_over
@@ -109,7 +108,8 @@ def _accept_entry(
     if is_stolen or not is_genuine(peer, succession, entry.submitter, entry.task_id):
         raise UsageError("its submitter's key is no longer valid")
     is_outdated = replica.find_known_term(peer, entry.submitter, entry.task_id) >= term
-    if is_outdated or not standby.is_waiting(peer, entry):
+    is_removed = submission.task.options.squad not in list_own_squads(peer)
+    if is_outdated or is_removed or not standby.is_waiting(peer, entry):
         raise UsageError(f"{peer.name} is no longer one of its standbys")
     earlier = [rank.address for rank in succession.ranks[: entry.term - succession.term + 1]]
     allowances.receive_allowance(peer, entry.submitter, submission.allowance, earlier[0])

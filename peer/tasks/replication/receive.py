@@ -23,6 +23,7 @@ from peer.tasks.transfer import (
     artifacts,
     borrowing,
     commit_transfer,
+    live_output,
     notifiers,
     settlement,
     usage,
@@ -72,7 +73,8 @@ def _route_message(peer: LocalPeer, item: Item) -> str | None:
     if isinstance(body, TaskCommits):
         return commit_transfer.handle_commits_message(peer, item)
     if isinstance(body, TaskEvent):
-        return _receive_event(peer, item, body)
+        is_live = body.action in live_output.ACTIONS
+        return (live_output.receive_event if is_live else _receive_event)(peer, item, body)
     assert isinstance(body, TaskRequest)
     return "this kind is valid only inside an approval request"
 

@@ -85,10 +85,25 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
     purpose: artifacts.Purpose = "assignment" if is_assigned else "replica"
     artifacts.record_received(peer, current, item, purpose, keeps_code=keeps_state)
     credit_verified_result(peer, current)
+    return _follow_assignment(peer, task, message, is_new_attempt=is_new_attempt)
+
+
+def _follow_assignment(
+    peer: LocalPeer, task: Task, message: TaskState, *, is_new_attempt: bool
+) -> str | None:
+    """Start or stop the local attempt, and return any refusal. `task` predates the message."""
+    store = peer.home.tasks
+    record = message.task
+    refusal = None
     if message.assignment is not None and is_new_attempt:
         was_claimed = (task.state, task.assignee) == ("open", peer.address)
-        return assignee.start_assignment(peer, current, message.assignment, was_claimed=was_claimed)
-    return None
+        current = store.get_by_row_id(task.row_id)
+        refusal = assignee.start_assignment(
+            peer, current, message.assignment, was_claimed=was_claimed
+        )
+    if message.assignment is not None and record.reason_code == "taking_back":
+        assignee.stop_assignment(peer, store.get_by_row_id(task.row_id), record.reason)
+    return refusal
 
 
 def _follow_heir(peer: LocalPeer, record: TaskRecord, author: str) -> Task:
@@ -154,7 +169,9 @@ def _add_replica(peer: LocalPeer, record: TaskRecord, coordinator: str) -> Task:
         repo=reviewed.options.repo,
         labels=reviewed.options.labels,
     )
-    origin = TaskOrigin(review_of=reviewed.id, by_agent=reviewed.origin.by_agent)
+    origin = TaskOrigin(
+        review_of=reviewed.id, by_agent=reviewed.origin.by_agent, forge=reviewed.origin.forge
+    )
     peer.home.tasks.update(
         task.row_id, submitter=LOCAL_PEER, cause=reviewed.id, options=options, origin=origin
     )

@@ -14,13 +14,20 @@ from peer.storage.tasks.standby import StandbyEntry
 from peer.storage.tasks.transfers import PendingTransfer
 from peer.tasks.lifecycle import leases
 from peer.tasks.policy import permissions, stolen_keys
+from peer.tasks.policy.forge_rights import combine_origins
 from peer.tasks.policy.succession import is_genuine, may_coordinate
 from peer.tasks.policy.workers import accepts_tasks
 from peer.tasks.transfer import commit_transfer, records
 from peer.tasks.transfer.artifacts import release_items
 from soma_protocol.messages import Item, load_stored_item
 from soma_protocol.records import field_names, replace
-from soma_protocol.task_messages import TaskProgress, TaskRecord, TaskState, TaskSubmission
+from soma_protocol.task_messages import (
+    ForgeOrigin,
+    TaskProgress,
+    TaskRecord,
+    TaskState,
+    TaskSubmission,
+)
 from soma_protocol.task_records import MergeQueueState
 from soma_protocol.tasks import PLAN
 
@@ -143,7 +150,7 @@ def _save_entry(peer: LocalPeer, entry: StandbyEntry) -> None:
         # Even a cancelled task that has moved waits until a coordinator accepts it.
         is_active |= not (entry.checkpoint or submission.commands or submission.task.code.merged)
         is_active |= awaits_chat_answer(
-            peer, submission.task.state, submission.task.origin.delegates
+            peer, submission.task.state, submission.task.origin.notifiers
         )
         if submission.task.code.merged:
             entry = entry._replace(checkpoint="")
@@ -182,12 +189,18 @@ def combine_messages(peer: LocalPeer, entry: StandbyEntry) -> TaskSubmission:
     record = submission.task
     checkpoint = load_checkpoint(peer, entry)
     if checkpoint is not None and _is_usable(checkpoint, submission):
+        if reported := checkpoint.origin.forge:  # Only the submitter names an issue or a budget.
+            reported = ForgeOrigin(repository=reported.repository, is_private=reported.is_private)
         record = replace(
             record,
             **{name: getattr(checkpoint, name) for name in _PROGRESS_FIELDS},
             # A task counts as merged only together with a base that contains it.
             code=replace(checkpoint.code, queue=record.code.queue, merged=False),
-            origin=replace(record.origin, review_cost=checkpoint.origin.review_cost),
+            origin=replace(
+                record.origin,
+                review_cost=checkpoint.origin.review_cost,
+                forge=combine_origins(record.origin.forge, reported),
+            ),
         )
     commands = [each for each in submission.commands if each.seq > record.processed_commands]
     return replace(submission, task=record, commands=tuple(commands))

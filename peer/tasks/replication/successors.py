@@ -7,13 +7,13 @@ Every function must be called inside a transaction.
 from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
+from peer.governance.squads import list_squads_of
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import leases
 from peer.tasks.policy.succession import is_genuine, may_coordinate
-from peer.tasks.replication import adoption, replica, takeover
+from peer.tasks.replication import adoption, coordinator, replica, takeover
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Item
-from soma_protocol.records import replace
 from soma_protocol.succession import Succession
 from soma_protocol.task_messages import TaskEvent, TaskRecord, TaskState
 
@@ -27,17 +27,33 @@ def receive_announcement(peer: LocalPeer, author: str, event: TaskEvent) -> str 
     if not _is_entitled(peer, author, submitter, event.task, event.term, succession):
         return f"task {event.task[:8]}: {author} has no right to term {event.term}"
     if submitter != peer.address:
-        return replica.begin_term(peer, submitter, replace(event, data={"coordinator": author}))
+        return _enter_term(peer, submitter, event.task, event.term, author)
     if peer.home.tasks.exists(event.task):  # The replica stays usable until a record arrives.
         takeover.record_announced_term(peer, peer.home.tasks.get(event.task), event.term)
     return None
 
 
+def _enter_term(peer: LocalPeer, submitter: str, task_id: str, term: int, owner: str) -> str | None:
+    """Follow the standby of another peer's task, and return the reason if that was refused."""
+    task = peer.home.tasks.get(task_id) if peer.home.tasks.exists(task_id) else None
+    event = TaskEvent(task=task_id, term=term, action="move", data={"coordinator": owner})
+    problem = replica.begin_term(peer, submitter, event)
+    if task is not None and task.is_coordinated_here and task.term < term and not problem:
+        # The standby may hide its term from the submitter, which would go on watching this peer.
+        coordinator.send_resignation(peer, submitter, task_id, task.term, term)
+    return problem
+
+
 def _is_entitled(
     peer: LocalPeer, author: str, submitter: str, task_id: str, term: int, succession: Succession
 ) -> bool:
+    if peer.home.tasks.exists(task_id):
+        is_in_squad = peer.home.tasks.get(task_id).options.squad in list_squads_of(peer, author)
+    else:
+        is_in_squad = bool({*list_squads_of(peer, author)} & {*list_squads_of(peer, submitter)})
     return (
-        term > succession.term
+        is_in_squad
+        and term > succession.term
         and may_coordinate(peer, succession, term, author)
         and is_genuine(peer, succession, submitter, task_id)
     )
@@ -60,13 +76,10 @@ def receive_record(peer: LocalPeer, item: Item, message: TaskState) -> str | Non
     ):
         return replica.store_record(peer, item, message)
     if task.is_foreign:
-        event = TaskEvent(
-            task=task.id, term=record.term, action="move", data={"coordinator": author}
-        )
-        replica.begin_term(peer, task.submitter, event)
+        _enter_term(peer, task.submitter, task.id, record.term, author)
         return replica.store_record(peer, item, message)
     if _lacks_decision(task, record):
-        takeover.hand_over(peer, [task], author, record.term)
+        takeover.resubmit_tasks(peer, [task], author, record.term)
         peer.home.attachments.release([item.id])
         return None
     try:

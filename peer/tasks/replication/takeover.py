@@ -12,19 +12,20 @@ from collections.abc import Collection, Sequence
 from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
-from peer.governance.squads import list_squad_members
+from peer.governance.squads import is_pool_worker, list_common_squads, list_squad_workers
 from peer.mail.recipients import resolve_recipient
 from peer.storage import state_keys
 from peer.storage.tasks.rows import LOCAL_PEER, LOCAL_WORKERS, Task
 from peer.tasks.budgets.portions import set_local_portion
 from peer.tasks.dispatch import assign
 from peer.tasks.dispatch.engine_offers import can_coordinate
-from peer.tasks.lifecycle import kept_work, leases, merge_state, reviews, updates
+from peer.tasks.lifecycle import kept_work, leases, merge_state, updates
 from peer.tasks.lifecycle.incidents import record_incident
-from peer.tasks.policy.workers import (
-    accepts_tasks,
-    describe_non_worker,
-)
+from peer.tasks.lifecycle.review_records import sum_review_cost
+from peer.tasks.lifecycle.states import is_unaccepted
+from peer.tasks.policy.succession import is_eligible_standby
+from peer.tasks.policy.workers import accepts_tasks, describe_non_worker
+from peer.tasks.progress.machines import find_absence
 from peer.tasks.replication import adoption, coordinator, replica
 from peer.tasks.transfer import artifacts, settlement, submissions
 from peer.tasks.workspace.repositories import name_queue
@@ -40,7 +41,8 @@ _MAX_RESIGNED_TERM = 2**39  # Half the range of a term, so that the tasks can st
 def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
     """Give all the user's unmerged tasks on one peer to another coordinator, and return them.
 
-    A task that `--on` tied to the first peer now runs on the second.
+    A task that `--on` tied to the first peer now runs on the second. A plan with a budget moves
+    whole, including its tasks on other peers.
 
     Args:
         peer: The local peer.
@@ -63,6 +65,9 @@ def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
         raise UsageError(f"{destination} cannot be sent tasks; check the charter")
     if not accepts_tasks(peer, new):
         raise UsageError(describe_non_worker(destination))
+    absence = find_absence(peer, peer.short_name(new)) if new != peer.address else None
+    if absence and absence.state == "stalled":
+        raise UsageError(f"{absence.reason}; choose another machine from `peer member list`")
     check_own_epoch(peer)
     if peer.folder is not None:
         artifacts.unpack_all(peer)  # A result of the old term is dropped unless it is unpacked.
@@ -72,11 +77,21 @@ def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
             for task in peer.home.tasks.list_own_remote()
             if old in (task.coordinator or peer.address, _get_sole_worker(peer, task))
             # Another coordinator could not enforce the daily budget.
-            and (new == peer.address or not task.is_autonomous)
+            and (new == peer.address or not task.uses_daily_budget)
         ]
-        tasks = _select_movable(peer, candidates)
+        tasks = _complete_plans(peer, _select_movable(peer, candidates))
         if not tasks:
             raise NotFoundError(f"{source} has none of your unmerged tasks; see `peer task list`")
+        if new != peer.address and _share_budget_with_local_task(peer, tasks):
+            raise UsageError(
+                f"a plan shares its budget with a task that only {peer.name} can run; use "
+                f"`peer task move --from {source} --to {peer.name}`, or cancel the plan"
+            )
+        if is_pool_worker(new):
+            raise UsageError(
+                f"{destination} is a pool worker, which cannot coordinate", "name another member"
+            )
+        _check_handoffs(peer, tasks, new)
         if not all(can_coordinate(peer, new, task.options) for task in tasks):
             raise UsageError(
                 f"{destination} has not announced its engines, and a task names one; run "
@@ -90,6 +105,16 @@ def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
         recipients = hand_over(peer, tasks, new)
     updates.flush_outbox(peer, [*assign.dispatch_pending(peer), *recipients])
     return [peer.home.tasks.get_by_row_id(task.row_id) for task in tasks]
+
+
+def _check_handoffs(peer: LocalPeer, tasks: Sequence[Task], address: str) -> None:
+    """Raise UsageError if a move would take a conversation out of the user's squads."""
+    for task in tasks if address != peer.address else ():
+        if task.origin.is_handoff and not list_common_squads(peer, [address]):
+            raise UsageError(
+                f"task {task.id[:8]} has your conversation, and {peer.short_name(address)} is not "
+                "in your squad; choose another peer, or run `peer handoff back` first"
+            )
 
 
 def _get_sole_worker(peer: LocalPeer, task: Task) -> str:
@@ -117,6 +142,39 @@ def _select_movable(peer: LocalPeer, candidates: Sequence[Task]) -> list[Task]:
     return [task for task in candidates if task.id in needed_ids]
 
 
+def _collect_budgeted_plans(tasks: Sequence[Task]) -> set[str]:
+    return {task.plan for task in tasks if task.plan and task.options.plan_budget}
+
+
+def _complete_plans(peer: LocalPeer, tasks: Sequence[Task]) -> list[Task]:
+    """Reload some tasks, and add those that share a budget with them, and their predecessors.
+
+    A coordinator that kept a task of the plan would go on spending the part that it has returned.
+    """
+    store = peer.home.tasks
+    selected = {task.row_id: store.get_by_row_id(task.row_id) for task in tasks}
+    completed = set[str]()
+    while plans := _collect_budgeted_plans([*selected.values()]) - completed:
+        completed |= plans
+        remote = {task.row_id: task for task in store.list_own_remote()}
+        for task in remote.values():
+            if task.plan not in plans or task.origin.review_of:
+                continue
+            selected[task.row_id] = task
+            for other in store.list_dependencies(task) if _has_remaining_work(task) else ():
+                if other.row_id in remote and other.coordinator == task.coordinator:
+                    selected[other.row_id] = other
+    return [selected[row_id] for row_id in sorted(selected)]
+
+
+def _share_budget_with_local_task(peer: LocalPeer, tasks: Sequence[Task]) -> bool:
+    return any(
+        not member.options.is_remote
+        for plan in _collect_budgeted_plans(tasks)
+        for member in peer.home.tasks.list_by_plan(plan)
+    )
+
+
 def _has_remaining_work(task: Task) -> bool:
     is_unmerged = task.state == "done" and merge_state.has_unmerged_commits(task)
     has_command = any(command.action != "merged" for command in task.pending_commands)
@@ -130,12 +188,40 @@ def add_linked_ids(ids: set[str], groups: Collection[set[str]]) -> set[str]:
     return ids
 
 
+def resubmit_tasks(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 0) -> str:
+    """Apply `hand_over` without the user's command, and return the new coordinator's address.
+
+    A standby can provoke this. If a linked task is not meant for `new`, they all come to the local
+    peer instead, with the squad tasks that `new` has, on which they may build (FAILOVER-9).
+    """
+    tasks = _complete_plans(peer, tasks)
+    if new != peer.address and not all(
+        new == task.coordinator
+        or peer.short_name(new) == peer.short_name(task.options.on)
+        or is_eligible_standby(peer, task.options, new)
+        for task in tasks
+    ):
+        tasks, new = [*tasks, *_list_recallable(peer, new)], peer.address
+    hand_over(peer, tasks, new, min_term)
+    return new
+
+
+def _list_recallable(peer: LocalPeer, address: str) -> list[Task]:
+    """Return the user's unmerged squad tasks on a coordinator, and those linked to them."""
+    candidates = [
+        task
+        for task in peer.home.tasks.list_own_replicas()
+        if task.coordinator == address and not is_unaccepted(task)
+    ]
+    return _select_squad_tasks(peer, _select_movable(peer, candidates))
+
+
 def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 0) -> list[str]:
     """Begin a new term for some of the user's tasks. Must be called inside a transaction.
 
     Args:
         peer: The local peer, which is the submitter.
-        tasks: The tasks, each after its predecessors.
+        tasks: The tasks. All others that share a plan's budget with them get a new term too.
         new: The new coordinator's full address, which may be the local peer's or the old one's.
         min_term: A term that the new one must exceed.
 
@@ -145,6 +231,7 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
     store = peer.home.tasks
     recipients = list[str]()
     opened_queues = set[str]()
+    tasks = _complete_plans(peer, tasks)
     terms = _end_terms(peer, tasks, min_term)
     for task in tasks:
         if task.is_coordinated_here:
@@ -159,7 +246,7 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
         term = terms[task.id]
         recipients += announce_term(peer, task, new, term)
         peer.home.tasks.update(row_id, term=term, slot=None, awaiting_approval=False, revision=0)
-        review_cost = reviews.sum_review_cost(peer, task, new)
+        review_cost = sum_review_cost(peer, task, new)
         set_local_portion(peer, task, (0, 0))
         moved_from = task.coordinator or peer.address
         origin = replace(task.origin, review_cost=review_cost, moved_from=moved_from)
@@ -250,7 +337,7 @@ def repeat_announcement(peer: LocalPeer, task: Task, worker: str, known_term: in
 
 def _list_informed_peers(peer: LocalPeer, task: Task) -> set[str]:
     """Return the addresses of the other peers that may know a task."""
-    members = list_squad_members(peer, task.options.squad)
+    members = list_squad_workers(peer, task.options.squad)
     return {
         *peer.home.task_sync.list_subscribers(task.row_id),
         *(attempt.worker for attempt in peer.home.tasks.list_attempts(task)),
@@ -273,7 +360,7 @@ def _open_queue(peer: LocalPeer, task: Task, new: str, opened: set[str]) -> str:
     """Return the ID of a task's merge queue at its new coordinator, creating that if necessary."""
     old_queue = peer.home.merge_queues.get(task.code.queue)
     state = peer.home.merge_queues.find_submitted_state(old_queue.id) or old_queue.state
-    queue_id = name_queue(peer.address, new, state.repository, state.target, state.snapshot)
+    queue_id = name_queue(peer.address, new, state.repository, state.target, state.partition)
     if queue_id not in opened:
         opened.add(queue_id)
         if old_queue.coordinator:  # This removes its branch from the user's repository.
@@ -343,12 +430,12 @@ def check_own_epoch(peer: LocalPeer) -> None:
     """
     state = peer.home.state
     known_epoch = state.get(state_keys.TASK_EPOCH)
-    if known_epoch == state.task_epoch:
+    if known_epoch == state.epoch:
         return
     may_send = get_authorization(peer).may_act
     with peer.home.db.atomic(durable=True):
         if known_epoch is None or may_send:
-            state.put(state_keys.TASK_EPOCH, state.task_epoch)
+            state.put(state_keys.TASK_EPOCH, state.epoch)
         if known_epoch is None:
             return
         for task in peer.home.tasks.list_coordinated_for_others():
@@ -386,7 +473,7 @@ def resubmit_lost_tasks(peer: LocalPeer) -> list[str]:
     """Submit tasks again to each coordinator that has lost them, and return report lines."""
     by_coordinator: dict[str, list[Task]] = {}
     for task in peer.home.tasks.list_own_replicas():
-        if not submissions.is_unaccepted(task) and task.origin.announced_term <= task.term:
+        if not is_unaccepted(task) and task.origin.announced_term <= task.term:
             by_coordinator.setdefault(task.coordinator, []).append(task)
     reports = (_resubmit_if_lost(peer, *group) for group in by_coordinator.items())
     return list(filter(None, reports))
@@ -399,21 +486,15 @@ def recall_tasks(peer: LocalPeer, address: str, reason: str) -> list[str]:
     """
     store = peer.home.tasks
     with peer.home.transaction():
-        candidates = [
-            task
-            for task in store.list_own_replicas()
-            if task.coordinator == address and not submissions.is_unaccepted(task)
-        ]
-        tasks = _select_squad_tasks(peer, _select_movable(peer, candidates))
+        tasks = _list_recallable(peer, address)
         successors = (
             other.coordinator
             for task in tasks
             for other in store.list_dependencies(task)
             if other.coordinator not in ("", address) and _has_remaining_work(other)
         )
-        new = next(successors, peer.address)
         leases.presume_silent(peer, address)
-        hand_over(peer, tasks, new)
+        new = resubmit_tasks(peer, tasks, next(successors, peer.address))
         for task in tasks:
             record_incident(peer, task, "failover", f"took over because {reason}", new)
     return [f"{reason}; {peer.short_name(new)} took over your tasks"] if tasks else []
@@ -424,15 +505,14 @@ def _resubmit_if_lost(peer: LocalPeer, address: str, tasks: Sequence[Task]) -> s
     state = peer.home.state
     neighbour = peer.home.neighbours.all().get(peer.short_name(address))
     known_epoch = state.get(state_keys.COORDINATOR_EPOCH[address])
-    kept_epoch = leases.get_advertised_capacity(neighbour).epoch
-    is_reset = neighbour is not None and known_epoch not in (None, neighbour.epoch, kept_epoch)
+    is_reset = neighbour is not None and known_epoch not in (None, neighbour.epoch)
     known_term = state.get(state_keys.RESIGNED_TERM[address])
     if not is_reset and not known_term:
         return None
     with peer.home.transaction():
         state.delete(state_keys.RESIGNED_TERM[address])
         movable = _select_movable(peer, tasks)
-        hand_over(peer, movable, address, known_term)
+        resubmit_tasks(peer, movable, address, known_term)
         state.delete(state_keys.COORDINATOR_EPOCH[address])
     name = peer.short_name(address)
     return f"{name} no longer had your tasks; they were submitted again" if movable else None

@@ -1,6 +1,6 @@
-"""Apply the answers, notes and cancellations that the user sends from a chat.
+"""Apply the answers, notes, cancellations and rejections that the user sends from a chat.
 
-Both the submitter and a delegate can read the same chat message. The task's record therefore lists
+Both the submitter and a notifier can read the same chat message. The task's record therefore lists
 the messages that were used, and its coordinator applies each of them once, in whichever term.
 """
 
@@ -13,17 +13,17 @@ from peer.governance.authorization import get_authorization
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle.leases import is_stale_coordinator
-from peer.tasks.policy.delegates import is_delegate
+from peer.tasks.policy.notifiers import is_notifier
 from peer.tasks.submission import commands
 from soma_protocol.errors import HumanNeededError, UsageError
 
 CHAT_ACTIONS = ("answer", "tell", "cancel")
 
 
-def is_acting_delegate(peer: LocalPeer, task: Task) -> bool:
+def is_acting_notifier(peer: LocalPeer, task: Task) -> bool:
     """Return whether the local peer passes on the user's replies for another machine's task."""
     is_current = task.is_coordinated_here and not is_stale_coordinator(peer)
-    return is_current and is_delegate(peer, task) and get_authorization(peer).may_act
+    return is_current and is_notifier(peer, task) and get_authorization(peer).may_act
 
 
 def submit_chat_command(
@@ -32,9 +32,9 @@ def submit_chat_command(
     """Apply a command from the chat, or send it to the task's coordinator.
 
     Args:
-        peer: The task's submitter, or the delegate that coordinates it.
+        peer: The task's submitter, or the notifier that coordinates it.
         task: The task.
-        action: One of `CHAT_ACTIONS`.
+        action: One of `CHAT_ACTIONS`, or on the submitter also `reject`.
         text: The answer, note or reason.
         message_id: Identifies the chat message on all machines.
 
@@ -66,7 +66,8 @@ def submit_chat_command(
 
 def _check_scope(peer: LocalPeer, task: Task, action: str) -> None:
     name = peer.short_name(task.submitter or peer.address)
-    if action not in CHAT_ACTIONS or not (task.is_own or is_acting_delegate(peer, task)):
+    actions = (*CHAT_ACTIONS, "reject") if task.is_own else CHAT_ACTIONS
+    if action not in actions or not (task.is_own or is_acting_notifier(peer, task)):
         raise HumanNeededError(f"only {name} can {action} task {task.id[:8]}")
     if task.is_foreign and action == "answer" and is_permission_question(task.question or ""):
         raise HumanNeededError(

@@ -24,19 +24,26 @@ from peer.git.external_content import (
     locate_content,
     select_sent_content,
 )
-from peer.git.read_only import format_paths
+from peer.git.path_text import format_paths
 from peer.git.user_repository import read_status
+from peer.governance.squads import is_pool_worker
 from peer.platform.encoding import decode_losslessly
 from peer.platform.programs import find_program
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
-from peer.tasks.dispatch.engine_offers import list_possible_workers
 from peer.tasks.policy.confinement import runs_unconfined
+from peer.tasks.policy.workers import list_possible_workers
 from peer.tasks.tool_servers.approvals import find_tool_blocker, list_task_requests
-from peer.tasks.tool_servers.offers import select_equipped_members
+from peer.tasks.tool_servers.offers import (
+    NO_SERVERS_IN_POOLS,
+    POOL_REMEDY,
+    list_needed_keys,
+    select_equipped_members,
+)
+from peer.tasks.workspace.config_rules import CONFIG_FILE
 from peer.tasks.workspace.detection import describe_missing_programs, detect_in_commit
 from peer.tasks.workspace.network_access import find_access_blocker
-from peer.tasks.workspace.repo_config import CONFIG_FILE, read_repository_config
+from peer.tasks.workspace.repo_config import read_repository_config
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.task_records import RepositoryConfig
 
@@ -89,13 +96,16 @@ _LINK_FILES = ("*.pth", "*.egg-link", "__editable__*.py", "_editable_impl_*.py")
 _Problem = tuple[str, str]  # A description, and a path to which it applies.
 
 
-def list_checkout_warnings(repository: str, check: str, *, is_remote: bool) -> list[str]:
+def list_checkout_warnings(
+    repository: str, check: str, *, is_remote: bool, start: str = "HEAD"
+) -> list[str]:
     """Return one warning for each part of the user's checkout that a task cannot use.
 
     Args:
         repository: A directory in the user's repository.
         check: The task's own check command, or an empty string.
         is_remote: Whether the task is for another peer.
+        start: The commit at which the task starts.
 
     Returns:
         Lines that are safe to print. There are none if the directory is not in a working tree.
@@ -103,7 +113,7 @@ def list_checkout_warnings(repository: str, check: str, *, is_remote: bool) -> l
     try:
         top = Git.with_user_config(repository).run("rev-parse", "--show-toplevel")
         git = Git.with_user_config(top)
-        commit = git.run("rev-parse", "--verify", "HEAD")
+        commit = git.run("rev-parse", "--verify", start)
         config = read_repository_config(git, commit)
         content = locate_content(git, commit, top)
         problems = _find_local_gaps(content, top)
@@ -282,11 +292,11 @@ def _format_paths(paths: Iterable[str]) -> str:
     return ", ".join(names) + (f" and {omitted} more" if omitted else "")
 
 
-def list_config_warnings(options: TaskOptions) -> list[str]:
+def list_config_warnings(options: TaskOptions, start: str = "HEAD") -> list[str]:
     """Return warnings about an uncommitted `.peer.toml`, and about files that are not copied.
 
     Raises:
-        UsageError: The committed file is invalid.
+        UsageError: The file is invalid in `start`, the commit at which the task starts.
     """
     try:
         top = Git.with_user_config(options.repo).run("rev-parse", "--show-toplevel")
@@ -294,16 +304,26 @@ def list_config_warnings(options: TaskOptions) -> list[str]:
         status = git.run("status", "--porcelain", "--ignored", "-uall", "--", CONFIG_FILE)
     except (GitError, UsageError):
         return []  # Submitting the task reports an unusable repository.
-    if not (head := git.resolve_commit("HEAD")):
+    if not (head := git.resolve_commit(start)):
         return []
     try:
         config = read_repository_config(git, head)
     except UsageError as error:
+        if options.pull_request:
+            raise UsageError(f"{error} (on the remote's branch; push a correction)") from error
         if status:
             raise UsageError(f"{error} (in your last commit; commit your correction)") from error
         raise
     warnings = []
-    if status:
+    if options.pull_request and config.copy:
+        warnings.append(
+            f"work on an issue or on review feedback gets no `copy` files from {CONFIG_FILE}, so"
+            " the check must pass without them"
+        )
+    if options.pull_request:
+        if status or git.query("rev-list", "-1", f"{head}..HEAD", "--", CONFIG_FILE):
+            warnings.append(f"unpushed changes to {CONFIG_FILE} are ignored; push them first")
+    elif status:
         warnings.append(f"uncommitted changes to {CONFIG_FILE} are ignored; commit them first")
     if missing := [path for path in config.copy if not os.path.lexists(os.path.join(top, path))]:
         warnings.append(f"{CONFIG_FILE} copies files that do not exist: {format_paths(missing)}")
@@ -315,13 +335,13 @@ def list_config_warnings(options: TaskOptions) -> list[str]:
     return warnings
 
 
-def list_missing_check_warnings(options: TaskOptions) -> list[str]:
+def list_missing_check_warnings(options: TaskOptions, start: str = "HEAD") -> list[str]:
     """Warn if a task has no check, or if this machine lacks a program for the detected one."""
     with suppress(SomaError):  # Submitting the task reports an unusable repository.
         git = Git.with_user_config(options.repo)
-        config = read_repository_config(git, "HEAD")
+        config = read_repository_config(git, start)
         if config.detected and not options.is_remote:
-            warning = describe_missing_programs(detect_in_commit(git, "HEAD"))
+            warning = describe_missing_programs(detect_in_commit(git, start))
             return [warning] if warning else []
         if not (options.check or config.check):
             return [
@@ -378,6 +398,8 @@ def list_access_warnings(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
         if not task.options.is_remote:
             tool_blocker = find_tool_blocker(peer, list_task_requests(peer, task))
             warnings.append(tool_blocker[0] if tool_blocker else "")
+        elif is_pool_worker(task.options.on) and list_needed_keys(peer, task):
+            warnings.append(f"{NO_SERVERS_IN_POOLS}; {POOL_REMEDY}")
         elif config.tools and not select_equipped_members(
             peer, task, list_possible_workers(peer, task.options)
         ):

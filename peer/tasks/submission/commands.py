@@ -22,7 +22,10 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.tasks.dispatch import assign, assignee
 from peer.tasks.lifecycle import merge_state, offers, transitions, updates
+from peer.tasks.lifecycle.states import PENDING_STATES, is_unaccepted
 from peer.tasks.policy import acceptance, permissions, user_review
+from peer.tasks.policy.forge_rights import restrict_for_command
+from peer.tasks.policy.provenance import get_calling_task
 from peer.tasks.transfer import artifacts, submissions
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HomeError, HumanNeededError, UsageError
@@ -39,7 +42,7 @@ _EVENTS: dict[str, Event] = {
     "retry": "retried",
     "cancel": "cancelled",
 }
-ACTIONS = (*_EVENTS, "tell", "rebase", "merged")
+ACTIONS = (*_EVENTS, "tell", "rebase", "merged", "stop")
 # These refer to what the user has seen of one attempt, and must not apply to a later one.
 ATTEMPT_ACTIONS = ("answer", "accept", "reject", "merged")
 # An agent may use these only on a task that runs in a sandbox.
@@ -59,9 +62,11 @@ def submit_command(
         action: One of `ACTIONS`.
         text: The note, answer or reason.
         data: For `rebase`, `queue` is the dumped `MergeQueueState` with the new root, and for
-            `merged` it is the one at the user's commit; `merged` is False after a reset. For
+            `merged` it is the one at the user's commit; `merged` is False after a reset, and
+            `final` is True if a forge has merged the task, whatever its state. For
             `retry`, `baseline` is False to skip the baseline, and `budget` or `plan_budget` is a
-            new limit in millionths of a dollar.
+            new limit in millionths of a dollar. With text from a forge, `forge` is the dumped
+            `ForgeOrigin`.
 
     Raises:
         UsageError: The command does not apply to the task, or the task belongs to another peer.
@@ -100,13 +105,14 @@ def stage_command(
     sender = _identify_sender(peer, task, action)
     if agent := get_agent_name(peer.caller):
         data = data | {"agent": agent}
-        if action == "cancel" and permissions.get_calling_task(peer) is None:
+        if action == "cancel" and get_calling_task(peer) is None:
             text = f"cancelled by {format_author(peer.name, agent)}" + (f": {text}" if text else "")
     task = peer.home.tasks.get_by_row_id(task.row_id)
     if task.is_foreign:
         _apply_to_foreign_task(peer, task, action, text, sender)
         return
     _check_draft(peer, task, action)
+    task = restrict_for_command(peer, task, data)
     _set_budgets(peer, task, data)
     user_review.record_command(peer, task, action)
     acceptance.record_command(peer, task, action)
@@ -114,7 +120,7 @@ def stage_command(
         apply_command(peer, task, action, text, data, sender)
         if "queue" in data:  # The tasks continue from this commit if they move.
             peer.home.merge_queues.set_submitted_state(wire.trusted(MergeQueueState, data["queue"]))
-    elif submissions.is_unaccepted(task):
+    elif is_unaccepted(task):
         _apply_to_unaccepted_task(peer, task, action)
     else:
         _check_remote_command(peer, task, action, data)
@@ -177,6 +183,8 @@ def _check_remote_command(peer: LocalPeer, task: Task, action: str, data: dict[s
             f"`{action}` was already sent for task {task.id[:8]}; wait until "
             f"{peer.short_name(task.coordinator)} has applied it"
         )
+    if (task.state, action) == ("submitted", "reject"):  # The command follows the submission.
+        task = task._replace(state=peer.home.task_sync.get_resume_state(task.row_id))
     # The state is about to change after these commands.
     is_changing = task.pending_action in _EVENTS and action not in ATTEMPT_ACTIONS
     if not is_changing and not (task.state == "submitted" and action == "cancel"):
@@ -186,6 +194,8 @@ def _check_remote_command(peer: LocalPeer, task: Task, action: str, data: dict[s
 def _check_state(task: Task, action: str) -> None:
     """Raise UsageError if a command does not apply to a task in its current state."""
     short_id = task.id[:8]
+    if action == "cancel" and task.is_stopped_handoff:
+        return
     if merge_state.is_paused_by_baseline(task) and action in ("answer", "retry"):
         if action == "answer":
             raise UsageError(
@@ -223,6 +233,7 @@ def apply_command(
         _set_budgets(peer, task, data)
         return
     _check_state(task, action)
+    task = restrict_for_command(peer, task, data)
     store = peer.home.tasks
     now_ms = peer.clock.wall_ms()
     if action == "tell":
@@ -239,14 +250,27 @@ def apply_command(
     elif action == "retry":
         _retry_task(peer, task, data)
     elif action == "cancel":
-        transitions.apply_cancellation(peer, task, text or "cancelled", "" if text else "stopped")
+        _cancel_task(peer, task, text)
+    elif action == "stop":
+        transitions.stop_handoff(peer, task)
     elif action == "merged":
-        merge_state.mark_merged(peer, task, is_merged=data.get("merged") is not False)
+        is_merged = data.get("merged") is not False
+        transitions.apply_merge(peer, task, is_merged=is_merged, is_final=data.get("final") is True)
     else:
         state = wire.validate(MergeQueueState, canonical.encode(data.get("queue", {})), "TEAM-70")
         if state.id != task.code.queue:
             raise UsageError(f"task {task.id[:8]} belongs to another branch")
         merge_state.rebase_queue(peer, state)
+
+
+def _cancel_task(peer: LocalPeer, task: Task, text: str) -> None:
+    """Cancel a task. A running handoff keeps its work until it is cancelled again (HANDOFF-72)."""
+    if task.origin.is_handoff and task.state == "running" and not task.is_stopping:
+        transitions.stop_handoff(peer, task)
+    elif task.is_stopped_handoff:
+        peer.home.tasks.update(task.row_id, reason=text or "cancelled", reason_code="stopped")
+    else:
+        transitions.apply_cancellation(peer, task, text or "cancelled", "" if text else "stopped")
 
 
 def _only_changes_budget(task: Task, action: str, data: dict[str, Any]) -> bool:
@@ -313,19 +337,16 @@ def _identify_sender(peer: LocalPeer, task: Task, action: str) -> str:
     """Return the sender of a command: a task's ID, `ADDRESS/AGENT`, or "" for the user.
 
     Raises:
-        HumanNeededError: A connected agent wants to instruct a task that runs unconfined.
+        HumanNeededError: A connected agent wants to instruct a task that has the user's rights.
     """
-    if parent := permissions.get_calling_task(peer):
+    if parent := get_calling_task(peer):
         return parent.id[:8]
     if not (agent := get_agent_name(peer.caller)):
         return ""
+    if action in STEERING_ACTIONS:
+        from peer.tasks.dispatch import steering  # Deferred: idle ticks load this module.
 
-    from peer.tasks.policy import confinement  # Deferred: idle ticks load this module.
-
-    if action in STEERING_ACTIONS and confinement.runs_unconfined(peer, task):
-        raise HumanNeededError(
-            f"task {task.id[:8]} runs without a sandbox, so only its user may instruct it"
-        )
+        steering.check_agent_may_steer(peer, task)
     return format_author(peer.address, agent)
 
 
@@ -345,7 +366,7 @@ def drain_pending_tasks(
     Raises:
         HomeError: The file cannot be written. No task was cancelled.
     """
-    states = (*transitions.PENDING_STATES, "submitted")
+    states = (*PENDING_STATES, "submitted")
     pending = [
         task
         for task in peer.home.tasks.list_by_state(states, parse_label(label))

@@ -14,7 +14,7 @@ from peer.core.task_environment import is_called_by_agent
 from peer.core.text import format_count, one_line
 from peer.git.user_repository import UserRepository, count_uncommitted_files
 from peer.storage.paths import get_home_root
-from peer.tasks.workspace.repo_config import CONFIG_FILE
+from peer.tasks.workspace.config_rules import CONFIG_FILE
 from soma_protocol.errors import UsageError
 
 _MAX_PATH_CHARS = 200

@@ -3,6 +3,7 @@
 They go to the user's other machines if one of those is a running worker that can do all that the
 task could do here. Otherwise they stay, and the submitter is told why. A task gets its
 predecessors' commits only from the same coordinator, so linked tasks leave or stay together.
+The workers of the user's pools count too, but the submitter coordinates if they are the only ones.
 """
 
 from __future__ import annotations
@@ -13,18 +14,30 @@ from contextlib import suppress
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.delivery.between_ticks import refresh_heartbeats
-from peer.governance.squads import find_owner_squad, list_own_machines
+from peer.governance.squads import (
+    find_owner_squad,
+    is_pool_worker,
+    list_own_machines,
+    list_squad_pools,
+)
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.tasks.dispatch.assign import select_coordinator, validate_remote_task
 from peer.tasks.dispatch.engine_offers import split_engine_option
 from peer.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.policy.succession import find_acting_coordinator
-from peer.tasks.policy.workers import is_worker
-from peer.tasks.progress.machines import describe_unsuitability, find_absence, is_overdue
+from peer.tasks.policy.workers import is_worker, list_possible_workers
+from peer.tasks.progress.machines import (
+    describe_empty_pool,
+    describe_unsuitability,
+    find_absence,
+    is_departed_worker,
+    is_overdue,
+)
 from peer.tasks.submission.checkout_warnings import list_local_only_paths
 from peer.tasks.submission.request import NewTask
 from peer.tasks.submission.tool_notes import find_unoffered_server
+from peer.tasks.tool_servers.offers import NO_SERVERS_IN_POOLS
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 from soma_protocol.tasks import LOCAL_ONLY_METHODS, PLAN
@@ -46,7 +59,8 @@ def choose_destinations(
         For the submitter, the reasons why tasks stay here although the user has other machines.
     """
     machines = list_own_machines(peer)
-    groups = _group_linked_tasks(peer, tasks) if machines else []
+    has_workers = machines or list_squad_pools(peer, find_owner_squad(peer))
+    groups = _group_linked_tasks(peer, tasks) if has_workers else []
     named = {peer.short_name(task.options.on) for task in tasks.values()} - {"", peer.name}
     if groups or not all(is_worker(peer, name) for name in named):
         refresh_heartbeats(peer)  # The last tick may have been before this machine slept.
@@ -75,7 +89,28 @@ def choose_destinations(
 
 def list_ready_machines(peer: LocalPeer, task: NewTask, origin: TaskOrigin) -> list[str]:
     """Return the user's other machines that could run a task, by their last heartbeats."""
-    return [name for name in list_own_machines(peer) if not _describe_obstacle(peer, name, task)]
+    return [name for name in list_own_machines(peer) if not describe_obstacle(peer, name, task)]
+
+
+def list_ready_pool_workers(peer: LocalPeer, task: NewTask) -> list[str]:
+    """Return the workers of the user's pools that could run a task, by their last heartbeats."""
+    return [
+        name for name in _list_pool_workers(peer, task) if not describe_obstacle(peer, name, task)
+    ]
+
+
+def _list_pool_workers(peer: LocalPeer, task: NewTask) -> list[str]:
+    names = list_possible_workers(peer, replace(task.options, squad=find_owner_squad(peer)))
+    return [name for name in names if is_pool_worker(name) and not is_departed_worker(peer, name)]
+
+
+def _explain_stay(peer: LocalPeer, task: NewTask, machines: list[str]) -> str:
+    """Explain why neither the user's machines nor a pool can run a task."""
+    names = [*machines, *_list_pool_workers(peer, task)[:1]]
+    reasons = [describe_obstacle(peer, name, task) for name in names]
+    if empty := describe_empty_pool(peer, replace(task.options, squad=find_owner_squad(peer))):
+        reasons.append(empty.reason)
+    return "; ".join(filter(None, reasons)) or "--send-copies keeps a task out of pools"
 
 
 def _lacks_destination(peer: LocalPeer, task: NewTask) -> bool:
@@ -103,15 +138,18 @@ def _send_group(
     """Address linked tasks to the user's machines, or else return the reason why they stay."""
     squad = find_owner_squad(peer)
     coordinator = peer.short_name(find_acting_coordinator(peer, squad))
-    has_coordinator = coordinator in machines and not _describe_obstacle(peer, coordinator)
+    has_coordinator = coordinator in machines and not describe_obstacle(peer, coordinator)
+    if not select_coordinator(peer, TaskOptions(squad=squad)):
+        has_coordinator |= any(list_ready_pool_workers(peer, task) for task in group.values())
     addressed = {}
     for name, task in group.items():
         options = task.options
         if _lacks_destination(peer, task):
             if reason := _describe_local_option(options):
                 return reason
-            if not (ready := list_ready_machines(peer, task, origin)):
-                return "; ".join(_describe_obstacle(peer, other, task) for other in machines)
+            ready = list_ready_machines(peer, task, origin)
+            if not (ready or (has_coordinator and list_ready_pool_workers(peer, task))):
+                return _explain_stay(peer, task, machines)
             # The peer of `on` coordinates its own task.
             options = options if has_coordinator else replace(options, on=ready[0])
         elif options.squad or peer.short_name(options.on) not in machines:
@@ -150,7 +188,7 @@ def _describe_local_option(options: TaskOptions) -> str:
     return ""
 
 
-def _describe_obstacle(peer: LocalPeer, name: str, task: NewTask | None = None) -> str:
+def describe_obstacle(peer: LocalPeer, name: str, task: NewTask | None = None) -> str:
     """Explain why a machine should not get a new task, or any task, or return ""."""
     absence = find_absence(peer, name)
     if absence and absence.code not in ("outdated", "silent"):
@@ -168,5 +206,7 @@ def _describe_obstacle(peer: LocalPeer, name: str, task: NewTask | None = None) 
 
 def _describe_missing_server(peer: LocalPeer, name: str, task: NewTask) -> str:
     if task.method != PLAN and (server := find_unoffered_server(peer, name, task.options.repo)):
+        if is_pool_worker(name):
+            return NO_SERVERS_IN_POOLS
         return f"{name} has not approved the MCP server {server} (--on {name} requests that)"
     return ""

@@ -155,6 +155,7 @@ def _build_request(peer: LocalPeer, task: Task) -> NewTask:
         budget=get_daily_budget(peer) if lacks_daily_budget else options.budget,
         repo=options.repo,
         uncommitted=options.uncommitted,
+        pull_request=options.pull_request,
         send_copies=options.send_copies,
         private=task.origin.no_lesson,  # The option is also set if announcements are off.
     )
@@ -170,6 +171,7 @@ def build_planned_origin(peer: LocalPeer, task: Task) -> TaskOrigin:
         is_planned=True,
         autonomous=task.is_autonomous and is_autonomous(peer),
         no_lesson=task.origin.no_lesson,
+        forge=task.origin.forge,
         risky=task.origin.risky,
         account=task.origin.account,
     )

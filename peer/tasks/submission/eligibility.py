@@ -7,18 +7,16 @@ from peer.agents.selection.status import get_cooldown, list_installed_engines
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_minute, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
-from peer.governance.squads import list_squad_members
+from peer.governance.squads import list_squad_workers
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.cluster import find_exhausted_reason
-from peer.tasks.dispatch.engine_offers import (
-    describe_missing_engine,
-    list_peer_engines,
-    list_possible_workers,
-)
+from peer.tasks.dispatch.engine_offers import describe_missing_engine, list_peer_engines
 from peer.tasks.lifecycle.leases import get_advertised_capacity
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.policy.permissions import list_shared_squads
+from peer.tasks.policy.workers import list_possible_workers
+from peer.tasks.progress.machines import describe_empty_pool
 from soma_protocol import limits
 
 _ENGINES_HINT = "`peer agent list` on the worker shows the reason"
@@ -57,6 +55,8 @@ def describe_blocker(
     if reason := describe_missing_engine(peer, options):
         return f"{reason}\nthe task waits until one does; {_ENGINES_HINT}"
     candidates = list_possible_workers(peer, options)
+    if not candidates and (empty := describe_empty_pool(peer, options)):
+        return f"{empty.reason}\n{empty.remedy}"
     if any(
         name == peer.name or "@" in name or list_shared_squads(peer, peer.full_address(name))
         for name in candidates
@@ -119,7 +119,7 @@ def describe_reviewer_problem(peer: LocalPeer, task: Task) -> str | None:
     name = peer.short_name(options.reviewer)
     workers = {peer.full_address(options.on or peer.name)}
     if options.squad and not options.on:
-        workers = {peer.full_address(member) for member in list_squad_members(peer, options.squad)}
+        workers = {peer.full_address(member) for member in list_squad_workers(peer, options.squad)}
         workers -= {peer.address} if task.is_replica else set()
     if workers == {options.reviewer}:
         return f"warning: {name} will review its own work, in a new session; name another reviewer"

@@ -13,16 +13,12 @@ from peer.catalog import list_equipment_paths
 from peer.core.caller import get_agent_name
 from peer.core.local_peer import LocalPeer
 from peer.git.command import Git, quote_path, split_paths
+from peer.git.file_sources import CommitSource
 from peer.git.user_repository import UserRepository
 from peer.git.working_tree import TreeSnapshot
 from peer.platform.temporary import open_temporary_directory
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
-from peer.tasks.dispatch.engine_offers import (
-    list_peer_engines,
-    list_possible_workers,
-    offers_engine,
-    split_engine_option,
-)
+from peer.tasks.dispatch.engine_offers import list_peer_engines, offers_engine, split_engine_option
 from peer.tasks.dispatch.select_engine import get_engine, is_engine_available, load_engines
 from peer.tasks.equipment.loader import (
     MAX_SOURCE_BYTES,
@@ -37,11 +33,11 @@ from peer.tasks.equipment.selection import (
     list_engine_lacks,
     sends_personal_files,
 )
-from peer.tasks.equipment.sources import CommitSource, HomeSource
+from peer.tasks.equipment.sources import HomeSource
 from peer.tasks.lifecycle.leases import get_advertised_capacity
 from peer.tasks.lifecycle.methods import list_skill_sources, uses_agent
 from peer.tasks.policy.confinement import select_sandbox_mode
-from peer.tasks.policy.workers import accepts_tasks
+from peer.tasks.policy.workers import accepts_tasks, list_possible_workers
 from peer.tasks.submission.request import NewTask
 from peer.tasks.submission.tool_notes import list_server_lacks
 from soma_protocol.errors import SomaError, UsageError

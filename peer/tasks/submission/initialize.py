@@ -21,10 +21,10 @@ from peer.git.user_repository import UserRepository
 from peer.platform.shell import join_command
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.tasks.workspace.checks import run_checks
+from peer.tasks.workspace.config_rules import CONFIG_FILE
 from peer.tasks.workspace.detection import describe_missing_programs, detect_in_commit
 from peer.tasks.workspace.hints import describe_refusals
 from peer.tasks.workspace.repo_config import (
-    CONFIG_FILE,
     MAX_CONFIG_BYTES,
     build_repository_config,
     sets_commands,

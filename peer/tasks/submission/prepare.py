@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import field
 from functools import cache, partial
@@ -17,7 +17,9 @@ from typing import get_args
 from peer.agents.base.accounts import record_user_environment
 from peer.agents.selection import billing
 from peer.agents.selection.ranking import list_candidates
+from peer.agents.selection.status import list_installed_engines
 from peer.catalog import list_programs
+from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.core.validation import check_utf8
@@ -41,7 +43,7 @@ from peer.tasks.dispatch.engine_offers import check_tool_choice
 from peer.tasks.dispatch.select_engine import predict_engine
 from peer.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.tasks.policy.confinement import describe_missing_confinement
-from peer.tasks.policy.permissions import get_calling_task
+from peer.tasks.policy.provenance import get_calling_task
 from peer.tasks.policy.readers import list_readers
 from peer.tasks.submission.checkout_warnings import (
     list_access_warnings,
@@ -50,15 +52,21 @@ from peer.tasks.submission.checkout_warnings import (
     list_missing_check_warnings,
 )
 from peer.tasks.submission.current_repository import describe_uncommitted_files, select_repository
-from peer.tasks.submission.destination import choose_destinations, list_ready_machines
+from peer.tasks.submission.destination import (
+    choose_destinations,
+    list_ready_machines,
+    list_ready_pool_workers,
+)
 from peer.tasks.submission.eligibility import describe_blocker, describe_reviewer_problem
 from peer.tasks.submission.equipment import EquipmentPreview
 from peer.tasks.submission.plan_file import Plan
 from peer.tasks.submission.request import SHELL_CHANNELS, Channel, NewTask
+from peer.tasks.workspace.remote_base import fetch_base, require_login
 from peer.tasks.workspace.uncommitted import capture_uncommitted, describe_snapshot
 from peer.terminal.tmux import require_tmux
 from soma_protocol import canonical, wire
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+from soma_protocol.names import get_worker_pool
 from soma_protocol.records import record, replace
 from soma_protocol.task_messages import Lack
 from soma_protocol.tasks import PLAN, SHELL, THINK, Level, infer_method
@@ -82,6 +90,10 @@ class PreparedTasks:
         warnings: The ways in which the tasks may not run as the submitter expects.
         blockers: The reasons why they will have to wait.
         snapshots: The uncommitted changes from which tasks start, by absolute repository path.
+        input_texts: The contents of further input files of each task, by file name.
+        base_branch: The remote's branch for a pull request, or "" to follow the current one.
+        base_commits: The commit at which a pull request is expected to start, by repository path.
+        on_added: Called with each new task in the transaction that adds it.
     """
 
     tasks: dict[str, NewTask]
@@ -99,6 +111,10 @@ class PreparedTasks:
     warnings: list[str] = field(default_factory=list)
     blockers: list[str] = field(default_factory=list)
     snapshots: dict[str, TreeSnapshot] = field(default_factory=dict)
+    input_texts: dict[str, str] = field(default_factory=dict)
+    base_branch: str = ""
+    base_commits: dict[str, str] = field(default_factory=dict)
+    on_added: Callable[[Task], object] | None = None
 
     def describe_snapshots(self, peer: LocalPeer) -> list[str]:
         """Return the lines to show before uncommitted changes are sent, if any will be."""
@@ -174,8 +190,10 @@ def prepare_tasks(
         with prepared.locate_errors(name):
             if channel != "internal":
                 _screen_task(peer, task)
+                _require_present(peer, task.options)
             tasks[name] = _complete_task(peer, task, prepared)
     notes = _add_current_repository(peer, tasks) if use_current_repository else []
+    _check_pull_requests(peer, prepared)
     if plan is not None or not prepared.list_existing(peer):
         _add_snapshots(peer, prepared)
     if plan is not None:
@@ -221,7 +239,7 @@ def _complete_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> N
     if options.terminal:
         _validate_terminal(peer, method, options)
     if prepared.plan and not uses_agent(peer, method):
-        options = replace(options, repo="", uncommitted=False)
+        options = replace(options, repo="", uncommitted=False, pull_request=False)
     if prepared.parent and not (options.engine or options.is_remote) and uses_agent(peer, method):
         # Another engine could have more permissions than the parent's.
         options = replace(options, engine=prepared.parent.options.engine)
@@ -237,6 +255,40 @@ def _validate_plan_request(peer: LocalPeer, options: TaskOptions, prepared: Prep
     for name in ("check", "reviewer", "every"):
         if getattr(options, name):
             raise UsageError(f"drafting a plan does not support the option {name}; remove it")
+
+
+def _require_present(peer: LocalPeer, options: TaskOptions) -> None:
+    """Raise UsageError if a named worker or reviewer has announced that it has left."""
+    for name in map(peer.short_name, filter(None, (options.on, options.reviewer))):
+        neighbour = peer.home.neighbours.all().get(name)
+        if neighbour is not None and neighbour.lifecycle == "left":
+            raise UsageError(
+                f"{name} has left the network",
+                "name another machine, or run `peer tick` if it has joined again",
+            )
+
+
+def _check_pull_requests(peer: LocalPeer, prepared: PreparedTasks) -> None:
+    """Refuse tasks that could not be published, while the user is there to provide a token."""
+    requests = [task.options for task in prepared.tasks.values() if task.options.pull_request]
+    for options in requests:
+        _validate_pull_request(peer, options, prepared)
+    if prepared.channel != "internal" and prepared.origin.forge is None:
+        for path in {options.repo for options in requests}:
+            prepared.warnings.extend(require_login(peer, path))
+
+
+def _validate_pull_request(peer: LocalPeer, options: TaskOptions, prepared: PreparedTasks) -> None:
+    """Raise UsageError or HumanNeededError if a task's result cannot become a pull request."""
+    if prepared.channel != "internal":
+        require_user(peer.caller, "request a pull request")
+    if prepared.parent or prepared.channel == "agent":
+        raise HumanNeededError("only the user can request a pull request; remove --pr")
+    if not options.repo:
+        raise UsageError("a pull request needs an agent and a repository", "add `--repo DIR`")
+    for name in ("uncommitted", "every"):
+        if getattr(options, name):
+            raise UsageError(f"--{name} and --pr contradict each other; remove one")
 
 
 def _check_local_engines(peer: LocalPeer, prepared: PreparedTasks) -> None:
@@ -283,10 +335,11 @@ def _add_current_repository(peer: LocalPeer, tasks: dict[str, NewTask]) -> list[
             is_shared = bool(
                 task.options.squad or named - {"", peer.name, *list_own_machines(peer)}
             )
-            # Asking for the uncommitted changes is as explicit as naming the repository.
-            repo, note = select_once(is_remote=is_shared and not task.options.uncommitted)
+            # Both options are as explicit as naming the repository.
+            is_explicit = task.options.uncommitted or task.options.pull_request
+            repo, note = select_once(is_remote=is_shared and not is_explicit)
             tasks[name] = replace(task, options=replace(task.options, repo=repo))
-            notes.append("" if task.options.uncommitted else note)
+            notes.append("" if is_explicit else note)
     return notes
 
 
@@ -367,7 +420,12 @@ def _predict_runner(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> 
     if _runs_elsewhere(peer, options) or (options.on and not options.engine):
         worker = options.on or f"a free member of {options.squad}"
         if not options.on and options.squad == find_owner_squad(peer):
-            worker = " or ".join(list_ready_machines(peer, task, prepared.origin)) or worker
+            names = list_ready_machines(peer, task, prepared.origin)
+            if pool_workers := list_ready_pool_workers(peer, task):
+                names += sorted({f"pool {get_worker_pool(name)}" for name in pool_workers})
+                if _may_run_here(peer, options) and not _lacks_engine(peer, task):
+                    names.append("this machine")
+            worker = " or ".join(names) or worker
         engine = options.engine.partition(":")[0]
         return worker if engine in ("", worker) else f"{engine} on {worker}"
     try:
@@ -385,18 +443,23 @@ def _list_warnings(
     """Return warnings about a task's checkout, a missing sandbox and billing to an API key."""
     options = task.options
     warnings: list[str | None] = []
+    if options.pull_request and options.repo not in prepared.base_commits:
+        prepared.base_commits[options.repo] = fetch_base(peer, options.repo).commit
+    start = prepared.base_commits[options.repo] if options.pull_request else "HEAD"
     # A tool's server runs outside its agent's sandbox, so it does not examine that agent's files.
     if options.repo and prepared.channel in SHELL_CHANNELS:
-        warnings += list_checkout_warnings(options.repo, options.check, is_remote=options.is_remote)
-        warnings += list_config_warnings(options)
+        warnings += list_checkout_warnings(
+            options.repo, options.check, is_remote=options.is_remote, start=start
+        )
+        warnings += list_config_warnings(options, start)
         plan_path = prepared.plan.path if prepared.plan else ""
         with suppress(SomaError):  # Submitting the task reports an unusable repository.
             omitted = describe_uncommitted_files(options.repo, plan_path=plan_path)
-            if omitted and not options.uncommitted:
+            if omitted and not (options.uncommitted or options.pull_request):
                 hint = "" if options.every or prepared.parent else "; --uncommitted includes them"
                 warnings.append(omitted + hint)
     if options.repo and task.method != PLAN:
-        warnings += list_missing_check_warnings(options)
+        warnings += list_missing_check_warnings(options, start)
     runs_agent = uses_agent(peer, task.method)
     if (runs_agent or task.method == SHELL or options.check) and _may_run_here(peer, options):
         warnings.append(describe_missing_confinement(peer, options, prepared.origin))
@@ -413,8 +476,11 @@ def describe_limits(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
     ]
     notes = list_access_warnings(peer, tasks)
     notes += dict.fromkeys(filter(None, (describe_reviewer_problem(peer, task) for task in tasks)))
+    if any(task.options.pull_request for task in remote):
+        notes.append("the pull request is opened and updated only while this machine is awake")
     for squad in sorted({task.options.squad for task in remote} - {""}):
-        if not find_squad_coordinator(peer, squad):
+        has_candidate = set(list_squad_members(peer, squad)) - {peer.name}
+        if has_candidate and not find_squad_coordinator(peer, squad):
             notes.append(f"to free this machine next time: `peer squad coordinator {squad} NAME`")
     return notes
 
@@ -427,6 +493,11 @@ def _may_run_here(peer: LocalPeer, options: TaskOptions) -> bool:
         return True
     is_member = peer.name in list_squad_members(peer, options.squad)
     return is_member and not select_coordinator(peer, options)
+
+
+def _lacks_engine(peer: LocalPeer, task: NewTask) -> bool:
+    engines = (entry.engine for entry in list_candidates(peer, task.options))
+    return uses_agent(peer, task.method) and not list_installed_engines(peer, engines)
 
 
 def _runs_elsewhere(peer: LocalPeer, options: TaskOptions) -> bool:

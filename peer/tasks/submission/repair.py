@@ -65,7 +65,11 @@ def submit_repair(peer: LocalPeer, paused: Task) -> Task:
         plan_budget=0,
     )
     origin = TaskOrigin(
-        is_repair=True, by_agent=paused.origin.by_agent, account=paused.origin.account
+        is_repair=True,
+        by_agent=paused.origin.by_agent,
+        from_chat=paused.origin.from_chat,
+        account=paused.origin.account,
+        forge=paused.origin.forge,
     )
     prepared = prepare_tasks(peer, NewTask(_TEXT, AGENT, options, 0), "internal", origin=origin)
     prepared.coordinator = queue.coordinator

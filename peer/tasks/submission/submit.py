@@ -36,17 +36,16 @@ from peer.tasks.dispatch.engine_offers import split_engine_option
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.tasks.lifecycle.methods import find_skill, list_methods, uses_agent
+from peer.tasks.lifecycle.states import is_unaccepted
 from peer.tasks.lifecycle.transitions import check_dependencies, next_occurrence_ms
 from peer.tasks.lifecycle.updates import flush_outbox
 from peer.tasks.policy import permissions
-from peer.tasks.policy.workers import (
-    is_worker,
-)
+from peer.tasks.policy.workers import is_worker
 from peer.tasks.submission.plan_file import unknown_dependency_error
 from peer.tasks.submission.prepare import PreparedTasks, describe_limits, prepare_tasks
 from peer.tasks.submission.request import SHELL_CHANNELS, NewTask
 from peer.tasks.transfer import checkpoints, submissions
-from peer.tasks.workspace import repositories
+from peer.tasks.workspace import copies, repositories
 from soma_protocol import canonical, tasks
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import replace
@@ -112,13 +111,14 @@ def submit_tasks(
         require_not_exported(peer)
     if existing := prepared.list_existing(peer):
         return _build_result(peer, prepared, existing, is_new=False)
-    prepare_queue = prepare_queue or partial(repositories.prepare_submission, peer)
     authorized = _authorize_tasks(peer, prepared, prepare_queue)
     added: dict[str, Task] = {}
     with ExitStack() as stack:
         for name, task in authorized.items():
             with prepared.locate_errors(name, "attach"):
-                files = stack.enter_context(stage_input_files(peer, task.id, task.options.files))
+                files = stack.enter_context(
+                    stage_input_files(peer, task.id, task.options.files, prepared.input_texts)
+                )
             if files:
                 authorized[name] = task._replace(options=replace(task.options, files=files))
         stack.enter_context(peer.home.transaction())
@@ -136,6 +136,8 @@ def submit_tasks(
             with prepared.locate_errors(name):
                 added[name] = _insert_task(peer, task, after, prepared, name)
             in_transaction(added[name])
+            if prepared.on_added is not None:
+                prepared.on_added(added[name])
     stored = existing or _send_new_tasks(peer, [added[name] for name in prepared.tasks])
     if prepared.channel != "internal":
         for new_task in added.values():
@@ -170,7 +172,7 @@ def _build_result(
 
 
 def _authorize_tasks(
-    peer: LocalPeer, prepared: PreparedTasks, prepare_queue: PrepareQueue
+    peer: LocalPeer, prepared: PreparedTasks, prepare_queue: PrepareQueue | None
 ) -> dict[str, _AuthorizedTask]:
     """Return the tasks in the order of their dependencies, with coordinators and merge queues."""
     authorized = {}
@@ -182,14 +184,17 @@ def _authorize_tasks(
     if has_budget and len({task.coordinator for task in placed.values()}) > 1:
         # One peer must count the cost.
         placed = _choose_coordinators(peer, prepared, authorized, stays_here=True)
-    queues: dict[tuple[str, str, bool], MergeQueueState] = {}
+    queues: dict[tuple[str, str, bool, bool], MergeQueueState] = {}
     for name, task in placed.items():
         if path := task.options.repo:
-            key = (path, task.coordinator, task.options.uncommitted)
+            key = (path, task.coordinator, task.options.uncommitted, task.options.pull_request)
             if key not in queues:
                 snapshot = prepared.snapshots[path] if task.options.uncommitted else None
+                prepare = partial(repositories.prepare_submission, peer)
+                if task.options.pull_request:
+                    prepare = partial(prepare, pull_request=task.id, branch=prepared.base_branch)
                 with prepared.locate_errors(name):
-                    queues[key] = prepare_queue(path, task.coordinator, snapshot)
+                    queues[key] = (prepare_queue or prepare)(path, task.coordinator, snapshot)
             placed[name] = task._replace(queue=queues[key])
     return placed
 
@@ -216,26 +221,28 @@ def _choose_coordinators(
 
 def _get_dependency(peer: LocalPeer, prepared: PreparedTasks, prefix: str) -> Task:
     try:
-        return peer.home.tasks.get(prefix)
+        task = peer.home.tasks.get(prefix)
     except NotFoundError as error:
         if prepared.plan:  # It may be a misspelt name.
             raise unknown_dependency_error(prefix) from error
         raise
+    if prepared.plan and not task.id.startswith(prefix):  # The name belongs to another plan.
+        raise unknown_dependency_error(prefix)
+    return task
 
 
 def _check_same_start(task: _AuthorizedTask, predecessors: Sequence[Task]) -> None:
-    """Raise UsageError if uncommitted changes separate a task from a predecessor's code."""
+    """Raise UsageError if a separate merge queue keeps a predecessor's code from a task."""
     for other in predecessors:
         is_separate = task.queue is not None and other.code.queue not in (None, task.queue.id)
         may_have_code = other.state != "done" or (other.code.landed and not other.is_merged)
-        if (
-            is_separate
-            and may_have_code
-            and (task.options.uncommitted or other.options.uncommitted)
-        ):
+        is_uncommitted = task.options.uncommitted or other.options.uncommitted
+        is_published = task.options.pull_request or other.options.pull_request
+        if is_separate and may_have_code and (is_uncommitted or is_published):
+            start = "uncommitted changes" if is_uncommitted else "the remote's branch"
             raise UsageError(
                 f"the task would not get the code of {other.id[:8]}, because one of them starts "
-                "from uncommitted changes; submit both in one plan, or wait for that task and "
+                f"from {start}; submit both in one plan, or wait for that task and "
                 "merge it first"
             )
 
@@ -253,7 +260,7 @@ def _send_new_tasks(peer: LocalPeer, added: Sequence[Task]) -> list[Task]:
     flush_outbox(peer, [*submissions.send_submissions(peer), *checkpoints.update_standbys(peer)])
     current = [peer.home.tasks.get_by_row_id(task.row_id) for task in added]
     # A draft is accepted only once, so its tasks must stay for a retry.
-    if all(map(submissions.is_unaccepted, current)) and not added[0].origin.is_planned:
+    if all(map(is_unaccepted, current)) and not added[0].origin.is_planned:
         with peer.home.transaction():
             peer.home.tasks.delete(current)
         for task in current if peer.folder is not None else ():
@@ -276,7 +283,7 @@ def _choose_coordinator(
     # A steward approves a task on its submitter, so it has to stay there.
     needs_approval = task.decision.verdict == "approve"
     shares_budget = task.parent is not None and limits.passes_on_budget(peer, task.parent)
-    if needs_approval or shares_budget or task.origin.autonomous:
+    if needs_approval or shares_budget or task.origin.has_daily_budget:
         coordinator = ""
     elif coordinator is None:
         coordinator = select_coordinator(peer, task.options)
@@ -408,6 +415,8 @@ def _validate_task(peer: LocalPeer, task: NewTask, options: TaskOptions, origin:
         )
     if origin.review_of or origin.review_cost:
         raise UsageError("only a task's coordinator adds reviews; use the option `reviewer`")
+    if options.send_copies and (options.is_remote or options.reviewer):
+        copies.require_encryption(peer)
     if options.reviewer:
         validate_remote_task(peer, text, tasks.AGENT, TaskOptions(on=options.reviewer), origin)
     if options.is_remote:
@@ -468,13 +477,21 @@ def copy_task_files(
 
 @contextmanager
 def stage_input_files(
-    peer: LocalPeer, task_id: str, files: Sequence[str]
+    peer: LocalPeer, task_id: str, files: Sequence[str], texts: Mapping[str, str] | None = None
 ) -> Iterator[tuple[str, ...]]:
-    """Copy a new task's input files and yield their names; delete them if the task is not added."""
+    """Copy a new task's input files and yield their names; delete them if the task is not added.
+
+    `texts` has the contents of further files, by name.
+    """
+    texts = texts or {}
     try:
-        yield copy_task_files(peer, task_id, FILES, files) if files else ()
+        names = copy_task_files(peer, task_id, FILES, files) if files or texts else ()
+        for name, text in texts.items():
+            with open(os.path.join(get_task_dir(peer, task_id), FILES, name), "xb") as file:
+                file.write(text.encode(errors="replace"))
+        yield (*names, *texts)
     finally:
-        if files and not peer.home.tasks.exists(task_id):
+        if (files or texts) and not peer.home.tasks.exists(task_id):
             shutil.rmtree(get_task_dir(peer, task_id), ignore_errors=True)
 
 

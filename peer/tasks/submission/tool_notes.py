@@ -14,7 +14,8 @@ from peer.core.text import one_line
 from peer.git.command import Git
 from peer.sessions.repository import find_repository
 from peer.tasks.tool_servers import definitions, offers
-from peer.tasks.workspace.repo_config import CONFIG_FILE, read_repository_config
+from peer.tasks.workspace.config_rules import CONFIG_FILE
+from peer.tasks.workspace.repo_config import read_repository_config
 from soma_protocol.errors import SomaError
 from soma_protocol.task_messages import Lack
 from soma_protocol.task_records import SERVER_NAME_PATTERN

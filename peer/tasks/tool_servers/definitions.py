@@ -94,6 +94,13 @@ class ServerDefinition:
             secrets += map("".join, _EMBEDDED_SECRET.findall(text))
         return [secret for secret in secrets if len(secret) >= _MIN_SECRET_CHARS]
 
+    def list_referenced_secrets(self, environment: Mapping[str, str]) -> list[str]:
+        """Return the values of the variables that it uses and that are named like credentials."""
+        matches = [match for text in self._list_texts() for match in _REFERENCE.finditer(text)]
+        names = filter(_SECRET_NAME.search, {match[1] or match[3] for match in matches} - {"PWD"})
+        values = [environment.get(name, "") for name in names]
+        return [value for value in values if len(value) >= _MIN_SECRET_CHARS]
+
     def list_required_variables(self) -> list[str]:
         """Return the names of the variables to which it refers without a default value."""
         matches = [match for text in self._list_texts() for match in _REFERENCE.finditer(text)]

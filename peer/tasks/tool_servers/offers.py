@@ -21,14 +21,21 @@ from soma_protocol import canonical
 from soma_protocol.task_records import RepositoryConfig
 from soma_protocol.tasks import THINK
 
+NO_SERVERS_IN_POOLS = "pool workers run no MCP servers"  # No owner can approve one (POOL-53).
+POOL_REMEDY = "submit the task to a permanent member with --on NAME"
 _HASH_CHARS = 16
 _MAX_DEPTH = 8
 
 
-def list_needed_keys(peer: LocalPeer, task: Task) -> list[str]:
-    """Return the keys of the approvals that a task needs. Planning and reviews need none."""
+def list_needed_keys(peer: LocalPeer, task: Task, *, as_agent: bool = False) -> list[str]:
+    """Return the keys of the approvals that a task needs. Planning and reviews need none.
+
+    With `as_agent`, they are those that it would need if an agent had created it.
+    """
     queue = peer.home.merge_queues.find(task.code.queue)
     if queue is None or not queue.state.config.tools:
+        return []
+    if task.origin.forge:  # A server may act with its owner's credentials (FORGE-52).
         return []
     if task.discards_changes or task.method == THINK or not uses_agent(peer, task.method):
         return []
@@ -36,7 +43,7 @@ def list_needed_keys(peer: LocalPeer, task: Task) -> list[str]:
         queue.coordinator or peer.address,
         queue.submitter or peer.address,
         queue.state.repository,
-        is_from_agent(peer, task),
+        as_agent or is_from_agent(peer, task),
     )
     entries = decode_repository_entries(queue.state.config)
     return [

@@ -20,7 +20,6 @@ from peer.tasks.budgets.limits import (
     list_charter_budgets,
     list_spending_tasks,
     list_squad_peers,
-    may_spend,
 )
 from peer.tasks.lifecycle import updates
 from soma_protocol import limits
@@ -31,18 +30,6 @@ def is_open(peer: LocalPeer, coordinator: str) -> bool:
     """Return whether a coordinator has been sent a task on which it can still spend."""
     unsent = {row_id for row_id, _ in peer.home.task_sync.list_unsent_submissions()}
     return any(task.row_id not in unsent for task in list_spending_tasks(peer, coordinator))
-
-
-def get_terms(peer: LocalPeer, coordinator: str) -> Allowance | None:
-    """Return the latest allowance that the local peer has granted to a coordinator, if any."""
-    stored = peer.home.allowances.find("", coordinator)
-    return stored.terms if stored else None
-
-
-def lacks_allowance(peer: LocalPeer, task: Task) -> bool:
-    """Return whether a task must wait because the charter had nothing left for its coordinator."""
-    terms = get_terms(peer, task.allowance_holder)
-    return terms is not None and 0 in terms.limits and may_spend(task)
 
 
 def grant_allowance(peer: LocalPeer, coordinator: str, *, was_open: bool) -> Allowance:

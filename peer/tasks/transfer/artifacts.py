@@ -15,7 +15,7 @@ Each message carries all that its recipient needs, so only the latest one about 
 
 The first three also carry the queue's `clone`, with the tags, submodules and LFS content.
 `commit_transfer` leaves out the history that the recipient has. `commit_verification` decides which
-commits to accept. `private_attachments` encrypts every attachment for its recipient.
+commits to accept.
 """
 
 from __future__ import annotations
@@ -36,9 +36,12 @@ from peer.git import bundles
 from peer.git.command import infer_object_format
 from peer.git.read_only import ChangeRefusedError
 from peer.git.rules import GitRules
-from peer.governance.own_secrets import mask_own_secrets
-from peer.mail.attachments import AttachmentSource, make_file_source
-from peer.mail.encryption import find_encryption_key
+from peer.mail.attachments import (
+    AttachmentSource,
+    join_attachments,
+    make_file_source,
+    store_attachments,
+)
 from peer.mail.save_attachments import sanitize_filename
 from peer.platform.deletion import delete_tree
 from peer.platform.encoding import decode_losslessly, encode_losslessly
@@ -57,12 +60,9 @@ from peer.storage.tasks.transfers import (
 from peer.tasks.equipment.selection import pack_personal_files, store_personal_files
 from peer.tasks.lifecycle import faults, reviews
 from peer.tasks.lifecycle.merge_records import recall_landing
-from peer.tasks.transfer import attempt_logs, commit_transfer
+from peer.tasks.lifecycle.review_records import find_reviewed_task
+from peer.tasks.transfer import attempt_logs, commit_transfer, disclosures
 from peer.tasks.transfer.commit_verification import import_result, is_inherited, verify_claims
-from peer.tasks.transfer.private_attachments import (
-    decrypt_attachments,
-    encrypt_attachments,
-)
 from peer.tasks.workspace import copies
 from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol import limits
@@ -93,7 +93,7 @@ def hash_files(peer: LocalPeer, item: Item, task_id: str) -> dict[str, str]:
     hashes = {}
     for name, attachment in _select_files(item.head.attachments, task_id).items():
         with suppress(SomaError):
-            content = decrypt_attachments(peer, item.head.author, [attachment])
+            content = join_attachments(peer, [attachment])
             hashes[name] = sha256(content).hexdigest()
     return hashes
 
@@ -135,7 +135,7 @@ def pack_artifacts(
 
     Raises:
         CommitsMissingError: The local peer lacks some of the commits itself.
-        UsageError: The attachments do not fit into a message, or cannot be encrypted.
+        UsageError: The attachments do not fit into a message, or would expose copied files.
         SomaError: A commit is refused, or git failed.
     """
     if peer.folder is None:
@@ -152,12 +152,14 @@ def pack_artifacts(
         )
     sources = _list_file_sources(peer, task, is_input=is_input)
     if is_input and task.options.send_copies and not task.origin.review_of:
+        copies.require_encryption(peer)
         sources.append(_make_source(_PERSONAL, pack_personal_files(peer, task)))
     if is_input and queue is not None:
         sources += [_pack_attributes(peer, queue), *_pack_copies(peer, task, queue)]
+        disclosures.record_repository(peer, task, queue, recipient)
     elif not is_input and len(sources) + (queue is not None) < limits.attachments_max:
-        sources += _pack_transcripts(peer, task, recipient, purpose)
-    attachments = encrypt_attachments(peer, recipient, sources)
+        sources += _pack_transcripts(peer, task, purpose)
+    attachments = store_attachments(peer, sources, recipient)
     if queue is None:
         return attachments
     max_parts = limits.attachments_max - len(attachments)
@@ -180,8 +182,8 @@ def pack_checkpoint(peer: LocalPeer, task: Task, standby: str) -> tuple[Attachme
     """Store a task's results and commits for a standby, which may lack all earlier checkpoints."""
     sources = _list_file_sources(peer, task, is_input=False)
     if len(sources) + 1 < limits.attachments_max:
-        sources += _pack_transcripts(peer, task, standby, "replica")
-    attachments = encrypt_attachments(peer, standby, sources)
+        sources += _pack_transcripts(peer, task, "replica")
+    attachments = store_attachments(peer, sources, standby)
     queue = peer.home.merge_queues.find(task.code.queue)
     if queue is None or task.succession is None or task.code.merged:
         return attachments
@@ -238,13 +240,14 @@ def pack_rebase(peer: LocalPeer, task: Task, state: MergeQueueState) -> tuple[At
     """Store the attachments of a command that gives a task's coordinator the new root of `state`.
 
     Raises:
-        UsageError: The attachments do not fit into a message, or cannot be encrypted.
+        UsageError: The attachments do not fit into a message, or would expose copied files.
     """
     if peer.folder is None:
         return ()
     queue = peer.home.merge_queues.get(state.id)._replace(state=state)
     sources = [_pack_attributes(peer, queue), *_pack_copies(peer, task, queue)]
-    attachments = encrypt_attachments(peer, task.coordinator, sources)
+    disclosures.record_repository(peer, task, queue, task.coordinator)
+    attachments = store_attachments(peer, sources, task.coordinator)
     channel = commit_transfer.name_channel(peer, queue, task.coordinator)
     max_parts = limits.attachments_max - len(attachments)
     with commit_transfer.lock_transfers(peer):
@@ -287,28 +290,24 @@ def _list_file_sources(peer: LocalPeer, task: Task, *, is_input: bool) -> list[A
     return [replace(source, name=prefix + source.name) for source in map(make_file_source, paths)]
 
 
-def _pack_transcripts(
-    peer: LocalPeer, task: Task, recipient: str, purpose: Purpose
-) -> list[AttachmentSource]:
-    """Return the logs of finished attempts, unless they cannot be encrypted for the recipient."""
+def _pack_transcripts(peer: LocalPeer, task: Task, purpose: Purpose) -> list[AttachmentSource]:
+    """Return the logs of finished attempts."""
     folder = get_task_dir(peer, task.id)
     current = attempt_logs.name_attempt(task.term, task.attempt)
     names = [current]
     if purpose == "replica":
         names = attempt_logs.list_attempt_names(folder)[-attempt_logs.MAX_SENT_ATTEMPTS :]
         names = [name for name in names if name != current or task.state != "running"]
-    members = {
-        name: mask_own_secrets(peer, data.decode("latin-1")).encode("latin-1")
-        for name, data in attempt_logs.read_attempt_logs(folder, names).items()
-    }
-    if not any(members.values()) or find_encryption_key(peer, recipient) is None:
+    members = attempt_logs.mask_logs(peer, attempt_logs.read_attempt_logs(folder, names))
+    if not any(members.values()):
         return []
     return [_make_source(_TRANSCRIPTS.format(task.id), pack_archive(members))]
 
 
 def _pack_copies(peer: LocalPeer, task: Task, queue: MergeQueue) -> list[AttachmentSource]:
-    if not task.options.send_copies or not queue.state.config.copy:
+    if not task.options.send_copies or not queue.state.config.copy or task.origin.forge:
         return []
+    copies.require_encryption(peer)
     members = {file.name: file.content for file in copies.load_copies(peer, queue, task)}
     return [_make_source(_COPIES, pack_archive(members))]
 
@@ -438,7 +437,7 @@ def unpack_received(peer: LocalPeer, task: Task) -> Task:
             if not is_former and not (claims and task.state == "submitted"):
                 raise
             task = _discard_unverified_work(peer, task, claims, error)
-    if task.state == "running" and (reviewed := reviews.find_reviewed_task(peer, task)):
+    if task.state == "running" and (reviewed := find_reviewed_task(peer, task)):
         _copy_reviewed_files(peer, task, unpack_pending(peer, reviewed))
     refusal = transfers.find_error(task.id)
     # A refused result matters only for a landing. A worker must not start without its input.
@@ -621,7 +620,7 @@ def _unpack_files(peer: LocalPeer, task: Task, transfer: PendingTransfer) -> Non
             path = os.path.join(folder, name)
             # An existing input file may come from a peer that only claimed to be the coordinator.
             with open_atomic_private(path) as file:
-                file.write(decrypt_attachments(peer, transfer.sender, [attachment]))
+                file.write(join_attachments(peer, [attachment]))
     if is_input:
         if archive := _read_attachment(peer, transfer, _PERSONAL):
             store_personal_files(peer, task, archive)
@@ -640,7 +639,7 @@ def _unpack_repository(peer: LocalPeer, queue: MergeQueue, transfer: PendingTran
     channel = transfer.channel
     assert channel is not None
     if transfer.purpose == "request":
-        attributes = encrypt_attachments(peer, channel.address, [_pack_attributes(peer, queue)])
+        attributes = store_attachments(peer, [_pack_attributes(peer, queue)], channel.address)
         commit_transfer.resend_commits(peer, queue, channel, attributes)
         return
     # The rules and files of the local user never change, and a checkpoint changes no one's.
@@ -674,7 +673,7 @@ def _unpack_result(peer: LocalPeer, queue: MergeQueue, transfer: PendingTransfer
     groups = commit_transfer.list_bundle_parts(transfer.attachments)
     if not groups or not transfer.base or transfer.channel is None:
         raise SomaError("the result came without its commits")
-    bundle = bundles.parse_bundle(decrypt_attachments(peer, transfer.sender, groups[0]))
+    bundle = bundles.parse_bundle(join_attachments(peer, groups[0]))
     commit = import_result(peer, queue, bundle, transfer.base, transfer.sender)
     mirror = open_mirror(peer, queue)
     mirror.keep_commits(transfer.task, commit)
@@ -687,7 +686,7 @@ def _unpack_result(peer: LocalPeer, queue: MergeQueue, transfer: PendingTransfer
 def _read_attachment(peer: LocalPeer, transfer: PendingTransfer, name: str) -> bytes:
     """Return the content of a message's attachment, or nothing if it has none of that name."""
     matches = [attachment for attachment in transfer.attachments if attachment.name == name]
-    return decrypt_attachments(peer, transfer.sender, matches[:1])
+    return join_attachments(peer, matches[:1])
 
 
 def _read_archive(

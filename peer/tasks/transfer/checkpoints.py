@@ -14,9 +14,11 @@ from peer.governance.authorization import get_authorization
 from peer.governance.squads import list_squad_members
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle import reviews, updates
+from peer.tasks.budgets.funding import get_terms
+from peer.tasks.lifecycle import updates
 from peer.tasks.lifecycle.merge_state import has_unmerged_commits
-from peer.tasks.transfer import allowances, artifacts, publish, records, submissions
+from peer.tasks.lifecycle.review_records import sum_review_cost
+from peer.tasks.transfer import artifacts, publish, records, submissions
 from peer.tasks.workspace.repositories import name_queue
 from soma_protocol.errors import SomaError
 from soma_protocol.messages import Attachment
@@ -89,7 +91,9 @@ def _build_submission(peer: LocalPeer, task: Task, standby: str) -> TaskSubmissi
     submission = submissions.build_submission(peer, task, standby)
     record = replace(submission.task, revision=max(task.revision, 0))
     if queue := record.queue:
-        queue_id = name_queue(peer.address, standby, queue.repository, queue.target, queue.snapshot)
+        queue_id = name_queue(
+            peer.address, standby, queue.repository, queue.target, queue.partition
+        )
         code = replace(record.code, queue=queue_id)
         record = replace(record, code=code, queue=replace(queue, id=queue_id))
     commands = [
@@ -100,7 +104,7 @@ def _build_submission(peer: LocalPeer, task: Task, standby: str) -> TaskSubmissi
         submission,
         task=record,
         commands=tuple(commands),
-        allowance=allowances.get_terms(peer, task.allowance_holder),
+        allowance=get_terms(peer, task.allowance_holder),
         requires=tuple(
             other.id
             for other in peer.home.tasks.list_dependencies(task)
@@ -111,6 +115,6 @@ def _build_submission(peer: LocalPeer, task: Task, standby: str) -> TaskSubmissi
 
 def _build_checkpoint(peer: LocalPeer, task: Task, standby: str) -> TaskState:
     record = records.build_record(peer, task)
-    review_cost = task.origin.review_cost + reviews.sum_review_cost(peer, task, standby)
+    review_cost = task.origin.review_cost + sum_review_cost(peer, task, standby)
     record = replace(record, origin=replace(record.origin, review_cost=review_cost))
-    return TaskState(task=record, epoch=peer.home.state.task_epoch, is_checkpoint=True)
+    return TaskState(task=record, epoch=peer.home.state.epoch, is_checkpoint=True)

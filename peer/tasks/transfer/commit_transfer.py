@@ -25,23 +25,23 @@ from peer.git import bundles
 from peer.git.bundles import Bundle
 from peer.git.mirror import StagingRepository, TaskMirror, open_staging_repository
 from peer.git.rules import GitRules
-from peer.mail.attachments import AttachmentSource
+from peer.mail.attachments import (
+    MAX_FILE_BYTES,
+    AttachmentSource,
+    join_attachments,
+    store_attachments,
+)
 from peer.storage import state_keys
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.transfers import Channel, PendingTransfer, SentBundle
 from peer.tasks.lifecycle import updates
-from peer.tasks.transfer.private_attachments import (
-    MAX_PLAINTEXT_BYTES,
-    decrypt_attachments,
-    encrypt_attachments,
-)
 from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol import HOUR_MS, limits
 from soma_protocol.errors import HomeError, RuleError, SomaError, UsageError
 from soma_protocol.messages import Attachment, Item, TaskCommits
 
-MAX_PART_BYTES = MAX_PLAINTEXT_BYTES
+MAX_PART_BYTES = MAX_FILE_BYTES
 
 _BUNDLE_PREFIX = "commits/"  # Followed by a name for the bundle, a slash and the part's number.
 _MIN_REUSED_BYTES = 256 << 10  # Smaller bundles are merged into the next one, to save attachments.
@@ -175,10 +175,10 @@ def _confirm_bundles(peer: LocalPeer, channel: Channel) -> list[SentBundle]:
 def store_bundle(
     peer: LocalPeer, recipient: str, bundle: Bundle, max_parts: int
 ) -> tuple[Attachment, ...]:
-    """Store a bundle as attachments that are encrypted for the peer with the address `recipient`.
+    """Store a bundle as attachments for the peer with the address `recipient`.
 
     Raises:
-        UsageError: The bundle needs more than `max_parts`, or the recipient's key is unknown.
+        UsageError: The bundle needs more than `max_parts`.
     """
     data = bundles.encode_bundle(bundle)
     offsets = range(0, len(data), MAX_PART_BYTES)
@@ -192,7 +192,7 @@ def store_bundle(
         AttachmentSource(f"{name}/{number}", partial(_iter_part, data, offset))
         for number, offset in enumerate(offsets)
     ]
-    return encrypt_attachments(peer, recipient, sources)
+    return store_attachments(peer, sources, recipient)
 
 
 def _iter_part(data: bytes, offset: int) -> Iterator[bytes]:
@@ -213,8 +213,8 @@ def import_bundles(
 ) -> None:
     """Add the commits among a message's attachments to a mirror, without trusting them yet.
 
-    A bundle is skipped if its prerequisites are missing, or if it cannot be decrypted, as after
-    the loss of a key. Its commits are requested when needed.
+    A bundle is skipped if its prerequisites are missing, or if it cannot be decrypted. Its commits
+    are requested when needed.
 
     Raises:
         SomaError: A bundle is damaged or too large, or uses objects that its sender must not see.
@@ -222,7 +222,7 @@ def import_bundles(
     mirror = open_mirror(peer, queue)
     for parts in list_bundle_parts(attachments):
         try:
-            first_part = decrypt_attachments(peer, channel.address, parts[:1])
+            first_part = join_attachments(peer, parts[:1])
         except RuleError:
             continue
         # The first part suffices to recognise a bundle that an earlier message has listed too.
@@ -232,9 +232,7 @@ def import_bundles(
             mirror.create(bundle.object_format)
             if not bundles.has_history(mirror.git, shared, bundle.prerequisites):
                 continue
-            bundle = bundles.parse_bundle(
-                first_part + decrypt_attachments(peer, channel.address, parts[1:])
-            )
+            bundle = bundles.parse_bundle(first_part + join_attachments(peer, parts[1:]))
             with open_staging(peer, mirror, GitRules()) as staging:
                 # Old histories have flaws, but the commits that come back to a user are new.
                 bundles.unpack_bundle(staging, bundle, shared, strict=not queue.submitter)

@@ -1,8 +1,11 @@
 """Exchange notification targets, and the record of sent notifications, between machines.
 
 Each machine publishes only the targets in its own settings, and each message replaces the previous
-one, so a removed target disappears everywhere. The states are encrypted in the home too. Whether
-their author is one of the user's machines is checked at every use.
+one, so a removed target disappears everywhere. Whether their author is one of the user's machines
+is checked at every use.
+
+A state is an encrypted field, so that its tokens are not readable in a home's database, in an
+approval request or on an unencrypted network.
 """
 
 from __future__ import annotations
@@ -16,19 +19,25 @@ from urllib.parse import unquote
 
 from peer.core.caller import get_agent_name
 from peer.core.config.settings import Settings, load_settings
-from peer.core.decryption import load_decryption_keys
+from peer.core.encryption.decryption import decrypt_pairwise_field
 from peer.core.local_peer import LocalPeer
 from peer.core.secret_files import read_secret
 from peer.governance.authorization import get_authorization
+from peer.governance.remote_members import find_encryption_key
 from peer.governance.squads import list_own_machines, list_own_squads, list_squad_members
-from peer.mail.encryption import find_encryption_key
 from peer.storage import state_keys
 from peer.tasks.lifecycle import leases, updates
-from peer.tasks.policy import delegates, stolen_keys
+from peer.tasks.policy import stolen_keys
+from peer.tasks.policy.notifiers import is_own_machine, is_steward, is_unowned
 from peer.tasks.transfer.publish import THROTTLE_PAGES
 from soma_protocol import canonical, wire
-from soma_protocol.encryption import decrypt_file, encrypt_file
 from soma_protocol.errors import RuleError, UsageError
+from soma_protocol.file_encryption import (
+    build_context,
+    derive_decryption_key,
+    derive_pairwise_key,
+    encrypt_file,
+)
 from soma_protocol.notifiers import (
     MAX_SENT,
     MAX_TARGET_CHARS,
@@ -83,9 +92,9 @@ def load_states(peer: LocalPeer) -> dict[str, NotifierState]:
             continue
         if address != peer.address and leases.find_epoch(peer, address) not in (None, state.epoch):
             continue
-        if delegates.is_own_machine(peer, address):
+        if is_own_machine(peer, address):
             states[address] = replace(state, urls=tuple(filter(_is_portable, state.urls)))
-        elif delegates.is_unowned(peer, address):
+        elif is_unowned(peer, address):
             states[address] = replace(state, urls=(), bot=None)
     return states
 
@@ -93,21 +102,22 @@ def load_states(peer: LocalPeer) -> dict[str, NotifierState]:
 def _load_state(peer: LocalPeer, author: str) -> NotifierState | None:
     if ciphertext := peer.home.state.get(state_keys.NOTIFIER_STATE[author]):
         with suppress(RuleError, ValueError):
-            data = canonical.decode_base64(ciphertext, len(ciphertext) * 3 // 4)
-            context = _build_context(author, peer.address)
-            plaintext = decrypt_file(data, context, load_decryption_keys(peer))
-            return wire.validate(NotifierState, plaintext, "NOTIFY-6")
+            context = _build_context(peer, author, peer.address)
+            if plaintext := decrypt_pairwise_field(peer, context, ciphertext):
+                return wire.validate(NotifierState, plaintext, "NOTIFY-6")
     return None
 
 
 def _encrypt_state(peer: LocalPeer, state: NotifierState, recipient: str, key: str) -> str:
     plaintext = canonical.encode(wire.dump(state))
-    context = _build_context(peer.address, recipient)
-    return canonical.encode_base64(encrypt_file(plaintext, context, key, peer.signer))
+    context = _build_context(peer, peer.address, recipient)
+    pairwise_key = derive_pairwise_key(derive_decryption_key(peer.signer), key)
+    return canonical.encode_base64(encrypt_file(pairwise_key, context, plaintext))
 
 
-def _build_context(author: str, recipient: str) -> bytes:
-    return canonical.encode({"audience": recipient, "author": author, "kind": TaskNotifier.kind})
+def _build_context(peer: LocalPeer, author: str, recipient: str) -> bytes:
+    label = f"{TaskNotifier.kind}/{author}/{recipient}"
+    return build_context(peer.identity.network, peer.identity.cluster, label)
 
 
 def receive_state(peer: LocalPeer, author: str, message: TaskNotifier) -> str | None:
@@ -145,7 +155,7 @@ def publish_state(
     own_key = find_encryption_key(peer, peer.address) if recipients else None
     if own_key is None:
         return []
-    empty = NotifierState(epoch=peer.home.state.task_epoch)
+    empty = NotifierState(epoch=peer.home.state.epoch)
     with peer.home.db.atomic(durable=False):
         previous = _load_state(peer, peer.address) or empty
         state = replace(
@@ -167,13 +177,13 @@ def publish_state(
 
 
 def _list_recipients(peer: LocalPeer) -> list[str]:
-    if not delegates.is_unowned(peer, peer.address):
+    if not is_unowned(peer, peer.address):
         return [*map(peer.full_address, list_own_machines(peer))]
     names = {name for squad in list_own_squads(peer) for name in list_squad_members(peer, squad)}
     return [
         address
         for address in map(peer.full_address, sorted(names - {peer.name}))
-        if delegates.is_steward(peer, address) or delegates.is_unowned(peer, address)
+        if is_steward(peer, address) or is_unowned(peer, address)
     ]
 
 
@@ -201,7 +211,7 @@ def _send_state(peer: LocalPeer, state: NotifierState, address: str) -> bool:
     key = find_encryption_key(peer, address)
     if key is None:
         return False
-    if not delegates.is_own_machine(peer, address):
+    if not is_own_machine(peer, address):
         state = replace(state, urls=(), bot=None)
     context = (key, peer.signer.key, leases.find_epoch(peer, address))
     stamps = [
@@ -220,6 +230,8 @@ def _send_state(peer: LocalPeer, state: NotifierState, address: str) -> bool:
     message = TaskNotifier(ciphertext=_encrypt_state(peer, state, address, key))
     updates.send_update(peer, address, message)
     peer.home.state.put(stamp_key, " ".join(stamps))
+    if state.urls or state.bot:
+        peer.home.state.put(state_keys.SENT_NOTIFICATION_TARGETS[address], 1)
     return True
 
 

@@ -6,8 +6,7 @@ names its recipient as the worker assigns the attempt; a later one that does not
 Only 100 pages to one peer may lack a receipt, and a sleeping submitter sends none. After 50 such
 pages, records therefore go out every half hour, and when the last active task has stopped.
 
-A submitter gets a record even if its attachments cannot be packed, with the cause in its reason. If
-the submitter's encryption key was unknown, a new revision follows once the key has arrived.
+A submitter gets a record even if its attachments cannot be packed, with the cause in its reason.
 """
 
 from __future__ import annotations
@@ -16,12 +15,13 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.delivery import pushes
 from peer.governance.authorization import get_authorization
-from peer.mail.encryption import find_encryption_key
+from peer.governance.squads import is_pool_worker
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.portions import get_reserved_portion
 from peer.tasks.lifecycle import faults, leases, offers, transitions, updates
 from peer.tasks.lifecycle.context_files import collect_context_files
+from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.transfer import artifacts, records
 from peer.tasks.transfer.commit_transfer import CommitsMissingError
 from soma_protocol import limits
@@ -42,7 +42,6 @@ def publish_records(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
         peer: The local peer.
         may_pack: False in a tick, which leaves the records with attachments to a worker.
     """
-    _revise_incomplete_records(peer)
     recipients = list[str]()
     due = list_due_records(peer)
     # The submitter's records can travel with an assignment that a worker is about to pack.
@@ -69,26 +68,6 @@ def list_due_records(peer: LocalPeer) -> list[tuple[Task, str]]:
     return [
         (task, address) for task, address in rows if is_open[address] or _is_assigned(task, address)
     ]
-
-
-def _list_awaiting_encryption(peer: LocalPeer) -> set[str]:
-    return set((peer.home.state.get(state_keys.TASKS_AWAITING_ENCRYPTION) or "").split())
-
-
-def _store_awaiting_encryption(peer: LocalPeer, task_ids: set[str]) -> None:
-    peer.home.state.put(state_keys.TASKS_AWAITING_ENCRYPTION, " ".join(sorted(task_ids)))
-
-
-def _revise_incomplete_records(peer: LocalPeer) -> None:
-    """Make the records due again whose attachments can now be encrypted for their submitters."""
-    store = peer.home.tasks
-    for task_id in sorted(_list_awaiting_encryption(peer)):
-        if store.exists(task_id) and not find_encryption_key(peer, store.get(task_id).submitter):
-            continue
-        with peer.home.db.atomic(durable=True):
-            if store.exists(task_id) and not (task := store.get(task_id)).coordinator:
-                peer.home.task_sync.raise_revision(task.row_id)
-            _store_awaiting_encryption(peer, _list_awaiting_encryption(peer) - {task_id})
 
 
 def may_send_to(peer: LocalPeer, address: str) -> bool:
@@ -132,7 +111,8 @@ def _send_record(peer: LocalPeer, task: Task, address: str, *, may_pack: bool) -
             if not may_pack:
                 return False
             task, files = _pack_attachments(peer, task, address)
-        message = records.fit_message(peer, _build_message(peer, task, address), address)
+        message = _add_insights(peer, task, _build_message(peer, task, address), may_embed=may_pack)
+        message = records.fit_message(peer, message, address)
     except CommitsMissingError:
         return False
     except (OSError, SomaError) as error:
@@ -168,17 +148,12 @@ def _pack_attachments(
     if _is_assigned(task, address):
         task = artifacts.unpack_received(peer, task)
         return task, artifacts.pack_artifacts(peer, task, address, "assignment")
-    has_key = find_encryption_key(peer, address) is not None
     try:
         task = artifacts.unpack_pending(peer, task)
         return task, artifacts.pack_artifacts(peer, task, address, "replica")
     except (OSError, SomaError) as error:
         faults.raise_if_faulty(peer, error, uses_git=bool(task.code.queue))
         problem = f"{peer.name} could not send the task's files and commits: {error}"
-    if not has_key:
-        problem = f"the task's files and commits follow once {peer.name} knows your encryption key"
-        with peer.home.db.atomic(durable=True):
-            _store_awaiting_encryption(peer, _list_awaiting_encryption(peer) | {task.id})
     reason = "; ".join(filter(None, [one_line(task.reason, 600), problem]))
     return task._replace(reason=reason), ()
 
@@ -200,7 +175,19 @@ def _build_message(peer: LocalPeer, task: Task, address: str) -> TaskState:
         )
     if address != task.submitter:
         record = replace(record, usage=())
-    return TaskState(task=record, epoch=peer.home.state.task_epoch, assignment=assignment)
+    return TaskState(task=record, epoch=peer.home.state.epoch, assignment=assignment)
+
+
+def _add_insights(peer: LocalPeer, task: Task, message: TaskState, *, may_embed: bool) -> TaskState:
+    """Add the relevant insights to a message if it assigns an agent's task to a pool worker."""
+    assignment = message.assignment
+    if not (assignment and is_pool_worker(task.assignee or "") and uses_agent(peer, task.method)):
+        return message
+    # Deferred: idle ticks load this module.
+    from peer.tasks.transfer.pool_insights import select_pool_insights
+
+    texts = assignment.context_files | select_pool_insights(peer, task, may_embed=may_embed)
+    return replace(message, assignment=replace(assignment, context_files=texts))
 
 
 def _build_assignment(peer: LocalPeer, task: Task, worker: str) -> Assignment:

@@ -17,7 +17,8 @@ from peer.storage.tasks.rows import UNASSIGNED, ResultMetadata, Task, TaskAttemp
 from peer.tasks.budgets.portions import set_local_portion
 from peer.tasks.lifecycle.incidents import add_incidents
 from peer.tasks.lifecycle.updates import truncate_for_message
-from peer.tasks.transfer import usage
+from peer.tasks.policy.forge_rights import restrict_task
+from peer.tasks.transfer import disclosures, usage
 from peer.tasks.workspace.repositories import name_queue
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import UsageError
@@ -253,6 +254,7 @@ def adopt_definition(peer: LocalPeer, task: Task, record: TaskRecord, sender: st
         record: The first record of the new term.
         sender: The full address of its author.
     """
+    restrict_task(peer, task, record.origin.forge)
     peer.home.tasks.update(
         task.row_id,
         options=_load_options(peer, record),
@@ -291,7 +293,7 @@ def find_inconsistency(record: TaskRecord, coordinator: str) -> str | None:
             return "it lacks its merge queue"
         return None
     expected = name_queue(
-        record.submitter, coordinator, queue.repository, queue.target, queue.snapshot
+        record.submitter, coordinator, queue.repository, queue.target, queue.partition
     )
     return None if code.queue == queue.id == expected else "it names another peer's merge queue"
 
@@ -327,6 +329,8 @@ def import_history(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
     The submitter and the coordinator also record what other peers have spent on it.
     """
     store = peer.home.tasks
+    if task.is_foreign:  # The notes may come from a forge.
+        restrict_task(peer, task, record.origin.forge)
     earliest_ms = task.added_at if task.is_own else 0
     for attempt in record.attempts:
         worker = "" if attempt.worker == peer.address else attempt.worker
@@ -340,6 +344,11 @@ def import_history(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
             store.set_choice(task, attempt.attempt, attempt.choice)
     if not (task.is_foreign and task.is_replica):
         usage.import_usage(peer, task, record.usage)
+        queue = peer.home.merge_queues.find(task.code.queue)
+        workers = {record.assignee, *(attempt.worker for attempt in record.attempts)}
+        workers.update(entry.worker for entry in record.usage)
+        for address in sorted(filter(None, workers)):
+            disclosures.record_repository(peer, task, queue, address)
     add_incidents(peer, task, record.incidents)
     known = {(note.at, note.text[:_NOTE_IDENTITY_CHARS]) for note in store.list_notes(task)}
     for note in record.notes:

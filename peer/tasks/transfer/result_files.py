@@ -7,11 +7,10 @@ from collections.abc import Sequence
 
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import RESULT_DIR, WORKSPACE, get_task_dir
-from peer.mail.attachments import screen_agent_file
+from peer.mail.attachments import MAX_FILE_BYTES, screen_agent_file
 from peer.sandbox.files import copy_untrusted_file
 from peer.storage.paths import make_private_folder, open_atomic_private
 from peer.storage.tasks.rows import Task
-from peer.tasks.transfer.private_attachments import MAX_PLAINTEXT_BYTES
 from soma_protocol.errors import SecretError, UsageError
 
 _PLAIN_WORKSPACE = "work"
@@ -45,7 +44,7 @@ def collect_result_files(peer: LocalPeer, task: Task, paths: Sequence[str]) -> l
         raise UsageError("two of the files have the same name; rename one")
     if not all(name.strip(".") and "\0" not in name for name in names):
         raise UsageError("a path does not end in a file name; name each file")
-    max_bytes = MAX_PLAINTEXT_BYTES if task.is_replica or task.is_foreign else _MAX_LOCAL_FILE_BYTES
+    max_bytes = MAX_FILE_BYTES if task.is_replica or task.is_foreign else _MAX_LOCAL_FILE_BYTES
     source = locate_working_directory(peer, task)
     destination = os.path.join(get_task_dir(peer, task.id), RESULT_DIR)
     make_private_folder(destination)

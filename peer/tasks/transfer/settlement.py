@@ -16,6 +16,7 @@ from peer.governance.authorization import get_authorization
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import escrow, limits, unsettled
+from peer.tasks.budgets.funding import get_terms
 from peer.tasks.budgets.portions import list_reservations
 from peer.tasks.budgets.unsettled import EndedTerm, Grant
 from peer.tasks.lifecycle import leases, updates
@@ -91,7 +92,7 @@ def end_term(
         grants: The budgets to hold, from `list_grants`.
         informed: The addresses of the other peers that may know the task.
     """
-    if task.is_autonomous or not (grants or task.options.budget or task.options.plan_budget):
+    if task.uses_daily_budget or not (grants or task.options.budget or task.options.plan_budget):
         return
     owners = {address for grant in grants.values() for address, _ in grant.ranks}
     awaited = sorted({*informed, *owners, peer.address})
@@ -278,7 +279,7 @@ def _release_budgets(peer: LocalPeer, settled: Sequence[Task]) -> list[str]:
         peer.home.tasks.update(task.row_id, origin=origin)
         if task.is_coordinated_here or (task.row_id, task.coordinator) in unsent:
             continue
-        terms = earlier = allowances.get_terms(peer, task.allowance_holder)
+        terms = earlier = get_terms(peer, task.allowance_holder)
         if not task.is_finished and allowances.is_open(peer, task.allowance_holder):
             terms = allowances.grant_allowance(peer, task.allowance_holder, was_open=True)
         if origin != task.origin or (terms and earlier and terms.limits != earlier.limits):
@@ -294,7 +295,7 @@ def send_release(peer: LocalPeer, task: Task) -> list[str]:
         task=task.id,
         term=task.term,
         action="release",
-        allowance=allowances.get_terms(peer, task.allowance_holder),
+        allowance=get_terms(peer, task.allowance_holder),
         usage=usage.list_usage_records(peer, task),
         task_carryover=task.origin.task_carryover,
         plan_carryover=task.origin.plan_carryover,

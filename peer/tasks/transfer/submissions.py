@@ -17,8 +17,10 @@ from peer.storage import state_keys
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import UNASSIGNED, PendingCommand, Task
 from peer.tasks.budgets import limits
+from peer.tasks.budgets.funding import get_terms
 from peer.tasks.lifecycle import faults, leases, updates
-from peer.tasks.policy.delegates import choose_delegates
+from peer.tasks.lifecycle.states import is_unaccepted
+from peer.tasks.policy.notifiers import choose_notifiers
 from peer.tasks.policy.succession import sign_succession
 from peer.tasks.transfer import allowances, artifacts, notifiers, records
 from soma_protocol import canonical
@@ -44,7 +46,7 @@ def mark_submitted(peer: LocalPeer, task: Task, coordinator: str, state: State =
     origin = peer.home.tasks.get_by_row_id(task.row_id).origin
     peer.home.tasks.update(
         task.row_id,
-        origin=replace(origin, delegates=choose_delegates(peer, coordinator)),
+        origin=replace(origin, notifiers=choose_notifiers(peer, coordinator)),
         coordinator=coordinator,
         state="submitted",
         resume_state=state,
@@ -188,11 +190,6 @@ def fail_submission(peer: LocalPeer, task: Task, reason: str) -> None:
         peer.home.task_sync.set_standbys(task.row_id, current.standbys)
 
 
-def is_unaccepted(task: Task) -> bool:
-    """Return whether a task of the local peer has ended without its coordinator accepting it."""
-    return task.is_replica and task.is_own and task.revision < 0 and task.is_finished
-
-
 def resubmit_task(peer: LocalPeer, task: Task) -> None:
     """Submit a task again that its coordinator never accepted, with its unaccepted dependents.
 
@@ -245,7 +242,7 @@ def send_pending_commands(peer: LocalPeer, task: Task) -> None:
 def _send_command(
     peer: LocalPeer, task: Task, command: PendingCommand, files: tuple[Attachment, ...]
 ) -> None:
-    terms = allowances.get_terms(peer, task.allowance_holder)
+    terms = get_terms(peer, task.allowance_holder)
     event = replace(build_command_event(task, command), allowance=terms)
     updates.send_update(peer, task.coordinator, event, files=files)
 

@@ -9,8 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.agents.selection.ranking import Candidate, format_shared_engine
+from peer.agents.selection.candidate import Candidate
+from peer.agents.selection.ranking import format_shared_engine
 from peer.core.local_peer import LocalPeer
+from peer.governance.squads import is_pool_worker
 from peer.storage.tasks.allowances import Amounts
 from peer.storage.tasks.rows import MAX_USAGE, AgentRun, Task
 from peer.tasks.budgets import limits
@@ -52,6 +54,17 @@ def list_usage_records(peer: LocalPeer, task: Task) -> tuple[UsageRecord, ...]:
         )
         for (worker, attempt), (tokens, micro_usd) in by_attempt.items()
     )[-MAX_RECORD_USAGE:]
+
+
+def may_report_work(peer: LocalPeer, task: Task, worker: str) -> bool:
+    """Return whether to believe that the peer with this full address has worked on a task.
+
+    A stale record may lack an attempt, so a permanent member is believed. Any holder of a token can
+    become a pool worker, which therefore needs a recorded attempt (POOL-52).
+    """
+    return not is_pool_worker(worker) or any(
+        attempt.worker == worker for attempt in peer.home.tasks.list_attempts(task)
+    )
 
 
 def charge_worker(
@@ -201,6 +214,8 @@ def receive_late_usage(peer: LocalPeer, task: Task, author: str, event: TaskEven
     is_subscriber = author in peer.home.task_sync.list_subscribers(task.row_id)
     is_member = bool(task.options.squad) and author in limits.list_squad_peers(peer)
     is_worker = is_member or any(each.worker == author for each in store.list_attempts(task))
+    if is_pool_worker(author):  # It has never coordinated, so it reports only its own usage.
+        is_subscriber, is_worker = False, may_report_work(peer, task, author)
     if task.is_foreign or event.term >= task.term or not (is_subscriber or is_worker):
         return f"task {task.id[:8]}: {author} has no usage to report"
     for entry in event.usage:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 import shutil
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -219,6 +220,14 @@ def run_directory_check(
     return _repeat_failure(run_once(), run_once, log)
 
 
+def build_task_check_script(config: RepositoryConfig, command: str) -> str:
+    """Return a task's check, in the virtual environment that the repository's check activates."""
+    activation = re.match(r"(\. [\w./-]+/activate) && ", config.check)
+    if not (command and activation) or command.startswith(activation[1]):
+        return command
+    return f"{activation[1]}; {command}"
+
+
 def identify_permissions(peer: LocalPeer, queue: MergeQueue, task: Task) -> tuple[str, bool]:
     """Return the sandbox mode that a task allows its checks, and whether they lack the copies."""
     return _select_confinement(peer, task, [task])[0], withholds_copies(peer, queue, task)
@@ -301,7 +310,7 @@ def _select_confinement(
         not (other.is_foreign or other.is_replica) and confinement.is_trusted(peer, other)
         for other in tasks
     )
-    origin = TaskOrigin(by_agent=any(other.origin.by_agent for other in tasks))
+    origin = TaskOrigin(by_agent=any(other.origin.requires_sandbox for other in tasks))
     options = TaskOptions(
         no_sandbox=all(other.options.no_sandbox for other in ([task] if task else tasks)),
     )
@@ -327,7 +336,8 @@ def _run_in_checkout(
     except UsageError as error:
         return CheckResult(1, str(error), "copy", True, runner.sandbox_mode)
     positions = [0, *(position for position in (1, 2) if commands[position])]
-    steps = [Step(commands[position]) for position in positions[1:]]
+    scripts = (*commands[:2], build_task_check_script(queue.state.config, commands[2]))
+    steps = [Step(scripts[position]) for position in positions[1:]]
     target = SetupTarget(queue, checkout, commit, copies, create)
     end, environment = run_in_environment(runner, target, steps, reuse)
     result = _build_result(

@@ -19,9 +19,10 @@ from peer.sandbox.files import open_untrusted_file, write_untrusted_file
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
-from peer.tasks.policy.permissions import list_involved_peers
+from peer.tasks.policy.provenance import list_involved_peers
+from peer.tasks.workspace.config_rules import CONFIG_FILE
 from peer.tasks.workspace.locations import locate_repository
-from peer.tasks.workspace.repo_config import CONFIG_FILE, find_path_problem
+from peer.tasks.workspace.repo_config import find_path_problem
 from peer.tasks.workspace.repository_data import COPIES, locate_repository_data
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record
@@ -106,23 +107,32 @@ def is_copied_path(path: str, config: RepositoryConfig) -> bool:
     return any(f"{path}/".startswith(f"{entry.removesuffix('/')}/") for entry in config.copy)
 
 
+def require_encryption(peer: LocalPeer) -> None:
+    """Raise UsageError unless the network encrypts copied and personal files (XFER-9)."""
+    if not peer.is_encrypted:
+        raise UsageError(
+            f"the network of {peer.address} is not encrypted, so its shared folder would expose "
+            "copied and personal files",
+            "submit the task without --send-copies",
+        )
+
+
 def load_copies(peer: LocalPeer, queue: MergeQueue, *tasks: Task | None) -> list[CopiedFile]:
     """Read the files to copy into a checkout that holds the work of some tasks, or of none.
 
     The output of a check goes back to the peer that wrote the result, so without `--send-copies`
     a task that involves another peer gets none of the user's files, even on the user's machine.
+    Code that text from a forge has influenced never gets any.
 
     Raises:
         UsageError: The user's files cannot be copied safely.
     """
     config = queue.state.config
-    if not config.copy:
+    if not config.copy or any(withholds_copies(peer, queue, task) for task in tasks if task):
         return []
     if queue.submitter:
         top = locate_repository_data(peer, queue, COPIES)
         names = _list_files(top, config.copy)
-    elif any(withholds_copies(peer, queue, task) for task in tasks if task):
-        return []
     else:
         top = _find_top(locate_repository(peer, queue).path)
         names = list_copied_files(top, config)
@@ -135,8 +145,15 @@ def load_copies(peer: LocalPeer, queue: MergeQueue, *tasks: Task | None) -> list
 
 
 def withholds_copies(peer: LocalPeer, queue: MergeQueue, task: Task) -> bool:
-    """Return whether a checkout with a task's work must lack the local user's copied files."""
-    is_private = queue.state.config.copy and not (queue.submitter or task.options.send_copies)
+    """Return whether a checkout with a task's work must lack the submitter's copied files."""
+    if not queue.state.config.copy:
+        return False
+    if task.origin.forge or any(
+        other.origin.forge and other.code.landed and not other.code.merged
+        for other in peer.home.tasks.list_by_queue(queue.id)
+    ):
+        return True
+    is_private = not (queue.submitter or task.options.send_copies)
     return bool(is_private and list_involved_peers(peer, task))
 
 

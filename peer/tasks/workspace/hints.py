@@ -14,10 +14,9 @@ from collections.abc import Sequence
 
 from peer.core.local_peer import LocalPeer
 from peer.platform.shell import quote_argument
-from peer.sandbox.credentials import may_hold_credentials
 from peer.sandbox.paths import has_prefix
 from peer.storage.tasks.rows import Task
-from peer.tasks.workspace.repo_config import CONFIG_FILE, find_host_problem, find_port_problem
+from peer.tasks.workspace.config_rules import CONFIG_FILE, find_host_problem, find_port_problem
 from soma_protocol.task_records import Refusal, RepositoryConfig
 
 # Loopback and link-local addresses are left out: they lead to local services and cloud credentials.
@@ -137,6 +136,8 @@ def _select_remedy(refusal: Refusal, config: RepositoryConfig | None) -> str:
         return "ports" if is_valid and config is not None else "local_port"
     if refusal.kind == "path":
         is_plain = subject == posixpath.normpath("/" + subject.lstrip("/"))
+        from peer.sandbox.credentials import may_hold_credentials
+
         is_private = may_hold_credentials(subject) or has_prefix(os.path.expanduser("~"), [subject])
         return "work.read" if is_plain and not is_private else "private"
     return refusal.kind

@@ -16,12 +16,13 @@ from typing import NamedTuple
 from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
+from peer.governance.squads import is_pool_worker
 from peer.sandbox.ports import CAN_FORWARD_PORTS
 from peer.storage import state_keys
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.tool_servers import approvals
-from peer.tasks.workspace.repo_config import CONFIG_FILE, find_host_problem, find_port_problem
+from peer.tasks.workspace.config_rules import CONFIG_FILE, find_host_problem, find_port_problem
 from peer.tasks.workspace.repository_data import name_repository
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError
@@ -81,6 +82,8 @@ def find_access_blocker(peer: LocalPeer, queue: MergeQueue) -> AccessBlocker | N
         return AccessBlocker(
             f"`ports` in {CONFIG_FILE} needs Linux; use another machine than {peer.name}"
         )
+    if is_pool_worker(peer.name):
+        return _find_pool_blocker(peer, config.hosts, config.ports)
     request = _build_request(peer, queue)
     if request.is_approved:
         return None
@@ -99,6 +102,17 @@ def find_access_blocker(peer: LocalPeer, queue: MergeQueue) -> AccessBlocker | N
     )
 
 
+def _find_pool_blocker(
+    peer: LocalPeer, hosts: Sequence[str], ports: Sequence[int]
+) -> AccessBlocker | None:
+    """Decide by the settings alone, because a pool worker runs unattended (POOL-51)."""
+    if ports:
+        return AccessBlocker(f"a pool worker opens no `ports` of {CONFIG_FILE}; use --on MEMBER")
+    if missing := " ".join(sorted({*hosts} - {*peer.settings.work.hosts.split()})):
+        return AccessBlocker(f"{CONFIG_FILE} needs more hosts; add {missing} to PEER_WORK_HOSTS")
+    return None
+
+
 def find_attempt_blocker(peer: LocalPeer, task: Task) -> AccessBlocker | None:
     """Return why a task may not run here yet, for lack of hosts, ports or MCP servers."""
     tool_blocker = approvals.find_tool_blocker(peer, approvals.list_task_requests(peer, task))
@@ -109,7 +123,7 @@ def find_attempt_blocker(peer: LocalPeer, task: Task) -> AccessBlocker | None:
 def _find_network_blocker(peer: LocalPeer, task: Task) -> AccessBlocker | None:
     """Apply `find_access_blocker` to a task's queue, unless the sandbox is turned off."""
     queue = peer.home.merge_queues.find(task.code.queue)
-    if queue is None or (peer.settings.work.sandbox == "off" and not task.origin.by_agent):
+    if queue is None or (peer.settings.work.sandbox == "off" and not task.origin.requires_sandbox):
         return None
     return find_access_blocker(peer, queue)
 

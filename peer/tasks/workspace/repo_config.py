@@ -15,7 +15,12 @@ from typing import Any
 from peer.core.config.toml_source import decode_source, find_line, parse_toml
 from peer.git.command import Git
 from peer.platform.encoding import encode_losslessly
-from peer.sandbox.ports import MIN_PORT, PROXY_PORTS
+from peer.tasks.workspace.config_rules import (
+    CONFIG_FILE,
+    MAX_ENTRY_CHARS,
+    find_host_problem,
+    find_port_problem,
+)
 from peer.tasks.workspace.detection import detect_in_commit
 from soma_protocol.errors import UsageError
 from soma_protocol.records import field_names, replace
@@ -27,12 +32,7 @@ from soma_protocol.task_records import (
     RepositoryConfig,
 )
 
-CONFIG_FILE = ".peer.toml"
 MAX_CONFIG_BYTES = 16 * 1024
-_MAX_ENTRY_CHARS = 200
-_MAX_PORT = 65_535
-# The last label starts with a letter, which rules out every spelling of an IP address.
-_HOST_NAME = re.compile(r"(\*\.)?([a-z0-9-]+\.)+[a-z][a-z0-9-]*")
 
 
 def read_repository_config(git: Git, commit: str) -> RepositoryConfig:
@@ -83,24 +83,10 @@ def _add_tool_definitions(config: RepositoryConfig, git: Git, commit: str) -> Re
     return replace(config, tool_definitions=encoded)
 
 
-def find_host_problem(host: object) -> str:
-    """Return why a repository cannot request a host, or "" if it can."""
-    if not isinstance(host, str) or len(host) > _MAX_ENTRY_CHARS or not _HOST_NAME.fullmatch(host):
-        return "use a name such as github.com or *.example.org, and `ports` for this machine"
-    return "use `ports` for this machine" if host.endswith(".localhost") else ""
-
-
-def find_port_problem(port: object) -> str:
-    """Return why a repository cannot request a port, or "" if it can."""
-    if not isinstance(port, int) or not MIN_PORT <= port <= _MAX_PORT:
-        return f"use a number from {MIN_PORT} to {_MAX_PORT}"
-    return "the sandbox's proxy has this port; use another" if port in PROXY_PORTS else ""
-
-
 def find_path_problem(path: object) -> str:
     """Return why a path cannot be copied into a checkout, or "" if it can."""
-    if not isinstance(path, str) or not path.isprintable() or len(path) > _MAX_ENTRY_CHARS:
-        return f"use a quoted path of at most {_MAX_ENTRY_CHARS} printable characters"
+    if not isinstance(path, str) or not path.isprintable() or len(path) > MAX_ENTRY_CHARS:
+        return f"use a quoted path of at most {MAX_ENTRY_CHARS} printable characters"
     components = path.removesuffix("/").lower().split("/")
     if re.search(r"^~|[\\:]", path) or {"", ".", "..", ".git"} & {*components}:
         return "use a path below the top of the repository, such as config/local.env"

@@ -6,7 +6,6 @@ has one per coordinator, submitter and repository, so no peer can name another's
 
 from __future__ import annotations
 
-import hashlib
 import os
 
 from peer.core.local_peer import LocalPeer
@@ -23,8 +22,9 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import merge_state
 from peer.tasks.workspace.copies import list_copied_files
 from peer.tasks.workspace.locations import belongs_to, locate_repository, record_location
+from peer.tasks.workspace.mirrors import hash_names, name_mirror
+from peer.tasks.workspace.remote_base import fetch_base
 from peer.tasks.workspace.repo_config import read_repository_config
-from soma_protocol import canonical
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_records import MergeQueueState, RepositoryConfig
@@ -39,6 +39,8 @@ def prepare_submission(
     branch: str = "",
     config: RepositoryConfig | None = None,
     repository_id: str = "",
+    pull_request: str | None = None,
+    commit: str = "",
 ) -> MergeQueueState:
     """Copy the user's current commit into the mirror, and return a merge queue that starts there.
 
@@ -50,9 +52,13 @@ def prepare_submission(
         branch: The branch to use instead of the one that is checked out.
         config: The configuration to use instead of the commit's.
         repository_id: The ID that the repository had on a lost machine, if any.
+        pull_request: The first task of a pull request, whose separate queue starts at the latest
+            commit of the remote's branch instead.
+        commit: The commit of `branch` to start at, if the caller has fetched it already.
 
     Raises:
         UsageError: Tasks cannot run in that repository.
+        SomaError: The remote cannot be read.
     """
     repository = UserRepository(path)
     current = repository.git.query("symbolic-ref", "HEAD").removeprefix("refs/heads/")
@@ -61,13 +67,16 @@ def prepare_submission(
     record_location(peer, repository_id, repository)
     scope = identify_repository(path)
     head = snapshot.parent if snapshot else repository.head
-    if branch not in ("", "HEAD"):
+    if commit:
+        head = commit
+    elif pull_request:
+        _, target, head = fetch_base(peer, path, branch)
+    elif branch not in ("", "HEAD"):
         head = repository.resolve_branch(branch)
     snapshot_commit = snapshot.commit if snapshot else None
+    partition = pull_request or snapshot_commit
     state = MergeQueueState(
-        id=name_queue(
-            peer.address, coordinator or peer.address, repository_id, target, snapshot_commit
-        ),
+        id=name_queue(peer.address, coordinator or peer.address, repository_id, target, partition),
         repository=repository_id,
         target=target,
         root=head,
@@ -76,6 +85,7 @@ def prepare_submission(
         scope=scope,
         project=_name_project(repository, scope),
         snapshot=snapshot_commit,
+        pull_request=pull_request,
     )
     list_copied_files(path, state.config)  # Report a mistake in `copy` before any task waits.
     queue = MergeQueue("", coordinator, path, state)
@@ -153,18 +163,11 @@ def _choose_repository_id(peer: LocalPeer, repository: UserRepository) -> str:
     """Return the ID that a repository has from earlier tasks, also after a move, or a new one."""
     queues = [queue for queue in peer.home.merge_queues.list_all() if not queue.submitter]
     path = os.path.realpath(repository.git_directory)
-    unused_id = _hash_names(peer.address, path, infer_object_format(repository.head))
+    unused_id = hash_names(peer.address, path, infer_object_format(repository.head))
     while any(queue.state.repository == unused_id for queue in queues):
-        unused_id = _hash_names(unused_id)  # Another repository may have had this path.
+        unused_id = hash_names(unused_id)  # Another repository may have had this path.
     known_ids = (queue.state.repository for queue in queues if belongs_to(peer, queue, repository))
     return next(known_ids, unused_id)
-
-
-def open_mirror(peer: LocalPeer, queue: MergeQueue) -> TaskMirror:
-    """Return the private repository that holds a merge queue's commits. It may not exist yet."""
-    assert peer.folder is not None
-    origin = (queue.coordinator, queue.submitter) if queue.submitter else ()
-    return TaskMirror(peer.folder, f"{_hash_names(*origin, queue.state.repository)}.git")
 
 
 def require_mirror(peer: LocalPeer, queue: MergeQueue) -> TaskMirror:
@@ -209,10 +212,10 @@ def identify_task_repository(peer: LocalPeer, task: Task) -> str | None:
 
 
 def name_queue(
-    submitter: str, coordinator: str, repository_id: str, target: str, snapshot: str | None = None
+    submitter: str, coordinator: str, repository_id: str, target: str, partition: str | None = None
 ) -> str:
     """Return the id of a merge queue. Both peers are given by their full addresses."""
-    return _hash_names(submitter, coordinator, repository_id, target, *filter(None, [snapshot]))
+    return hash_names(submitter, coordinator, repository_id, target, *filter(None, [partition]))
 
 
 def _name_project(repository: UserRepository, scope: str | None) -> str | None:
@@ -229,10 +232,6 @@ def _fill_mirror(mirror: TaskMirror, repository: UserRepository, state: MergeQue
     mirror.keep_commits(state.id, state.root)
     working_tree = repository.find_working_tree() or os.path.dirname(repository.git_directory)
     mirror.write_rules(read_rules(repository.git, repository.git_directory, working_tree))
-
-
-def _hash_names(*names: str) -> str:
-    return canonical.encode_base32(hashlib.sha256(os.fsencode("\0".join(names))).digest()[:16])
 
 
 def lacks_merge_queue(task: Task) -> bool:
@@ -260,3 +259,9 @@ def join_merge_queue(peer: LocalPeer, task: Task) -> Task:
             peer.home.tasks.set_code(task, replace(current.code, queue=state.id, saved=None))
             merge_state.fix_base(peer, peer.home.tasks.get_by_row_id(task.row_id))
     return peer.home.tasks.get_by_row_id(task.row_id)
+
+
+def open_mirror(peer: LocalPeer, queue: MergeQueue) -> TaskMirror:
+    """Return the private repository that holds a merge queue's commits. It may not exist yet."""
+    assert peer.folder is not None
+    return TaskMirror(peer.folder, name_mirror(queue))

@@ -16,6 +16,7 @@ from peer.core.config.settings import strip_privileged_variables
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import TASK_VARIABLE
 from peer.core.text import one_line
+from peer.governance.forge_tokens import remove_forge_tokens
 from peer.platform.programs import (
     resolve_command,
     restrict_search_path,
@@ -96,7 +97,8 @@ def build_unconfined_environment(peer: LocalPeer, *, is_trusted: bool) -> dict[s
     A trusted task inherits nearly all variables. Any other task gets only the allowlist.
     """
     if not is_trusted:
-        return allowed_environment(os.environ, peer.settings.work.env.split())
+        allowed = allowed_environment(os.environ, peer.settings.work.env.split())
+        return remove_forge_tokens(peer.folder, allowed)
     return {
         name: value
         for name, value in strip_privileged_variables(os.environ).items()

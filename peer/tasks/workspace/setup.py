@@ -17,7 +17,8 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import WORKSPACE, get_task_dir
 from peer.git.command import Git, infer_object_format, join_paths, split_paths
 from peer.git.mirror import open_staging_repository
-from peer.git.read_only import ChangeRefusedError, format_paths, list_changes
+from peer.git.path_text import format_paths
+from peer.git.read_only import ChangeRefusedError, list_changes
 from peer.git.snapshot import Confine
 from peer.platform.deletion import delete_tree
 from peer.platform.encoding import decode_losslessly, encode_losslessly
@@ -25,10 +26,7 @@ from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
 from peer.tasks.workspace.checkout import Checkout, create_checkout, locate_checkout
-from peer.tasks.workspace.checks import (
-    CheckResult,
-    require_access,
-)
+from peer.tasks.workspace.checks import CheckResult, require_access
 from peer.tasks.workspace.copies import CopiedFile, install_copies, load_copies
 from peer.tasks.workspace.environments.prepare import Reuse, SetupTarget, run_in_environment
 from peer.tasks.workspace.repositories import open_mirror

@@ -9,11 +9,12 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+from peer.agents.export.masking import collect_credentials
 from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import list_secrets
 from peer.core.text import format_count
-from peer.git.command import SUBMODULE_MODE
-from peer.git.read_only import format_paths, mask_syntax
+from peer.git.command import SUBMODULE_MODE, GitError
+from peer.git.path_text import format_paths, mask_syntax
 from peer.git.user_repository import UserRepository
 from peer.git.working_tree import (
     TreeSnapshot,
@@ -70,7 +71,12 @@ def _refuse_secrets(peer: LocalPeer, repository: UserRepository, snapshot: TreeS
     is_user = peer.caller.session_id is None
     if is_user and peer.caller.allows_secrets:
         return
-    findings = {path: "passwords" for path in snapshot.untracked if _ENVIRONMENT_FILE.search(path)}
+    added = _list_added(snapshot)
+    findings = {path: "passwords" for path in added if _ENVIRONMENT_FILE.search(path)}
+    for password in map(str.encode, collect_credentials(repository.path, added)):
+        paths = [path for path, content in snapshot.contents.items() if password in content]
+        if paths and not _is_committed(repository, snapshot.parent, password):
+            findings.update(dict.fromkeys(paths, "a password from a file such as .env"))
     for path, content in snapshot.contents.items():
         if secrets := list_secrets(decode_losslessly(content)):
             committed = repository.git.query("cat-file", "blob", f"{snapshot.parent}:{path}")
@@ -85,16 +91,32 @@ def _refuse_secrets(peer: LocalPeer, repository: UserRepository, snapshot: TreeS
         )
 
 
+def _list_added(snapshot: TreeSnapshot) -> list[str]:
+    """Return the files that the last commit lacks. An agent can stage even an ignored one."""
+    added = [change.path for change in snapshot.changes if change.old_mode == "000000"]
+    return list(dict.fromkeys([*snapshot.untracked, *added]))
+
+
+def _is_committed(repository: UserRepository, commit: str, text: bytes) -> bool:
+    try:  # Other users could read an argument.
+        repository.git.run("grep", "-qF", "--no-recurse-submodules", "-f", "-", commit, stdin=text)
+    except GitError:
+        return False
+    return True
+
+
 def describe_snapshot(snapshot: TreeSnapshot, recipients: str) -> list[str]:
     """Return lines that tell the user which files `recipients`, such as "scout", will get."""
     lines = ["there are no uncommitted changes, so the work starts from your last commit"]
     if snapshot.changes:
         files = format_count(len(snapshot.changes), "file")
         lines = [f"the repository, with uncommitted changes in {files}, goes to {recipients}"]
+    added = _list_added(snapshot)
     lines += [
-        f"  untracked: {mask_syntax(path)}" for path in snapshot.untracked[:_MAX_LISTED_FILES]
+        f"  {'untracked' if path in snapshot.untracked else 'new'}: {mask_syntax(path)}"
+        for path in added[:_MAX_LISTED_FILES]
     ]
-    if (excess := len(snapshot.untracked) - _MAX_LISTED_FILES) > 0:
+    if (excess := len(added) - _MAX_LISTED_FILES) > 0:
         lines.append(f"  and {excess} more, which `git status -uall` lists")
     if snapshot.nested:
         lines.append(f"  left out, as nested repositories: {format_paths(snapshot.nested)}")

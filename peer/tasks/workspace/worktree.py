@@ -24,14 +24,15 @@ from contextlib import suppress
 from typing import Any
 
 from peer.core.local_peer import LocalPeer
-from peer.core.task_paths import OMITTED_DIR, get_task_dir
+from peer.core.task_paths import AGENT_STATE, OMITTED_DIR, get_task_dir
 from peer.git.agent_commits import read_agent_messages
 from peer.git.clone.manifest import format_refs
 from peer.git.command import infer_object_format
 from peer.git.external_content import list_external_content
 from peer.git.merge_trees import MergeResult, list_leftover_markers
 from peer.git.mirror import open_staging_repository
-from peer.git.read_only import ChangeRefusedError, check_read_only_paths, format_paths
+from peer.git.path_text import format_paths
+from peer.git.read_only import ChangeRefusedError, check_read_only_paths
 from peer.git.saved_work import merge_saved_work
 from peer.git.snapshot import Confine, move_working_directory, take_snapshot
 from peer.git.stray_work import find_stray_work
@@ -62,6 +63,7 @@ from soma_protocol.records import field_names, record, replace
 
 _STATE_FILE = "workspace.json"
 _JUDGED_OUTCOMES = ("landed", "conflict", "check_failed", "rejected")
+_INSTALLED = (".venv/", ".egg-info/", "node_modules/")  # No user expects these in a result.
 _MAX_OMITTED_PATHS = 200
 _SAVED_MESSAGE = "Save the work of an attempt"
 
@@ -89,6 +91,7 @@ class WorkspaceState:
         changed_in_attempt: The last attempt in which an agent changed a file here, or 0.
         stray_work: A short list of the places, such as branches, with work that `commit` lacks.
         agent_messages: The untrusted messages of the commits that the agent has made on `base`.
+        is_for_forge: Whether the checkout was created after text from a forge reached the task.
     """
 
     mirror: str
@@ -108,6 +111,7 @@ class WorkspaceState:
     changed_in_attempt: int = 0
     stray_work: str = ""
     agent_messages: str = ""
+    is_for_forge: bool = False
 
 
 @record
@@ -239,6 +243,8 @@ class _Workspace:
         self.state = state if state and is_usable else WorkspaceState(mirror=self._mirror.name)
 
     def prepare(self) -> PreparedWorkspace:
+        if self._task.origin.forge and not self.state.is_for_forge:
+            self._delete_private_files()
         code = self._task.code
         directory = self._checkout.directory
         source = code.saved or (code.landed[-1] if code.landed else "")
@@ -297,6 +303,17 @@ class _Workspace:
         if not self.state.has_unsaved_work:
             with suppress(ChangeRefusedError):  # The agent is told when its own work is saved.
                 self._commit_files(is_by_setup=True)
+
+    def _delete_private_files(self) -> None:
+        """Delete the checkout and sessions of a task that had more rights, but keep its work."""
+        if self.state.has_unsaved_work and is_real_directory(self._checkout.directory):
+            self._commit_files()
+        self._update(has_directory=False)
+        delete_checkout(self._checkout)
+        for name in os.listdir(self._folder):
+            if name.startswith(f"{AGENT_STATE}-"):
+                delete_tree(os.path.join(self._folder, name))
+        self._update(is_for_forge=True)
 
     def _has_only_setup_changes(self) -> bool:
         if self.state.changed_in_attempt or not list_modified_paths(self._folder):
@@ -382,7 +399,9 @@ class _Workspace:
             stray_work=format_paths(places),
             has_unsaved_work=False,
             omitted_paths=(snapshot.reserved_paths + snapshot.ignored_paths)[:_MAX_OMITTED_PATHS],
-            reserved_paths=format_paths(snapshot.reserved_paths),
+            reserved_paths=format_paths(
+                [path for path in snapshot.reserved_paths if not path.endswith(_INSTALLED)]
+            ),
         )
 
     def _create_checkout(self, commit: str) -> None:

@@ -12,7 +12,7 @@ from collections.abc import Collection
 from peer.core.clock import sleep_ms
 from peer.core.task_environment import TASK_VARIABLE
 from peer.git.command import Git
-from peer.git.read_only import format_paths
+from peer.git.path_text import format_paths
 from peer.platform.deletion import open_accessible_directory
 from peer.platform.file_access import AccessTimeWatcher, InotifyWatcher
 from peer.platform.process_trees import add_related_processes

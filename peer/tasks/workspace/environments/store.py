@@ -18,7 +18,7 @@ from typing import Any
 
 from peer.core.local_peer import LocalPeer
 from peer.git.command import Git
-from peer.git.read_only import format_paths
+from peer.git.path_text import format_paths
 from peer.platform.deletion import delete_tree
 from peer.platform.programs import find_program
 from peer.sandbox import indexes
@@ -55,7 +55,7 @@ _VERSION_FILES = (
     "~/.rustup/toolchains",
 )
 _VARIABLES = ("*ENV_VERSION", "RUSTUP_*", "NODE_ENV", "PIP_*", "UV_*", "NPM_*", "CC", "*FLAGS")
-_CACHE_CONDITIONS = ("the confinement", "a copied file")
+_CACHE_CONDITIONS = ("the confinement", "a copied file", "the destination")
 
 
 @record(kw_only=True)
@@ -101,6 +101,8 @@ def hash_conditions(
         "a copied file": [
             (copy.name, copy.mode, hashlib.sha256(copy.content).hexdigest()) for copy in copies
         ],
+        # A cache can hold builds of unpushed commits, which a pull request must not disclose.
+        "the destination": bool(queue.state.pull_request),
         "a tag or submodule": load_clone(peer, queue).fingerprint,
         "a toolchain": list(map(_identify_file, files)),
         "a variable": sorted(select_variables(variables, patterns).items()),

@@ -1,7 +1,7 @@
 """Decide which machines may notify a task's submitter, and pass on the replies.
 
-A task's *delegates* are the submitter's other machines. The submission names them, and the roster
-must still list them as that user's. A squad's machine without an owner is no delegate: it gets no
+A task's *notifiers* are the submitter's other machines. The submission names them, and the roster
+must still list them as that user's. A squad's machine without an owner is no notifier: it gets no
 targets and passes on no replies, but it tells its own targets about the tasks of a steward.
 """
 
@@ -11,19 +11,20 @@ from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.governance.squads import (
     is_owner_squad,
+    is_pool_worker,
     list_common_squads,
     list_own_machines,
     list_squads_of,
 )
 from peer.storage.tasks.rows import Task
 from soma_protocol.governance.documents import STEWARD_ROLE
-from soma_protocol.task_messages import MAX_DELEGATES, TaskRecord
+from soma_protocol.task_messages import MAX_NOTIFIERS, TaskRecord
 
 
-def choose_delegates(peer: LocalPeer, coordinator: str) -> tuple[str, ...]:
-    """Return the addresses of the delegates for a task that is submitted to a coordinator."""
+def choose_notifiers(peer: LocalPeer, coordinator: str) -> tuple[str, ...]:
+    """Return the addresses of the notifiers for a task that is submitted to a coordinator."""
     addresses = map(peer.full_address, list_own_machines(peer))
-    return tuple(sorted(addresses, key=lambda address: address != coordinator)[:MAX_DELEGATES])
+    return tuple(sorted(addresses, key=lambda address: address != coordinator)[:MAX_NOTIFIERS])
 
 
 def is_own_machine(peer: LocalPeer, address: str) -> bool:
@@ -31,9 +32,18 @@ def is_own_machine(peer: LocalPeer, address: str) -> bool:
     return address == peer.address or peer.short_name(address) in list_own_machines(peer)
 
 
-def is_delegate(peer: LocalPeer, task: Task | TaskRecord) -> bool:
-    """Return whether the local peer is a delegate for another peer's task."""
-    return peer.address in task.origin.delegates and is_own_machine(peer, task.submitter)
+def is_notifier(peer: LocalPeer, task: Task | TaskRecord) -> bool:
+    """Return whether the local peer is a notifier for another peer's task."""
+    return peer.address in task.origin.notifiers and is_own_machine(peer, task.submitter)
+
+
+def may_watch(peer: LocalPeer, task: Task, address: str) -> bool:
+    """Return whether a peer is a task's submitter or one of its notifiers, who get live output."""
+    submitter = task.submitter or peer.address
+    if address == submitter:
+        return True
+    squads = set(list_squads_of(peer, address)) & set(list_squads_of(peer, submitter))
+    return address in task.origin.notifiers and any(is_owner_squad(peer, name) for name in squads)
 
 
 def is_steward(peer: LocalPeer, address: str) -> bool:
@@ -46,7 +56,7 @@ def is_unowned(peer: LocalPeer, address: str) -> bool:
     """Return whether a machine is in a squad with the local peer, and has no known owner."""
     has_owner = any(is_owner_squad(peer, squad) for squad in list_squads_of(peer, address))
     return bool(list_common_squads(peer, [address])) and not (
-        has_owner or is_steward(peer, address)
+        has_owner or is_steward(peer, address) or is_pool_worker(address)
     )
 
 
@@ -56,7 +66,7 @@ def may_notify(peer: LocalPeer, task: Task | TaskRecord) -> bool:
         return True
     if task.origin.review_of:
         return False
-    return is_delegate(peer, task) or (
+    return is_notifier(peer, task) or (
         is_unowned(peer, peer.address)
         and is_steward(peer, task.submitter)
         and bool(list_common_squads(peer, [task.submitter]))

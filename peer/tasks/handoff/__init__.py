@@ -1,0 +1,1 @@
+"""Tasks that continue an interactive session, and the return of their work."""

@@ -1,0 +1,1 @@
+"""The publication of finished tasks as pull requests."""

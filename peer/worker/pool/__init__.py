@@ -1,0 +1,1 @@
+"""The foreground process of a pool worker, from its first check to its last file."""
