@@ -1,7 +1,7 @@
 """Decide which network a machine's setup uses, and create, join or keep it.
 
-`choose_network` only reads. The other steps can be repeated after a kill. Joining is idempotent by
-itself. A creation is recorded in a journal, so that the next run completes it if the network's
+`choose_network` sets up nothing. The other steps can be repeated after a kill. Joining is
+idempotent. A creation is recorded in a journal, so that the next run completes it if the network's
 marker was written, and otherwise discards it.
 """
 
@@ -13,16 +13,21 @@ import json
 import os
 import re
 import unicodedata
+from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import Literal
 
 from peer.core import keys, lock
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.git_remote.access import check_push
+from peer.core.local_peer import open_peer
 from peer.core.shared_folder import fetch_marker
+from peer.governance.authorization import get_authorization
+from peer.governance.refresh import refresh_documents
 from peer.governance.verify_documents import verify_network_marker
 from peer.locator import Locator
 from peer.membership.join import create_network_with_mailbox, join_by_code, join_network
+from peer.membership.pending_join import list_refused_peers
 from peer.platform.deletion import delete_tree
 from peer.platform.shell import quote_argument
 from peer.stewards.create_network import check_not_a_network, find_marker
@@ -33,7 +38,8 @@ from peer.storage.location import check_home_location
 from peer.storage.paths import Identity
 from soma_protocol import limits
 from soma_protocol.errors import HomeError, ShareError, UsageError, WrongShareError
-from soma_protocol.records import record
+from soma_protocol.governance.documents import Root
+from soma_protocol.records import record, replace
 from soma_registry import layout, steward_documents
 from soma_registry.git.url import parse_git_location
 
@@ -51,6 +57,7 @@ class NetworkChoice:
         code: The invitation code, for `join`.
         identity: The existing identity, for `keep` and `resume`.
         replaces_local: Whether a network that only this machine could reach is set aside.
+        encrypted: Whether a new network encrypts its files, for `create`.
     """
 
     action: Literal["create", "join", "resume", "keep"]
@@ -59,6 +66,16 @@ class NetworkChoice:
     code: str = ""
     identity: Identity | None = None
     replaces_local: bool = False
+    encrypted: bool = True
+
+
+def disable_encryption(home: str, choice: NetworkChoice) -> NetworkChoice:
+    """Apply `--no-encryption`, or raise UsageError if the network exists and is encrypted."""
+    if choice.action != "create":
+        root = verify_network_marker(fetch_marker(choice.share, home), None)[1].body
+        if isinstance(root, Root) and root.encrypted:
+            raise UsageError("this network is permanently encrypted", "remove --no-encryption")
+    return replace(choice, encrypted=False)
 
 
 def get_local_share(home: str) -> str:
@@ -129,6 +146,14 @@ def choose_network(locator: Locator, share: str | None, code: str | None) -> Net
     return NetworkChoice("create", share, locator.name or get_login_name())
 
 
+def needs_invitation(home: str, share: str) -> bool:
+    """Return whether a shared folder holds a network that the home has not joined."""
+    identities = [*paths.list_identities(home, "peers"), *paths.list_identities(home, "stewards")]
+    refused = list_refused_peers(home)
+    is_known = any(entry[1].uses_share(share) for entry in identities if entry not in refused)
+    return not (is_known or is_local_share(home, share)) and find_marker(share) is not None
+
+
 def _check_new_share(home: str, share: str) -> None:
     check_home_location(home, share)
     if is_local_share(home, share) and find_marker(share) is not None:
@@ -145,7 +170,12 @@ def _check_new_share(home: str, share: str) -> None:
 
 def _choose_invited_network(home: str, share: str, code: str) -> NetworkChoice:
     name = parse_code(code).name
-    peers = [entry for entry in paths.list_identities(home, "peers") if not entry[1].for_link]
+    refused = list_refused_peers(home)
+    peers = [
+        entry
+        for entry in paths.list_identities(home, "peers")
+        if not entry[1].for_link and entry not in refused
+    ]
     remote = [entry for entry in peers if not is_local_share(home, entry[1].share)]
     replaces_local = len(remote) < len(peers)
     share = next((peer.share for _, peer in remote if peer.uses_share(share)), share)
@@ -160,7 +190,7 @@ def _choose_invited_network(home: str, share: str, code: str) -> NetworkChoice:
         ) from error
     for folder, identity in remote:
         if (identity.name, identity.network) == (name, network):
-            if not _has_ticked(folder):
+            if not _has_ticked(folder) or not _is_member(folder, identity):
                 return NetworkChoice("join", share, name, code, None, replaces_local)
             action: Literal["keep", "resume"] = "keep" if identity.share == share else "resume"
             return NetworkChoice(action, share, name, "", identity, replaces_local)
@@ -172,19 +202,30 @@ def _choose_invited_network(home: str, share: str, code: str) -> NetworkChoice:
     return NetworkChoice("join", share, name, code, None, replaces_local)
 
 
+def _is_member(folder: str, identity: Identity) -> bool:
+    peer = open_peer(folder, identity)
+    with closing(peer.home):
+        with suppress(ShareError):  # The folder may now have another path.
+            refresh_documents(peer)
+        return get_authorization(peer).member is not None
+
+
 def _has_ticked(folder: str) -> bool:
     with suppress(HomeError), closing(open_home_in(folder)) as home:
         return home.state.get(state_keys.TICK) > 0
     return False
 
 
-def enter_network(home: str, choice: NetworkChoice, secret: keys.KeySecret) -> Identity:
+def enter_network(
+    home: str, choice: NetworkChoice, secret: keys.KeySecret, on_wait: Callable[[str], object] = str
+) -> Identity:
     """Create or join the chosen network, and return this machine's peer.
 
     Args:
         home: The home directory.
         choice: The result of `choose_network`.
         secret: The secret that protects a new steward key.
+        on_wait: Receives a progress text while a join waits for its admitter.
 
     Raises:
         UsageError: Another setup is running, or has made the choice obsolete.
@@ -196,10 +237,12 @@ def enter_network(home: str, choice: NetworkChoice, secret: keys.KeySecret) -> I
             raise UsageError(
                 "another `peer setup` started at the same time", "let it finish, then try again"
             )
-        return _enter_network(home, choice, secret)
+        return _enter_network(home, choice, secret, on_wait)
 
 
-def _enter_network(home: str, choice: NetworkChoice, secret: keys.KeySecret) -> Identity:
+def _enter_network(
+    home: str, choice: NetworkChoice, secret: keys.KeySecret, on_wait: Callable[[str], object]
+) -> Identity:
     clock = SystemClock()
     entropy = SystemEntropy()
     share = choice.share
@@ -211,14 +254,16 @@ def _enter_network(home: str, choice: NetworkChoice, secret: keys.KeySecret) -> 
             identity = join_network(home, share, name, identity.network, clock, entropy).identity
     elif choice.action == "join":
         _discard_unfinished_network(home)
-        identity = join_by_code(home, share, choice.code, clock, entropy).identity
+        identity = join_by_code(home, share, choice.code, clock, entropy, on_wait).identity
     else:
         _discard_unfinished_network(home)
         cluster = name_cluster("team" if is_local_share(home, share) else share, name)
         fields = {"share": share, "name": name, "cluster": cluster}
         paths.write_private(journal, json.dumps(fields).encode())
         try:
-            create_network_with_mailbox(home, share, cluster, name, secret, clock, entropy)
+            create_network_with_mailbox(
+                home, share, cluster, name, secret, clock, entropy, encrypted=choice.encrypted
+            )
         except (UsageError, ShareError):
             if not paths.list_identities(home, "stewards"):  # The location was refused.
                 delete_tree(journal)

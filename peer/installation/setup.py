@@ -15,7 +15,8 @@ from peer.agents.base.accounts import record_user_environment
 from peer.agents.connect.connector import Connector
 from peer.api.runtime import RuntimeApi
 from peer.core.agent_access import FORMER_HOME
-from peer.core.config.settings import load_settings
+from peer.core.config.settings import load_settings, resolve_settings
+from peer.core.config.settings_editor import save_setting
 from peer.core.git_remote.access import describe_unattended_problem
 from peer.governance.squads import list_own_machines
 from peer.health.doctor.findings import Finding, finding_critical, finding_warn
@@ -27,13 +28,16 @@ from peer.installation.uninstall import set_aside_local_network
 from peer.integrations.agents.connect import connect_agent
 from peer.integrations.agents.connections import list_installed_agents
 from peer.integrations.agents.manual_steps import check_search_path, list_manual_steps
+from peer.knowledge.markdown.discovery import record_memory_directories
 from peer.locator import Locator
+from peer.membership.pending_join import PendingJoin, check_join
 from peer.platform.programs import find_program
 from peer.sandbox.launch import SRT_PACKAGE, tools_directory
 from peer.sandbox.probe import find_missing_programs
 from peer.scheduling import install, service, systemd
 from peer.scheduling.crontab import is_cron_running
 from peer.scheduling.host import Host
+from peer.scheduling.select import find_installed_scheduler
 from peer.storage.location import diagnose_network_drive
 from peer.storage.paths import Identity, get_identity_dir
 from soma_protocol.errors import SomaError
@@ -52,6 +56,7 @@ class SetupPlan:
         scheduler: The name of the system's scheduler, or None if it has none.
         changes: A description of each change.
         missing: The prerequisites that only the user can provide, each with its remedy.
+        learns: The user's new decision on learning from sessions, or None if there is none.
     """
 
     network: NetworkChoice
@@ -59,6 +64,7 @@ class SetupPlan:
     scheduler: str | None
     changes: list[str]
     missing: list[str]
+    learns: bool | None = None
 
 
 @dataclass
@@ -67,21 +73,25 @@ class SetupResult:
 
     Attributes:
         identity: This machine's peer.
+        fingerprint: The fingerprint of its key, or None if the first sync failed.
         agents: The connected programs.
         has_sandbox: Whether the sandbox passed its test.
         has_service: Whether the service has completed a tick, or stands by for `peer run`.
         cron: The schedule of the watchdog, or None if it does not work.
         has_own_machines: Whether the peer is one of several machines of its owner.
+        pending: Set while the admitter of its invitation has not decided.
         failures: The steps that were attempted and failed.
         todo: The problems that are left for the user.
     """
 
     identity: Identity
+    fingerprint: str | None = None
     agents: list[Connector] = field(default_factory=list)
     has_sandbox: bool = False
     has_service: bool = False
     cron: str | None = None
     has_own_machines: bool = False
+    pending: PendingJoin | None = None
     failures: list[Finding] = field(default_factory=list)
     todo: list[Finding] = field(default_factory=list)
 
@@ -111,7 +121,7 @@ def plan_setup(home: str, network: NetworkChoice) -> SetupPlan:
     scheduler = None
     if identity := network.identity:
         folder = get_identity_dir(home, "peers", identity.address, identity.network)
-        scheduler = install.find_installed_scheduler(folder, identity)
+        scheduler = find_installed_scheduler(folder, identity)
     settings = load_settings(folder, os.environ)
     has_engine = settings.engines or settings.acp
     if not has_engine and not any(find_program(agent.name) for agent in agents):
@@ -135,6 +145,15 @@ def plan_setup(home: str, network: NetworkChoice) -> SetupPlan:
     return SetupPlan(network, agents, scheduler, changes, missing)
 
 
+def needs_learning_consent(home: str, plan: SetupPlan) -> bool:
+    """Return whether there are agents to learn from, and the user has not decided on that yet."""
+    folder = None
+    if identity := plan.network.identity:
+        folder = get_identity_dir(home, "peers", identity.address, identity.network)
+    origins = {setting.name: setting.origin for setting in resolve_settings(folder, os.environ)}
+    return bool(plan.agents) and origins["memory.learn"] == "default"
+
+
 def apply_setup(home: str, plan: SetupPlan, identity: Identity) -> SetupResult:
     """Apply a plan to the peer `identity`, which has entered its network in the home `home`."""
     result = SetupResult(identity)
@@ -142,6 +161,9 @@ def apply_setup(home: str, plan: SetupPlan, identity: Identity) -> SetupResult:
     if plan.network.replaces_local:
         set_aside_local_network(home)
     locator = Locator(home=home, network=identity.share, name=identity.name, environment={})
+    if plan.learns is not None:
+        with result.attempt("learning", "the setting memory.learn is not saved"):
+            save_setting(folder, "memory.learn", "yes" if plan.learns else "no")
     for agent in plan.agents:
         with result.attempt(f"connect {agent.name}", f"{agent.title} is not connected"):
             connect_agent(locator, agent, dry_run=False)
@@ -156,9 +178,13 @@ def apply_setup(home: str, plan: SetupPlan, identity: Identity) -> SetupResult:
         closing(RuntimeApi(folder, identity, exit_on_hang=True)) as peer,
     ):
         record_user_environment(peer.local)
+        record_memory_directories(peer.local)
         if action := peer.tick().required_action:
             result.failures.append(finding_critical("sync", action, ""))
+        else:
+            result.pending = check_join(peer.local)
         result.identity = peer.local.identity  # The tick may have followed a move.
+        result.fingerprint = peer.local.fingerprint
         result.has_own_machines = bool(list_own_machines(peer.local))
     with result.attempt("service", "the service is not installed"):
         _install_service(home, folder, plan.scheduler, result)

@@ -43,8 +43,10 @@ from peer.scheduling.host import Host
 from peer.scheduling.install import is_other_home_scheduled, list_installed_jobs, remove_schedule
 from peer.stewards.steward_keys import delete_keychain_entries, list_keychain_entries
 from peer.storage import paths
-from peer.tasks.merging.unmerged import list_unmerged_tasks, list_user_queues
+from peer.tasks.lifecycle.merge_records import list_user_queues
+from peer.tasks.merging.unmerged import list_unmerged_tasks
 from peer.tasks.workspace.check_slots import clean_up_checks
+from peer.views.forge import list_departure_warnings
 from peer.worker.open_attempts import clean_up_attempts
 from soma_protocol.errors import HomeError, HumanNeededError, SomaError
 
@@ -120,6 +122,15 @@ def apply_uninstall(home: str, steps: list[UninstallStep]) -> tuple[list[str], l
         if not (todo or errors) and _is_in_use(home):
             todo.append("stop `peer run` and `peer web`, and close your agents' sessions")
     return errors, todo
+
+
+def list_forge_warnings(home: str) -> Iterator[str]:
+    """Yield a warning for each watched repository and open pull request of a home's peers."""
+    for folder, identity in paths.list_identities(home, "peers", errors=[]):
+        with suppress(SomaError):  # A damaged home must not prevent its removal.
+            peer = open_peer(folder, identity, defer_key=True)
+            with closing(peer.home):
+                yield from list_departure_warnings(peer)
 
 
 def list_purge_warnings(home: str) -> Iterator[str]:

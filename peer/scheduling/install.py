@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, nullcontext
 from typing import Any, NamedTuple
 
-from peer.core import lock
 from peer.core.config import settings, settings_editor
 from peer.core.lock import wait_for_lock
 from peer.core.validation import parse_duration_ms
@@ -30,8 +29,8 @@ from peer.scheduling.plan import (
     SchedulePlan,
     Scheduler,
     SchedulerError,
-    build_unit_name,
 )
+from peer.scheduling.select import find_installed_scheduler
 from peer.storage import open_home_in
 from peer.storage.paths import Identity, is_same_path, make_private_file
 from soma_protocol.errors import UsageError
@@ -391,24 +390,6 @@ def _lock_schedule(folder: str, dry_run: bool) -> AbstractContextManager[None]:
     return (
         nullcontext() if dry_run else wait_for_lock(folder_of_peers, "schedule.lock", lambda: None)
     )
-
-
-def find_tick_runner(folder: str, identity: Identity) -> str | None:
-    """Return "run" if the peer's daemon is running, else its scheduler's name, else None."""
-    return (
-        "run"
-        if lock.is_held(folder, lock.DAEMON_LOCK)
-        else find_installed_scheduler(folder, identity)
-    )
-
-
-def find_installed_scheduler(folder: str, identity: Identity) -> str | None:
-    """Return the name of the scheduler that has a job for this peer, or None."""
-    candidates = select.list_platform_schedulers(Host(os.environ), folder)
-    installations = select.find_installations(
-        candidates, build_unit_name(identity.address, identity.network)
-    )
-    return installations[0][0].name if installations else None
 
 
 def find_installed_cron(folder: str, identity: Identity) -> str | None:

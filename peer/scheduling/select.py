@@ -12,16 +12,22 @@ import sys
 from collections.abc import Sequence
 from dataclasses import replace
 
+from peer.core import lock
 from peer.core.config.settings import ScheduleSettings
 from peer.core.version import PEER_COMMAND
 from peer.scheduling import log
 from peer.scheduling.crontab import Crontab
 from peer.scheduling.host import Host
-from peer.scheduling.launchd import Launchd
-from peer.scheduling.plan import Installation, InstallStep, SchedulePlan, Scheduler, SchedulerError
+from peer.scheduling.plan import (
+    Installation,
+    InstallStep,
+    SchedulePlan,
+    Scheduler,
+    SchedulerError,
+    build_unit_name,
+)
 from peer.scheduling.service import SERVICE_OPTION
 from peer.scheduling.systemd import Systemd
-from peer.scheduling.windows import TaskScheduler
 from peer.storage.paths import Identity
 from soma_protocol.errors import UsageError
 
@@ -36,12 +42,16 @@ def get_scheduler(name: str, host: Host, folder: str) -> Scheduler:
         host: The account in which the scheduler's tools run.
         folder: The identity's directory, in which the Windows task file is stored.
     """
-    schedulers: dict[str, Scheduler] = {
-        "systemd": Systemd(host),
-        "cron": Crontab(host),
-        "launchd": Launchd(host),
-        "windows": TaskScheduler(host, folder),
-    }
+    # These two import XML libraries, which would slow down `peer status` on other systems.
+    if name == "launchd":
+        from peer.scheduling.launchd import Launchd
+
+        return Launchd(host)
+    if name == "windows":
+        from peer.scheduling.windows import TaskScheduler
+
+        return TaskScheduler(host, folder)
+    schedulers: dict[str, Scheduler] = {"systemd": Systemd(host), "cron": Crontab(host)}
     return schedulers[name]
 
 
@@ -174,3 +184,21 @@ def build_plan(
 def override_cron(schedule: ScheduleSettings, cron: str | None) -> ScheduleSettings:
     """Return the schedule settings with another cron expression, unless `cron` is None."""
     return schedule if cron is None else replace(schedule, cron=cron)
+
+
+def find_tick_runner(folder: str, identity: Identity) -> str | None:
+    """Return "run" if the peer's daemon is running, else its scheduler's name, else None."""
+    return (
+        "run"
+        if lock.is_held(folder, lock.DAEMON_LOCK)
+        else find_installed_scheduler(folder, identity)
+    )
+
+
+def find_installed_scheduler(folder: str, identity: Identity) -> str | None:
+    """Return the name of the scheduler that has a job for this peer, or None."""
+    candidates = list_platform_schedulers(Host(os.environ), folder)
+    installations = find_installations(
+        candidates, build_unit_name(identity.address, identity.network)
+    )
+    return installations[0][0].name if installations else None

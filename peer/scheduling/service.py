@@ -178,14 +178,14 @@ def revive_service(folder: str) -> None:
         ) from error
 
 
-def wait_for_service(folder: str) -> ServiceStatus:
-    """Wait up to a minute for the first tick of a peer's service, and return its status."""
+def wait_for_service(folder: str, timeout_ms: int = START_TIMEOUT_MS) -> ServiceStatus:
+    """Wait for the first tick of a peer's service, and return its status."""
 
     def has_reported() -> bool:
         status = read_service_status(folder)
         return bool(status.error) or status.state not in ("stopped", "starting")
 
-    wait_until(has_reported, START_TIMEOUT_MS)
+    wait_until(has_reported, timeout_ms)
     return read_service_status(folder)
 
 

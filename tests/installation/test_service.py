@@ -68,6 +68,7 @@ def test_tick_restarts_a_dead_service_and_only_uninstall_ends_its_tasks(
     wait_until(lambda: not is_process_running(status.pid))
     assert not is_process_running(int(pid_file.read_text()))
     assert not tools.crontab
+    assert "`peer setup`" in peer("doctor").stdout.splitlines()[-1]
     assert peer("setup", "--yes", "--json").json["service"]
     assert len(peer("task", "list", "--json").json) == 1
 
@@ -105,7 +106,7 @@ def test_doctor_finds_and_repairs_the_commands_of_a_removed_installation(
     failed = {check["check"] for check in checks if check["severity"] == "critical"}
     assert failed == {"kay: schedule", "kay: service", "connect claude"}
     peer(*(("setup", "--yes") if has_interpreter else ("doctor", "--fix")))
-    peer("doctor")
+    assert peer("doctor", "--json").json["set_up"]
 
 
 def test_uninstall_finds_the_job_and_the_agents_of_a_lost_home(

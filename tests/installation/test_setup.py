@@ -12,6 +12,7 @@ from unittest.mock import Mock
 import pytest
 
 from peer.cli.commands.setup import format_summary
+from peer.core.config.settings import load_settings
 from peer.health.doctor.findings import finding_warn
 from peer.installation.network import NetworkChoice, enter_network
 from peer.installation.setup import SetupResult
@@ -57,6 +58,30 @@ def test_setup_without_confirmation_or_key_protection_changes_nothing(laptop: Pe
 @pytest.mark.parametrize("command", [SETUP, PURGE])
 def test_agent_cannot_set_up_or_uninstall(laptop: PeerCli, command: tuple[str, ...]) -> None:
     laptop(*command, env={"PEER_AGENT": "kay"}, code=6)
+
+
+@pytest.mark.parametrize(
+    ("options", "answers", "expected"),
+    [
+        (["--yes"], [], "yes"),
+        (["--yes", "--no-learning"], [], "no"),
+        ([], [True, True], "yes"),
+        ([], [True, False], "no"),
+    ],
+)
+def test_decision_on_learning_is_made_once(
+    laptop: PeerCli, options: list[str], answers: list[bool], expected: str
+) -> None:
+    """LEARN-1."""
+    (laptop.base / ".codex").mkdir()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("click.confirm", Mock(side_effect=answers))
+        for module in ("confirmation", "commands.setup"):
+            patch.setattr(f"peer.cli.{module}.is_terminal", Mock(return_value=True))
+        laptop("setup", "--no-passphrase", *options)
+    laptop(*SETUP)
+    [folder] = laptop.home.glob("peers/*")
+    assert load_settings(str(folder), {}).memory.learn == expected
 
 
 def test_missing_prerequisites_are_not_reported_as_working(laptop: PeerCli) -> None:
@@ -135,10 +160,30 @@ def test_printed_command_can_be_repeated_after_its_code_is_invalid(
 ) -> None:
     laptop(*invitation, code=2)
     server("setup", str(server.base / "unmounted"), *invitation[2:], code=5)
+    for _ in range(2):
+        assert server(*invitation).json["waiting_for"] == "kay"
+    laptop("tick")
+    for _ in range(2):
+        result = server(*invitation).json
+        assert (result["peer"], result["waiting_for"]) == ("server", None)
+
+
+@pytest.mark.parametrize("name", ["server", "other"])
+def test_setup_asks_for_a_new_code_after_the_first_was_cancelled(
+    laptop: PeerCli, server: PeerCli, invitation: list[str], name: str
+) -> None:
+    """JOIN-7."""
     server(*invitation)
-    laptop("member", "admit", "server", "--rekey")
-    server("tick")
-    assert server(*invitation).json["peer"] == "server"
+    laptop("invite", "--cancel", "server")
+    server(*invitation, code=6)
+    code = laptop("invite", name, "--json").json["code"]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("peer.cli.invitation_code.is_terminal", Mock(return_value=True))
+        patch.setattr("click.termui.hidden_prompt_func", Mock(return_value=code))
+        server(*invitation[:2], "--yes")
+    laptop("tick")
+    status = server("status", "--json").json
+    assert (status["peer"], status["admitted"]) == (name, True)
 
 
 def test_invitation_sets_a_local_network_aside(server: PeerCli, invitation: list[str]) -> None:
@@ -190,3 +235,21 @@ def test_purge_does_not_follow_a_link_to_another_home(laptop: PeerCli, tmp_path:
     laptop(*PURGE)
     assert files
     assert set(other.rglob("key")) == files
+
+
+def test_setup_shows_the_key_that_the_inviter_is_asked_to_compare(
+    laptop: PeerCli, server: PeerCli, invitation: list[str]
+) -> None:
+    fingerprint = server(*invitation).json["fingerprint"]
+    laptop("tick")
+    items = laptop("status", "--json").json["action_items"]
+    assert any(fingerprint in item["text"] for item in items)
+
+
+@pytest.mark.parametrize("is_refused", [False, True])
+def test_summary_has_the_key_but_claims_no_membership_after_a_refusal(is_refused: bool) -> None:
+    identity = Identity(name="scout", cluster="lab", network="", share="/net", key="")
+    failures = [finding_warn("sync", "refused", "")] if is_refused else []
+    lines = format_summary("/home", SetupResult(identity, fingerprint="abc", failures=failures))
+    labels = [line.split()[0] for line in lines]
+    assert labels == (["key", "failed", "next"] if is_refused else ["network", "key", "next"])

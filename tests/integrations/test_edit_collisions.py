@@ -18,7 +18,8 @@ from peer.core.local_peer import LocalPeer, open_peer
 from peer.sessions.registry import SessionLock, register_session
 from peer.storage import state_keys
 from peer.storage.paths import select_identity
-from peer.tick.presence import fetch_presence, publish_presence
+from peer.tick.presence import publish_presence
+from peer.tick.receiving import fetch_presence
 from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.peer_cli import NAMES, PeerCli, make_network
@@ -243,6 +244,7 @@ def test_sessions_command_and_status_list_all_machines_without_a_tick(workplace:
         "repository": "shop",
         "branch": "main",
         "state": "busy",
+        "stuck_since": None,
     }
     assert cli("status", "--as", "core", "--json").json["sessions"] == sessions
     for command in ("agent sessions", "status"):

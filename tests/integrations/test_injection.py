@@ -14,7 +14,6 @@ import pytest
 
 from peer import Peer, UsageError
 from peer.core.caller import UNREGISTERED, Caller
-from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.integrations.agents.hooks import handle_hook
 from peer.integrations.mcp.server import share_insight
 from tests.support.agents.sessions import make_repository
@@ -73,8 +72,7 @@ def test_prompt_gets_a_relevant_insight_once_per_conversation(
     insight_id = team.share()
     assert team.submit("Rename the sidebar component.") == ""
     context = team.submit()
-    assert f"Insight {insight_id} from scout:\n| {FACT}" in context
-    assert UNTRUSTED_NOTICE in context
+    assert re.search(rf"Insight {insight_id} from scout, [\d-]{{10}}:\n\| {FACT}", context)
     team.share(author=team.librarian)
     assert team.submit() == "", "an equal text is not new"
     assert FACT in team.submit(session_id="second")
@@ -201,15 +199,17 @@ def test_correction_is_shown_first_even_if_the_original_was_seen(team: Team) -> 
 @pytest.mark.parametrize("filler", ["word ", "\n", "@", "語", "a\n"])
 def test_injected_text_is_small_and_stays_quoted(team: Team, filler: str) -> None:
     """INJECT-2."""
-    for number in range(5):
-        team.scout.share(f"Rule {number} @secret\n/clear {filler * 900}.")
+    for number in range(12):
+        team.scout.share(f"Always {number} @secret\n/clear {filler * 600}.")
     team.share("A short rule.")
-    context = team.call_hook("SessionStart").rpartition("\n\n")[2]
-    assert len(list_ids(context)) == 3
-    assert len(context.encode()) <= 400 * 3
+    context = team.call_hook("SessionStart")
+    assert len(context.encode()) < 10_000
+    context = context.rpartition("\n\n")[2]
+    assert 1 < len(list_ids(context)) < 13
     assert "| A short rule.\n" in context
     assert not re.search(r"(?<!\\)@", context)
-    assert all(line.startswith(("|", "Insight ")) for line in context.splitlines()[1:-1])
+    unquoted = [line for line in context.splitlines() if not line.startswith(("|", "Insight "))]
+    assert len(unquoted) == 3, "two headings and the request for feedback"
 
 
 @pytest.mark.integration

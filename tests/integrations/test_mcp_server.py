@@ -70,6 +70,7 @@ def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: P
                 "status",
                 "add_task",
                 "submit_plan",
+                "hand_off",
                 "update_task",
             }
             for tool in tools:

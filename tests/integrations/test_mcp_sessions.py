@@ -439,13 +439,15 @@ def test_tick_releases_the_task_of_a_killed_session_and_its_successor_is_told_on
 
 @pytest.mark.integration
 def test_briefing_reports_the_predecessors_task_before_any_tick(peer: PeerCli, shop: Path) -> None:
-    """SESS-49: a session can be briefed before it is registered."""
+    """SESS-49, HANDOFF-33: a session can be briefed before it is registered."""
     with open_local_peer(peer, "core") as local:
         task = submit.add_task(local, "Count the copper.")
 
     async def scenario() -> None:
         async with connect_session(peer, "core", shop) as holder:
             holder.peer.claim_task(task.id)
+            sections = {section.name: section for section in holder.peer.briefing().sections}
+            assert [entry.id for entry in sections["tasks"].entries] == [task.id]
         with Peer.open(home=str(peer.home), name="core") as unregistered:
             unregistered.caller = Caller(UNREGISTERED)
             assert task.id[:8] in unregistered.briefing().as_text()

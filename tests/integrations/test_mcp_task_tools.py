@@ -14,6 +14,7 @@ from peer.sessions.inbox import record_submitted_task
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import transitions
+from peer.tasks.lifecycle.states import OPEN_STATES
 from peer.tasks.submission import submit
 from peer.worker.attempt import format_attempt_id
 from soma_protocol import wire
@@ -158,7 +159,7 @@ def test_mcp_tools_of_an_ended_task_attempt_fail_and_change_nothing(
     assert reload_task(peer, "core", task).result is None
     with open_local_peer(peer, "core") as core:
         assert homes.list_written(core) == []
-        assert len(homes.list_tasks(core, *transitions.OPEN_STATES)) == 1
+        assert len(homes.list_tasks(core, *OPEN_STATES)) == 1
 
 
 @pytest.mark.integration

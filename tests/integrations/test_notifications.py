@@ -164,14 +164,15 @@ def test_service_that_never_answers_is_abandoned(monkeypatch: pytest.MonkeyPatch
     assert all(errors.values())
 
 
-def test_untrusted_text_has_no_mentions_markup_or_encrypted_content(service: Service) -> None:
+def test_untrusted_text_has_no_mentions_markup_or_credentials(service: Service) -> None:
     """NOTIFY-4."""
     network = make_governed_network()
     kay = network.peers["kay"]
     set_targets(kay, service.url)
     hostile = "@everyone <@1> <!here> [a](https://b.c) *d* __e__ ||f|| `g` &lt; #h my_file"
     network.send("core", "kay", Question(text=hostile))
-    network.send("core", "kay", Question(text=SECRET), encrypt=True)
+    token = "ghp_" + "aB3d" * 9
+    network.send("core", "kay", Question(text=token), encrypt=True)
     sync_notifications(kay)
     network.run_rounds(hours=0.01)
     assert is_scan_due(kay)
@@ -180,7 +181,7 @@ def test_untrusted_text_has_no_mentions_markup_or_encrypted_content(service: Ser
     assert len(service.texts) == 3
     output = "\n".join(service.texts)
     assert output.count("my_file") == 2
-    assert not re.search(rf"[@<>\[\]*`#]|__|\|\||://|&lt;|{SECRET}", output)
+    assert not re.search(rf"[@<>\[\]*`#]|__|\|\||://|&lt;|{token[4:]}", output)
 
 
 def test_tick_starts_a_worker_only_if_something_changed(
@@ -235,7 +236,7 @@ def test_commands_report_failures_without_showing_the_urls(
 
 def test_urls_in_the_environment_never_reach_a_task() -> None:
     """NOTIFY-3."""
-    environment = {"PEER_NOTIFY_URLS": SECRET}
+    environment = {"PEER_NOTIFY_URLS": SECRET, "PEER_REPORT_URL": SECRET}
     assert not allowed_environment(environment, ["PEER_*"])
     assert not settings.strip_privileged_variables(environment)
 

@@ -113,6 +113,7 @@ def test_plugin_adds_its_settings_and_lets_the_users_settings_win(cli: PeerCli) 
     assert list(config["permission"].items()) == [
         ("peer_add_task", "ask"),
         ("peer_submit_plan", "ask"),
+        ("peer_hand_off", "ask"),
         ("peer_update_task", "ask"),
         ("peer_propose", "ask"),
         ("peer_vote", "ask"),

@@ -82,13 +82,13 @@ def test_telegram_group_and_forwarded_messages_are_ignored(chat: Chat) -> None:
     assert homes.count_tasks(chat.kay) == {}
 
 
-def test_inbox_messages_are_forwarded_to_telegram_without_encrypted_content(chat: Chat) -> None:
+def test_inbox_messages_are_forwarded_to_telegram_without_credentials(chat: Chat) -> None:
     for number in range(25):
         chat.network.send("core", "kay", f"number {number}")
-    chat.network.send("core", "kay", "copper", encrypt=True)
+    chat.network.send("core", "kay", "ghp_" + "aB3d" * 9, encrypt=True)
     output = chat() + chat()
     assert output.count("\n| number") == 25
-    assert "copper" not in output
+    assert "aB3d" not in output
 
 
 def test_reply_is_sent_once_and_problem_raised_when_telegram_fails(chat: Chat) -> None:

@@ -37,6 +37,7 @@ class FakeProgram(Waker):
         super().__init__("")
         self.is_open = True
         self.is_busy: bool | None = None
+        self.waiting_since_ms = 0
         self.mechanisms = ["first", "second"]
         self.refusing: set[str] = set()
         self.wakes: list[str] = []
@@ -45,7 +46,11 @@ class FakeProgram(Waker):
         return ProgramState(session_id="id", is_unattended=False) if self.is_open else None
 
     def inspect(self) -> ProgramState | None:
-        return ProgramState(is_busy=self.is_busy) if self.is_open else None
+        return (
+            ProgramState(is_busy=self.is_busy, waiting_since_ms=self.waiting_since_ms)
+            if self.is_open
+            else None
+        )
 
     def list_mechanisms(self) -> Sequence[WakeMechanism]:
         if not self.mechanisms:
@@ -231,3 +236,15 @@ def test_watcher_keeps_running_after_an_unexpected_error_in_a_waker(
         wait_until(lambda: len(calls) > 1)
     finally:
         thread.stop()
+
+
+def test_each_dialog_has_its_own_start_and_silence_is_not_stuck(session: WatchedSession) -> None:
+    """HANDOFF-30."""
+    session.begin_turn()
+    for _ in range(2):
+        session.program.waiting_since_ms = opened_ms = session.peer.clock.wall_ms()
+        session.step(5_000)
+        assert (session.row.stuck, session.row.stuck_at) == ("waiting", opened_ms)
+    session.program.waiting_since_ms = 0
+    session.step(3_600_000)
+    assert (session.row.stuck, session.row.alert_at) == ("", None)

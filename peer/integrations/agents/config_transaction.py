@@ -174,7 +174,7 @@ class Transaction:
         snapshot = deepcopy((self._state, self._texts, self._obsolete_directories))
         try:
             yield
-        except BaseException:
+        except BaseException:  # Ctrl-C must undo the block too.
             self._journal.roll_back(step_count)
             self._state, self._texts, self._obsolete_directories = snapshot
             raise

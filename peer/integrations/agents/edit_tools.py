@@ -36,7 +36,7 @@ def list_edited_files(
     base = directory if isinstance(directory, str) else ""
     paths = [os.path.join(base, path) for path in _list_paths(str(tool), arguments) if path]
     # Unprintable characters include NUL and lone surrogates, which cannot be stored.
-    files = [_locate_file(path) for path in paths[:MAX_EDITED_FILES] if path.isprintable()]
+    files = [locate_file(path) for path in paths[:MAX_EDITED_FILES] if path.isprintable()]
     return [file for file in files if file is not None and "".join(file).isprintable()]
 
 
@@ -67,7 +67,7 @@ def list_patched_paths(tool: str, arguments: Mapping[str, object]) -> list[str]:
     ]
 
 
-def _locate_file(path: str) -> tuple[str, str] | None:
+def locate_file(path: str) -> tuple[str, str] | None:
     """Return the innermost working tree of a file that may not exist yet, and its path there."""
     path = root = os.path.realpath(path)
     while (parent := os.path.dirname(root)) != root:

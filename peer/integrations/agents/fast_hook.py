@@ -2,8 +2,8 @@
 
 It runs thousands of times a day, so it imports little more than SQLite, which also parses its JSON
 input. It records a session's edits, but never blocks or warns an agent. In any doubtful case, such
-as a possible edit collision or a document that a local steward has signed since the last tick, the
-full `peer hook` command decides.
+as a possible edit collision, an insight about the call, or a document that a local steward has
+signed since the last tick, the full `peer hook` command decides.
 """
 
 from __future__ import annotations
@@ -16,11 +16,13 @@ import sys
 from peer.integrations.agents.edit_tools import EDIT_EVENTS, list_edited_files
 from peer.integrations.agents.home_guard import touches_home
 from peer.platform.terminal import is_terminal
-from peer.sessions import BEFORE_TOOL_EVENTS, EDIT_WINDOW_MS, LOCK_PREFIX
+from peer.sessions import AFTER_TOOL_EVENTS, BEFORE_TOOL_EVENTS, EDIT_WINDOW_MS, LOCK_PREFIX
 
 TYPE_CHECKING = False  # Importing `typing` takes as long as importing SQLite.
 if TYPE_CHECKING:
     from collections.abc import Sequence
+
+    from peer.integrations.agents.tool_calls import ToolOutcome
 
 PROMPT_EVENTS = ("UserPromptSubmit", "BeforeAgent")
 _NOW_MS = "(CAST(strftime('%s', 'now') AS INTEGER) * 1000)"
@@ -42,7 +44,7 @@ FROM (SELECT {_NOW_MS} AS now,
 # The caller's session, and whether the full hook has nothing to record about it. A subagent, which
 # has an `agent_id`, may run while its session is idle.
 _SESSION_QUERY = f"""
-SELECT id, (state = 'busy' OR ?) AND abs({_NOW_MS} - active_at) < 60000
+SELECT id, (state = 'busy' OR ?) AND abs({_NOW_MS} - active_at) < 60000 AND stuck <> 'limited'
 FROM agent_session WHERE ended_at IS NULL AND handle = ? AND handle <> ''
 """
 _UNIDENTIFIED_SESSION_QUERY = "SELECT 1 FROM agent_session WHERE ended_at IS NULL AND handle = ''"
@@ -64,6 +66,21 @@ SELECT 1 FROM (
 ) WHERE edited_at >= {_NOW_MS} - {EDIT_WINDOW_MS}
     AND (?2 = '' OR repository = ?2 COLLATE NOCASE OR (root_commit = ?3 AND ?3 <> ''))
 """
+# This only skips the handoffs that have ended. For the rest, `Task.is_handed_off` decides.
+_HANDOFF_QUERY = """
+SELECT 1 FROM task WHERE submitter = '' AND json_extract(origin, '$.is_handoff')
+    AND json_extract(options, '$.repo') = ? AND json_extract(code, '$.merged') IS NOT 1
+    AND (state NOT IN ('cancelled', 'failed')
+        OR reason_code = 'taking_back' AND json_extract(origin, '$.taken_back') IS NULL)
+"""
+_LEARNING_QUERY = f"SELECT {_NOW_MS} FROM key_value WHERE name = 'is_learning' AND value"
+_FAILURE_QUERY = """
+SELECT group_concat(commands) FROM lesson_cue WHERE conversation = ? AND state = 'failed'
+"""
+_TRIGGER_INDEX_QUERY = """
+SELECT EXISTS (SELECT 1 FROM node_trigger), EXISTS (SELECT 1 FROM node WHERE kind = 'insight'
+    AND row_id > coalesce((SELECT value FROM key_value WHERE name = 'triggers_indexed_row'), 0))
+"""
 
 
 def can_skip_hook(argv: Sequence[str]) -> bool:
@@ -75,7 +92,7 @@ def can_skip_hook(argv: Sequence[str]) -> bool:
         argv: The arguments. Only `hook EVENT --home DIR --as ADDRESS`, as written by `peer
             connect`, can take the fast path.
     """
-    if len(argv) != 6 or argv[1] not in (*BEFORE_TOOL_EVENTS, *EDIT_EVENTS):
+    if len(argv) != 6 or argv[1] not in (*BEFORE_TOOL_EVENTS, *AFTER_TOOL_EVENTS):
         return False
     if (argv[2], argv[4]) != ("--home", "--as"):
         return False
@@ -83,17 +100,77 @@ def can_skip_hook(argv: Sequence[str]) -> bool:
         folder = _find_peer_folder(argv[3], argv[5])
         database = _open_database(folder)
         try:
-            if not _is_cleared(database, argv[3], folder):
-                return False
-            fields = _parse_object(database, read_input())
-            arguments = _parse_object(database, fields.get("tool_input"))
-            if touches_home(argv[3], fields.get("tool_name"), arguments, fields.get("cwd")):
-                return False
-            return "PEER_TASK" in os.environ or _handle_call(database, folder, argv[1], fields)
+            return _can_skip_call(database, argv[3], folder, argv[1])
         finally:
             database.close()
     except (OSError, ValueError, sqlite3.Error):
         return False
+
+
+def _can_skip_call(database: sqlite3.Connection, home: str, folder: str, event: str) -> bool:
+    fields = _parse_object(database, read_input())
+    arguments = _parse_object(database, fields.get("tool_input"))
+    if event in BEFORE_TOOL_EVENTS and (
+        not _is_cleared(database, home, folder)
+        or touches_home(home, fields.get("tool_name"), arguments, fields.get("cwd"))
+    ):
+        return False
+    if "PEER_TASK" in os.environ:  # The worker shows insights to a task's agent.
+        return True
+    error = ""
+    if event in AFTER_TOOL_EVENTS:
+        from peer.integrations.agents.tool_calls import read_outcome
+
+        outcome = read_outcome(event, fields, arguments, fields.get("tool_response"))
+        error = outcome.error
+        if not _record_outcome(database, fields, outcome):
+            return False
+    if _may_trigger(database, event, fields, arguments, error):
+        return False
+    is_recorded = event in (*BEFORE_TOOL_EVENTS, *EDIT_EVENTS)
+    return not is_recorded or _handle_call(database, folder, event, fields)
+
+
+def _record_outcome(
+    database: sqlite3.Connection, fields: dict[str, object], outcome: ToolOutcome
+) -> bool:
+    """Record a failed command for a later lesson, and return False if a command is a repair."""
+    if not outcome.command or not (now := database.execute(_LEARNING_QUERY).fetchone()):
+        return True
+    from peer.knowledge.learning.failures import identify_conversation, is_retry, record_failure
+
+    def write(sql: str, *values: object) -> None:
+        database.execute(sql, values)
+
+    conversation = identify_conversation(fields)
+    if outcome.seems_failed:
+        database.execute("PRAGMA synchronous = NORMAL")
+        record_failure(write, conversation, outcome.command, outcome.output, now[0])
+        return True
+    [fingerprints] = database.execute(_FAILURE_QUERY, (conversation,)).fetchone()
+    return not (fingerprints and is_retry(outcome.command, fingerprints))
+
+
+def _may_trigger(
+    database: sqlite3.Connection,
+    event: str,
+    fields: dict[str, object],
+    arguments: dict[str, object],
+    error: str,
+) -> bool:
+    """Return whether an insight may have to be shown for a tool call's paths or error."""
+    has_triggers, is_outdated = database.execute(_TRIGGER_INDEX_QUERY).fetchone()
+    if not has_triggers and not is_outdated:
+        return False
+    from peer.integrations.agents.tool_triggers import list_new_matches, split_by_working_tree
+
+    def read(sql: str, *values: object) -> list[object]:
+        return database.execute(sql, values).fetchall()
+
+    return any(
+        is_outdated or list_new_matches(read, fields, *tree)
+        for tree in split_by_working_tree(event, fields, arguments, error)
+    )
 
 
 def _find_peer_folder(home: str, address: str) -> str:
@@ -159,8 +236,12 @@ def read_input() -> str:
 
 
 def _parse_object(database: sqlite3.Connection, text: object) -> dict[str, object]:
-    """Parse one level of a JSON object. Nested objects remain JSON text."""
-    return dict(database.execute("SELECT key, value FROM json_each(?)", (text or "{}",)))
+    """Parse one level of a JSON object. Nested objects remain text, except a tool's response."""
+    rows = database.execute("SELECT key, value, type FROM json_each(?)", (text or "{}",)).fetchall()
+    return {
+        key: _parse_object(database, value) if (key, kind) == ("tool_response", "object") else value
+        for key, value, kind in rows
+    }
 
 
 def _handle_call(
@@ -178,6 +259,8 @@ def _handle_call(
     files = list_edited_files(fields.get("tool_name"), arguments, fields.get("cwd"))
     if not files:
         return True
+    if any(database.execute(_HANDOFF_QUERY, (root,)).fetchone() for root, _ in files):
+        return False
     if session_id:
         edits = _record_edits(database, session_id, files)
         return edits is not None and not _may_collide(database, folder, session_id, edits)

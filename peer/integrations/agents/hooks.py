@@ -1,10 +1,12 @@
 """Answer the hook calls of connected agent programs.
 
-- At the start of a session, the agent receives a briefing and the best-supported insights.
+- At the start of a session, the agent receives a briefing and the team's standing rules.
 - At a user's prompt, the agent receives relevant insights, and is reminded of unread mail.
 - Before a tool call, the call is denied if the peer is halted. A hook never grants a permission.
+- With a tool call, the agent receives the insights about its files or its error.
 - With an edit, the agent is warned if another session has just edited the same file.
 - At the end of a turn, new mail extends the turn if `peer.sessions.waking` allows it.
+  So does the request for a lesson, after a correction or a repaired failure.
 
 Reminders and extensions are fixed notices; the agent reads the mail with its tools. The hooks also
 tell the session's watcher whether a turn is running, and whether its wake-up began one. They work
@@ -28,11 +30,15 @@ from peer.core.version import PEER_COMMAND
 from peer.integrations.agents.current_session import find_session_by_handle, find_session_by_process
 from peer.integrations.agents.edit_tools import EDIT_EVENTS, list_edited_files
 from peer.integrations.agents.home_guard import DENIAL, touches_home
+from peer.integrations.agents.tool_calls import read_outcome
+from peer.integrations.agents.tool_triggers import build_match_cache_key
+from peer.knowledge.learning import REQUEST_PREFIX
 from peer.platform.process_trees import (
     start_background_process,
 )
 from peer.platform.processes import find_host_pid
-from peer.sessions import registry, waking
+from peer.sessions import BEFORE_TOOL_EVENTS, registry, waking
+from peer.sessions.handoffs import check_handoffs, describe_handoff
 from peer.sessions.inbox import mark_shown_as_read
 from peer.sessions.instructions import SESSION_INSTRUCTIONS
 from peer.sessions.withheld import take_user_notice
@@ -44,10 +50,13 @@ from soma_protocol.records import record, replace
 
 if TYPE_CHECKING:
     from peer.api.inbox import InboxApi
+    from peer.integrations.agents.session_lessons import SessionLessons
 
 SYNC_INTERVAL_MS = 60_000
 _LOCK_WAIT_MS = 1_000
 _PROCESSING_MS = 2_000
+# These show that the model answers again. A prompt alone may run into the same usage limit.
+_MODEL_EVENTS = (*BEFORE_TOOL_EVENTS, "Stop", "AfterAgent")
 _KNOWLEDGE_KINDS = ("insight", "endorsement", "dispute", "retraction")
 _UNATTENDED_REFUSAL = (
     "peer: this session was not woken, because it now bypasses permission prompts; its messages "
@@ -105,6 +114,8 @@ def handle_hook(peer: InboxApi, event: str, payload: HookPayload) -> HookRespons
     waker = select_hook_waker(event, payload, peer.folder)
     call = HookCall(peer, event, payload, waker, _find_session(peer, waker, payload))
     peer.caller = Caller(session_id=call.session_id, program=waker.name)
+    if event not in BEFORE_TOOL_EVENTS:
+        _record_learning_consent(peer)
     return EVENTS[event](call)
 
 
@@ -152,9 +163,42 @@ def _record_state(call: HookCall, state: SessionState | None) -> None:
     lifecycle = f"{state or 'warm'} {minute_ms}"
     with _best_effort(peer, "record the session's state"):
         registry.record_activity(peer.local, call.session_id, **changes)
+        if call.session is None:
+            _clear_ended_sessions(call)
+        elif (
+            call.session.stuck == "limited" and call.event in _MODEL_EVENTS and not call.is_subagent
+        ):
+            registry.record_stuck(peer.local, call.session_id, "")
         if peer.home.state.get(state_keys.AGENT_LIFECYCLE) != lifecycle:
             with peer.home.transaction(durable=False):
                 peer.home.state.put(state_keys.AGENT_LIFECYCLE, lifecycle)
+
+
+def _clear_ended_sessions(call: HookCall) -> None:
+    """Record that the caller's conversation has not died, although its MCP server has ended."""
+    home = call.peer.home
+    for session in (*registry.list_unrecorded_deaths(home), *home.agent_sessions.list_stuck()):
+        has_ended = session.stuck == "dead" or session.ended_at is not None
+        if has_ended and session.handle == call.payload.get("session_id"):
+            registry.record_exit(call.peer.local, session.id)
+
+
+def _record_learning_consent(peer: InboxApi) -> None:
+    """Tell the fast hook whether to record failed commands."""
+    is_learning = int(peer.local.settings.memory.learn != "no")
+    with _best_effort(peer, "record the setting memory.learn"):
+        if peer.home.state.get(state_keys.IS_LEARNING) != is_learning:
+            with peer.home.transaction(durable=False):
+                peer.home.state.put(state_keys.IS_LEARNING, is_learning)
+
+
+def _open_lessons(call: HookCall) -> SessionLessons | None:
+    """Return the lessons of a call's conversation, or None if it is not asked for any."""
+    if call.peer.local.settings.memory.learn == "no" or "PEER_TASK" in os.environ:
+        return None
+    from peer.integrations.agents.session_lessons import SessionLessons
+
+    return SessionLessons(call.peer.local, call.waker, call.payload, call.session)
 
 
 def _handle_session_start(call: HookCall) -> HookResponse:
@@ -170,7 +214,13 @@ def _handle_session_start(call: HookCall) -> HookResponse:
     if call.payload.get("source") != "resume":
         with _best_effort(peer, "reset the shown insights"), peer.home.transaction(durable=False):
             peer.home.shown_insights.forget(call.waker.identify_hook_conversation(call.payload))
-    return HookResponse(_build_context_output(call, text, _take_insights(call, None)))
+    insights = _take_insights(call, is_start=True, other_context=text)
+    return HookResponse(_build_context_output(call, text, insights))
+
+
+def _handle_subagent_start(call: HookCall) -> HookResponse:
+    """Show the standing rules to a subagent, which does not see its parent's context."""
+    return HookResponse(_build_context_output(call, _take_insights(call, is_start=True)) or None)
 
 
 def _take_briefing(call: HookCall) -> str:
@@ -212,47 +262,67 @@ def _handle_prompt(call: HookCall) -> HookResponse:
     """Begin a turn: confirm the wake-up that caused it, or add insights and a reminder."""
     prompt = call.waker.read_hook_prompt(call.payload)
     if call.is_scripted or call.is_subagent:
-        return HookResponse(_build_context_output(call, _take_insights(call, prompt)) or None)
+        return HookResponse(
+            _build_context_output(call, _take_insights(call, prompt=prompt)) or None
+        )
     peer = call.peer.local
     if waking.contains_wake_notice(prompt):
         return _handle_wake_notice(call)
     _record_state(call, "busy")
     briefing = insights = ""
-    if not call.waker.is_automatic_prompt(prompt):
+    # Some programs submit the request for a lesson as if the user had.
+    if not call.waker.is_automatic_prompt(prompt) and REQUEST_PREFIX not in prompt:
+        if lessons := _open_lessons(call):
+            with _best_effort(call.peer, "record a correction"):
+                lessons.record_prompt(prompt)
         waking.record_user_prompt(peer, call.session_id)
         key = _identify_briefing(call) if call.session else ""
         if key and not peer.home.shown_insights.list_digests(key):
             briefing = _take_briefing(call)
-        insights = _take_insights(call, prompt)
+        insights = _take_insights(
+            call, prompt=prompt, is_start=bool(briefing), other_context=briefing
+        )
     notice = waking.build_inbox_notice(peer, call.session_id) or ""
-    output = _build_context_output(call, briefing, notice, insights)
+    # A session may continue by itself after a usage limit, and edit files through the shell.
+    handoff = describe_handoff(peer, call.session.root) if call.session else ""
+    output = _build_context_output(call, handoff, briefing, notice, insights)
     return HookResponse(_add_user_notice(call, output))
 
 
-def _take_insights(call: HookCall, prompt: str | None) -> str:
+def _take_insights(
+    call: HookCall, *, is_start: bool = False, prompt: str = "", other_context: str = ""
+) -> str:
     """Return the insights that a conversation has not seen yet, and record them as shown.
 
     Args:
         call: The hook call.
-        prompt: The user's prompt, or None at the start of a session.
+        is_start: Whether the conversation is new, or has lost its context.
+        prompt: The user's prompt.
+        other_context: The hook's other context, which shares its size limit.
     """
     peer = call.peer.local
     if peer.settings.memory.inject != "yes":
         return ""
     from peer.integrations.agents import session_insights
-    from peer.knowledge.injection import record_shown
+    from peer.knowledge.selection.selector import record_shown, select_insights
 
     text = ""
     with _best_effort(call.peer, "look up or record insights"):
-        conversation = call.waker.identify_hook_conversation(call.payload)
-        if prompt is None and call.waker.discards_hook_context(call.payload):
-            session_insights.postpone_opening(peer, conversation)
+        situation = session_insights.build_hook_situation(
+            peer, call.waker, call.payload, call.session
+        )
+        if call.event == "SessionStart" and call.waker.discards_hook_context(call.payload):
+            session_insights.postpone_opening(peer, situation.conversation)
             return ""
-        scope = session_insights.find_hook_scope(peer, call.payload, call.session)
-        insights = session_insights.select_insights(peer, conversation, scope, prompt)
-        text = session_insights.format_session_insights(peer, insights, scope)
-        if insights and conversation:
-            record_shown(peer, conversation, insights)
+        is_start |= session_insights.take_postponed_opening(peer, situation.conversation)
+        if is_start and not call.is_subagent:
+            with peer.home.transaction(durable=False):
+                peer.home.shown_insights.forget(build_match_cache_key(call.payload))
+        max_bytes = situation.max_bytes - len(other_context.encode(errors="replace"))
+        situation = replace(situation, is_start=is_start, prompt=prompt, max_bytes=max_bytes)
+        selection = select_insights(peer, situation)
+        text = selection.text
+        record_shown(peer, situation, selection)
     return text
 
 
@@ -288,7 +358,7 @@ def _handle_before_tool(call: HookCall) -> HookResponse:
     if denial is None:
         with _best_effort(peer, "start a background sync"):
             _start_background_tick(peer)
-        return _handle_edit(call)
+        return _respond_to_tool(call)
     if call.event == "BeforeTool":
         return HookResponse({"decision": "deny", "reason": denial})
     return HookResponse(
@@ -308,8 +378,42 @@ def _describe_home_denial(call: HookCall) -> str | None:
     return None
 
 
-def _handle_edit(call: HookCall) -> HookResponse:
-    """Record a tool call's edits, and add a warning about collisions to its result (SESS-24)."""
+def _handle_after_tool(call: HookCall) -> HookResponse:
+    """Add the lessons of an error to a tool call's result."""
+    arguments = call.payload.get("tool_input")
+    arguments = arguments if isinstance(arguments, dict) else {}
+    outcome = read_outcome(call.event, call.payload, arguments, call.payload.get("tool_response"))
+    request = ""
+    if lessons := _open_lessons(call):
+        with _best_effort(call.peer, "record the command's outcome"):
+            lessons.record_outcome(outcome)
+            # Extending their turn would replace the final answer, which their caller reads.
+            if call.is_scripted or call.is_subagent:
+                request = lessons.take_request()
+    return _respond_to_tool(call, outcome.error, request)
+
+
+def _respond_to_tool(call: HookCall, error: str = "", request: str = "") -> HookResponse:
+    """Return any warning about collisions, and the insights about a call's files and error."""
+    from peer.integrations.agents.tool_insights import add_tool_insights
+
+    sections = [_check_edits(call), request]
+    if "PEER_TASK" not in os.environ:
+        with _best_effort(call.peer, "look up or record insights"):
+            add_tool_insights(
+                call.peer.local,
+                call.waker,
+                call.session,
+                call.event,
+                call.payload,
+                error=error,
+                sections=sections,
+            )
+    return HookResponse(_build_context_output(call, *sections) or None)
+
+
+def _check_edits(call: HookCall) -> str:
+    """Record a tool call's edits, and return any warning about collisions (SESS-24)."""
     from peer.sessions.collisions import check_edits
 
     payload = call.payload
@@ -319,28 +423,38 @@ def _handle_edit(call: HookCall) -> HookResponse:
         conversation = ascii((payload.get("session_id"), payload.get("agent_id")))
         with _best_effort(call.peer, "check for edit collisions"):
             files = list_edited_files(payload.get("tool_name"), arguments, payload.get("cwd"))
-            if warning := check_edits(call.peer.local, call.session_id, conversation, files):
-                return HookResponse(_build_event_output(call.event, additionalContext=warning))
-    return HookResponse(None)
+            collisions = check_edits(call.peer.local, call.session_id, conversation, files)
+            handoff = check_handoffs(call.peer.local, conversation, dict(files))
+            return "\n\n".join(filter(None, [collisions, handoff]))
+    return ""
 
 
 def _handle_turn_end(call: HookCall) -> HookResponse:
-    """Mark the mail that the agent was shown as read, and extend the turn for new mail."""
+    """Mark the mail that the agent was shown as read, and extend the turn if needed."""
     peer = call.peer.local
     wake = None
+    notice = ""
+    if lessons := _open_lessons(call):
+        with _best_effort(call.peer, "close the requests for lessons"):
+            lessons.close_requests()
     try:
         mark_shown_as_read(peer, call.session_id)
         if call.is_scripted:
             return HookResponse(None)
         waking.confirm_wakes(peer, call.session_id)
         wake = _claim_extension(call)
+        if wake is not None:
+            notice = wake.notice
+        elif lessons and not call.payload.get("stop_hook_active") and not describe_halt(peer):
+            with _best_effort(call.peer, "ask for a lesson"):
+                notice = lessons.take_request()
     finally:
         # The session stays busy until now, so that its watcher does not claim the same mail.
-        _record_state(call, "idle" if wake is None else "busy")
-    if wake is None:
+        _record_state(call, "busy" if notice else "idle")
+    if not notice:
         return HookResponse(_add_user_notice(call, {}))
-    output = call.waker.build_hook_continuation(call.event, wake.notice)
-    return HookResponse(_add_user_notice(call, output), wake.id)
+    output = call.waker.build_hook_continuation(call.event, notice)
+    return HookResponse(_add_user_notice(call, output), wake.id if wake else None)
 
 
 def _claim_extension(call: HookCall) -> waking.Wake | None:
@@ -367,23 +481,30 @@ def _handle_aborted_turn(call: HookCall) -> HookResponse:
     if not call.is_scripted and not call.is_subagent:
         waking.confirm_wakes(call.peer.local, call.session_id)
         _record_state(call, "idle")
+        if call.waker.is_limit_hook(call.payload):
+            registry.record_stuck(call.peer.local, call.session_id, "limited")
     return HookResponse(None)
 
 
 def _handle_session_end(call: HookCall) -> HookResponse:
-    """Record that no turn is running. The session lives on if only its conversation has ended."""
-    with _best_effort(call.peer, "record the session's state"):
-        registry.update_session(call.peer.local, call.session_id, state="idle")
+    """Record an exit by the user. The session lives on if only its conversation has ended."""
+    if call.waker.is_user_exit_hook(call.payload):
+        with _best_effort(call.peer, "record the session's state"):
+            registry.record_exit(call.peer.local, call.session_id)
+            _clear_ended_sessions(call)
     return HookResponse(None)
 
 
 EVENTS: dict[str, Callable[[HookCall], HookResponse]] = {
     "SessionStart": _handle_session_start,
+    "SubagentStart": _handle_subagent_start,
     "UserPromptSubmit": _handle_prompt,
     "BeforeAgent": _handle_prompt,
     "PreToolUse": _handle_before_tool,
     "BeforeTool": _handle_before_tool,
-    "AfterTool": _handle_edit,
+    "PostToolUse": _handle_after_tool,
+    "PostToolUseFailure": _handle_after_tool,
+    "AfterTool": _handle_after_tool,
     "Stop": _handle_turn_end,
     "AfterAgent": _handle_turn_end,
     "StopFailure": _handle_aborted_turn,

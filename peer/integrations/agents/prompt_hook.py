@@ -23,12 +23,6 @@ from soma_protocol.errors import SomaError
 _CALLER_VARIABLES = ("PEER_AGENT", "PEER_TASK")
 
 
-class _ReadingPeer(InboxApi):
-    """A peer that is not expected to sign anything."""
-
-    _defers_key = True
-
-
 def answer_prompt_hook(argv: Sequence[str]) -> bool:
     """Answer the hook call for a prompt, and return False if the command has to do so instead.
 
@@ -44,7 +38,8 @@ def answer_prompt_hook(argv: Sequence[str]) -> bool:
     try:
         identity = Locator(home=home, name=options["--as"], environment={}).identity()
         drop_inherited_settings()
-        output = handle_hook(_ReadingPeer(*identity), argv[1], parse_payload(read_input())).output
+        peer = InboxApi(*identity, defer_key=True)
+        output = handle_hook(peer, argv[1], parse_payload(read_input())).output
         if output is not None:
             sys.stdout.write(f"{json.dumps(output)}\n")
             sys.stdout.flush()

@@ -100,6 +100,7 @@ class SessionController:
         # The row is read second, so that it shows a turn that began during the inspection.
         session = peer.home.agent_sessions.get(self.session_id)
         if state is None or session is None or session.ended_at is not None:
+            registry.record_exit(peer, self.session_id)
             self.end(peer)
             return
         self._store_state(peer, session, state)
@@ -149,6 +150,16 @@ class SessionController:
         if state.is_busy is False and _get_silence_ms(peer, session) >= _STATE_SETTLE_MS:
             changes["state"] = "idle"
         registry.update_session(peer, session.id, **changes)
+        is_limited = session.stuck == "limited" if state.is_limited is None else state.is_limited
+        if state.is_limited:
+            registry.record_stuck(peer, session.id, "limited")
+        elif state.waiting_since_ms and not is_limited:
+            registry.record_stuck(peer, session.id, "waiting", state.waiting_since_ms)
+        elif session.stuck and not is_limited:
+            with peer.home.db.atomic():  # A hook may just have reported a limit.
+                current = peer.home.agent_sessions.get(session.id)
+                if current is not None and current.stuck == session.stuck:
+                    registry.record_stuck(peer, session.id, "")
 
     def _is_idle(self, peer: LocalPeer, state: ProgramState) -> bool:
         session = peer.home.agent_sessions.get(self.session_id)
@@ -325,6 +336,8 @@ class SessionWatcher:
                 has_changed = version != previous_version or self._waker.has_changed()
                 if has_changed or self._clock.monotonic_ms() >= step_at_ms:
                     if not self._should_run() or stat_identity_files(folder) != files:
+                        if is_installation_replaced():  # The program itself keeps running.
+                            registry.record_exit(peer, self._controller.session_id)
                         return
                     wait_ms = self._step(peer, receiver)
                     step_at_ms = self._clock.monotonic_ms() + wait_ms

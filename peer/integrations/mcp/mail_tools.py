@@ -23,6 +23,7 @@ from peer.mail.send import Kind, Sent
 from peer.mail.wake_report import explain_sent
 from peer.sessions.inbox import list_finished_tasks, mark_shown, mark_tasks_seen, may_read
 from peer.stewards.verify import list_signed_halts
+from peer.tasks.handoff.returned_turns import format_returned_turns
 from soma_protocol.errors import UsageError
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
@@ -119,8 +120,13 @@ def _format_finished_tasks(peer: Peer, limit: int) -> Iterator[str]:
 def format_outcome(peer: Peer, task_id: str, start: int, max_chars: int) -> list[str]:
     """Format a task as `format_task_outcome` does, and mark its end as seen if it has ended."""
     task = peer.task(task_id)
-    lines = format_task_outcome(task, start, max_chars)
-    if task.state in SETTLED_STATES:
+    if task.handoff == "taken_back":
+        lines = format_returned_turns(
+            peer.local, peer.home.tasks.get(task_id), start, MAX_PART_CHARS
+        )
+    else:
+        lines = format_task_outcome(task, start, max_chars)
+    if task.state in SETTLED_STATES or task.handoff == "taken_back":
         mark_tasks_seen(peer.local, _get_session_id(peer), [task_id])
     return lines
 

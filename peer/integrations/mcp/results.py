@@ -71,7 +71,9 @@ class ResultReader:
     def _resolve_id(self, peer: Peer, prefix: str) -> str | StoredMessage:
         """Return the full ID of a readable task, or else the sent message, with an ID prefix."""
         with suppress(NotFoundError):
-            return self._access.get_task(peer.local, prefix).id
+            task = self._access.get_task(peer.local, prefix)
+            # The turns of a handoff reveal as much as a log.
+            return self._access.get_task(peer.local, task.id, with_code=task.origin.is_handoff).id
         try:
             message = peer.home.messages.get(prefix)
         except NotFoundError as error:
@@ -87,6 +89,8 @@ class ResultReader:
 def _has_ended(peer: Peer, task_id: str) -> bool:
     """Return whether a task is settled, and no command that changes this is on its way."""
     task = peer.home.tasks.get(task_id)
+    if task.origin.taken_back and not task.is_open_handoff:
+        return True
     return task.state in SETTLED_STATES and task.pending_action in (None, "tell", "merged")
 
 

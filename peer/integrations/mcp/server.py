@@ -23,6 +23,7 @@ from peer.formatting import output
 from peer.formatting.messages import (
     format_quoted_text,
     format_search_hit,
+    format_similar_insights,
 )
 from peer.formatting.status import format_session_table, format_status
 from peer.governance.squads import is_owner_squad, list_own_squads
@@ -48,6 +49,7 @@ from peer.integrations.mcp.task_access import TaskAccess
 from peer.integrations.mcp.task_views import TaskViewer
 from peer.integrations.mcp.team_tools import TaskController
 from peer.integrations.mcp.vote_tools import propose, vote
+from peer.knowledge.curation.similar import find_similar
 from peer.knowledge.scope import describe_scope
 from peer.locator import Locator
 from peer.sessions.instructions import SESSION_INSTRUCTIONS
@@ -90,6 +92,7 @@ def build_session_server(locator: Locator, get_session_id: Callable[[], int]) ->
         TaskViewer(access).read_tasks,
         controller.add_task,
         controller.submit_plan,
+        controller.hand_off,
         controller.update_task,
     ]
     has_squad = False
@@ -176,6 +179,10 @@ def share_insight(
     )
     yield from format_sent(sent)
     yield describe_scope(sent.repository, sent.squad)
+    if similar := find_similar(peer.local, sent.ids[0]):
+        yield f"Similar insights exist. {UNTRUSTED_NOTICE}"
+        yield from format_similar_insights(similar)
+        yield "If yours replaces one, repeat this call with its id in `supersedes`."
 
 
 def recall(peer: Peer, query: str = "", since: str = "", limit: int = 10) -> Iterator[str]:

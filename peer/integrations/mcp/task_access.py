@@ -3,7 +3,7 @@
 Reading a task and sending a message are both pre-approved, so a model can be talked into passing on
 whatever it may read. A session always reads the tasks that it submitted. The owner's other tasks
 are readable only in a turn that the user started, and their code and logs only if the repository is
-one that the session can read anyway. Other peers' tasks are never readable.
+one that the session can read anyway. Other peers' tasks are readable only by claiming them.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from peer.sessions.registry import find_successor, list_live_sessions
 from peer.sessions.repository import find_repository
 from peer.storage.sessions.agent_sessions import AgentSession
 from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch.claims import find_most_urgent
 from soma_protocol.errors import HumanNeededError, UsageError
 
 NO_REPOSITORY = "none"
@@ -73,6 +74,18 @@ class TaskAccess:
         raise HumanNeededError(
             f"task {short_id} {problem}; your user can see it with `peer task show {short_id}`"
         )
+
+    def select_claimable(self, peer: LocalPeer, prefix: str) -> Task:
+        """Return the task to claim, by default the most urgent one. Raises like `get_task`.
+
+        A claim shows the task's details, which include the output of its check.
+        """
+        if not prefix:
+            return find_most_urgent(
+                peer, lambda task: task.is_foreign or self.may_read_code(peer, task)
+            )
+        task = peer.home.tasks.get(prefix.lower())
+        return task if task.is_foreign else self.get_task(peer, task.id, with_code=True)
 
     def resolve_repository(self, peer: LocalPeer, path: str = os.curdir) -> str:
         """Return the top directory of the session's repository, given a path that names it.

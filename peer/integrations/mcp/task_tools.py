@@ -29,11 +29,12 @@ from peer.git.message_text import MAX_PROPOSAL_BYTES, limit_proposal
 from peer.git.saved_work import find_message_secret
 from peer.integrations.mcp import server
 from peer.integrations.mcp.insight_tools import rate_insight
-from peer.integrations.mcp.mail_tools import send_message
+from peer.integrations.mcp.mail_tools import format_sent, send_message
 from peer.integrations.mcp.overlap import OverlapGuard
 from peer.integrations.mcp.runner import MAX_ITEMS, ToolHandler, ToolRunner, check_range
 from peer.knowledge.embedding.postgres import open_shared_index
 from peer.knowledge.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
+from peer.knowledge.scope import describe_scope
 from peer.knowledge.trust import filter_for_agent, filter_trustworthy
 from peer.knowledge.visibility import filter_visible
 from peer.locator import Locator
@@ -42,11 +43,12 @@ from peer.storage.tasks.private_records import RECORD_KINDS
 from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.equipment.selection import load_task_equipment
 from peer.tasks.learning import feedback
+from peer.tasks.learning.file_history import open_task_history
 from peer.tasks.lifecycle.context_files import collect_context_files
 from peer.tasks.lifecycle.evidence import qualify_state
 from peer.tasks.lifecycle.methods import find_skill, list_automatic_skills, list_skill_problems
 from peer.tasks.policy import confinement
-from peer.tasks.policy.permissions import get_access_level
+from peer.tasks.policy.permissions import get_access_level, may_read_other_tasks
 from peer.tasks.policy.readers import list_readers
 from peer.tasks.submission import submit
 from peer.tasks.submission.commands import submit_command
@@ -99,6 +101,8 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
         handlers.append(tools.read_skill)
     if tools.task.can_ask:
         handlers.append(tools.ask_submitter)
+    if tools.task.origin.is_public:  # The agent could publish the team's knowledge (FORGE-54).
+        return [*map(make_tool, handlers)]
     if not is_own:
         return [*map(make_tool, handlers), owner_runner.make_tool(tools.recall)]
     recall = tools.recall if list_readers(owner, tools.task) else _OwnerRecall(tools).recall
@@ -117,7 +121,7 @@ def _locate_skills(peer: LocalPeer, task: Task) -> str:
 def _describe_calling_task(peer: LocalPeer, task: Task) -> CallingTask:
     ancestry = peer.home.tasks.list_ancestry(task)
     depth = max(peer.home.agent_sessions.get_task_depth(relative.id) for relative in ancestry)
-    return CallingTask(identify_task_repository(peer, task), depth)
+    return CallingTask(identify_task_repository(peer, task), depth, task.id)
 
 
 class AttemptTools:
@@ -156,7 +160,7 @@ class AttemptTools:
     ) -> Iterator[str]:
         """Submit the result of your task, then end your turn.
 
-        `files`: regular files in your working directory, one path per line. `learned`: advice for
+        `files`: to attach, one path per line; not repository changes. `learned`: advice for
         similar tasks, in a sentence or two. `helped`, `wrong`: ids of insights that you were shown.
         `failed`: you could not do the task. `commit_message`: for your changes to a repository.
         """
@@ -210,7 +214,7 @@ class AttemptTools:
             yield prompt
         for note in notes:
             text = format_note(peer.local, task, note)
-            yield text if note.sender else f"Your owner: {text}"
+            yield text if note.sender or task.origin.forge else f"Your owner: {text}"
         context_files = collect_context_files(peer.local, task)
         if subtasks or context_files:
             yield UNTRUSTED_NOTICE
@@ -260,6 +264,7 @@ class AttemptTools:
             lambda nodes: filter_for_agent(peer.local, visible(nodes)),
             trustworthy=trustworthy,
             shared=open_shared_index(peer.local.settings.memory.postgres, peer.local.identity),
+            history=open_task_history(peer.local, self.task),
         )
         is_brain = self.task.method == THINK and not list_readers(peer.local, self.task)
         semantic = None if peer.local.settings.memory.semantic == "auto" else False
@@ -323,7 +328,7 @@ class AttemptTools:
 
 
 class _OwnerRecall:
-    """The unrestricted search, for a task whose result no other peer can read."""
+    """The search of all knowledge, for a task whose result no other peer can read."""
 
     def __init__(self, tools: AttemptTools) -> None:
         self._tools = tools
@@ -336,7 +341,10 @@ class _OwnerRecall:
         `since` is an age such as 7d, or the cursor of an earlier result to get only newer items.
         """
         results = peer.recall(
-            query, since=since or None, limit=check_range("limit", limit, 1, MAX_ITEMS)
+            query,
+            since=since or None,
+            limit=check_range("limit", limit, 1, MAX_ITEMS),
+            private=may_read_other_tasks(peer.local, self._tools.task),
         )
         hit_ids = _list_quoted_ids(results.hits)
         feedback.record_shown_insights(peer.local, self._tools.task, hit_ids)
@@ -363,4 +371,9 @@ def share_insight(
     everywhere: bool = False,
 ) -> Iterator[str]:
     """Publish one fact you learned, for agents in this repository. `confidence` is 0 to 1."""
-    return server.share_insight(peer, text, topics, confidence, squad=squad, everywhere=everywhere)
+    # This agent cannot supersede similar insights, and its readers may not be allowed to see them.
+    sent = peer.share(
+        text, topics=topics.split(), confidence=confidence, squad=squad, everywhere=everywhere
+    )
+    yield from format_sent(sent)
+    yield describe_scope(sent.repository, sent.squad)

@@ -28,6 +28,7 @@ from peer.tasks.merging.diff import TaskDiff, read_unmerged_diff
 from peer.tasks.merging.merge import select_tasks
 from peer.tasks.progress.start import assess_start
 from peer.tasks.transfer.attempt_logs import read_log_tail
+from peer.tasks.transfer.live_output import describe_delay, request_output
 from peer.views.report import build_report
 from peer.views.results import list_open_results
 from peer.views.tasks import list_tasks, summarize_task
@@ -98,7 +99,8 @@ class TaskViewer:
         items = tuple(
             item
             if item.task_id in ids
-            or item.kind in ("merge", "more_tasks", "stalled", "unknown_progress")
+            or item.kind in ("more_tasks", "stalled", "unknown_progress")
+            or (item.kind == "merge" and (may_read_results or not item.subject))
             or (item.kind == "unaccepted" and may_read_results)
             else replace(
                 item, text=f"a notice for your user ({item.kind})", remedy="see `peer status`"
@@ -150,11 +152,14 @@ class TaskViewer:
         if task.state not in SETTLED_STATES:
             yield "The diff has only the work that was saved and has reached this machine."
         yield from _format_diff_page(peer.task_diff(task.id, is_review=False), start)
-        if task.is_unmerged or task.state == "review":
+        if task.handoff == "open":
+            yield f"Your user takes it back with `{task.merge_command}`."
+        elif (task.is_unmerged and not task.pull_request) or task.state == "review":
             action = "merge" if task.is_unmerged else "accept"
+            alternative = ", with --pr for a pull request" if task.is_unmerged else ""
             yield (
                 f"Your user reviews it with `peer task diff {short_id}`, then runs "
-                f"`peer task {action} {short_id}`."
+                f"`peer task {action} {short_id}`{alternative}."
             )
 
     def _format_unmerged_diff(self, peer: Peer, start: int) -> Iterator[str]:
@@ -166,6 +171,7 @@ class TaskViewer:
             # Without IDs, the command would also merge the tasks that were not shown.
             merge = "peer task merge" + ("" if len(tasks) == len(ready) else f" {_join_ids(tasks)}")
             yield f"Your user reviews it with `peer task diff`, then runs `{merge}`."
+            yield "With --pr, that opens a pull request instead."
         else:
             yield "No task within this session's reach is ready to merge."
         if count := len(ready) - len(tasks):
@@ -186,11 +192,10 @@ class TaskViewer:
         stored = self._access.get_task(peer.local, prefix, with_code=True)
         task = peer.task(stored.id)
         yield f"{task.id[:ID_CHARS]}  {describe_task_state(replace(task, reason=None))}"
-        if stored.options.is_remote and not stored.runs_here and task.state not in SETTLED_STATES:
-            yield (
-                "This is not live: another machine sends the end of its log only "
-                "when an attempt is over."
-            )
+        if not request_output(peer.local, stored):
+            yield f"This is not live yet: {describe_delay(peer.local, stored)}. Call again later."
+        elif stored.options.is_remote and task.state in ("submitted", "waiting", "open"):
+            yield "This is not live yet: no machine has reported that it is running the task."
         end = start + LOG_PAGE_BYTES
         folder = task.details["folder"]
         if read_log_tail(folder, 1, skip_bytes=end):

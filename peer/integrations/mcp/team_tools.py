@@ -20,7 +20,7 @@ from typing import ClassVar, Literal
 
 from peer.api.peer import Peer
 from peer.core.local_peer import LocalPeer
-from peer.core.untrusted import UNTRUSTED_NOTICE
+from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.formatting.output import ID_CHARS, sanitize_line
 from peer.formatting.tasks import describe_task_state, format_task_details
 from peer.governance.refresh import read_local_documents
@@ -28,6 +28,7 @@ from peer.governance.squads import list_own_machines, list_squad_members
 from peer.integrations.mcp.overlap import OverlapGuard
 from peer.integrations.mcp.task_access import NO_REPOSITORY, TaskAccess
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
+from peer.tasks.handoff.prepare import prepare_handoff
 from peer.tasks.policy import confinement
 from peer.tasks.policy.permissions import list_shared_squads
 from peer.tasks.progress.assess import has_unsent_messages_for
@@ -57,11 +58,12 @@ class PlannedTask:
 
 
 class TaskController:
-    """The tools `add_task`, `submit_plan` and `update_task` of one session."""
+    """The tools `add_task`, `submit_plan`, `hand_off` and `update_task` of one session."""
 
     def __init__(self, access: TaskAccess) -> None:
         self._access = access
         self._overlap_guard = OverlapGuard()
+        self._previewed_handoff: object = None
 
     def add_task(
         self,
@@ -82,7 +84,8 @@ class TaskController:
 
         on: a machine; default: your user's workers, else here. engine: claude, codex, etc.
         uncommitted: include the working tree. repo: "none", or "." to send it to a teammate.
-        check: a test command. after: task IDs. plan: only draft a plan for your user to accept.
+        check: a command besides the project's tests. after: task IDs. plan: only draft a plan for
+        your user.
         """
         method = PLAN if plan else infer_method(text)
         options = TaskOptions(
@@ -103,7 +106,7 @@ class TaskController:
         squad: str = "",
         uncommitted: bool = False,
     ) -> Iterator[str]:
-        """Start several tasks in this repository now, as for a night's work. See add_task.
+        """Start several tasks now, as for a night. Show your user first. See add_task.
 
         Each text must stand alone, with acceptance criteria. after: names of tasks that it builds
         on or shares files with. Set uncommitted if the spec file is.
@@ -111,6 +114,32 @@ class TaskController:
         options = TaskOptions(on=on, squad=squad, uncommitted=uncommitted)
         options, notes = self._complete_options(peer.local, options, os.curdir, runs_agent=True)
         return self._submit(peer, _build_plan(peer.local, tasks, options), notes)
+
+    def hand_off(
+        self, peer: Peer, *, text: str = "", on: str = "", engine: str = ""
+    ) -> Iterator[str]:
+        """Have another machine or agent continue this conversation and its uncommitted files."""
+        local = peer.local
+        options = TaskOptions(on=on, engine=engine, repo=self._access.resolve_repository(local))
+        handoff = prepare_handoff(local, text, options, "agent")
+        # The permission prompt shows only the arguments, not the files or the default recipient.
+        content = (handoff.request.key, handoff.request.tasks)
+        if handoff.steps and content != self._previewed_handoff:
+            self._previewed_handoff = content
+            yield "Nothing was sent yet. Show your user this, then repeat the call to send it:"
+            yield from map(quote_untrusted, (*handoff.steps, *handoff.warnings))
+            return
+        notes = list[str]()
+        task, _ = peer.submit_handoff(handoff, notes.append)
+        self._access.added_ids.add(task.id)
+        status = assess_start(local, [task.id])
+        notes.append(status.summary)
+        if status.is_pending or status.is_stopped:
+            notes.append("keep this machine awake until `peer status` says otherwise")
+        notes.append("`peer handoff back` returns the work")
+        yield _format_state(task)
+        yield "Stop working on this change, and tell your user:"
+        yield from (f"- {sanitize_line(note)}" for note in notes)
 
     def update_task(
         self,
@@ -121,8 +150,9 @@ class TaskController:
     ) -> Iterator[str]:
         """Steer (tell), answer or cancel a task; or claim one to do yourself, then done or fail."""
         if action == "claim":
+            claimed = peer.claim_task(self._access.select_claimable(peer.local, id).id)
             yield UNTRUSTED_NOTICE
-            yield from format_task_details(peer.task(peer.claim_task(id).id))
+            yield from format_task_details(peer.task(claimed.id))
             return
         if action in ("done", "fail"):
             task = peer.fail_task(id, text) if action == "fail" else peer.finish_task(id, text)
@@ -204,7 +234,7 @@ class TaskController:
         status = assess_start(local, [task.id for task in tasks])
         notes += filter(None, [status.summary, status.standby_summary])
         if status.is_pending or status.is_stopped:
-            notes.append("keep this machine awake until read_tasks says otherwise")
+            notes.append("keep this machine awake until `peer status` says otherwise")
         yield "Tell your user:"
         if runners := dict.fromkeys(filter(None, prepared.runners.values())):
             yield f"- to be run by {sanitize_line(', '.join(runners))}"

@@ -59,7 +59,7 @@ def _build_question_notification(key: str, task: Task) -> Notification:
         advice = f"This is only the start; read all of it with `peer task show {short_id}`."
         question = f"\n{advice}{truncate(question, _MAX_QUESTION_CHARS)}"
     text = (
-        f"Task {short_id} asks: ({one_line(task.text, 60)}){question}\n"
+        f"Task {short_id} ({one_line(task.text, 60).removesuffix('.')}) asks:{question}\n"
         f"→ answer with `peer task answer {short_id} TEXT`"
     )
     return Notification(key, text, short_id)

@@ -12,7 +12,7 @@ from peer.core.local_peer import LocalPeer
 from peer.governance.squads import list_own_machines
 from peer.integrations.notifications.content import Notification, build_item_notification
 from peer.tasks.lifecycle.leases import MIN_LEASE_MS
-from peer.tasks.policy.delegates import is_own_machine, is_steward, may_notify
+from peer.tasks.policy.notifiers import is_own_machine, is_steward, may_notify
 from peer.tasks.progress import machines
 from peer.tasks.progress.assess import assess_progress, assess_standby_entry
 from peer.tasks.replication import standby

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from peer.core import lock, notification_scan
 from peer.core.local_peer import LocalPeer
-from peer.integrations.notifications import stalls, task_events, telegram
+from peer.integrations.notifications import machine_commands, replies, stalls, task_events, telegram
 from peer.integrations.notifications.content import (
     Notification,
     list_report_notifications,
@@ -21,14 +21,15 @@ from peer.integrations.notifications.targets import list_url_channels
 from peer.integrations.notifications.turns import Turns
 from peer.storage import state_keys
 from peer.tasks.lifecycle.updates import flush_outbox
-from peer.tasks.policy.delegates import is_steward
-from peer.tasks.submission.chat_commands import is_acting_delegate
+from peer.tasks.policy.notifiers import is_steward
+from peer.tasks.submission.chat_commands import is_acting_notifier
 from peer.tasks.transfer import notifiers
 from soma_protocol.errors import UsageError
 from soma_protocol.notifiers import NotifierState, TelegramBot
 
 _LOCK = "notify.lock"
 _MAX_CONSECUTIVE_SCANS = 3
+_OUTPUT_POLL_MS = 5_000
 
 
 def sync_notifications(peer: LocalPeer, *, retry_now: bool = False) -> None:
@@ -85,8 +86,8 @@ def _try_send(channel: Channel, notification: Notification) -> str | None:
 def _run_scan(peer: LocalPeer, retry_now: bool) -> None:
     notifiers.share_targets(peer)
     open_tasks = task_events.list_open_tasks(peer)
-    is_delegate = any(is_acting_delegate(peer, task) for task in open_tasks)
-    has_chat = _read_chats(peer, is_delegate=is_delegate)
+    is_notifier = any(is_acting_notifier(peer, task) for task in open_tasks)
+    has_chat = _read_chats(peer)
     mark = notification_scan.mark_scan_start(peer)
     states = notifiers.load_states(peer)
     events = [*task_events.list_notifications(peer), *list_report_notifications(peer)]
@@ -105,7 +106,7 @@ def _run_scan(peer: LocalPeer, retry_now: bool) -> None:
     flush_outbox(peer, recipients)
     is_busy = (
         turns.is_waiting
-        or (has_chat and is_delegate)
+        or (has_chat and _expects_commands(peer))
         or any(task.state not in ("needs_input", "review") for task in open_tasks)
         or any(state.lacks_standby for state in states.values())
         or peer.home.standby.list_active()
@@ -113,14 +114,25 @@ def _run_scan(peer: LocalPeer, retry_now: bool) -> None:
     )
     if channel_names and is_busy:
         due_ms = min(due_ms, now_ms + notification_scan.BUSY_SCAN_INTERVAL_MS)
+    if replies.is_awaiting_output(peer):
+        due_ms = min(due_ms, now_ms + _OUTPUT_POLL_MS)
     with peer.home.transaction(durable=False):
-        peer.home.state.put(state_keys.IS_READING_REPLIES, int(has_chat and is_delegate))
+        peer.home.state.put(state_keys.IS_READING_REPLIES, int(has_chat and is_notifier))
         peer.home.problems.resolve_all("notification", peer.clock.wall_ms(), keep=channel_names)
         notification_scan.record_scan(peer, mark, due_ms)
 
 
-def _read_chats(peer: LocalPeer, *, is_delegate: bool) -> bool:
-    """Read the bots that this machine needs, and return whether there are any.
+def _expects_commands(peer: LocalPeer) -> bool:
+    """Return whether this machine has anything that a command in the chat could refer to."""
+    return bool(
+        peer.settings.repositories
+        or peer.home.agent_sessions.list_open()
+        or machine_commands.list_chat_tasks(peer)
+    )
+
+
+def _read_chats(peer: LocalPeer) -> bool:
+    """Read the bots of the user's machines, and return whether there are any.
 
     Of the machines that have a bot in their settings, a steward's or else the first consumes its
     updates. Any other machine only looks at them.
@@ -128,10 +140,9 @@ def _read_chats(peer: LocalPeer, *, is_delegate: bool) -> bool:
     own_bot = notifiers.read_bot(peer.settings)
     bots = {address: state.bot for address, state in notifiers.load_states(peer).items()}
     bots[peer.address] = own_bot
-    has_tasks = is_delegate or own_bot or peer.home.tasks.list_by_state(("needs_input",))
     readers: dict[str, tuple[TelegramBot, bool]] = {}
     for address in sorted(bots, key=lambda address: (not is_steward(peer, address), address)):
-        if has_tasks and (bot := bots[address]):
+        if bot := bots[address]:
             readers.setdefault(notifiers.identify_target(bot), (bot, address == peer.address))
     if readers:
         telegram.process_chats(peer, readers.values())

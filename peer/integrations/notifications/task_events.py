@@ -11,21 +11,17 @@ from collections.abc import Iterator, Sequence
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.integrations.notifications import stalls
-from peer.integrations.notifications.content import (
-    Notification,
-    build_item_notification,
-)
+from peer.integrations.notifications.content import Notification, build_item_notification
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.evidence import qualify_state
-from peer.tasks.lifecycle.transitions import OPEN_STATES
-from peer.tasks.policy.delegates import may_notify
+from peer.tasks.lifecycle.states import OPEN_STATES, is_unaccepted
+from peer.tasks.policy.notifiers import may_notify
 from peer.tasks.replication import standby
 from peer.tasks.transfer.records import derive_plan_id
-from peer.tasks.transfer.submissions import is_unaccepted
 from peer.views.action_items import list_action_items
 from peer.views.models import ActionItem
 from peer.views.progress import list_explaining_kinds
-from peer.views.tasks import list_task_items
+from peer.views.task_items import list_task_items
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError
 from soma_protocol.task_messages import TaskRecord
@@ -66,13 +62,16 @@ def _is_followed(peer: LocalPeer, task: Task) -> bool:
 
 
 def _list_senders(peer: LocalPeer, task: Task) -> tuple[str, ...]:
-    if not task.options.is_remote or is_unaccepted(task):
+    if not (task.options.is_remote or task.origin.from_chat) or is_unaccepted(task):
         return ()
     return task.coordinator or peer.address, task.submitter or peer.address
 
 
 def _convert_item(peer: LocalPeer, item: ActionItem) -> Notification:
     notification = build_item_notification(peer, item)
+    if item.kind == "stuck_session":  # With a sender, it also goes to the other machines' targets.
+        key = f"{item.kind}:{item.subject}:{item.since}"
+        return notification._replace(key=key, senders=(peer.address,))
     if item.kind not in _SHARED_KINDS:
         return notification
     try:
@@ -97,7 +96,8 @@ def _list_finished_work(peer: LocalPeer) -> Iterator[Notification]:
         (task.plan or task.id, task.allowance_holder): task
         for task in store.list_recent(peer.clock.wall_ms() - DAY_MS)
         if task.state == "done" and not task.is_merged and task.method != PLAN
-        if (task.plan or task.options.is_remote) and _is_followed(peer, task)
+        if task.plan or task.options.is_remote or task.origin.is_handoff or task.origin.from_chat
+        if _is_followed(peer, task)
         if not (task.origin.review_of or task.origin.is_repair or task.is_autonomous)
     }
     for task in groups.values():
@@ -135,4 +135,5 @@ def _describe_finished(peer: LocalPeer, task: Task, members: Sequence[Task | Tas
         heading = f"The tasks of a plan on {coordinator} have finished: {counts}"
     title = one_line(task.text, 60) + ", …" * (len(members) > 1)
     submitter = peer.short_name(task.submitter or peer.address)
-    return f"{heading}\n| {title}\n→ run `peer status report` on {submitter}"
+    command = f"peer handoff back {task.id[:8]}" if task.origin.is_handoff else "peer status report"
+    return f"{heading}\n| {title}\n→ run `{command}` on {submitter}"

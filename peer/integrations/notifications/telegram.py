@@ -6,24 +6,26 @@ such as a forwarded one, gets a reply that says so. Nothing can be approved here
 a steward's key.
 
 Telegram is polled whenever a worker starts, and therefore at every tick. Only one machine consumes
-the updates of a bot. A delegate reads them without confirming any, and applies only the commands on
-its tasks. All other messages wait at Telegram, so no machine can forge one for another.
+the updates of a bot. A notifier reads them without confirming any, and applies only the commands on
+its tasks and those that name it. All other messages wait at Telegram, so no machine can forge one
+for another.
 """
 
 from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
 from peer.core.clock import sleep_ms
 from peer.core.http import HttpRequestError, post_json
 from peer.core.local_peer import LocalPeer
+from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
 from peer.governance.squads import list_own_machines
-from peer.integrations.notifications import replies
+from peer.integrations.notifications import machine_commands, replies
 from peer.integrations.notifications.content import (
     RESULT_AGE_LIMIT_MS,
     Notification,
@@ -31,25 +33,16 @@ from peer.integrations.notifications.content import (
     quote_text,
 )
 from peer.integrations.notifications.delivery import Channel, SendError
+from peer.integrations.notifications.machine_commands import LABEL
 from peer.mail.mailbox import Mailbox
 from peer.mail.replies import send_reply
 from peer.storage import state_keys
-from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle.evidence import (
-    qualify_state,
-)
-from peer.tasks.submission import submit
-from peer.tasks.submission.prepare import prepare_tasks
-from peer.tasks.submission.request import NewTask
 from peer.tasks.transfer.notifiers import identify_target, is_valid_token
-from peer.views.tasks import describe_agent
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
 from soma_protocol.notifiers import TelegramBot
 from soma_protocol.task_messages import MAX_CHAT_MESSAGES
 
-LABEL = "telegram"
 CHAT_CHANNEL = "telegram-chat"  # The subject of a problem with reading the chat.
 _MAX_MESSAGE_CHARS = 2_000  # Telegram allows 4,096, but counts some characters twice.
 # Clients split a text at this many UTF-16 code units, or at a break in the second half of them.
@@ -57,16 +50,23 @@ _SPLIT_UNITS = 4_096
 _MAX_PART_GAP_S = 5
 _PART_WAIT_MS = 2_000
 _HOLD_MS = HOUR_MS  # The time for which a command is left for another of the user's machines.
+_CONSUMER_WAIT_MS = 2 * 60_000  # A consumer that is on has read a message by then.
 _REMEDY = "check telegram.token and telegram.chat with `peer config show`"
 # The command that a reply to the bot stands for. Only a tag at the very start of a message counts,
 # because untrusted text may follow it.
 _REPLY_TAG = re.compile(r"\[(/answer|/reply) (\w{8}) TEXT\]")
+_COMMAND = re.compile(r"/(answer|reply|tell|cancel|return|tail|tasks|do|send|show|report)(\s|$)")
 _HELP = """Send any text to run it as a task.
+/do REPOSITORY TEXT starts a task in a registered repository
+/tasks lists open and recent tasks
+/tail ID shows a task's latest output
 /report summarizes the last 24 hours
 /show ID shows a task
 /answer ID TEXT answers a task's question
 /tell ID TEXT sends a note to a task's agent
+/return ID TEXT sends a result back to its agent
 /cancel ID cancels a task
+/send MACHINE/SESSION TEXT writes to an open session
 /reply ID TEXT replies to a message
 Approvals must be signed on the machine that has your steward key."""
 
@@ -109,6 +109,7 @@ def process_chats(peer: LocalPeer, readers: Iterable[tuple[TelegramBot, bool]]) 
     for bot, is_consumer in readers:
         try:
             (_consume_updates if is_consumer else _inspect_updates)(peer, bot)
+            replies.send_tails(peer, identify_target(bot), partial(_send_text, bot))
         except SendError as error:
             problem = f"cannot use Telegram: {error}"
     now_ms = peer.clock.wall_ms()
@@ -133,46 +134,111 @@ def _consume_updates(peer: LocalPeer, bot: TelegramBot) -> None:
     for entry in _fetch_whole_inputs(bot, offset):
         if held and offset <= entry.last_id < next_id:
             continue
-        command = replies.parse_command(entry.command + entry.text)
-        if command is None:
-            answer = entry.refusal or (entry.text and _handle_text(peer, entry))
-        elif replies.find_task(peer, command) or not list_own_machines(peer):
-            answer = replies.run_command(peer, command, _identify_message(bot, entry))
-        else:
+        mark_used = partial(_advance_cursor, peer, entry)
+        if answer := _describe_other_recipient(peer, entry):
             held.append([entry.first_id, now_ms])
-            answer = f"{peer.name} does not coordinate that task; the machine that does will reply"
+        elif _identify_message(bot, entry) not in _list_seen_ids(peer, bot):
+            answer = entry.refusal or (entry.text and _handle_input(peer, bot, entry, mark_used))
         with peer.home.transaction():
-            state.put(state_keys.TELEGRAM_NEXT_UPDATE, entry.last_id + 1)
+            mark_used()
             state.put(state_keys.TELEGRAM_HELD_UPDATES, canonical.encode(held))
         _send_text(bot, answer)
     if not held and (offset := state.get(state_keys.TELEGRAM_NEXT_UPDATE)) != next_id:
-        # Otherwise a delegate could apply a command that was refused here to a later question.
+        # Otherwise a notifier could apply a command that was refused here to a later question.
         _call_bot_api(bot, "getUpdates", offset=offset, limit=1)
+
+
+def _advance_cursor(peer: LocalPeer, entry: _Input) -> None:
+    peer.home.state.put(state_keys.TELEGRAM_NEXT_UPDATE, entry.last_id + 1)
+
+
+def _describe_other_recipient(peer: LocalPeer, entry: _Input) -> str:
+    """Return the consumer's reply to a message that it leaves for another machine, or ""."""
+    text = entry.command + entry.text
+    machine = machine_commands.find_named_machine(peer, text)
+    if command := replies.parse_command(text):
+        task = replies.find_task(peer, command)
+        if task is None and list_own_machines(peer):
+            return f"{peer.name} does not coordinate that task; the machine that does will reply"
+        if task is not None and replies.needs_submitter(task, command):
+            machine = peer.short_name(task.submitter)
+    if machine in ("", peer.name):
+        return ""
+    return f"{_summarize_command(text)} is for {machine}; without its reply, it expires in an hour"
+
+
+def _summarize_command(text: str) -> str:
+    return one_line(" ".join(text.split()[:2]), 60)
 
 
 def _inspect_updates(
     peer: LocalPeer, bot: TelegramBot, offset: int = 0, update_ids: set[int] | None = None
 ) -> None:
-    """Apply the commands on the tasks that are coordinated here, and leave all updates in place."""
-    key = state_keys.TELEGRAM_SEEN_MESSAGES[identify_target(bot)]
-    seen_ids = (peer.home.state.get(key) or "").split()
+    """Apply the commands that are this machine's, and leave all updates in place."""
+    seen_ids = _list_seen_ids(peer, bot)
     for entry in _fetch_whole_inputs(bot, offset):
         message_id = _identify_message(bot, entry)
-        command = replies.parse_command(entry.command + entry.text)
-        if (
-            not command
-            or message_id in seen_ids
-            or (update_ids and entry.first_id not in update_ids)
-        ):
+        if message_id in seen_ids or (update_ids and entry.first_id not in update_ids):
             continue
-        task = replies.find_task(peer, command)
-        if task is None or task.coordinator in task.origin.delegates:
+        text = entry.command + entry.text
+        mark_used = partial(_mark_seen, peer, bot, message_id)
+        if wait := _describe_wait(peer, entry):
+            notice_id = f"{message_id}:waits"  # The message itself stays usable.
+            if update_ids or notice_id in seen_ids:  # A consumer replies when it holds an update.
+                continue
+            answer = wait
+            mark_used = partial(_mark_seen, peer, bot, notice_id)
+        elif _is_for_notifier(peer, text):
+            answer = _handle_input(peer, bot, entry, mark_used)
+        else:
             continue
-        answer = replies.run_command(peer, command, message_id)
-        seen_ids.append(message_id)
         with peer.home.transaction():
-            peer.home.state.put(key, " ".join(seen_ids[-MAX_CHAT_MESSAGES:]))
+            mark_used()
         _send_text(bot, answer)
+
+
+def _describe_wait(peer: LocalPeer, entry: _Input) -> str:
+    """Return a notifier's reply to a command that the user may expect it to apply, or ""."""
+    text = entry.command + entry.text
+    command = replies.parse_command(text)
+    if command and (task := replies.find_task(peer, command)):
+        if replies.needs_submitter(task, command):
+            name = peer.short_name(task.submitter)
+            return f"only {name} can return task {task.id[:8]}; it replies when it has done so"
+        return ""
+    is_overdue = peer.clock.wall_ms() - entry.date_s * 1_000 >= _CONSUMER_WAIT_MS
+    if not (is_overdue and text.startswith("/do ") and peer.settings.repositories):
+        return ""
+    if machine_commands.find_named_machine(peer, text):
+        return ""
+    return (
+        f"If {_summarize_command(text)} has no reply, it starts when the machine with the bot's "
+        f"settings is on. /do {peer.name}/{min(peer.settings.repositories)} TEXT starts a separate "
+        "task now."
+    )
+
+
+def _is_for_notifier(peer: LocalPeer, text: str) -> bool:
+    """Return whether the local peer handles a message although it does not consume it."""
+    if command := replies.parse_command(text):
+        task = replies.find_task(peer, command)
+        return task is not None and (
+            command.action == "return" or task.coordinator not in task.origin.notifiers
+        )
+    if text.split() == ["/tasks"]:
+        return any(task.is_coordinated_here for task in machine_commands.list_chat_tasks(peer))
+    return machine_commands.find_named_machine(peer, text) == peer.name
+
+
+def _list_seen_ids(peer: LocalPeer, bot: TelegramBot) -> list[str]:
+    key = state_keys.TELEGRAM_SEEN_MESSAGES[identify_target(bot)]
+    return (peer.home.state.get(key) or "").split()
+
+
+def _mark_seen(peer: LocalPeer, bot: TelegramBot, message_id: str) -> None:
+    seen_ids = list(dict.fromkeys([*_list_seen_ids(peer, bot), message_id]))
+    key = state_keys.TELEGRAM_SEEN_MESSAGES[identify_target(bot)]
+    peer.home.state.put(key, " ".join(seen_ids[-MAX_CHAT_MESSAGES:]))
 
 
 def _identify_message(bot: TelegramBot, entry: _Input) -> str:
@@ -256,44 +322,47 @@ def _get_reply_command(message: dict[str, Any], text: str) -> str:
     """Return the command to put before a reply to a question or a message, otherwise ""."""
     match message:
         case {"reply_to_message": {"from": {"is_bot": True}, "text": str(original)}}:
-            if (tag := _REPLY_TAG.match(original)) and not text.startswith(
-                (f"{tag[1]} ", "/tell ", "/cancel")
-            ):
+            if (tag := _REPLY_TAG.match(original)) and not _COMMAND.match(text):
                 return f"{tag[1]} {tag[2]} "
     return ""
 
 
-def _handle_text(peer: LocalPeer, entry: _Input) -> str:
-    """Run a bot command or add a task, and return the reply for the chat."""
+def _handle_input(
+    peer: LocalPeer, bot: TelegramBot, entry: _Input, mark_used: Callable[[], None]
+) -> str:
+    """Apply a message and return the reply. `mark_used` joins the transaction that sends mail."""
+    text = entry.command + entry.text
+    message_id = _identify_message(bot, entry)
+    if command := replies.parse_command(text):
+        return replies.run_command(peer, command, message_id, identify_target(bot))
+    return _handle_text(peer, text, f"{LABEL}:{message_id}", mark_used)
+
+
+def _handle_text(peer: LocalPeer, text: str, key: str, mark_used: Callable[[], None]) -> str:
+    """Run a bot command or add a task with an idempotency key, and return the reply."""
     try:
-        match (entry.command + entry.text).split(maxsplit=2):
+        match text.split(maxsplit=2):
+            case ["/do", name, description]:
+                answer = machine_commands.start_repository_task(peer, name, description, key)
+            case ["/tasks"] | ["/tasks", peer.name]:
+                answer = machine_commands.format_task_list(peer)
+            case ["/send", session, note]:
+                answer = machine_commands.send_to_session(peer, session, note, mark_used)
             case ["/reply", message_id, reply_text]:
-                sent = send_reply(
-                    peer,
-                    message_id,
-                    reply_text,
-                    in_transaction=lambda: peer.home.state.put(
-                        state_keys.TELEGRAM_NEXT_UPDATE, entry.last_id + 1
-                    ),
-                )
-                return (
-                    "the reply is waiting for a steward's approval"
-                    if sent.state == "held"
-                    else "sent"
-                )
+                sent = send_reply(peer, message_id, reply_text, in_transaction=mark_used)
+                is_held = sent.state == "held"
+                answer = "the reply is waiting for a steward's approval" if is_held else "sent"
             case ["/report"]:
-                return format_outgoing_report(peer, 24)
+                answer = format_outgoing_report(peer, 24)
             case ["/show", task_id]:
-                return _format_task(peer, peer.home.tasks.get(task_id))
+                answer = replies.format_task(peer, peer.home.tasks.get(task_id))
             case [word, *_] if word.startswith("/"):
-                return _HELP
-        request = NewTask(entry.text, options=TaskOptions(labels=(LABEL,), private=True))
-        prepared = prepare_tasks(peer, request, "chat", key=f"{LABEL}:{entry.first_id}")
-        [task], _, warnings = submit.submit_tasks(peer, prepared)
+                answer = _HELP
+            case _:
+                answer = machine_commands.start_plain_task(peer, text, key)
     except SomaError as error:
         return str(error)
-    state = "is waiting for a steward's approval" if task.awaiting_approval else "is queued"
-    return "\n".join([f"task {task.id[:8]} {state}", *warnings])
+    return answer
 
 
 def build_channel(bot: TelegramBot, source: str = "") -> Channel:
@@ -309,28 +378,19 @@ def add_chat_notifications(peer: LocalPeer, common: Sequence[Notification]) -> l
     notifications = [entry for entry in common if not entry.key.startswith("question:")]
     recent = peer.home.tasks.list_recent(peer.clock.wall_ms() - RESULT_AGE_LIMIT_MS)
     notifications += [
-        Notification(task.id, _format_task(peer, task))
+        Notification(task.id, replies.format_task(peer, task))
         for task in reversed(recent)
         if task.state == "done" and task.is_own and LABEL in task.options.labels
+        if not task.origin.from_chat  # Its coordinator reports it as finished work.
     ]
     rows = peer.home.messages.list_inbox(include_read=False, limit=1_000)
     for message in Mailbox(peer.home, peer.identity).to_messages(rows):
         # These are already listed as pending actions.
         if message.kind not in ("request", "escalation"):
-            body = (
-                "\n(encrypted, so it is not sent to Telegram)"
-                if message.encrypted
-                else quote_text(message.text)
-            )
+            body = quote_text(mask_secrets(message.text))
             header = f"[/reply {message.id[:8]} TEXT] Message from {message.sender_label}"
             notifications.append(Notification(message.id, header + body))
     return notifications
-
-
-def _format_task(peer: LocalPeer, task: Task) -> str:
-    outcome = task.question if task.state == "needs_input" else task.result or task.reason
-    state = qualify_state(task) + (f" ({agent})" if (agent := describe_agent(peer, task)) else "")
-    return f"{task.id[:8]} {state}: {one_line(task.text, 80)}{quote_text(outcome or '')}"
 
 
 def _send_notification(bot: TelegramBot, notification: Notification) -> None:

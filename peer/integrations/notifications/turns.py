@@ -14,7 +14,7 @@ from peer.core.local_peer import LocalPeer
 from peer.integrations.notifications.content import Notification
 from peer.storage import state_keys
 from peer.tasks.lifecycle.leases import coordinator_lease_ms
-from peer.tasks.policy.delegates import is_own_machine
+from peer.tasks.policy.notifiers import is_own_machine
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.notifiers import NotifierState
 

@@ -2,136 +2,37 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from peer.core.config import settings
-from peer.core.local_peer import LocalPeer
-from peer.core.notification_scan import is_scan_due
-from peer.integrations.notifications.sync import sync_notifications
+from peer.sessions import registry
 from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.limits import list_spending_tasks
-from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.tasks.policy import delegates
+from peer.tasks.policy import notifiers as policy
 from peer.tasks.submission import submit
 from peer.tasks.submission.chat_commands import submit_chat_command
 from peer.tasks.transfer import notifiers, submissions
+from peer.views.action_items import list_action_items
 from peer.views.notifiers import summarize_notifiers
-from peer.worker.loop import run_slot
 from soma_protocol.errors import HumanNeededError
 from tests.support import homes
-from tests.support.servers.json_server import serve_json
+from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.tasks.network import (
-    STUB_ENGINE_SETTINGS,
-    make_governed_network,
     run_ready_tasks,
     submit_plan_file,
 )
+from tests.support.tasks.night import ALL, SECRET, SERVERS, Night, night
 
-SERVERS = ("scout", "core")
-ALL = ("kay", *SERVERS)
-SECRET = "copper-key"
+__all__ = ["night", "open_session"]
+
 PLAN = "".join(
     f'[[task]]\nname = "{name}"\ntext = "{name}"\nsquad = "kay"\n' for name in ("sand", "paint")
 )
 
 
-class Night:
-    """The coordinator scout, the standby core, a webhook, and a bot that deletes like Telegram."""
-
-    def __init__(self) -> None:
-        self.network = make_governed_network()
-        self.url = ""
-        self.running = ""
-        self.blocked = ""
-        self.sent: list[tuple[str, str]] = []
-        self.updates: list[dict[str, Any]] = []
-        self.offset = 0
-        self.consumers: set[str] = set()
-        for name in ALL:
-            self.configure(name)
-            self[name].next_tick_ms = 60_000
-        self.enrol("kay", "owner")
-
-    def __getitem__(self, name: str) -> LocalPeer:
-        return self.network.peers[name]
-
-    def enrol(self, squad: str, *steward_roles: str) -> None:
-        self.squad = squad
-        roles = {"kay": steward_roles, "scout": (f"coordinator/{squad}",), "core": ()}
-        self.network.roles = {name: (*roles[name], f"squad/{squad}") for name in ALL}
-        self.network.sign_roster(self.network.members())
-        self.run(*ALL, minutes=2)
-
-    def configure(self, name: str, target: str = "") -> None:
-        values: dict[str, dict[str, str]] = {
-            "": {},
-            "webhook": {"notify.urls": f"{self.url}/{SECRET}"},
-            "bot": {"telegram.chat": "42", "telegram.url": self.url},
-        }
-        defaults = STUB_ENGINE_SETTINGS | {"work.sandbox": "off"}
-        self[name].settings = settings.build_settings(defaults | values[target])
-
-    def respond(self, body: dict[str, Any]) -> tuple[int, dict[str, Any]]:
-        if self.running == self.blocked:
-            return 503, {}
-        if "text" in body:
-            self.sent.append((self.running, body["text"]))
-        elif body["offset"] > self.offset:
-            self.offset = body["offset"]
-            self.consumers.add(self.running)
-        return 200, {"result": self.updates[self.offset :]}
-
-    def run(self, *names: str, minutes: int = 3, work: bool = False) -> None:
-        for _ in range(minutes):
-            self.network.clock.advance(60_000)
-            for name in names:
-                self.running = name
-                self.network.tick(name)
-                if work:
-                    run_ready_tasks(self[name])
-                if is_scan_due(self[name]) or self[name].settings.telegram.chat:
-                    sync_notifications(self[name])
-
-    def submit(self, **options: Any) -> Task:
-        task_options = TaskOptions(**options or {"squad": self.squad})
-        task = submit.add_task(self["kay"], "paint", options=task_options)
-        self.run(*SERVERS)
-        return self.get("kay", task)
-
-    def ask(self, question: str = "Which colour?") -> None:
-        for name in SERVERS:
-            self.running = name
-            run_slot(self[name], 0, lambda *_: AttemptOutcome(question=question))
-        self.run(*SERVERS)
-
-    def reply(self, text: str) -> None:
-        message = {"chat": {"id": 42}, "text": text}
-        self.updates.append({"update_id": len(self.updates), "message": message})
-
-    def get(self, name: str, task: Task) -> Task:
-        return homes.get_task(self[name], task.id)
-
-    def list_notes(self, name: str, task: Task) -> list[str]:
-        return [note.text for note in homes.list_task_notes(self[name], self.get(name, task))]
-
-    def list_senders(self, part: str = "") -> list[str]:
-        return [name for name, text in self.sent if part in text]
-
-
 pytestmark = pytest.mark.integration
-
-
-@pytest.fixture
-def night(monkeypatch: pytest.MonkeyPatch) -> Iterator[Night]:
-    monkeypatch.setenv("TELEGRAM_TOKEN", f"123:{SECRET}")
-    machines = Night()
-    with serve_json(machines.respond) as (machines.url, _):
-        yield machines
 
 
 @pytest.mark.parametrize(
@@ -166,7 +67,7 @@ def test_plan_that_finishes_after_a_failover_is_sent_once(night: Night, tmp_path
     assert night.list_senders("2 done") == night.list_senders() == ["core"]
 
 
-def test_laptop_sends_if_the_delegate_cannot_reach_the_service(night: Night) -> None:
+def test_laptop_sends_if_the_notifier_cannot_reach_the_service(night: Night) -> None:
     night.configure("kay", "webhook")
     night.blocked = "scout"
     night.submit()
@@ -244,7 +145,7 @@ def test_used_answer_survives_a_failover_and_answers_no_later_question(night: Ni
     assert list_spending_tasks(night["kay"], night["scout"].address), "its budget stays reserved"
 
 
-def test_delegate_grants_no_permission_and_starts_no_task(night: Night) -> None:
+def test_notifier_grants_no_permission_and_starts_no_task(night: Night) -> None:
     """NOTIFY-8."""
     night.configure("kay", "bot")
     task = night.submit()
@@ -261,10 +162,10 @@ def test_delegate_grants_no_permission_and_starts_no_task(night: Night) -> None:
     assert run_ready_tasks(night["kay"]) == ["echo hello"]
 
 
-def test_machine_that_the_task_does_not_name_is_no_delegate(
+def test_machine_that_the_task_does_not_name_is_no_notifier(
     night: Night, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(submissions, "choose_delegates", lambda *_: ())
+    monkeypatch.setattr(submissions, "choose_notifiers", lambda *_: ())
     night.configure("scout", "bot")
     task = night.submit()
     night.ask()
@@ -294,7 +195,7 @@ def test_machine_of_another_person_neither_gets_nor_uses_targets(night: Night) -
     assert not notifiers.load_states(night["scout"])
     assert not summarize_notifiers(night["kay"], [task]).peers
     with pytest.MonkeyPatch.context() as patch:
-        for module in (delegates, notifiers):
+        for module in (policy, notifiers):
             patch.setattr(module, "list_own_machines", lambda _: list(SERVERS))
         submit.add_task(night["kay"], "forged", options=TaskOptions(squad="dev"))
     night.run(*SERVERS, minutes=5, work=True)
@@ -321,3 +222,35 @@ def test_bot_of_a_key_thief_is_dropped_with_the_key(night: Night) -> None:
     night.network.rekey("core", "compromised")
     night.run("scout")
     assert thief not in notifiers.load_states(night["scout"])
+
+
+def test_stuck_session_is_sent_once_after_a_delay_to_another_machines_target(
+    night: Night, open_session: SessionOpener
+) -> None:
+    """HANDOFF-31."""
+
+    def list_stuck(name: str) -> list[tuple[str, str]]:
+        items = list_action_items(night[name])
+        return [(item.subject, item.since) for item in items if item.kind == "stuck_session"]
+
+    night.configure("kay", "webhook")
+    night.run(*ALL)
+    scout = night["scout"]
+    agent = open_session(scout)
+    registry.record_stuck(scout, agent.id, "waiting")
+    night.run(*ALL, minutes=1)
+    registry.record_stuck(scout, agent.id, "")
+    night.run(*ALL)
+    assert night.sent == []
+
+    registry.record_stuck(scout, agent.id, "limited")
+    night.run(*ALL, minutes=2)
+    assert night.list_senders("peer handoff --session shop") == ["scout"]
+    night.run(*ALL, minutes=20)
+    assert night.list_senders() == ["scout"]
+    assert list_stuck("core") == list_stuck("scout") != []
+
+    homes.dismiss_session_alert(scout, agent.id)
+    registry.record_stuck(scout, agent.id, "limited")
+    night.run(*ALL)
+    assert list_stuck("core") == list_stuck("scout") == []
