@@ -24,8 +24,11 @@ from peer.formatting.output import (
     sanitize_text,
 )
 from peer.formatting.terminal import wrap_line
+from peer.knowledge.triggers.paths import prefix_scope
 
 if TYPE_CHECKING:
+    from peer.knowledge.curation.caveats import Caveat
+    from peer.knowledge.curation.similar import SimilarInsight
     from peer.knowledge.provenance import RatedInsight
     from peer.knowledge.recall import RecallHit
     from peer.mail.message import Message
@@ -62,7 +65,7 @@ def format_message(message: Message, max_lines: int | None = None, indent: str =
     if message.erased:
         text = "(erased by its author)"
     elif not message.understood:
-        text = "(encrypted for another peer)" if message.encrypted else "(needs a newer version)"
+        text = "(needs a newer version)"
     elif "erases" in message.details:
         text = "erased " + " ".join(item_id[:ID_CHARS] for item_id in message.details["erases"])
     lines = [
@@ -152,8 +155,6 @@ def _list_message_tags(message: Message) -> list[str]:
         tags.append(
             f"for {sanitize_line(details['asker'])}, according to {sanitize_line(message.sender)}"
         )
-    if message.encrypted:
-        tags.append("encrypted")
     if details.get("topics"):
         tags.append("about " + " ".join(details["topics"]))
     if details.get("confidence") is not None:
@@ -178,6 +179,15 @@ def _list_message_tags(message: Message) -> list[str]:
     return tags
 
 
+def format_caveats(caveats: tuple[Caveat, ...]) -> list[str]:
+    """Format the warnings that follow an insight's text."""
+    lines = []
+    for caveat in caveats:
+        lines.append(f"    {caveat.summary}")
+        lines += format_quoted_text(caveat.detail) if caveat.detail else []
+    return lines
+
+
 def format_insight(insight: RatedInsight, max_lines: int | None = None) -> list[str]:
     """Format an insight with its certainty, author, text, endorsements and disputes.
 
@@ -194,7 +204,8 @@ def format_insight(insight: RatedInsight, max_lines: int | None = None) -> list[
     header = f"{bold(short_id)}  {insight.certainty:.2f}  {author}  "
     tag_text = f"  ({', '.join(tags)})" if tags else ""
     header += dim(f"{insight.kind}  {format_minute(insight.at)}{tag_text}")
-    lines = [header, *format_quoted_text(insight.text, max_lines, f"peer message show {short_id}")]
+    text = prefix_scope(insight.text, insight.paths)
+    lines = [header, *format_quoted_text(text, max_lines, f"peer message show {short_id}")]
     if insight.supported_by:
         lines.append(f"    endorsed by {sanitize_line(', '.join(insight.supported_by))}")
     for dispute in insight.disputed_by:
@@ -224,7 +235,8 @@ def format_search_hit(hit: RecallHit) -> list[str]:
     scope += [f"squad {hit.squad}"] if hit.squad else []
     if scope:
         lines.append(f"    applies to {sanitize_line(', '.join(scope))}")
-    lines += format_quoted_text(hit.text)
+    lines += format_quoted_text(prefix_scope(hit.text, hit.paths))
+    lines += format_caveats(hit.caveats)
     if len(hit.authors) > 1:
         lines.append(f"    also shared by {sanitize_line(', '.join(hit.authors[1:]))}")
     for label, insights in (
@@ -237,6 +249,17 @@ def format_search_hit(hit: RecallHit) -> list[str]:
                 f"    {label} {insight.id[:ID_CHARS]} from {sanitize_line(insight.sender)}:"
             )
             lines += format_quoted_text(insight.text)
+    return lines
+
+
+def format_similar_insights(insights: list[SimilarInsight]) -> list[str]:
+    """Format the insights that resemble a new one, with their authors and dates."""
+    lines = []
+    for insight in insights:
+        relation = "may conflict with" if insight.conflicts else "similar to"
+        origin = f"from {sanitize_line(insight.sender)}, {insight.at[:10]}"
+        lines.append(f"{relation} {insight.id[:ID_CHARS]} {origin}:")
+        lines += format_quoted_text(insight.text)
     return lines
 
 

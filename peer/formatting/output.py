@@ -209,12 +209,12 @@ def describe_delivery(sent: Sent) -> str:
     recipients = sanitize_line(", ".join(sent.addresses or sent.to))
     if sent.state == "held":
         return _describe_held(sent)
-    if sent.warnings:
-        warnings = sanitize_line(", and ".join(sent.warnings))
-        return f"{warnings}; check the address. Delivery to {recipients} is attempted anyway"
+    warnings = "".join(f"{sanitize_line(warning)}; " for warning in sent.warnings)
     if sent.state == "queued":
         reason = f". Reason: {sanitize_line(sent.error)}" if sent.error else ""
-        return f"queued for {recipients}; every tick retries the delivery{reason}"
+        return f"{warnings}queued for {recipients}; every tick retries the delivery{reason}"
+    if warnings:
+        return f"{warnings}delivery to {recipients} is attempted anyway"
     if sent.to == ("all",):
         return "published; other peers see it at their next tick"
     if any("@" in recipient for recipient in sent.to):

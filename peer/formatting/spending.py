@@ -71,7 +71,7 @@ def _format_groups(summary: Row, by: str) -> list[str]:
     rows = list(summary["groups"])
     if len(rows) > 1:
         rows.append(summary | {by: "total"})
-    header = [by.upper(), "TOKENS", "COST"]
+    header = [by.upper(), "TOKENS", "EST. COST"]
     cells = [
         [one_line(row[by], _MAX_NAME_CHARS), f"{row['tokens']:,}", format_cost(row)] for row in rows
     ]

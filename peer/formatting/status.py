@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from peer.core.text import format_count, format_duration, format_minute, format_usd, truncate
+from peer.core.text import Row, format_count, format_duration, format_minute, format_usd, truncate
 from peer.formatting import output
 from peer.formatting.hints import complete_hints
 from peer.formatting.spending import describe_budget
@@ -43,9 +43,14 @@ def format_status(status: Status, *, unscheduled: bool = False) -> Iterator[str]
         *(output.style_error(_fit_line(line, columns)) for line in headlines),
         f"{output.bold(status.address)}  {status.fingerprint}",
         *_format_facts(status, None if columns is None else columns - FACT_INDENT, unscheduled),
+        *_format_invited(status.invited, columns),
+        *(truncate_line(line, columns) for line in format_pools(status.pools, "  pool       ")),
         "",
-        *_format_neighbours(status.neighbours),
-        "",
+        *(
+            [*_format_neighbours(status.neighbours, status.stewards), ""]
+            if status.neighbours or not status.pools
+            else []
+        ),
         *_format_sessions(status.sessions),
     ]
     yield from summary
@@ -112,6 +117,34 @@ def _format_facts(status: Status, max_columns: int | None, unscheduled: bool) ->
         yield f"  rejected   {status.quarantined} in quarantine: `peer message quarantine list`"
 
 
+def format_pools(pools: Sequence[Row], label: str) -> Iterator[str]:
+    """Yield the lines for `Status.pools`, with `label` before each pool's first line."""
+    for pool in pools:
+        summary, *details = describe_pool(pool)
+        yield label + summary
+        yield from (" " * len(label) + line for line in details)
+
+
+def describe_pool(pool: Row) -> list[str]:
+    """Return a line about an entry of `Status.pools`, followed by any problem and its remedy."""
+    date = pool["until"][:10]
+    if pool["expired"]:
+        return [f"{pool['name']}: its token expired on {date}"]
+    summary = f"{pool['name']}: {len(pool['workers'])} of {pool['size']} workers running"
+    if not pool["problem"]:
+        return [f"{summary}; token valid until {date}"]
+    return [
+        summary,
+        f"admits and renews no workers: {pool['problem']}",
+        f"name a running one: `peer squad coordinator {pool['squad']} NAME`",
+    ]
+
+
+def _format_invited(names: Sequence[str], columns: int | None) -> Iterator[str]:
+    if names:
+        yield truncate_line(f"  invited    {', '.join(names)} (not joined yet)", columns)
+
+
 def _format_folder(status: Status) -> Iterator[str]:
     yield f"  folder     {output.sanitize_line(status.share)}"
     if status.outage_since:
@@ -166,7 +199,7 @@ def _format_task_counts(status: Status) -> str:
     recent = status.recent_tasks
     troubled = status.troubled_tasks
     current = Counter(status.tasks) - Counter(troubled["stalled"]) - Counter(troubled["unknown"])
-    cost = f", for {format_usd(recent['cost'])}" if recent["cost"] else ""
+    cost = f", for about {format_usd(recent['cost'])}" if recent["cost"] else ""
     failed = f", {recent['failed']} failed" if recent["failed"] else ""
     # A question or a review of another peer's task is not this user's to deal with.
     waiting = sum(current.get(state, 0) for state in ("open", "waiting", "needs_input", "review"))
@@ -201,10 +234,11 @@ def _format_mentoring(status: Status) -> str:
     return f"{'; '.join(parts)} (`peer knowledge mentor`)" if parts else ""
 
 
-def _format_neighbours(neighbours: Sequence[Neighbour]) -> list[str]:
+def _format_neighbours(neighbours: Sequence[Neighbour], stewards: Sequence[str]) -> list[str]:
     """Format a short table of the other members, least healthy first."""
     if not neighbours:
-        return ["  no other members yet, apart from stewards"]
+        names = ", ".join(f"{name} (steward)" for name in stewards)
+        return [f"  other members: {names}" if names else "  no other members yet"]
     cells = build_neighbour_rows(
         sorted(neighbours, key=lambda neighbour: _WORST_FIRST.index(neighbour.state))
     )
@@ -233,7 +267,9 @@ def format_session_table(sessions: Sequence[Session]) -> list[str]:
         (
             session.address,
             session.program,
-            session.state,
+            f"{session.state} since {session.stuck_since[11:16]} UTC"
+            if session.stuck_since
+            else session.state,
             session.repository or "",
             truncate(session.branch or "", MAX_BRANCH_CHARS),
         )
@@ -258,7 +294,8 @@ def build_neighbour_rows(neighbours: Sequence[Neighbour]) -> list[tuple[str, str
 def _format_activity(neighbour: Neighbour) -> str:
     if neighbour.left:
         return "left"
-    return "" if neighbour.last_seen_s is None else neighbour.lifecycle
+    is_unknown = neighbour.last_seen_s is None or neighbour.state in ("dead", "revoked")
+    return "" if is_unknown else neighbour.lifecycle
 
 
 def _format_items(
@@ -268,6 +305,11 @@ def _format_items(
     if not items:
         yield "  Nothing needs your attention"
         return
+    # Open pull requests wait for days, and must not hide that their forge is failing.
+    items = sorted(
+        items,
+        key=lambda item: item.severity != "critical" and item.kind not in ("forge", "publication"),
+    )
     lines_left = max_lines - 1
     for number, item in enumerate(items):
         lines = _format_item(item, columns)

@@ -8,7 +8,7 @@ from textwrap import wrap
 from typing import TYPE_CHECKING, Any
 
 from peer.core.clock import SystemClock
-from peer.core.text import format_count, format_minute, format_usd, one_line
+from peer.core.text import format_count, format_minute, format_task_cost, format_usd, one_line
 from peer.formatting.equipment import describe_lacks, describe_model
 from peer.formatting.messages import format_quoted_text
 from peer.formatting.output import (
@@ -29,7 +29,7 @@ from soma_protocol.tasks import PLAN, SETTLED_STATES
 
 if TYPE_CHECKING:
     from peer.core.text import Row
-    from peer.tasks.merging.merge import MergeOutcome
+    from peer.tasks.merging.merge import MergeOutcome, Publication
     from peer.views.models import TaskSummary
 
 _RUNNER_CHARS = 24
@@ -59,17 +59,25 @@ def describe_task_state(task: TaskSummary) -> str:
     """Describe a task's state as a phrase to print after its ID, such as "is done"."""
     description = _describe_confirmed_state(task)
     progress = task.progress
-    # The description of a waiting task already has the reason that its coordinator has recorded.
-    is_described = progress.detail and progress.detail in (task.reason or "")
-    is_described = is_described or progress.code == "approval"
-    if progress.is_troubled and (progress.predecessor or not is_described):
+    if _has_unrecorded_obstacle(task):
         verb = "is" if progress.state == "stalled" else "may be"
         earlier = f" behind {progress.predecessor[:ID_CHARS]}" if progress.predecessor else ""
         description = f"{verb} stalled{earlier}: {sanitize_line(progress.reason)}"
     if task.pending_action in (None, "merged"):
         return description
-    coordinator = sanitize_line(task.coordinator)
-    return f'{description}; {coordinator} has not confirmed your "{task.pending_action}" yet'
+    return f"{description}; {_describe_pending_action(task)}"
+
+
+def _has_unrecorded_obstacle(task: TaskSummary) -> bool:
+    """Return whether a task may be stalled for a reason that its coordinator has not recorded."""
+    progress = task.progress
+    is_recorded = progress.detail and progress.detail in (task.reason or "")
+    is_recorded = is_recorded or progress.code == "approval"
+    return progress.is_troubled and bool(progress.predecessor or not is_recorded)
+
+
+def _describe_pending_action(task: TaskSummary) -> str:
+    return f'{sanitize_line(task.coordinator)} has not confirmed your "{task.pending_action}" yet'
 
 
 def _describe_confirmed_state(task: TaskSummary) -> str:
@@ -101,9 +109,11 @@ def _describe_confirmed_state(task: TaskSummary) -> str:
         return "has drafted a plan for you to review"
     if not task.is_own and task.state == "cancelled":
         return f"was cancelled or is no longer assigned to this peer{reason}"
-    if task.state == "cancelled" and task.reason_code == "stopped":  # The user gave no reason.
-        reason = ""
+    if task.state == "cancelled" and (task.handoff or task.reason_code == "stopped"):
+        # The user gave no reason.
+        reason = _describe_remaining_step(task, "") if task.handoff else ""
     return _STATE_TEXTS[task.state].format(
+        ended="stopped" if task.handoff else "cancelled",
         progress=progress,
         start_time=start_time,
         reason=reason,
@@ -112,6 +122,8 @@ def _describe_confirmed_state(task: TaskSummary) -> str:
 
 
 def _describe_remaining_step(task: TaskSummary, reason: str) -> str:
+    if task.handoff:
+        return ", but not taken back yet" if task.handoff == "open" else " and taken back"
     if task.reverted:
         return f", but was reverted (`peer task merge {task.id[:ID_CHARS]}` restores it)"
     if task.stranded:
@@ -120,6 +132,8 @@ def _describe_remaining_step(task: TaskSummary, reason: str) -> str:
         return f", but not accepted yet{reason}"
     if task.held_by:
         return f", but held by the earlier task {task.held_by[0][:ID_CHARS]}"
+    if request := task.awaited_pull_request:
+        return ", but not published yet" if request.is_behind else " and published, but not merged"
     if task.is_unmerged:
         return f", but not merged yet{reason}"
     return " and merged" if task.merged else reason
@@ -154,7 +168,7 @@ _STATE_TEXTS = {
     "reviewing": "has a result for its reviewer{reason}",
     "review": "has a result for you to review{reason}",
     "failed": "failed{reason}",
-    "cancelled": "was cancelled{reason}",
+    "cancelled": "was {ended}{reason}",
 }
 
 
@@ -191,10 +205,26 @@ def format_task_table(tasks: Sequence[TaskSummary]) -> list[str]:
 
 
 def format_obstacles(tasks: Sequence[TaskSummary]) -> Iterator[str]:
-    """Yield each distinct reason why tasks are stalled or their progress is unknown."""
+    """Yield each cause of stalled or unknown progress once, then the reasons of single tasks."""
     obstacles = [task.progress for task in tasks if task.progress.is_troubled]
-    for text in dict.fromkeys(f"{obstacle.state}: {obstacle.reason}" for obstacle in obstacles):
-        yield from wrap(sanitize_line(text), _COLUMNS, subsequent_indent="  ")
+    recorded = {
+        task.progress.reason
+        for task in tasks
+        if task.state == "waiting" and not _has_unrecorded_obstacle(task)
+    }
+    for state, reason in dict.fromkeys((entry.state, entry.reason) for entry in obstacles):
+        if reason not in recorded:
+            yield from wrap(sanitize_line(f"{state}: {reason}"), _COLUMNS, subsequent_indent="  ")
+    for task in tasks:
+        is_pending = task.pending_action not in (None, "merged")
+        is_stuck = task.state == "needs_input" and task.question is None
+        if _has_unrecorded_obstacle(task):
+            if is_pending:
+                yield f"{task.id[:ID_CHARS]}: {_describe_pending_action(task)}"
+            elif task.waits_for:
+                yield f"{task.id[:ID_CHARS]}: {_describe_confirmed_state(task)}"
+        elif task.state == "waiting" or is_stuck or is_pending:
+            yield f"{task.id[:ID_CHARS]}: {describe_task_state(task)}"
 
 
 def format_weak_evidence(tasks: Sequence[TaskSummary]) -> Iterator[str]:
@@ -276,6 +306,8 @@ def _format_facts(task: TaskSummary) -> Iterator[str]:
     ]
     settings += [f"priority {task.priority}"] if task.priority != 2 else []
     yield from _format_obstacle(task)
+    if (request := task.pull_request) and request.branch:
+        yield f"  PR         {sanitize_line(request.url or request.branch)} ({request.state})"
     yield f"  method     {sanitize_line(', '.join(settings))}"
     if task.model or task.worker_models:
         yield f"  model      {describe_model(task)}"
@@ -414,12 +446,10 @@ def format_task_outcome(task: TaskSummary, start: int, max_chars: int) -> list[s
         )
     elif task.state == "needs_input" and task.question is None:
         lines.append(f"its setup or check fails before any change; see `peer task show {short_id}`")
-    elif task.needs_acceptance:
+    elif task.needs_acceptance and not task.handoff:
         lines.append(f"tell your user that it needs their acceptance: `peer task show {short_id}`")
     elif task.is_unmerged:
-        lines.append(
-            f"read_tasks shows its diff; your user merges it: `peer task merge {short_id}`"
-        )
+        lines.append(f"read_tasks shows its diff; {_describe_delivery(task)}")
     elif task.state == "needs_input":
         lines.append("answer it with update_task; ask your user unless you know their decision")
     if task.state == "done" and metadata.get("files"):
@@ -481,13 +511,21 @@ def _format_attempt(attempt: Row) -> str:
     if attempt["engine"] and attempt["tokens"]:  # A command reports no usage.
         parts.append(format_count(attempt["tokens"], "token"))
     if attempt["cost"]:
-        parts.append(format_usd(attempt["cost"]))
+        parts.append(format_task_cost(attempt["cost"], attempt["has_daily_budget"]))
     if attempt["outcome"] == "declined" and attempt["engine"]:  # A crash or a usage limit.
         parts.append("interrupted")
     elif attempt["outcome"] not in (None, "done"):
         parts.append(attempt["outcome"].replace("_", " "))
     reason = f": {attempt['reason']}" if attempt["reason"] else ""
     return f"  attempt {attempt['attempt']:<2} {sanitize_line(', '.join(parts) + reason)}"
+
+
+def _describe_delivery(task: TaskSummary) -> str:
+    if request := task.pull_request:
+        place = sanitize_line(request.url or request.branch or "not opened yet")
+        return f"a person merges its pull request: {place}"
+    alternative = "" if task.handoff else "; adding --pr opens a pull request instead"
+    return f"your user merges it: `{task.merge_command}`{alternative}"
 
 
 def format_merge(outcome: MergeOutcome, tasks: Sequence[TaskSummary]) -> Iterator[str]:
@@ -498,8 +536,8 @@ def format_merge(outcome: MergeOutcome, tasks: Sequence[TaskSummary]) -> Iterato
         )
     count = format_count(len(tasks), "task")
     if outcome.pull_requests:
-        yield f"opened a pull request with {count}; pull your branch after it is merged"
-        yield from map(sanitize_line, outcome.pull_requests)
+        for publication in outcome.pull_requests:
+            yield from map(sanitize_line, _format_publication(publication))
     elif tasks:
         yield f"merged {count} into {sanitize_line(outcome.describe_targets())}"
     elif not outcome.failures:
@@ -511,6 +549,20 @@ def format_merge(outcome: MergeOutcome, tasks: Sequence[TaskSummary]) -> Iterato
         yield f"the evidence comes from {sanitize_line(name)}; the checks were not repeated here"
     for task_id in outcome.skipped:
         yield f"{task_id[:ID_CHARS]} was left out: it depends on an unfinished or reverted task"
+
+
+def _format_publication(publication: Publication) -> Iterator[str]:
+    if publication.url is None:
+        yield f"the work is on the branch {publication.branch} of {publication.remote}"
+        yield "that host is not GitHub, Gitea or Forgejo, so open the request on its web site:"
+        yield f"  from {publication.branch} into {publication.base}"
+    elif publication.is_new:
+        yield f"opened {publication.url}"
+    else:
+        yield f"{'updated' if publication.is_changed else 'already in'} {publication.url}"
+    if publication.omitted_commits:
+        count = format_count(publication.omitted_commits, "local commit")
+        yield f"left out {count} that {publication.base} does not have"
 
 
 def format_claimed_task(task: TaskSummary) -> Iterator[str]:
@@ -530,10 +582,10 @@ def _format_next_actions(task: TaskSummary) -> Iterator[str]:
         actions = ("peer task done {} TEXT", "peer task fail {} WHY")
     elif not task.is_own:
         actions = () if task.state in SETTLED_STATES else _ACTIONS_BY_STATE["open"]
-    elif task.needs_acceptance:
+    elif task.needs_acceptance and not task.handoff:
         actions = (*["peer task diff {}"] * task.is_unmerged, *_ACTIONS_BY_STATE["review"])
-    elif task.is_unmerged:
-        actions = ("peer task diff {}", "peer task merge {}", "peer task reject {} WHY")
+    elif task.is_unmerged and not task.handoff:
+        actions = ("peer task diff {}", task.merge_command, "peer task reject {} WHY")
     elif task.state == "needs_input" and task.question is None:
         actions = ("peer task rebase {}", "peer task retry {} --no-baseline", "peer task cancel {}")
         actions = (*["peer task retry {} --repair"] * task.details["can_repair"], *actions)
@@ -549,6 +601,7 @@ def _format_next_actions(task: TaskSummary) -> Iterator[str]:
         actions = ("peer task diff {}", *actions)
     elif task.terminal and task.state == "running":
         actions = ("peer task attach {}", *actions[1:])
-    commands = [action.format(short_id) for action in actions]
+    actions = (task.merge_command, *actions[:1]) if task.handoff == "open" else actions
+    commands = [action.format(short_id) for action in actions if action]
     if commands:
         yield dim(" · ".join(commands))

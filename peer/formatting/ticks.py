@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from peer.formatting import output
+from soma_protocol.names import get_worker_pool
 
 if TYPE_CHECKING:
     from peer.core.tick_report import TickReport
@@ -43,6 +44,8 @@ def format_tick_report(report: TickReport, label: str | None = None) -> Iterator
         yield f"{name}  paused" + (
             "" if report.required_action else "; see `peer status attention`"
         )
+    elif get_worker_pool(report.peer):  # A pool worker does not follow the other members.
+        yield f"{name}  tick {report.tick}: {_format_counters(report)}"
     else:
         yield (
             f"{name}  tick {report.tick}: {_format_counters(report)}; "
@@ -70,5 +73,5 @@ def _format_neighbour_states(report: TickReport) -> str:
     """Format how many other members are in each liveness state."""
     states = Counter(row["state"] for row in report.peers)
     if not states:
-        return "no other members yet, apart from stewards"
+        return "no other permanent members, apart from stewards"
     return "others: " + ", ".join(f"{number} {state}" for state, number in states.most_common())

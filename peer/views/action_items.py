@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
+from typing import TYPE_CHECKING
 
 from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import call_with_timeout
@@ -19,46 +20,31 @@ from peer.core.text import format_count, format_timestamp, one_line
 from peer.delivery import key_state
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import read_local_documents, verify_marker
-from peer.governance.trusted_peers import (
-    WITHHELD_TEXT,
-    is_hidden_from_caller,
-)
+from peer.governance.trusted_peers import WITHHELD_TEXT, is_hidden_from_caller
 from peer.mail.mailbox import POLL_TIMEOUT_S
-from peer.stewards.applicants import Applicant, list_applicants
-from peer.stewards.catalog import build_catalog
-from peer.stewards.cosigning import list_pending_documents
-from peer.stewards.decisions import list_approval_requests
-from peer.stewards.invitations import InvitationReminder, list_invitation_reminders
-from peer.stewards.store import FolderArchive, load_first_root
+from peer.stewards.requests import list_approval_requests
 from peer.stewards.verify import list_signed_halts
 from peer.storage import state_keys
-from peer.storage.paths import (
-    Identity,
-    diagnose_unwritable_disk,
-    list_identities,
-)
+from peer.storage.paths import Identity, diagnose_unwritable_disk, list_identities
 from peer.storage.problems import OUTAGE_REMEDY, Problem
-from peer.views.models import (
-    ActionItem,
-    ActionKind,
-    make_action_item,
-)
+from peer.views.cluster_key import list_key_items
+from peer.views.forge import list_stale_poll_items
+from peer.views.models import ActionItem, ActionKind, make_action_item
 from peer.views.progress import list_pending_tasks, list_progress_items, list_standby_items
 from peer.views.questions import list_agent_messages, list_direct_questions
-from peer.views.results import (
-    list_result_items,
-)
+from peer.views.result_items import list_result_items
+from peer.views.sessions import list_stuck_session_items
 from peer.views.skills import list_skill_items
-from peer.views.tasks import list_task_items
+from peer.views.task_items import list_task_items
 from peer.voting.proposals import list_proposals
 from soma_protocol.errors import HomeError, ShareError
-from soma_protocol.governance.documents import (
-    Roster,
-)
 from soma_protocol.governance.effective import RUN_EFFECT
 from soma_protocol.messages import Escalation, Severity, load_stored_item
 from soma_protocol.records import replace
 from soma_registry import steward_documents
+
+if TYPE_CHECKING:
+    from peer.stewards.applicants import Applicant
 
 
 def list_action_items(
@@ -83,7 +69,7 @@ def list_action_items(
     items += _list_own_items(peer, summarize=summarize)
     items[:0] = list(list_progress_items(peer, list_pending_tasks(peer), items))
     items += list_standby_items(peer, peer.home.standby.list_active())
-    items = [_redact_untrusted(peer, item) for item in items]
+    items = [_redact_untrusted(peer, item) for item in _omit_repeated_silences(items)]
     if peer.caller.session_id is not None:
         items = list(_restrict_to_agent(peer, items))
     return sorted(items, key=lambda item: (not item.needs_user, item.severity != "critical"))
@@ -94,6 +80,15 @@ def summarize_action_items(items: Sequence[ActionItem]) -> str:
     if count := sum(item.needs_user for item in items):
         return f"{format_count(count, 'item needs', 'items need')} your attention."
     return f"{format_count(len(items), 'warning')}." if items else "Nothing needs your attention."
+
+
+def _omit_repeated_silences(items: Sequence[ActionItem]) -> Iterator[ActionItem]:
+    """Omit the warning about a dead machine if an item about its tasks reports the silence."""
+    causes = {item.subject for item in items if item.kind in ("stalled", "unknown_progress")}
+    for item in items:
+        is_reported = causes & {f"silent:{item.subject}", f"failover:{item.subject}"}
+        if not (item.kind == "dead_peer" and is_reported):
+            yield item
 
 
 def _redact_untrusted(peer: LocalPeer, item: ActionItem) -> ActionItem:
@@ -132,6 +127,7 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Acti
     yield from _list_approvals(peer)
     yield from list_direct_questions(peer, summarize=summarize)
     yield from list_agent_messages(peer)
+    yield from list_stuck_session_items(peer)
     yield from list_task_items(peer, summarize=summarize)
     yield from list_result_items(peer, summarize=summarize)
     for vote in list_proposals(peer):
@@ -143,9 +139,15 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Acti
         _convert_problem(peer, problem)
         for problem in peer.home.problems.list_open()
         if problem.kind != "outage"
+        and (
+            problem.kind != "new_member"
+            or problem.subject in get_authorization(peer).active_members
+        )
     ]
     problems += _list_escalations(peer)
     yield from sorted(problems, key=lambda item: (item.sender != peer.name, item.since))
+    yield from list_stale_poll_items(peer)
+    yield from list_key_items(peer)
     yield from list_skill_items(peer)
 
 
@@ -244,6 +246,10 @@ def _list_signatures(peer: LocalPeer, folder: str, steward: Identity) -> list[Ac
         ):
             return []
 
+        from peer.stewards.catalog import build_catalog
+        from peer.stewards.cosigning import list_pending_documents
+        from peer.stewards.store import FolderArchive, load_first_root
+
         archive = FolderArchive(folder)
         archived = list(archive.read_all())
         first_root = load_first_root(archive, steward.network)
@@ -285,35 +291,32 @@ def _list_signatures(peer: LocalPeer, folder: str, steward: Identity) -> list[Ac
 def _list_admissions(peer: LocalPeer) -> list[ActionItem]:
     """Return the pending applicants for a steward's mailbox, or an unadmitted peer's own item."""
     auth = get_authorization(peer)
-    has_other_item = peer.home.state.has(
-        state_keys.HAS_LEFT, state_keys.EXPORTED_AT, state_keys.PAUSE_REASON
-    ) or key_state.describe_revoked_key(peer)
+    has_other_item = (
+        peer.home.state.has(state_keys.HAS_LEFT, state_keys.EXPORTED_AT, state_keys.PAUSE_REASON)
+        or key_state.describe_revoked_key(peer)
+        or peer.home.problems.list_open("joining")
+    )
     if auth.member is None and not has_other_item:
         remedy = f"ask a steward to run `{key_state.format_admit_command(peer)}`"
         text = f"{peer.name} is not admitted yet"
         return [make_action_item(peer, "admission", peer.name, text, remedy)]
     if not auth.is_mailbox or auth.roster is None:
         return []
-    stewards = _find_stewards(peer)
-    scan = partial(_find_pending_admissions, peer, auth.roster, stewards)
+    from peer.stewards.applicants import list_applicants
+
+    scan = partial(list_applicants, peer.share, peer.identity, auth.roster)
     try:
-        applicants, invited = call_with_timeout(scan, POLL_TIMEOUT_S, share=peer.share)
+        applicants = call_with_timeout(scan, POLL_TIMEOUT_S, share=peer.share)
     except ShareError:
         return []  # The outage is reported separately.
     # A peer that still has its old key escalates the new one itself. One that lost its key cannot.
     escalated = {(item.sender, item.subject) for item in _list_escalations(peer)}
-    invited_names = {reminder.name for reminder in invited}
     items = []
     for applicant in applicants:
         is_escalated = (applicant.name, f"rekey:{applicant.fingerprint}") in escalated
-        if not (applicant.member and (is_escalated or applicant.name in invited_names)):
+        if not (applicant.member and is_escalated):
             items.append(_make_applicant_item(peer, applicant))
-    return items + [
-        make_action_item(
-            peer, "admission", entry.name, entry.text, entry.remedy, entry.since_ms, entry.severity
-        )
-        for entry in invited
-    ]
+    return items
 
 
 def _make_applicant_item(peer: LocalPeer, applicant: Applicant) -> ActionItem:
@@ -323,15 +326,3 @@ def _make_applicant_item(peer: LocalPeer, applicant: Applicant) -> ActionItem:
         text = f"{applicant.name} is waiting to be admitted with the key {applicant.fingerprint}"
         remedy += "; for a link, use the command with --link that its owner was shown"
     return make_action_item(peer, "admission", applicant.name, text, remedy, applicant.at)
-
-
-def _find_pending_admissions(
-    peer: LocalPeer, roster: Roster, stewards: list[tuple[str, Identity]]
-) -> tuple[list[Applicant], list[InvitationReminder]]:
-    """Return the applicants, and the invitations that a local steward still has to sign for."""
-    now_ms = peer.clock.wall_ms()
-    return list_applicants(peer.share, peer.identity, roster), [
-        reminder
-        for folder, _ in stewards
-        for reminder in list_invitation_reminders(folder, peer.share, peer.identity, roster, now_ms)
-    ]

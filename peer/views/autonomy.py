@@ -17,11 +17,11 @@ from peer.governance.authorization import get_authorization
 from peer.governance.policy import evaluate_run_policy
 from peer.governance.squads import describe_squad, list_own_squads
 from peer.sandbox.probe import SANDBOX_REMEDY
-from peer.scheduling.install import find_tick_runner
+from peer.scheduling.select import find_tick_runner
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import daily
-from peer.tasks.lifecycle import transitions
+from peer.tasks.lifecycle.states import OPEN_STATES
 from peer.tasks.policy import confinement
 from peer.voting.electorate import get_votable_keys
 from soma_protocol import DAY_MS
@@ -124,7 +124,7 @@ def describe_autonomy(peer: LocalPeer, period_ms: int = DAY_MS) -> AutonomyStatu
 def _list_runs(peer: LocalPeer, since_ms: int) -> Iterator[AutonomousRun]:
     store = peer.home.tasks
     costs = daily.sum_costs(peer, since_ms)
-    for task in reversed(store.list_by_state((*transitions.OPEN_STATES, *FINISHED_STATES))):
+    for task in reversed(store.list_by_state((*OPEN_STATES, *FINISHED_STATES))):
         is_recent = task.since_ms >= since_ms or task.row_id in costs or not task.is_finished
         if not is_recent or not task.is_autonomous:
             continue

@@ -23,22 +23,22 @@ from peer.governance.squads import list_own_machines
 from peer.governance.trusted_peers import is_asked_for_untrusted_peer, is_trusted_name
 from peer.knowledge import models
 from peer.knowledge.cursor import decode_cursor, encode_cursor, is_cursor
-from peer.knowledge.injection import build_scope
 from peer.knowledge.mentoring.starter import load_starter_digest
 from peer.knowledge.questions.history import find_closed_ids
 from peer.knowledge.scope import resolve_repository
+from peer.knowledge.selection.situation import build_scope
 from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import build_owner_beliefs
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.sessions.inbox import find_hidden_ids, may_read
-from peer.stewards import decisions
+from peer.stewards.requests import list_approval_requests
 from peer.stewards.verify import list_signed_goals, list_signed_halts
 from peer.storage import state_keys
 from peer.storage.knowledge.graph import KnowledgeNode
 from peer.tasks.dispatch.claims import release_orphaned_tasks
 from peer.views.action_items import list_action_items
-from peer.views.session_tasks import list_session_tasks
+from peer.views.sessions import list_session_tasks
 from peer.voting import proposals
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
@@ -442,9 +442,7 @@ class _EntryCollector:
 
     def _make_message_entry(self, message: Message) -> BriefingEntry:
         route = f"{message.sender_label} to {message.to}"
-        quote = _to_single_line(message.text) or (
-            "(encrypted)" if message.encrypted else "(no text)"
-        )
+        quote = _to_single_line(message.text) or "(no text)"
         return BriefingEntry(
             f"{message.id[:8]} {message.kind}, {route}", message.id, message.sender, quote
         )
@@ -529,7 +527,7 @@ class _EntryCollector:
     def _list_pending_approvals(self) -> Iterator[BriefingEntry]:
         if get_authorization(self._peer).is_mailbox:
             return  # A mailbox's incoming requests are listed with the action items.
-        for row in decisions.list_approval_requests(self._peer):
+        for row in list_approval_requests(self._peer):
             if row["state"] == "open":
                 text = f"{row['id'][:8]} {row['effect']} {row['kind']} to {row['to']}"
                 yield BriefingEntry(text, row["id"], self._peer.name, _to_single_line(row["text"]))

@@ -12,7 +12,8 @@ from soma_protocol.messages import Severity
 from soma_protocol.records import record
 
 if TYPE_CHECKING:
-    from peer.knowledge.mentoring.relations import MentoringStatus
+    from peer.knowledge.mentoring.status import MentoringStatus
+    from peer.storage.tasks.pull_requests import PullRequestState
     from peer.tasks.lifecycle.evidence import Evidence
 
 _UNASSESSED = Progress("unknown")
@@ -53,7 +54,9 @@ class Session(JsonModel):
         program: The agent program, such as `claude`.
         repository: The repository's name, or None outside a repository.
         branch: The checked-out branch, or None if there is none.
-        state: `busy` during a turn, otherwise `idle`.
+        state: `busy` during a turn, `waiting` for its user at a dialog, `limited` after it has
+            stopped at a usage limit, otherwise `idle`.
+        stuck_since: The time at which it became `waiting` or `limited`, until it is handed off.
     """
 
     address: str
@@ -61,6 +64,7 @@ class Session(JsonModel):
     repository: str | None
     branch: str | None
     state: str
+    stuck_since: str | None = None
 
 
 @record
@@ -113,9 +117,26 @@ class Approval(JsonModel):
     signed: str | None
     kind: str
     text: str
-    encrypted: bool
     attachments: tuple[Row, ...]
     item: Row
+
+
+@record
+class PullRequestSummary(JsonModel):
+    """A task's pull request, as of the last push or poll.
+
+    Attributes:
+        state: `pending` until it is opened, then `open`, `merged` or `closed`. It is `pushed` on a
+            host where the user has to open it.
+        url: Its web page, or None.
+        branch: Its branch on the remote, or None before the first push.
+        is_behind: Whether the task has finished work that is not published yet.
+    """
+
+    state: PullRequestState
+    url: str | None
+    branch: str | None
+    is_behind: bool
 
 
 @record
@@ -149,6 +170,8 @@ class TaskSummary(JsonModel):
         merged: Whether the user's branch has that commit.
         reverted: Whether the user has merged it and then undone its change.
         stranded: Whether it cannot be merged, because its branch, repository or commit is gone.
+        handoff: For a handoff of the user, whether its work is still to be taken back.
+        pull_request: Its pull request, or None if the user has not asked for one.
         pending_action: The user's latest command, until the coordinator has confirmed it.
         pending_answer: The user's answer to `question`, likewise.
         agent: The engine and model that last ran the task, or the address of a peer that has not
@@ -226,6 +249,8 @@ class TaskSummary(JsonModel):
     needs_acceptance: bool = False
     held_by: tuple[str, ...] = ()
     pending_answer: str | None = None
+    handoff: Literal["open", "taken_back"] | None = None
+    pull_request: PullRequestSummary | None = None
     progress: Progress = _UNASSESSED
 
     @property
@@ -239,6 +264,8 @@ class TaskSummary(JsonModel):
         """The state for a table. A done task has the user's next step instead, if there is one."""
         if self.progress.is_troubled:
             return self.progress.state
+        if self.handoff and self.state in ("done", "cancelled"):
+            return "to take back" if self.handoff == "open" else "taken back"
         if self.reverted or self.stranded:
             return "reverted" if self.reverted else "stranded"
         if self.needs_acceptance:
@@ -247,7 +274,24 @@ class TaskSummary(JsonModel):
             return "held"
         if self.state == "done" and self.evidence == "no_change":
             return "no change"
+        if request := self.awaited_pull_request:
+            return "to publish" if request.is_behind else "published"
         return "to merge" if self.is_unmerged and self.is_own else self.state
+
+    @property
+    def awaited_pull_request(self) -> PullRequestSummary | None:
+        """The pull request through which a done task has yet to be merged, or None."""
+        return self.pull_request if self.is_unmerged else None
+
+    @property
+    def merge_command(self) -> str:
+        """The command that merges or publishes the task, or "" if it is published already."""
+        if self.handoff:
+            return f"peer handoff back {self.id[:8]}"
+        command = f"peer task merge {self.id[:8]}"
+        if self.pull_request is None:
+            return command
+        return f"{command} --pr" if self.pull_request.is_behind else ""
 
     @property
     def is_unmerged(self) -> bool:
@@ -280,6 +324,8 @@ ActionKind = Literal[
     "agent_message",
     "approval",
     "awaiting_approval",
+    "cluster_key",
+    "departed_member",
     "escalation",
     "invalid_skill",
     "merge",
@@ -289,6 +335,7 @@ ActionKind = Literal[
     "signature",
     "stalled",
     "stopped",
+    "stuck_session",
     "unknown_progress",
     "vote",
 ]
@@ -328,6 +375,7 @@ class ActionItem(JsonModel):
             "merge",
             "stalled",
             "stranded_tasks",
+            "stuck_session",
             "question",
             "unaccepted",
             "vote",
@@ -370,6 +418,9 @@ class Status(JsonModel):
         outbox: The number of unacknowledged messages.
         outbox_by_state: The same messages, counted by delivery state.
         peers: The number of neighbours in each liveness state.
+        stewards: The other members that are stewards' machines, whose liveness is not tracked.
+        invited: The names with an invitation that can still be used.
+        pools: The worker pools, each with the names of its running `workers`.
         sessions: The live agent sessions of the cluster.
         awaiting_approval: The number of items waiting for a steward's approval.
         approval_requests: For a steward's own peer, the number of undecided approval requests.
@@ -415,6 +466,9 @@ class Status(JsonModel):
     quarantined: int
     peers: dict[str, int]
     neighbours: tuple[Neighbour, ...]
+    stewards: tuple[str, ...]
+    invited: tuple[str, ...]
+    pools: tuple[Row, ...]
     sessions: tuple[Session, ...]
     awaiting_approval: int
     approval_requests: int

@@ -9,7 +9,7 @@ from peer.core.notification_scan import has_own_targets
 from peer.core.text import JsonModel
 from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
-from peer.tasks.policy import delegates
+from peer.tasks.policy import notifiers
 from peer.tasks.progress.start import StartStatus
 from peer.tasks.transfer.notifiers import load_states
 from soma_protocol.records import record
@@ -44,13 +44,13 @@ def summarize_notifiers(
     event = "of the result, a question or a stall"
     for task in tasks:
         address = task.coordinator
-        if address in task.origin.delegates and delegates.is_own_machine(peer, address):
+        if address in task.origin.notifiers and notifiers.is_own_machine(peer, address):
             was_sent = peer.home.state.has(state_keys.NOTIFIER_STAMP[address])
             can_notify = bool(sources if was_sent else sources - {peer.address})
         else:
             can_notify = (
-                delegates.is_steward(peer, peer.address)
-                and delegates.is_unowned(peer, address or peer.address)
+                notifiers.is_steward(peer, peer.address)
+                and notifiers.is_unowned(peer, address or peer.address)
                 and bool(address in states and states[address].targets)
             )
             event = "through the targets that are set there"
@@ -67,11 +67,11 @@ def _explain_absence(peer: LocalPeer, coordinator: str, *, has_shared_targets: b
     if not coordinator:
         return ", since it coordinates the work"
     name = peer.short_name(coordinator)
-    if delegates.is_own_machine(peer, coordinator):
+    if notifiers.is_own_machine(peer, coordinator):
         if has_shared_targets or has_own_targets(peer):
             return f"\n{name} has none of your targets; check them with `peer config show`"
         return "\nadd a target with `peer config set notify.urls URL`"
-    if delegates.is_steward(peer, peer.address) and delegates.is_unowned(peer, coordinator):
+    if notifiers.is_steward(peer, peer.address) and notifiers.is_unowned(peer, coordinator):
         if has_own_targets(peer):
             return (
                 f"\nif {name} is yours, `peer member admit {name} --mine` fixes that for new work"

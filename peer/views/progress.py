@@ -9,11 +9,11 @@ from contextlib import closing
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.text import Row, format_timestamp, one_line
 from peer.health.doctor.findings import Findings, finding_warn
-from peer.stewards.decisions import list_approval_requests
+from peer.stewards.requests import list_approval_requests
 from peer.storage.paths import Identity
 from peer.storage.tasks.rows import Task
 from peer.storage.tasks.standby import StandbyEntry
-from peer.tasks.policy.delegates import may_notify
+from peer.tasks.policy.notifiers import may_notify
 from peer.tasks.progress.assess import (
     assess_standby_entry,
     assess_tasks,

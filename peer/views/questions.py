@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from peer.core.caller import format_author
-from peer.core.decryption import decrypt_for_peer
 from peer.core.local_peer import LocalPeer
+from peer.core.secret_formats import mask_secrets
 from peer.core.text import format_count, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
 from peer.sessions.routing import load_readable_head
@@ -16,7 +16,7 @@ from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.tasks.workspace.hints import prepend_hints
 from peer.views.models import ActionItem, make_action_item
 from soma_protocol import DAY_MS
-from soma_protocol.messages import Encrypted, Question, load_stored_item
+from soma_protocol.messages import Question, load_stored_item
 
 _MAX_LISTED_MESSAGES = 5  # Further direct questions are summarized in one item.
 _MAX_EXAMINED_MESSAGES = 200
@@ -117,7 +117,7 @@ def list_agent_messages(peer: LocalPeer) -> list[ActionItem]:
 
 def _is_for_user(peer: LocalPeer, message: StoredMessage) -> bool:
     """Return whether a message is for a steward, or from a local agent, and names no agent."""
-    head = load_readable_head(peer, message)
+    head = load_readable_head(message)
     if head is None or head.to_session:
         return False
     if not message.is_internal:
@@ -126,17 +126,12 @@ def _is_for_user(peer: LocalPeer, message: StoredMessage) -> bool:
 
 
 def _describe_question(asker: str, question: str) -> str:
-    return f'{asker} asks: "{one_line(question, _MAX_QUOTE_CHARS)}"'
+    # Action items leave the machine in notifications and reports.
+    return f'{asker} asks: "{one_line(mask_secrets(question), _MAX_QUOTE_CHARS)}"'
 
 
 def _describe_direct_question(peer: LocalPeer, message: StoredMessage, question: str) -> str:
     sender = format_author(peer.short_name(message.author), message.agent)
-    # Items leave the machine in notifications and reports, so they have no encrypted content.
-    if message.kind == Encrypted.kind:
-        return (
-            f"{sender} sent an encrypted question; read it with `peer message show "
-            f"{message.id[:8]}`"
-        )
     return _describe_question(sender, question)
 
 
@@ -152,9 +147,14 @@ def _find_unanswered_questions(peer: LocalPeer) -> Iterator[tuple[StoredMessage,
         )
         if is_retracted or not (message.has_content and message.understood):
             continue
+        if _is_former_member(peer, message.author):  # No reply could dismiss the question.
+            continue
         item = load_stored_item(message.data, understood=True)
-        if isinstance(item.body, Encrypted):
-            decrypted = decrypt_for_peer(peer, item, message.audience)
-            item = item if decrypted is None else decrypted.item
         if isinstance(item.body, Question):
             yield message, item.body.text
+
+
+def _is_former_member(peer: LocalPeer, address: str) -> bool:
+    authorization = get_authorization(peer)
+    is_local = "@" not in peer.short_name(address)
+    return is_local and address != peer.address and not authorization.admits(address)

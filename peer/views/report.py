@@ -16,11 +16,12 @@ from peer.core.text import (
     Row,
     format_count,
     format_minute,
+    format_task_cost,
     format_timestamp,
     format_usd,
     one_line,
 )
-from peer.git.read_only import format_paths
+from peer.git.path_text import format_paths
 from peer.governance.authorization import get_authorization
 from peer.governance.home_peers import find_home_peers, open_home_peer
 from peer.storage.tasks.rows import Task
@@ -32,8 +33,13 @@ from peer.tasks.lifecycle.evidence import (
     list_changed_tests,
     summarize_evidence,
 )
-from peer.tasks.lifecycle.merge_records import get_target, is_reverted, is_stranded
-from peer.tasks.lifecycle.reviews import find_reviewed_task, list_reviews
+from peer.tasks.lifecycle.merge_records import (
+    get_target,
+    is_for_pull_request,
+    is_reverted,
+    is_stranded,
+)
+from peer.tasks.lifecycle.review_records import find_reviewed_task, list_reviews
 from peer.tasks.merging.diff import read_task_diff
 from peer.tasks.merging.gate import list_findings
 from peer.tasks.merging.refresh import refresh_queues
@@ -52,7 +58,8 @@ from peer.views.results import (
     list_open_results,
     needs_acceptance,
 )
-from peer.views.tasks import describe_agent, get_check_result, get_displayed_state, is_hidden_task
+from peer.views.task_details import get_check_result
+from peer.views.tasks import describe_agent, get_displayed_state, is_hidden_task
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record
@@ -127,7 +134,10 @@ class WorkReport(JsonModel):
             yield from format_entries(events, *_INDENTS)
 
         unmerged = self.ready + self.not_ready
-        if not all(task["held_by"] for task in unmerged):
+        if handoffs := [task["id"][:8] for task in unmerged if task["is_handoff"]]:
+            yield ""
+            yield f"Next: `peer handoff back {handoffs[0]}`"
+        elif not all(task["held_by"] for task in unmerged):
             yield ""
             if any(task["conflicts"] for task in unmerged):
                 yield "Next: `peer task rebase` has the agents resolve the conflicts"
@@ -190,7 +200,7 @@ class WorkReport(JsonModel):
         summary = f"Since {format_minute(self.since)} UTC: {done} done"
         summary += summarize_evidence(task["evidence"] for task in self.done)
         if self.tokens or self.cost:
-            cost = f"{format_usd(self.cost)} and " if self.cost else ""
+            cost = f"about {format_usd(self.cost)} and " if self.cost else ""
             summary += f"; agents used {cost}{self.tokens:,} tokens"
         return f"{summary}."
 
@@ -244,7 +254,7 @@ def _describe_ready_task(task: Row) -> Entry:
     if task["reviewer"]:
         facts.append(f"accepted by {task['reviewer']}{', its author' * task['is_self_reviewed']}")
     if task["cost"]:
-        facts.append(format_usd(task["cost"]))
+        facts.append(format_task_cost(task["cost"], task["has_daily_budget"]))
     if task["conflicts"]:
         facts.append(f"conflicts with your branch in {one_line(', '.join(task['conflicts']), 100)}")
     return Entry(f"{task['id'][:8]}  {one_line(task['text'], 66)}", " · ".join(facts))
@@ -253,7 +263,7 @@ def _describe_ready_task(task: Row) -> Entry:
 def _list_unmerged_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
     branches: dict[tuple[str | None, str], UserBranch] = {}
     for task in filter(is_awaiting_user, filter(is_unmerged, list_open_results(peer))):
-        if is_stranded(peer, task):  # It has an action item.
+        if is_stranded(peer, task) or is_for_pull_request(peer, task):  # It has an action item.
             continue
         check = get_check_result(task)
         micro_usd = sum(
@@ -279,6 +289,7 @@ def _list_unmerged_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
             continue
         yield row | {
             "id": task.id,
+            "is_handoff": task.origin.is_handoff,
             "text": one_line(task.text, 100),
             "agent": describe_agent(peer, task),
             "evidence": derive_evidence(task),
@@ -289,6 +300,7 @@ def _list_unmerged_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
             "omitted": task.result_metadata.omitted,
             "check": check and check["status"],
             "cost": micro_usd / 1_000_000,
+            "has_daily_budget": task.origin.has_daily_budget,
             "reviewer": peer.short_name(review.reviewer) if review and is_accepted else None,
             "is_self_reviewed": bool(review and review.is_author),
         }

@@ -20,6 +20,7 @@ from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.text import Row, format_timestamp
 from peer.delivery import spending
 from peer.governance.authorization import get_authorization
+from peer.governance.squads import is_pool_worker
 from peer.storage import state_keys
 from peer.storage.paths import get_home_root, list_identities
 from peer.storage.tasks.spending import Usage
@@ -64,6 +65,8 @@ def collect_usage(peer: LocalPeer, since_ms: int) -> list[MemberUsage]:
         delegated.setdefault(worker, []).append(usage._replace(model=model, is_private=False))
     names = {*get_authorization(peer).active_members, *spending.list_reporters(peer)}
     for address in {*map(peer.full_address, names), *delegated} - set(members):
+        if is_pool_worker(address):  # Its coordinator reports its usage.
+            continue
         members[address] = _read_neighbour(peer, address, since_ms, delegated.get(address, ()))
     return [
         member

@@ -27,8 +27,12 @@ def is_from_submitter(peer: LocalPeer, task: Task, note: TaskNote) -> bool:
 def format_note(peer: LocalPeer, task: Task, note: TaskNote) -> str:
     """Format a note that was sent to a task's agent, as that agent will see it.
 
-    A note without a sender comes from the user.
+    A note without a sender comes from the user, or from a forge on the user's behalf.
     """
+    if not note.sender and task.origin.forge:
+        return (
+            f"This was added to the task. {LIMITS_REMINDER}\n{quote_untrusted(expand_note(note))}"
+        )
     if not note.sender:
         return expand_note(note)
     if note.agent and is_sandbox_disabled(peer, task):

@@ -1,4 +1,4 @@
-"""Handlers for the dashboard's forms. Each does the same as one `peer` command.
+"""Handlers for the dashboard's forms. Most do the same as one `peer` command.
 
 A rejected action raises an error, which the dashboard shows. A steward enters the passphrase for
 every signature; see `peer.web.stewards`.
@@ -7,6 +7,7 @@ every signature; see `peer.web.stewards`.
 from __future__ import annotations
 
 from peer.api.peer import Peer
+from peer.knowledge.curation import editing
 from peer.mail.send import Sent
 from peer.web import decisions, merging, plans, stewards, tasks
 from peer.web.models import Form, FormHandler, FormResult, require_form_text
@@ -16,9 +17,8 @@ from soma_protocol.errors import NotFoundError
 def send_message(peer: Peer, form: Form) -> FormResult:
     """Handle the form that sends a new message, like `peer send`."""
     to = form.get("to", "")
-    encrypt = "encrypt" in form
-    sent = peer.send(to, require_form_text(form), encrypt=encrypt)
-    command = f"peer send {to} TEXT{' --encrypt' * encrypt}"
+    sent = peer.send(to, require_form_text(form))
+    command = f"peer send {to} TEXT"
     message = _describe_sent(f"Your message to {to}", sent)
     return FormResult(f"/messages/{sent.ids[0]}", message, command)
 
@@ -59,6 +59,30 @@ def review_insight(peer: Peer, form: Form, id: str, action: str) -> FormResult:
     return FormResult(
         f"/knowledge/{id}", message, f"peer knowledge {action} {id[:8]}{reason_option}"
     )
+
+
+def edit_insight(peer: Peer, form: Form, id: str) -> FormResult:
+    """Handle the form that publishes another wording of insight `id`."""
+    return _show_version(id, editing.edit_insight(peer.local, id, require_form_text(form)))
+
+
+def make_standing(peer: Peer, form: Form, id: str) -> FormResult:
+    """Handle the form that republishes insight `id` as the user's standing rule."""
+    return _show_version(id, editing.make_standing(peer.local, id))
+
+
+def _show_version(original_id: str, sent: Sent) -> FormResult:
+    shown_id = original_id if sent.state == "held" else sent.ids[0]
+    return FormResult(f"/knowledge/{shown_id}", _describe_sent("Your version", sent), "")
+
+
+def retract_insight(peer: Peer, form: Form, id: str) -> FormResult:
+    """Handle the form that retracts insight `id` together with its earlier versions."""
+    outcomes = editing.retract_versions(peer.local, id, form.get("text", "").strip())
+    command = f"peer knowledge retract {id[:8]}" if len(outcomes) == 1 else ""
+    if isinstance(last := outcomes[-1], Sent):
+        return FormResult(f"/knowledge/{id}", _describe_sent("Your retraction", last), command)
+    return FormResult("/knowledge", "The insight was cancelled before its publication.", command)
 
 
 def cast_vote(peer: Peer, form: Form, id: str, choice: str) -> FormResult:
@@ -131,6 +155,9 @@ FORM_ROUTES: tuple[tuple[str, FormHandler], ...] = (
     ("/messages", send_message),
     ("/messages/{id}/reply", reply_to_message),
     ("/messages/{id}/read", mark_message_read),
+    ("/knowledge/{id}/edit", edit_insight),
+    ("/knowledge/{id}/retract", retract_insight),
+    ("/knowledge/{id}/standing", make_standing),
     ("/knowledge/{id}/{action}", review_insight),
     ("/votes/{id}/{choice}", cast_vote),
     ("/approvals/{id}/{decision}", decide_approval),

@@ -41,7 +41,7 @@ _IMAGE_SIGNATURE = re.compile(  # SVG is excluded because it can contain scripts
 def _read_diff(peer: Peer, scope: Mapping[str, str]) -> TaskDiff:
     if "task" in scope:
         return read_task_diff(peer.local, peer.home.tasks.get(scope["task"]))
-    tasks, _ = select_tasks(peer.local, scope.get("tasks", "").split())
+    tasks, _ = select_tasks(peer.local, scope.get("tasks", "").split(), everywhere=True)
     return read_unmerged_diff(peer.local, tasks)
 
 

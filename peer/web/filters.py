@@ -22,6 +22,7 @@ _PHASE_LABELS = {
     "baseline": "baseline failed",
     "foreign": "with its submitter",
     "unmerged": "ready to merge",
+    "pull_request": "published",
     "open": "queued",
 }
 # Control characters and bidirectional overrides, which could disguise surrounding text.
@@ -91,8 +92,8 @@ def classify_task(task: TaskSummary) -> str:
     Returns:
         `pending` if the coordinator has not confirmed a command that changes the task, `foreign`
         if it waits for another user, `baseline` if its baseline failed, `unmerged` or `merged` if
-        it is done and has a commit, `unaccepted` if it has none and needs acceptance, and otherwise
-        its state.
+        it is done and has a commit, `unaccepted` if it has none and needs acceptance,
+        `pull_request` if it is to be merged through one, and otherwise its state.
     """
     if task.pending_answer or task.pending_action not in (None, "tell", "merged"):
         return "pending"
@@ -102,6 +103,8 @@ def classify_task(task: TaskSummary) -> str:
         return "baseline"
     if task.reverted:
         return "reverted"
+    if task.awaited_pull_request:
+        return "unaccepted" if task.needs_acceptance else "pull_request"
     if task.state == "done" and task.commit:
         return "merged" if task.merged else "unmerged"
     return "unaccepted" if task.needs_acceptance else task.state
@@ -116,6 +119,8 @@ def describe_state(task: TaskSummary) -> str:
         return f"“{task.pending_action}” sent"
     if task.needs_acceptance:
         return "awaiting acceptance"
+    if task.pull_request and task.pull_request.is_behind and phase == "pull_request":
+        return "not published yet"
     if task.held_by and phase == "unmerged":
         return "held by an earlier task"
     if task.awaiting_approval and phase == "waiting":

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 from peer.api.peer import Peer
 from peer.tasks.dispatch.team_work import list_active_work
-from peer.views.status import build_peer_rows
+from peer.views.network import build_peer_rows
 from peer.web.clusters import load_report
 
 JsonHandler = Callable[..., object]  # Takes the peer, the query and the path parameters.

@@ -90,14 +90,15 @@ def is_being_merged(peer: Peer, task_id: str) -> bool:
 
 
 def select_mergeable_tasks(peer: Peer, ids: Sequence[str] = ()) -> tuple[list[TaskSummary], str]:
-    """Return the tasks that `peer task merge` would merge, and the form value with their commits.
+    """Return the mergeable tasks of all repositories, and the form value with their commits.
 
     Call this before reading the diff, so that the form never names newer commits than it shows.
 
     Raises:
         UsageError: A task that `ids` names, or one of its predecessors, cannot be merged.
     """
-    tasks = [task for task in select_tasks(peer.local, ids)[0] if task.code.landed]
+    selected, _ = select_tasks(peer.local, ids, everywhere=True)
+    tasks = [task for task in selected if task.code.landed]
     selection = " ".join(":".join([task.id, *task.code.landed]) for task in tasks)
     return [summarize_task(peer.local, task) for task in tasks], selection
 
@@ -226,7 +227,7 @@ def _run_merge(folder: str, identity: Identity, run: MergeRun) -> None:
             )
             failures = [_describe_failure(run, failure) for failure in outcome.failures]
             ended = ended._replace(message="", failures=failures)
-            if outcome.merged or not failures:
+            if outcome.delivered or not failures:
                 state = "partial" if failures else "merged"
                 ended = ended._replace(state=state, message=_describe_outcome(outcome))
         except SomaError as error:
@@ -253,9 +254,9 @@ def _describe_failure(run: MergeRun, failure: QueueFailure) -> Row:
 
 
 def _describe_outcome(outcome: MergeOutcome) -> str:
-    if not outcome.merged:
+    if not outcome.delivered:
         return "your branch already had these changes"
-    count = format_count(len(outcome.merged), "task")
+    count = format_count(len(outcome.delivered), "task")
     message = f"merged {count} into {outcome.describe_targets()}"
     if outcome.checked_by:
         message += f", without repeating the checks of {' and '.join(outcome.checked_by)} here"

@@ -18,7 +18,7 @@ class FormResult(NamedTuple):
     Attributes:
         next_path: The page to redirect to.
         message: The confirmation to show there.
-        command: The equivalent `peer` command.
+        command: The equivalent `peer` command, or "" if there is none.
     """
 
     next_path: str

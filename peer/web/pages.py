@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from functools import cache, partial
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
@@ -17,7 +16,7 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from peer.api.peer import Peer
 from peer.core.clock import SystemEntropy
 from peer.core.text import Row, format_count
-from peer.formatting.messages import OPINION_LABELS
+from peer.formatting.status import describe_pool
 from peer.governance.authorization import get_authorization
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
@@ -26,13 +25,16 @@ from peer.storage import state_keys
 from peer.tasks.lifecycle.evidence import describe_evidence
 from peer.views.action_items import summarize_action_items
 from peer.views.models import Neighbour, Status
+from peer.views.pools import list_pools
+from peer.views.status import describe_invitations
 from peer.web import charts, clusters, filters, merging, plans, stewards, task_list, tasks
 from peer.web.changes import build_lines_fragment
 from peer.web.clusters import build_topology
+from peer.web.knowledge import build_insight_page, build_knowledge_page
 from peer.web.markdown import render_markdown
 from peer.web.models import FormResult, Page, PageBuilder, PageRequest
 from soma_protocol import HOUR_MS, canonical
-from soma_protocol.errors import NotFoundError, SomaError
+from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 
 MENU = (
@@ -45,13 +47,9 @@ MENU = (
 )
 VISIT_GAP_MS = 4 * HOUR_MS  # Page views closer together than this are one visit.
 MAX_LISTED_PEERS = 12  # In a larger cluster, only unhealthy peers are listed by name.
-MAX_TOPICS = 30
-MAX_OPINIONS_PER_SIDE = 8
 MAX_THREAD_MESSAGES = 100
-RATED_KINDS = ("insight", "answer")
-_OPPOSING_LINKS = ("refutes", "supersedes")
-_STATES_WORST_FIRST = ("dead", "suspect", "revoked", "halted", "late", "unknown", "alive")
-_UNHEALTHY_STATES = ("dead", "suspect", "revoked")
+_STATES_WORST_FIRST = ("dead", "suspect", "halted", "late", "unknown", "alive", "revoked")
+_UNHEALTHY_STATES = ("dead", "suspect")
 
 
 def render_page(peer: Peer, build_page: PageBuilder, request: PageRequest) -> str:
@@ -155,7 +153,7 @@ def build_overview_page(peer: Peer, request: PageRequest) -> Page:
     subjects = {subject for item in items for subject in (item.subject, item.id) if subject}
     recent = peer.activity(last_visit_ms or peer.local.clock.wall_ms() - VISIT_GAP_MS * 6)
     activity = [entry for entry in recent if not subjects & {entry.id, entry.id[:8]}]
-    template = "overview.html" if peers else "no_peers.html"
+    template = "overview.html" if peers or status.pools or status.tasks else "no_peers.html"
     action_items = [item for item in items if item.needs_user]
     attention_text = (
         summarize_action_items(items) if action_items or (items and not problems) else ""
@@ -169,6 +167,7 @@ def build_overview_page(peer: Peer, request: PageRequest) -> Page:
         "peers": peers,
         "listed": _select_listed_peers(peers),
         "peer_states": _encode_peer_states(peers),
+        "pools": [describe_pool(pool) for pool in status.pools],
         "since": last_visit_ms,
         "steward": stewards.find_local_steward(peer),
         "activity": activity,
@@ -281,15 +280,22 @@ def build_network_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page that lists every peer with four weeks of liveness and its controls."""
     peers = _list_peer_rows(peer, peer.peers())
     online = len([row for row in peers if row["state"] in ("alive", "late")])
+    member_count = sum(row["state"] != "revoked" for row in peers)
     title = (
-        f"{online} of {format_count(len(peers), 'peer', group_digits=True)} online."
-        if peers
+        f"{online} of {format_count(member_count, 'peer', group_digits=True)} online."
+        if member_count
         else "No other peers yet."
     )
+    pools = list_pools(peer.local)
+    if pools and not member_count:
+        worker_count = sum(len(pool["workers"]) for pool in pools)
+        title = f"{format_count(worker_count, 'pool worker')} running."
     values = {
         "peers": peers,
         "peer_states": _encode_peer_states(peers),
         "listed": _select_listed_peers(peers) or peers[:MAX_LISTED_PEERS],
+        "pools": [describe_pool(pool) for pool in pools],
+        "invitations": describe_invitations(peer.local),
         "show_all": "all" in request.query,
         "steward": stewards.find_local_steward(peer),
     }
@@ -356,61 +362,6 @@ def _get_conversation_values(peer: Peer, request: PageRequest) -> Row:
     before = request.query.get("before")
     threads = peer.conversations(limit=40, before=before)
     return {"threads": threads, "older": threads[-1].id if len(threads) == 40 else None}
-
-
-def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the page that searches knowledge, or lists the newest insights if there is no query."""
-    query = request.query.get("q", "").strip()
-    author = request.query.get("by") or None
-    # Use full-text search only, because the embedding model takes seconds to load.
-    result = peer.recall(query, author=author, kinds=RATED_KINDS, limit=30, hybrid=False)
-    values: Row = {"query": query, "author": author, "hits": result.hits, "topics": {}, "open": []}
-    if not (query or author):
-        questions = {
-            question.id: question
-            for topic in peer.digest().topics
-            for question in topic.open.entries
-        }
-        unanswered = [
-            question
-            for question_id, question in questions.items()
-            if peer.message(question_id).to == "all"
-        ]
-        values |= {"open": unanswered, "topics": dict(list(peer.topics().items())[:MAX_TOPICS])}
-    title = "Knowledge"
-    if query:
-        title = f"Results for {query}"
-    elif author:
-        title = f"Insights by {author}"
-    return Page("knowledge.html", "Knowledge", title, values)
-
-
-def build_insight_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the page that shows an insight with its endorsements, disputes and sources."""
-    insight = peer.why(request.path["id"])
-    supporters: list[charts.OpinionLine] = []
-    opponents: list[charts.OpinionLine] = []
-    for opinion in insight.opinions:
-        side = opponents if opinion["link"] in _OPPOSING_LINKS else supporters
-        if len(side) < MAX_OPINIONS_PER_SIDE:
-            weight = max(opinion["support"], opinion["dispute"])
-            # The chart shortens names, which would cut off the mark.
-            name = "unverified" if opinion["from"].endswith("(unverified)") else opinion["from"]
-            side.append((name, OPINION_LABELS[opinion["link"]], weight))
-    chart = charts.draw_insight_support(insight.belief, insight.disbelief, supporters, opponents)
-    links = dict(_link_items(peer, [*insight.sources, *insight.replaced_by, *insight.derived]))
-    values = {"insight": insight, "chart": chart, "links": links}
-    return Page("insight.html", "Knowledge", filters.format_title(insight.text), values)
-
-
-def _link_items(peer: Peer, items: Sequence[Row]) -> Iterator[tuple[str, str]]:
-    """Yield the id and the path of each knowledge item that has a page on this peer."""
-    for item in items:
-        if item["kind"] in RATED_KINDS:
-            yield item["id"], f"/knowledge/{item['id']}"
-        else:
-            with suppress(NotFoundError):
-                yield item["id"], f"/messages/{peer.message(item['id']).id}"
 
 
 PAGE_ROUTES: tuple[tuple[str, PageBuilder], ...] = (

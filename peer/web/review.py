@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import re
 
-from peer.agents.base.transcript import read_transcript
+from peer.agents.base.transcript import parse_entries, read_transcript
 from peer.api.peer import Peer
 from peer.core.text import Row, one_line
 from peer.core.untrusted import quote_untrusted
 from peer.formatting.diff import escape_path
 from peer.tasks.merging.diff import FileDiff
+from peer.tasks.transfer.attempt_logs import load_preview
 from peer.views.models import TaskSummary
 from peer.web.changes import index_files
 from peer.web.models import Form, require_form_text
@@ -27,6 +28,8 @@ _COMMENT_FIELD = re.compile(r"comment-([0-9a-f]+)-([0-9]{1,9})")
 def build_transcript(task: TaskSummary) -> Row:
     """Return a task's latest transcript `steps`, in which each tool call has its result."""
     entries, is_truncated = read_transcript(task.details["folder"], MAX_TRANSCRIPT_BYTES)
+    if preview := load_preview(task.details["folder"]):
+        entries += parse_entries(preview.transcript.encode().splitlines())
     steps: list[Row] = []
     open_calls: dict[str, Row] = {}
     for entry in entries:

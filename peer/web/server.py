@@ -249,7 +249,7 @@ async def _handle_events(dashboard: Dashboard, request: Request) -> Response:
         dashboard.folder,
         page,
         dashboard.is_shutting_down,
-        dashboard.sync.poll,
+        partial(dashboard.sync.poll, page),
         request.cookies[_COOKIE],
     )
     return StreamingResponse(changes, media_type="text/event-stream")

@@ -3,11 +3,13 @@
 Each open event stream calls `DashboardSync.poll`, so the work stops with the last page. At most one
 round runs at a time, in a thread, so that a slow folder delays no page. A round ticks if something
 has arrived, and otherwise once a minute. A peer with a daemon leaves the ticks to that daemon.
+A round also requests the live output of the tasks whose pages are visible.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from threading import Thread
 
 from peer.api.peer import Peer
@@ -16,7 +18,8 @@ from peer.core.clock import Clock
 from peer.core.safe_call import call_safely
 from peer.core.text import one_line
 from peer.mail.mailbox import poll_for_changes
-from soma_protocol.errors import HomeError
+from peer.tasks.transfer.live_output import request_output
+from soma_protocol.errors import HomeError, NotFoundError, UsageError
 
 THREAD_NAME = "dashboard-sync"
 MIN_PAUSE_MS = 2_000
@@ -38,9 +41,16 @@ class DashboardSync:
         self._started_ms = self._round_due_ms = self._tick_due_ms = clock.monotonic_ms()
         self._processed_changes: object = None
         self._problem = ""
+        self._visible_tasks: set[str] = set()
 
-    def poll(self) -> str:
-        """Start a round if one is due, and return why pages may be out of date, or ""."""
+    def poll(self, page: str = "") -> str:
+        """Start a round if one is due, and return why pages may be out of date, or "".
+
+        Args:
+            page: The path of the visible page.
+        """
+        if page.startswith("/tasks/"):
+            self._visible_tasks.add(page.removeprefix("/tasks/"))
         now_ms = self._clock.monotonic_ms()
         if self._thread is not None and self._thread.is_alive():
             if now_ms - self._started_ms > STALLED_ROUND_MS:
@@ -69,6 +79,10 @@ class DashboardSync:
             if is_due:
                 self._tick_due_ms = self._started_ms + MAX_PAUSE_MS
             peer.refresh_merges()
+            for task_id in self._visible_tasks.copy():
+                self._visible_tasks.discard(task_id)
+                with suppress(NotFoundError, UsageError):
+                    request_output(peer.local, peer.home.tasks.get(task_id))
             if lock.is_held(peer.folder, lock.DAEMON_LOCK):
                 outage = peer.home.problems.get_outage()
                 return outage.text if outage else ""

@@ -33,6 +33,7 @@ _SECTIONS = {
     "unaccepted": ("Needs your acceptance", ("unaccepted",)),
     "held": ("Held by an earlier task", ("held",)),
     "unmerged": ("Ready to merge", ("unmerged",)),
+    "pull_request": ("Pull requests", ("pull_request",)),
     "stranded": ("Cannot be merged", ("stranded",)),
     "failed": ("Failed", ("failed",)),
     "running": ("Running", ("running", "merging", "reviewing")),

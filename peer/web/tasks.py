@@ -19,6 +19,7 @@ from peer.tasks.progress.start import assess_start
 from peer.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.tasks.submission.request import NewTask
 from peer.tasks.transfer.attempt_logs import read_log_tail
+from peer.tasks.transfer.live_output import describe_delay
 from peer.tick.overlap import find_overlaps_before_submission
 from peer.views import spending
 from peer.views.models import Neighbour, TaskSummary
@@ -41,6 +42,7 @@ _BUTTONS = {
     "reviewing": ("accept", "reject", "stop"),
     "review": ("accept", "reject", "stop"),
     "unmerged": ("merge", "reject", "stop"),
+    "pull_request": ("reject", "stop"),
     "unaccepted": ("accept", "reject"),
     "reverted": ("merge",),
     "failed": ("retry", "stop"),
@@ -104,6 +106,7 @@ def build_task_page(peer: Peer, request: PageRequest) -> Page:
         "plan_ids": [member.id for member in plan],
         "transcript": review.build_transcript(task),
         "log": read_log_tail(task.details["folder"], MAX_LOG_BYTES),
+        "output_delay": describe_delay(peer.local, peer.home.tasks.get(task.id)),
         "buttons": buttons,
         "start": assess_start(peer.local, [task.id]) if is_under_way else None,
         "is_being_merged": is_being_merged,

@@ -10,7 +10,7 @@ import pytest
 from peer.api.peer import Peer
 from peer.core.caller import UNREGISTERED, Caller
 from peer.core.local_peer import LocalPeer
-from peer.formatting.status import format_status
+from peer.formatting.status import build_neighbour_rows, format_status
 from peer.integrations.mcp import server
 from peer.integrations.notifications.task_events import list_notifications
 from peer.stewards.halts import sign_halt
@@ -22,6 +22,7 @@ from peer.views.action_items import list_action_items, summarize_action_items
 from peer.views.briefing import build_briefing
 from peer.views.models import ActionKind, make_action_item
 from peer.views.report import build_report
+from peer.views.status import list_neighbours
 from peer.web.models import PageRequest
 from peer.web.pages import build_overview_page, render_page
 from peer.worker.loop import run_slot
@@ -78,9 +79,9 @@ def read_as_agent(peer: LocalPeer) -> str:
 def test_every_view_shows_a_problem_until_it_is_resolved(kind: ProblemKind) -> None:
     core = make_network().peers["core"]
     for severity in get_args(Severity):
-        homes.open_problem(core, "subject", severity, "it broke", "repair it", kind=kind)
+        homes.open_problem(core, core.name, severity, "it broke", "repair it", kind=kind)
         assert_views_agree(core, kind)
-    homes.resolve_problem(core, "subject", kind=kind)
+    homes.resolve_problem(core, core.name, kind=kind)
     assert_views_agree(core)
 
 
@@ -113,6 +114,21 @@ def test_every_view_shows_a_direct_question_but_agents_get_no_quotation(name: st
     network.run_rounds(2)
     assert_views_agree(network.peers[name], "question")
     assert "colour" not in read_as_agent(network.peers[name])
+
+
+def test_revoked_member_has_no_open_question_and_no_activity() -> None:
+    network = make_network()
+    scout = network.peers["scout"]
+    network.send("core", "scout", Question(text="Which colour?"))
+    network.run_rounds(2)
+    assert "question" in [item.kind for item in list_action_items(scout)]
+    members = network.members()
+    members["core"] = dict.fromkeys(members["core"], "compromised")
+    network.sign_roster(members)
+    network.tick("scout")
+    assert "question" not in [item.kind for item in list_action_items(scout)]
+    rows = build_neighbour_rows(list_neighbours(scout))
+    assert [activity for name, *_, activity in rows if name == "core"] == [""]
 
 
 @pytest.mark.integration

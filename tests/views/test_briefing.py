@@ -369,12 +369,12 @@ def test_briefing_quotes_untrusted_text_on_one_escaped_line(network: Network) ->
 def test_recall_for_restart_command_prints_briefing_within_token_budget(tmp_path: Path) -> None:
     cli = make_cli_network(tmp_path)
     cli("task", "announce", "--as", "core", "I sort the alloys")
-    cli("send", "--as", "scout", "core", "an encrypted secret", "--encrypt")
+    cli("send", "--as", "scout", "core", "a direct note")
     cli.tick_all()
     text = cli("agent", "briefing", "--as", "core").stdout
     assert "- core, a peer of lab;" in text
     assert "announced\n| I sort the alloys" in text
-    assert "| an encrypted secret" in text
+    assert "| a direct note" in text
     result = cli("agent", "briefing", "--as", "core", "--max-tokens", "500", "--json").json
     assert result["cursor"] == result["since"]
     assert result["tokens"] <= 500

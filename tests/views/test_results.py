@@ -19,10 +19,12 @@ from peer.tasks.lifecycle.merge_state import mark_merged
 from peer.tasks.merging.gate import accept_results
 from peer.tasks.merging.merge import merge_tasks
 from peer.tasks.submission import submit
+from peer.tasks.submission.commands import submit_command
 from peer.tasks.submission.prepare import prepare_tasks
 from peer.tasks.submission.request import NewTask
 from peer.views.action_items import list_action_items
 from peer.views.report import build_report
+from peer.views.results import needs_acceptance
 from tests.support import homes
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
 from tests.support.tasks.lessons import recall
@@ -35,7 +37,7 @@ __all__ = ["shop", "squad"]
 
 @pytest.fixture
 def core(monkeypatch: pytest.MonkeyPatch) -> LocalPeer:
-    monkeypatch.setattr("peer.views.tasks.get_task_dir", lambda peer, task_id: "")
+    monkeypatch.setattr("peer.views.task_details.get_task_dir", lambda peer, task_id: "")
     return make_governed_network().peers["core"]
 
 
@@ -74,6 +76,40 @@ def test_results_with_equal_evidence_share_an_item_but_not_a_notification(core: 
         add_result(core, "unchecked")
     assert list_kinds(core) == ["unaccepted", "unaccepted"]
     assert [entry == first for entry in list_notifications(core)] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("text", "evidence", "is_held"),
+    [
+        ("Review it.", "no_change", False),
+        (
+            "Please review my change to price.py, and report any bugs. Do not edit.",
+            "no_change",
+            False,
+        ),
+        ("Review and fix the parser.", "no_change", True),
+        ("Review my change, then tidy it.", "no_change", True),
+        ("Review my change.\nAdd tests.", "no_change", True),
+        ("Review my change to fix its bugs.", "no_change", True),
+        ("Review my change fixing any bugs.", "no_change", True),
+        ("Review comments need addressing.", "no_change", True),
+        ("Fix it.", "no_change", True),
+        ("Review it.", "flaky", True),
+    ],
+)
+def test_review_of_uncommitted_work_needs_no_acceptance_unless_it_changes_files(
+    core: LocalPeer, text: str, evidence: Evidence, is_held: bool
+) -> None:
+    task = add_result(core, evidence, text)
+    assert needs_acceptance(core, task)
+    assert needs_acceptance(core, task._replace(options=TaskOptions(uncommitted=True))) == is_held
+
+
+def test_review_with_further_instructions_needs_acceptance(core: LocalPeer) -> None:
+    """REPORT-1."""
+    task = add_result(core, "no_change", "Review it.")
+    submit_command(core, task, "reject", "Now fix what you found.")
+    assert needs_acceptance(core, task._replace(options=TaskOptions(uncommitted=True)))
 
 
 def test_checked_result_with_a_self_running_file_is_not_ready_to_merge(core: LocalPeer) -> None:

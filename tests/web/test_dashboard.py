@@ -202,6 +202,8 @@ def test_dashboard_of_an_empty_network_explains_how_to_add_peers(tmp_path: Path)
     assert "peer member invite server --mine" in page
     for path in ("/messages", "/messages/new", "/knowledge", "/network"):
         WebClient(cli).log_in().get(path)
+    cli("do", "--wait", "noop")
+    assert 'id="activity"' in WebClient(cli).log_in().get("/")
 
 
 def test_large_cluster_is_drawn_as_grid_with_only_dead_peers_named(
@@ -267,6 +269,14 @@ def test_viewing_a_message_marks_it_read_unless_it_is_a_question_or_a_browser_pr
     assert f"/messages/{asked}/reply" in kay.get("/")
     kay.post(f"/messages/{asked}/read")
     assert unread() == set()
+
+
+@pytest.mark.integration
+def test_pool_appears_on_the_overview_and_the_network_page(cli: PeerCli, kay: WebClient) -> None:
+    cli("member", "invite", "burst", "--workers", "2")
+    tick_peer(cli)
+    assert all("Pool burst" in kay.get(path) for path in ("/", "/network"))
+    assert cli("member", "list", "--as", "kay", "--json").json[-1]["pool"]["size"] == 2
 
 
 @pytest.mark.integration
@@ -366,11 +376,11 @@ def test_reply_send_endorse_dispute_and_mute_forms_take_effect(
     body = kay.post(f"/messages/{asked}/reply", form=form_id, text="so that\r\nit works", back="/")
     assert f"peer message reply {asked[:8]}" in body
     assert f"/messages/{asked}/reply" not in body
-    kay.post("/messages", form="a", to="core", text="a secret", encrypt="on")
+    kay.post("/messages", form="a", to="core", text="a secret")
     kay.post(f"/knowledge/{insight}/endorse", form="b")
     core.tick()
     assert [(message.text, message.encrypted) for message in core.inbox()] == [
-        ("so that\nit works", False),
+        ("so that\nit works", True),
         ("a secret", True),
     ]
     assert core.why(insight).supported_by == ("kay",)
@@ -642,3 +652,21 @@ def test_insight_links_to_the_question_from_which_it_derives(
     tick_peer(cli)
     [path] = re.findall(rf'href="([^"]*{question})"', kay.get(f"/knowledge/{insight}"))
     assert "What conducts?" in kay.get(path)
+
+
+def test_network_page_lists_an_invitation_while_it_is_open(cli: PeerCli, kay: WebClient) -> None:
+    cli("member", "invite", "newcomer")
+    cli("tick", "--as", "kay")
+    assert "newcomer" in kay.get("/network")
+    cli("member", "invite", "--cancel", "newcomer")
+    cli("tick", "--as", "kay")
+    assert "newcomer" not in kay.get("/network")
+
+
+def test_removed_member_is_not_counted_as_offline(cli: PeerCli, kay: WebClient) -> None:
+    count = len(cli("member", "list", "--as", "kay", "--json").json)
+    cli("member", "revoke", "scout")
+    cli("tick", "--as", "kay")
+    page = kay.get("/network")
+    assert f" of {count - 1} peer" in page
+    assert '<small class="bad">' not in page + kay.get("/")

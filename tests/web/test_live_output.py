@@ -1,0 +1,85 @@
+"""Follow another machine's task in a terminal and a browser, with a real daemon and worker."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.journeys.team import Account
+from tests.support.browser import NEEDS_BROWSER, open_dashboard
+from tests.support.polling import WAIT_TIMEOUT_S, wait_until
+from tests.support.tasks.git_repositories import run_git
+
+pytestmark = pytest.mark.posix
+
+AGENT = """
+seq 40
+for step in first second; do
+  echo "$step copper"
+  until [ -e "$ACCOUNT/../$step" ]; do sleep 0.2; done
+done
+echo "third copper"
+"""
+
+
+@pytest.fixture
+def running(tmp_path: Path, backend: str) -> Iterator[tuple[Account, str]]:
+    """Yield a laptop, and the ID of its task that is running on a server."""
+    share = str(tmp_path / "net")
+    if backend == "git":
+        run_git(tmp_path, "init", "--bare", "net.git")
+        share = f"file://{share}.git"
+    with ExitStack() as cleanup:
+        laptop, server = (Account(tmp_path / name, cleanup) for name in ("laptop", "server"))
+        laptop("init", share, "--no-passphrase", "--every", "never")
+        code = laptop("invite", "scout", "--squad", "dev", "--json").json["code"]
+        server("join", share, "--code", code, "--every", "never")
+        laptop("tick")
+        server.install_agent(AGENT)
+        server.start_daemon()
+        task_id = laptop.submit("Count the copper", "--on", "scout")
+        server.wait_for_state(task_id, "running")
+        yield laptop, task_id
+
+
+@pytest.mark.parametrize(
+    "backend",
+    [
+        pytest.param("folder", marks=pytest.mark.integration),
+        pytest.param("git", marks=pytest.mark.slow),
+    ],
+)
+def test_terminal_prints_each_line_once_while_the_task_runs(
+    running: tuple[Account, str], tmp_path: Path
+) -> None:
+    laptop, task_id = running
+    screen = tmp_path / "screen"
+    argv = laptop.build_argv("task", "log", "--follow", task_id)
+    with screen.open("wb") as file:
+        process = subprocess.Popen(argv, env=laptop.environment, cwd=laptop.base, stdout=file)
+    wait_until(lambda: "first copper" in screen.read_text())
+    (tmp_path / "first").touch()
+    wait_until(lambda: "second copper" in screen.read_text())
+    assert laptop("task", "log", task_id, "--json").json["lines"][-1] == "second copper"
+    (tmp_path / "second").touch()
+    assert process.wait(WAIT_TIMEOUT_S) == 0
+    for text in (screen.read_text(), laptop("task", "log", task_id).stdout):
+        steps = [line.split()[0] for line in text.splitlines() if line.endswith(" copper")]
+        assert steps == ["first", "second", "third"]
+
+
+@NEEDS_BROWSER
+@pytest.mark.integration
+@pytest.mark.parametrize("backend", ["folder"])
+def test_open_page_shows_new_output(running: tuple[Account, str], tmp_path: Path) -> None:
+    laptop, task_id = running
+    with open_dashboard(laptop, "kay") as browser:
+        browser.visit(f"/tasks/{task_id}")
+        browser.wait_until(lambda: "first copper" in browser.read("#output"))
+        (tmp_path / "first").touch()
+        browser.wait_until(lambda: "second copper" in browser.read("#output"))
+        browser.check_layout("live-output")
