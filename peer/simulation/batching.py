@@ -163,7 +163,9 @@ class BatchingView:
         view.pass_request("reply", "")
 
     def _end_batch(self, is_durable: bool) -> None:
-        self._view.unconfirmed += [edit.data for edit in self._edits if edit.op == "place"]
+        self._view.unconfirmed += [
+            (edit.path, edit.data) for edit in self._edits if edit.op == "place"
+        ]
         self._edits = []
         callbacks = self._callbacks
         self._callbacks = []

@@ -218,7 +218,7 @@ class DriveView:
         step: Called before every call and after every write.
         skip: Asked whether a batch of reads may count as that many steps at once.
         on_write: Called with the path and content of every written file.
-        unconfirmed: The contents of the files in failed batches, until a checker has seen them.
+        unconfirmed: The (path, bytes) of files in failed batches, until a checker has seen them.
     """
 
     def __init__(self, drive: Drive, owner: str, rng: SeededRng) -> None:
@@ -231,7 +231,7 @@ class DriveView:
         self.skip: Callable[[int], bool] | None = None
         self.on_write: Callable[[str, bytes], None] | None = None
         self.calls = self.read_bytes = self.written_bytes = 0
-        self.unconfirmed: list[bytes] = []
+        self.unconfirmed: list[tuple[str, bytes]] = []
         self._rng = rng
         self._stale: dict[str, dict[str, StaleEntry]] = {}
 

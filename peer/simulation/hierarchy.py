@@ -1,4 +1,4 @@
-"""Measure how insights spread through a hierarchy of real peers (`peer simulate hierarchy`).
+"""Measure how insights spread through a hierarchy of real peers.
 
 Each shared folder is a `World` with its own drive, steward and roster, and the peers run the
 production tick. In `run`, the worlds take turns, which would let an item cross several links in no
@@ -50,7 +50,7 @@ def measure_coverage(
     """
     pair_count = experiment.deliveries
     with speed_up_peers(experiment.peers), _override_link_budget(experiment.daily_budget):
-        network = _Network(experiment, seed)
+        network = Hierarchy(experiment, seed)
         for number in range(WARM_UP_ROUNDS + MAX_DAYS * experiment.rounds_per_day):
             network.run_round(number)
             if on_round is not None:
@@ -76,11 +76,12 @@ def _override_link_budget(daily_items: int) -> Iterator[None]:
         limits.link_daily_max = original
 
 
-class _Network:
+class Hierarchy:
     """The shared folders and machines of one experiment.
 
     Attributes:
         round_ms: The length of a round.
+        worlds: The shared folders with their members, by cluster.
         latencies_ms: The time from publication to arrival, for each arrival so far.
     """
 
@@ -90,14 +91,14 @@ class _Network:
         self._experiment = experiment
         self._rng = SeededRng(seed, "hierarchy")
         self._now_ms = 0
-        self._worlds: dict[str, World] = {}
+        self.worlds: dict[str, World] = {}
         self._machines: list[Instance] = []  # A bridge is listed under its lower identity.
         self._peers: list[Instance] = []
         self._publications: list[_Event] = []
         # The publication time of each insight that a peer lacks, by id.
         self._missing: dict[Instance, dict[str, int]] = defaultdict(dict)
         self._add_subtree(TOP_CLUSTER, experiment.shape)
-        for world in self._worlds.values():
+        for world in self.worlds.values():
             self._admit_members(world)
 
     def run_round(self, number: int) -> None:
@@ -110,16 +111,31 @@ class _Network:
                 events.append((rng.randrange(self.round_ms), partial(self._tick, machine)))
         for offset_ms, action in sorted(events, key=itemgetter(0)):
             self._now_ms = number * self.round_ms + offset_ms
-            for world in self._worlds.values():
+            for world in self.worlds.values():
                 world.now_ms = self._now_ms
             action()
+
+    def run_ordered_round(self, number: int) -> None:
+        """Tick the clusters' bridges, their other members, and then three times the higher bridges.
+
+        Items then cross the tree in far fewer ticks, but their latency is not typical.
+        """
+        higher = [machine for machine in self._machines if machine not in self._peers]
+        lower = sorted(self._peers, key=lambda peer: not peer.remote_identities)
+        groups = (lower, higher, higher, higher)
+        for position, machines in enumerate(groups):
+            self._now_ms = number * self.round_ms + position * self.round_ms // len(groups)
+            for world in self.worlds.values():
+                world.now_ms = self._now_ms
+            for machine in machines:
+                self._tick(machine)
 
     def _add_subtree(self, cluster: str, shape: tuple[int, ...]) -> World:
         """Create a shared folder and everything below it."""
         scenario = scenario_from_dict({"description": cluster, "peers": 1, "ticks": 1})
         seed = self._rng.fork("cluster", cluster).randrange(SEED_RANGE)
         world = World(Plan(replace(scenario, every_ms=self.round_ms), seed), cluster)
-        self._worlds[cluster] = world
+        self.worlds[cluster] = world
         if not shape:
             self._add_authors(world)
             return world
@@ -160,7 +176,7 @@ class _Network:
                 for name, member in members.items()
             },
             {
-                cluster: root_fingerprint(self._worlds[cluster].steward.network)
+                cluster: root_fingerprint(self.worlds[cluster].steward.network)
                 for member in members.values()
                 for cluster in member.remote_identities
             },

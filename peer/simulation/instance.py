@@ -14,6 +14,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal
 
+import orjson
+
 from peer.core.config import settings
 from peer.core.local_peer import HealthCheck, LocalPeer
 from peer.core.tick_report import TickReport
@@ -22,7 +24,7 @@ from peer.platform.shell import quote_posix
 from peer.simulation.batching import BatchingView
 from peer.simulation.drive import DriveView
 from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home
-from peer.simulation.parsing import HeartbeatLog, HeartbeatRecord, read_plain_item
+from peer.simulation.parsing import HeartbeatLog, HeartbeatRecord
 from peer.simulation.rng import SeededRng
 from peer.storage import Home, state_keys
 from peer.storage.database import ChangeStamp
@@ -271,7 +273,7 @@ class Instance:
         return LocalPeer(
             identity=self.identity,
             home=self.home,
-            share=BatchingView(self.view) if self.view.drive.defers_writes else self.view,
+            raw_share=BatchingView(self.view) if self.view.drive.defers_writes else self.view,
             signer=self.signer,
             clock=self.clock,
             entropy=self.entropy,
@@ -373,11 +375,10 @@ class Instance:
         self.power_cut_scheduled = False
         self.clock.reboot()
 
-    def read_item(self, item_id: str, audience: str) -> dict[str, Any]:
-        """Return a stored item as JSON, decrypted if possible; `audience` is its recipient."""
-        return read_plain_item(
-            self.home, self.signer.seed, self.identity.network, item_id, audience
-        )
+    def read_item(self, item_id: str) -> dict[str, Any]:
+        """Return a stored item as JSON, or an empty dict if it is missing."""
+        row = self.home.db.read_one("SELECT data FROM item WHERE id = ?", item_id)
+        return {} if row is None else dict(orjson.loads(row[0]))
 
     def create_backup(self, round_number: int) -> Backup:
         """Take a snapshot of the peer's home, labelled with the given round."""

@@ -10,10 +10,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from typing import Any
 
 from peer.simulation.instance import Instance
 
 ALL = "all"
+PRIVATE_TEXT = "not for the host"  # It is part of each attachment and of the steward's reasons.
 
 
 @dataclass(slots=True)
@@ -47,6 +49,7 @@ class Ledger:
         messages: All messages by item id.
         processed: The round in which each (recipient, item id) was first processed.
         signed: All documents that the steward signed, by digest.
+        admissions: The fields of all admissions that members signed.
         waiting: The (recipient, item id) deliveries that are still outstanding.
         promised: The number of deliveries promised so far.
         waived: The number of those that are no longer required.
@@ -63,6 +66,7 @@ class Ledger:
     messages: dict[str, Message] = field(default_factory=dict)
     processed: dict[tuple[str, str], int] = field(default_factory=dict)
     signed: dict[str, bytes] = field(default_factory=dict)
+    admissions: list[dict[str, Any]] = field(default_factory=list)
     waiting: set[tuple[str, str]] = field(default_factory=set)
     promised: int = 0
     waived: int = 0

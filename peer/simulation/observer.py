@@ -22,13 +22,16 @@ class Observer:
             calls: The number of shared-folder calls if the operation was a tick, otherwise 0.
         """
 
+    def on_raw_write(self, instance: Instance, path: str, data: bytes) -> None:
+        """Observe the same as `on_file_written`, with the bytes that the host sees."""
+
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
         """Observe a file that a peer has written to the shared folder.
 
         Args:
             instance: The peer concerned.
             path: The path in the shared folder.
-            data: The content of the file.
+            data: The decrypted content of the file.
         """
 
     def on_sent(self, instance: Instance, sent: Sent) -> None:

@@ -1,4 +1,4 @@
-"""The checkers' independent parser for paths, documents, hashes and encrypted items.
+"""The checkers' independent parser for paths, documents and hashes.
 
 It is written from SPEC.md and does not use `soma_protocol`, so that a bug there cannot hide itself
 from the checkers. Malformed paths and documents parse as None.
@@ -6,20 +6,13 @@ from the checkers. Malformed paths and documents parse as None.
 
 from __future__ import annotations
 
-import hashlib
-import hmac
 import re
-from base64 import b32encode, urlsafe_b64decode
+from base64 import b32encode
 from functools import lru_cache
 from hashlib import sha256
 from typing import Any, NamedTuple
 
 import orjson
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
-from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
-
-from peer.storage import Home
 
 ID_CHARS = 26
 PAGE = "soma/page/1"
@@ -30,6 +23,8 @@ ROSTER = "soma/roster/1"
 CHARTER = "soma/charter/1"
 DECISION = "soma/decision/1"
 BALLOT = "soma/ballot/1"
+REVOCATION = "soma/revocation/1"
+ADMISSION = "soma/admission/1"
 
 _INBOX = re.compile(r"peers/([a-z0-9-]+)/inbox/([a-z0-9-]+)\.([a-z2-7]{8})\.([1-9][0-9]*)\.page\Z")
 _MAIL = re.compile(
@@ -37,6 +32,9 @@ _MAIL = re.compile(
 )
 _FEED = re.compile(r"peers/([a-z0-9-]+)/outbox/feed/([a-z2-7]{8})\.([1-9][0-9]*)\.page\Z")
 _RECEIPT = re.compile(r"peers/([a-z0-9-]+)/receipts/[a-z0-9.-]+/([a-z0-9-]+)\.json\Z")
+_PUBLIC = re.compile(
+    r"NETWORK\.json|(charter|orders)/.+|peers/[^/]+/(card\.json|heartbeat\.json|canary|blobs/.+)"
+)
 
 
 class PagePath(NamedTuple):
@@ -78,6 +76,17 @@ def parse_receipt_path(path: str) -> tuple[str, str] | None:
     """Return the (recipient, author) names in a receipt's path, or None for any other path."""
     match = _RECEIPT.match(path)
     return (match[1], match[2]) if match else None
+
+
+def parse_direct_path(path: str) -> tuple[str, str] | None:
+    """Return the (writer, reader) names of a direct page or a receipt; None for any other path."""
+    page = parse_page_path(path)
+    return (page.author, page.to) if page and page.to != "all" else parse_receipt_path(path)
+
+
+def is_public_path(path: str) -> bool:
+    """Return whether an encrypted network stores a path's content as it is (CRYPT-4)."""
+    return _PUBLIC.fullmatch(path) is not None
 
 
 def is_heartbeat_path(path: str) -> bool:
@@ -144,58 +153,6 @@ def parse_document(data: bytes) -> SignedPayload | None:
         return None
     message = b"DSSEv1 %d %b %d %b" % (len(document_type), document_type, len(text), text)
     return SignedPayload(document_type.decode(), sha256(message).hexdigest(), body)
-
-
-ENCRYPTED = "encrypted"
-
-
-def read_plain_item(
-    home: Home, seed: bytes, network: str, item_id: str, audience: str
-) -> dict[str, Any]:
-    """Return a stored item as JSON, decrypted if possible, or an empty dict if it is missing.
-
-    Args:
-        home: The home that stores the item.
-        seed: The seed of the home's private key.
-        network: The network id.
-        item_id: The id of the item.
-        audience: The full address for which the item was encrypted.
-    """
-    row = home.db.read_one("SELECT data FROM item WHERE id = ?", item_id)
-    item: dict[str, Any] = {} if row is None else orjson.loads(row[0])
-    if item.get("kind") != ENCRYPTED:
-        return item
-    row = home.db.read_one("SELECT plaintext FROM sent_plaintext WHERE item = ?", item_id)
-    plain = _decrypt_item(item, seed, network, audience) if row is None else row[0]
-    return item if plain is None else item | orjson.loads(plain)
-
-
-def _decrypt_item(item: dict[str, Any], seed: bytes, network: str, audience: str) -> bytes | None:
-    associated_data = {"audience": audience, "author": item["author"], "network": network}
-    private_key = X25519PrivateKey.from_private_bytes(
-        _derive_key(seed, b"", b"soma/encryption-key/1")
-    )
-    try:
-        ephemeral = _decode_base64(item["body"]["ephemeral_key"])
-        ciphertext = _decode_base64(item["body"]["ciphertext"])
-        secret = private_key.exchange(X25519PublicKey.from_public_bytes(ephemeral))
-        salt = ephemeral + private_key.public_key().public_bytes_raw()
-        key = _derive_key(secret, salt, b"soma/encrypted/1")
-        return ChaCha20Poly1305(key).decrypt(
-            bytes(12), ciphertext, orjson.dumps(associated_data | {"salt": item["salt"]})
-        )
-    except (InvalidTag, KeyError, ValueError):
-        return None
-
-
-def _derive_key(secret: bytes, salt: bytes, info: bytes) -> bytes:
-    """Derive a 32-byte key with HKDF-SHA256."""
-    key = hmac.digest(salt or bytes(32), secret, hashlib.sha256)
-    return hmac.digest(key, info + b"\x01", hashlib.sha256)
-
-
-def _decode_base64(text: str) -> bytes:
-    return urlsafe_b64decode(text + "=" * (-len(text) % 4))
 
 
 MAX_LOGGED_HEARTBEATS = 64

@@ -1,6 +1,6 @@
 """Simulation plans: the complete input of a run. Equal plans give byte-identical runs.
 
-A plan is a scenario, a seed and optional overrides. The options of `peer simulate` override
+A plan is a scenario, a seed and optional overrides. The options of `peer network simulate` override
 numbers. The minimiser (`tests/simulation/tools/minimise.py`) leaves out faults, messages and peers
 to shorten a failing run.
 """
@@ -42,7 +42,7 @@ class Scenario:
     """The validated description of a simulated network, its traffic and its faults.
 
     Attributes:
-        name: The built-in name or file path, as passed to `peer simulate`.
+        name: The built-in name or file path, as passed to `peer network simulate`.
         description: A one-line description.
         peers: The minimum and maximum number of peers.
         ticks: The number of rounds with faults.
@@ -55,6 +55,7 @@ class Scenario:
             seed.
         at: Scheduled faults, each with `round`, `fault` and optionally `peer` (the peer).
         links: The pairs of clusters that are connected by bridges.
+        encrypted: Whether the networks encrypt their files.
     """
 
     name: str
@@ -69,6 +70,7 @@ class Scenario:
     faults: dict[str, int] | Literal["random"]
     at: tuple[dict[str, Any], ...]
     links: tuple[tuple[str, str], ...] = ()
+    encrypted: bool = True
 
     @property
     def clusters(self) -> tuple[str, ...]:
@@ -175,11 +177,11 @@ class Plan:
         return self.messages is None or slot in self.messages
 
     def format_command(self) -> str:
-        """Return the `peer simulate` command that repeats the run.
+        """Return the `peer network simulate` command that repeats the run.
 
         It omits the restrictions that were added to shrink a failing run.
         """
-        argv = ["peer simulate", quote_argument(self.scenario.name), f"--seed {self.seed}"]
+        argv = ["peer network simulate", quote_argument(self.scenario.name), f"--seed {self.seed}"]
         argv += [f"--peers {self.peers}"] if self.peers is not None else []
         argv += [f"--ticks {self.ticks}"] if self.ticks is not None else []
         if self.faults is not None:

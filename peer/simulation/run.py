@@ -23,7 +23,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from peer.simulation import checkers, faults, merge_queue, user, workers, workload
+from peer.simulation import checkers, faults, joiners, merge_queue, user, workers, workload
 from peer.simulation.drive import DRIVE_LAGS, walk_files
 from peer.simulation.instance import Instance
 from peer.simulation.plan import Plan
@@ -199,6 +199,9 @@ def _run_round(world: World, number: int, rates: dict[str, int]) -> None:
                         partial(_send_planned_message, world, instance, to, body),
                     )
                 )
+    for joiner in world.joiners:
+        due_ms = start_ms + _draw_tick_offset_ms(world, joiner)
+        due.append((due_ms, len(due), partial(joiners.poll_admission, world, joiner)))
     heapq.heapify(due)
     while due:
         next_event_ms = world.next_event_ms()

@@ -22,6 +22,7 @@ from peer.simulation.spread import MAX_DAYS, STEPS_PER_ROUND, Coverage, Experime
 from soma_protocol.limits import members_max
 from soma_protocol.records import record, replace
 from soma_protocol.relay import daily_forwarding_limit
+from soma_protocol.routing.sketch import SKETCH_BYTES
 
 MAX_PEERS = 10**12
 MAX_BRIDGES = 20
@@ -30,9 +31,14 @@ BUDGET_DAYS = 7  # A link may spend the budget of this many days at once.
 BACKLOG_DAYS = 7  # An insight that has been queued for longer may use only half of the budget.
 
 # Bytes read per tick: a fixed cost, and a cost per cluster member (its heartbeat, with its view of
-# others, and its roster entry).
-TICK_BYTES = 6_500
-MEMBER_BYTES = 2_600
+# others, and its roster entry with its key box).
+TICK_BYTES = 8_250
+MEMBER_BYTES = 4_050
+
+SKETCH_INSIGHTS = 10_000  # This many paragraphs of a manual fit into one sketch.
+# The items that enter the top folder for one question, including itself and its candidate answers.
+# `python -m benchmarks routing` measured 7.7 in 100 clusters.
+TOP_ITEMS_PER_QUESTION = 8
 
 _NEGLIGIBLE = 1e-7
 _SAMPLES = 200  # Links per level and direction.
@@ -222,7 +228,8 @@ def estimate_network(experiment: Experiment, parameters: Parameters = CALIBRATED
     Returns:
         The times for a single insight on idle links, and under `loaded` those for the experiment's
         load. `peer_bytes` is read in a tick without new items. `out_of_reach` is the fraction of
-        peers that an insight cannot reach, by the percentage of failed bridges.
+        peers that an insight cannot reach, by the percentage of failed bridges. `questions` is
+        the result of `estimate_questions`.
     """
     return {
         "shape": experiment.shape,
@@ -230,9 +237,35 @@ def estimate_network(experiment: Experiment, parameters: Parameters = CALIBRATED
         **predict_coverage(experiment, parameters, with_budgets=False).summarize(),
         "loaded": predict_coverage(experiment, parameters).summarize(),
         "peer_bytes": TICK_BYTES + experiment.cluster_peers * MEMBER_BYTES,
+        "questions": estimate_questions(experiment, parameters),
         "out_of_reach": {
             f"{rate:.0%}": _estimate_unreachable(experiment, rate) for rate in BRIDGE_FAILURE_RATES
         },
+    }
+
+
+def estimate_questions(
+    experiment: Experiment, parameters: Parameters = CALIBRATED
+) -> dict[str, float] | None:
+    """Estimate the limits of routed questions on full links, or return None for a single cluster.
+
+    Returns:
+        `hops` is the length of the longest route. `sketched` is the fraction of the load that fits
+        into the sketches in the top folder. `daily_questions` can pass that folder, for all peers
+        together. `sketch_bytes` is the uncompressed size of the sketches in the widest folder.
+    """
+    if not experiment.shape:
+        return None
+    top_links = experiment.shape[0]
+    branch_insights = experiment.insights * experiment.clusters // top_links
+    daily_budget = min(daily_forwarding_limit(top_links, 1), experiment.daily_budget)
+    # Questions and their answers may exceed the budget by half.
+    daily_items = top_links * daily_budget / 2 * BUDGET_DAYS / parameters.renewal_days
+    return {
+        "hops": 2 * len(experiment.shape),
+        "sketched": SKETCH_INSIGHTS / max(branch_insights, SKETCH_INSIGHTS),
+        "daily_questions": daily_items / TOP_ITEMS_PER_QUESTION,
+        "sketch_bytes": max(experiment.shape) * experiment.bridges * SKETCH_BYTES,
     }
 
 
@@ -275,6 +308,10 @@ def list_assumptions(experiment: Experiment, parameters: Parameters = CALIBRATED
             f"{format_count(experiment.rounds_per_day, 'round')} a day. Each machine ticks at its"
             f" own random point of the round and misses {experiment.missed_percent} % of its ticks."
             " Ticks and drives take no time."
+        ),
+        "routing": (
+            f"A sketch holds {SKETCH_INSIGHTS:,} insights. Every question passes the top folder and"
+            f" brings {TOP_ITEMS_PER_QUESTION} items into it."
         ),
         "evidence": (
             "The model was fitted to 9 simulated clusters and tested on 27 (162 peers) with"

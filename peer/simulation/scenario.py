@@ -37,6 +37,7 @@ KEYS = (
     "quiet",
     "every",
     "drive",
+    "encrypted",
     "names",
     "links",
     "traffic",
@@ -69,7 +70,7 @@ def load_scenario(name_or_path: str) -> Scenario:
     if name_or_path not in (available := list_scenarios()):
         raise UsageError(
             f"unknown scenario {name_or_path[:80]!r}{_suggest_match(name_or_path, available)}; "
-            "list them with `peer simulate run --list`, or pass a file ending in .toml"
+            "list them with `peer network simulate run --list`, or pass a file ending in .toml"
         )
     file = files("peer.simulation").joinpath("scenarios", f"{name_or_path}.toml")
     return parse_scenario(file.read_text(encoding="utf-8-sig"), name_or_path)
@@ -109,7 +110,7 @@ def validate_fault_name(name: str, source: str) -> str:
     if name not in (available := faults.load_faults()):
         raise UsageError(
             f"{source}: unknown fault {name[:80]!r}{_suggest_match(name, available)}; "
-            "list them with `peer simulate run --list`"
+            "list them with `peer network simulate run --list`"
         )
     return name
 
@@ -142,6 +143,7 @@ class _ScenarioParser:
                 for event in self.parse_list(value.get("at", []), "at")
             ),
             links=self.parse_links(value.get("links", [])),
+            encrypted=self.parse_flag(value.get("encrypted", True), "encrypted"),
         )
         self.check_fault_targets(scenario)
         if "plan" in scenario.traffic and (scenario.links or scenario.peers[0] < 2):
@@ -164,6 +166,11 @@ class _ScenarioParser:
             raise self.make_error(
                 f"`{key}` must be an integer from {minimum} to {maximum}, not {value!r}"
             )
+        return value
+
+    def parse_flag(self, value: Any, key: str) -> bool:
+        if not isinstance(value, bool):
+            raise self.make_error(f"`{key}` must be true or false, not {value!r}")
         return value
 
     def parse_text(self, value: Any, key: str) -> str:

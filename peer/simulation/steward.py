@@ -3,23 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from peer.simulation.drive import DriveView, Killed, StepHook
-from peer.simulation.ledger import Ledger
+from peer.simulation.ledger import PRIVATE_TEXT, Ledger
 from peer.simulation.machine import VirtualClock
 from peer.simulation.rng import SeededRng
 from peer.stewards import create_network
 from peer.stewards.admission import admit_peer
 from peer.stewards.charter_toml import CharterDraft
 from peer.stewards.charters import get_base_charter, sign_draft
+from peer.stewards.delegation import revoke_key
 from peer.stewards.halts import sign_halt, sign_resume
+from peer.stewards.invitations import InvitationCode, create_invitation
+from peer.stewards.key_rotation import rotate_cluster_key
 from peer.stewards.signing import SigningSession, load_current_roster
 from peer.storage.paths import Identity
 from soma_protocol import canonical
-from soma_protocol.encryption import derive_decryption_key
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, UsageError
+from soma_protocol.file_encryption import derive_decryption_key
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import (
     Charter,
@@ -36,6 +39,7 @@ from soma_registry import layout
 
 STEWARD_NAME = "kay"
 APPROVAL_TTL_MS = 7 * 24 * 3_600_000
+_EXPECTED_FAILURES = (ShareError, HumanNeededError, NotFoundError, UsageError, Killed)
 
 
 class MemoryDocuments:
@@ -82,15 +86,23 @@ class SimulatedSteward:
     """
 
     def __init__(
-        self, view: DriveView, clock: VirtualClock, ledger: Ledger, cluster: str, seed: int
+        self,
+        view: DriveView,
+        clock: VirtualClock,
+        ledger: Ledger,
+        cluster: str,
+        seed: int,
+        *,
+        encrypted: bool,
     ) -> None:
         rng = SeededRng(seed, "steward")
         signer = Signer(rng.random_bytes(32))
         self.view = view
         self.archive = MemoryDocuments(ledger)
-        first_root = verify.sign_document(
-            create_network.build_first_root(STEWARD_NAME, signer, clock.wall_ms()), "", signer
+        root = create_network.build_first_root(
+            STEWARD_NAME, signer, clock.wall_ms(), encrypted=encrypted
         )
+        first_root = verify.sign_document(root, "", signer)
         create_network.initialize_share(
             view, self.archive, cluster, first_root, signer, clock.wall_ms()
         )
@@ -183,9 +195,24 @@ class SimulatedSteward:
             )
         )
 
+    def invite(self, name: str, admitter: str, ttl_ms: int) -> InvitationCode | None:
+        """Sign a ticket on which a member decides, and return its code, or None on failure."""
+        with suppress(*_EXPECTED_FAILURES):
+            return create_invitation(self.signing, name, ttl_ms, admitter=admitter)[0]
+        return None
+
+    def revoke(self, key: str) -> bool:
+        """Revoke a member's key, and then replace the cluster key."""
+        cluster = self.signing.identity.cluster
+        return self._attempt(lambda: revoke_key(self.signing, key, cluster, PRIVATE_TEXT))
+
+    def rotate_key(self) -> bool:
+        """Sign a roster with a fresh cluster key."""
+        return self._attempt(lambda: rotate_cluster_key(self.signing))
+
     def halt(self, scope: str) -> bool:
         """Sign a halt order for all peers in a scope; return whether that succeeded."""
-        return self._attempt(lambda: sign_halt(self.signing, scope, "a drill"))
+        return self._attempt(lambda: sign_halt(self.signing, scope, PRIVATE_TEXT))
 
     def resume(self, scope: str) -> bool:
         """Lift every halt within a scope; return whether that succeeded."""
@@ -251,6 +278,6 @@ class SimulatedSteward:
     def _attempt(self, command: Callable[[], object]) -> bool:
         try:
             command()
-        except (ShareError, HumanNeededError, NotFoundError, UsageError, Killed):
+        except _EXPECTED_FAILURES:
             return False
         return True

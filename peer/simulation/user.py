@@ -24,7 +24,10 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.limits import is_held
 from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle import merge_state
+from peer.tasks.lifecycle.merge_records import list_user_queues
+from peer.tasks.lifecycle.states import is_ready
 from peer.tasks.merging import merge, unmerged
+from peer.tasks.policy.blockers import find_work_blocker
 from peer.tasks.progress.assess import assess_progress
 from peer.tasks.replication import takeover
 from peer.tasks.submission import commands, submit
@@ -32,7 +35,6 @@ from peer.tasks.submission.plan_file import Plan
 from peer.tasks.submission.prepare import PreparedTasks
 from peer.tasks.submission.request import NewTask
 from peer.tasks.workspace.repositories import name_queue
-from peer.worker.attempt import find_work_blocker
 from soma_protocol import wire
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import item_id
@@ -229,7 +231,7 @@ def _fix_branch(world: World) -> None:
 def _rebase_queues(world: World, peer: LocalPeer, rng: SeededRng) -> None:
     """Do what `rebase.rebase_queues` does."""
     _refresh_queues(world, peer)
-    for queue in unmerged.list_user_queues(peer):
+    for queue in list_user_queues(peer):
         tasks = [
             task
             for task in unmerged.list_unmerged_tasks(peer, queue)
@@ -247,14 +249,14 @@ def _count_merged_commits(world: World, queue: MergeQueue, task: Task) -> int:
 
 def _refresh_queues(world: World, peer: LocalPeer) -> None:
     """Record the tasks that the user's branch has, as `refresh_queues` does."""
-    for queue in unmerged.list_user_queues(peer):
+    for queue in list_user_queues(peer):
         for task in unmerged.list_unmerged_tasks(peer, queue):
             if 0 < len(task.code.landed) <= _count_merged_commits(world, queue, task):
                 _record_merged(world, peer, [task])
 
 
 def _record_merged(world: World, peer: LocalPeer, tasks: Sequence[Task]) -> None:
-    ready = [task for task in tasks if unmerged.is_ready(task)]
+    ready = [task for task in tasks if is_ready(task)]
     for task in ready:
         data = {"queue": wire.dump(_describe_head(world, peer, task.coordinator))}
         with peer.home.transaction():
@@ -274,7 +276,7 @@ def _merge_tasks(world: World, peer: LocalPeer, tasks: Sequence[Task]) -> bool:
     """Do what `merge.merge_tasks` does, and return False after a conflict or a failed check."""
     repository = world.repository
     head = repository.head
-    for queue in unmerged.list_user_queues(peer):
+    for queue in list_user_queues(peer):
         owners = {
             commit: task.id
             for task in tasks
@@ -317,7 +319,7 @@ def _finish_tasks(world: World, peer: LocalPeer, rng: SeededRng) -> None:
     _attend_to_tasks(world, peer, rng)
     _refresh_queues(world, peer)
     # The branches of two coordinators can conflict with each other, so each is merged by itself.
-    for queue in unmerged.list_user_queues(peer):
+    for queue in list_user_queues(peer):
         tasks = [task for task in merge.select_tasks(peer, ())[0] if task.code.queue == queue.id]
         if not _merge_tasks(world, peer, tasks):
             _rebase_queues(world, peer, rng)

@@ -22,11 +22,12 @@ from peer.tasks.lifecycle import merge_state, updates
 from peer.tasks.lifecycle.kept_work import get_attempt_code
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy import permissions
+from peer.tasks.policy.blockers import find_work_blocker
 from peer.tasks.submission import commands, submit
 from peer.worker import loop
 from peer.worker.adopted_work import find_adopted_outcome
 from peer.worker.agent_run import check_budget
-from peer.worker.attempt import Attempt, find_work_blocker
+from peer.worker.attempt import Attempt
 from soma_protocol.records import replace
 from soma_protocol.tasks import AGENT
 

@@ -10,11 +10,13 @@ Message texts determine item ids and seed random numbers, so changing them chang
 
 from __future__ import annotations
 
+from peer.core.encryption.keyring import get_hold_reason
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL
 from peer.simulation.rng import SeededRng
 from peer.simulation.scenario import USER_TRAFFIC_KINDS
 from peer.simulation.world import World
+from peer.storage import state_keys
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Alert, Announcement, Body, Insight, Note, Question, TaskRequest
 from soma_protocol.records import replace
@@ -99,6 +101,7 @@ def _make_body(kind: str, text: str, rng: SeededRng) -> Body:
 
 MAX_OPERATOR_DELAY_SLOTS = 3
 DECISION_PERMILLE = 300  # The probability per slot that the steward decides a request.
+ROTATION_PERMILLE = 100  # The probability per slot that a held-back peer's operator reacts.
 APPROVAL_PERMILLE = 750  # The probability that a decision is an approval.
 MAX_REQUEST_AGE_DAYS = 6  # An older request may lapse undecided (ASK-6).
 MAX_REPAIRS = 6  # Per peer in the quiet phase; more would mask a failure to converge.
@@ -111,6 +114,7 @@ def simulate_operator(world: World, instance: Instance) -> None:
     """
     if world.steward.has_required_approval and instance.honest:
         _decide_pending_requests(world, instance)
+    _replace_unusable_key(world, instance)
     if world.quiet and _needs_repair(world, instance):
         _repair_instance(world, instance)
         return
@@ -127,10 +131,32 @@ def simulate_operator(world: World, instance: Instance) -> None:
     if not world.quiet and instance.paused_slots <= delay_slots:
         return
     if instance.pause_cause == "not-admitted":
-        if world.join_network(instance):
+        if _has_void_admission(world, instance):
+            world.retire(instance)
+        elif world.join_network(instance):
             world.steward.admit(instance.name, instance.signer, reuse=instance.reuses_name)
     elif instance.pause_cause == "needs-repair":
         _repair_instance(world, instance)
+
+
+def _replace_unusable_key(world: World, instance: Instance) -> None:
+    """Ask the steward for a new cluster key, sooner or later, if a running peer has none."""
+    heartbeat = instance.home.state.get(state_keys.HEARTBEAT)
+    if heartbeat is None or b'"encrypted"' in heartbeat or instance.pause_cause:
+        return
+    rng = world.make_rng("rotation", instance.name, instance.slot)
+    is_noticed = world.quiet or rng.roll_permille(ROTATION_PERMILLE)
+    if is_noticed and get_hold_reason(instance.get_local()) in ("removed_holder", "no_box"):
+        world.totals["requested_rotations"] += world.steward.rotate_key()
+
+
+def _has_void_admission(world: World, instance: Instance) -> bool:
+    """Return whether a peer's ticket admitted a second key too, or its admitter was removed."""
+    uses = [
+        use for use in world.ledger.admissions if use["request"]["signed"]["name"] == instance.name
+    ]
+    current_keys = {member.signer.key for member in world.list_members()}
+    return any(not {use["key"], use["request"]["signed"]["key"]} <= current_keys for use in uses)
 
 
 def _decide_pending_requests(world: World, instance: Instance) -> None:

@@ -23,11 +23,12 @@ from peer.mail.attachments import AttachmentSource
 from peer.mail.send import Sent, send_items
 from peer.membership import join
 from peer.simulation.drive import Drive, Killed
+from peer.simulation.escrow import KeyEscrow
 from peer.simulation.instance import Backup, Instance, ObservedSigner
-from peer.simulation.ledger import ALL, Ledger
+from peer.simulation.ledger import PRIVATE_TEXT, Ledger
 from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home
 from peer.simulation.observer import Observer
-from peer.simulation.parsing import HeartbeatLog
+from peer.simulation.parsing import ADMISSION, HeartbeatLog, parse_signed_message
 from peer.simulation.plan import Plan
 from peer.simulation.repository import RepositoryModel
 from peer.simulation.results import InjectedFault, Violation
@@ -62,6 +63,7 @@ class World:
         quiet: Whether the fault-free quiet phase has started.
         instances: The peers by short name. Plans and results use `display_name` instead.
         clones: The running second copies of peers, by short name.
+        joiners: The signed request of each invited peer that is not in `instances`.
         totals: Event counts for the whole run.
         round_totals: Event counts for the current round.
         reactions: Counts of the peers' reactions to faults, by round.
@@ -90,6 +92,7 @@ class World:
         self.drive.defers_writes = plan.scenario.drive == "git"
         self.instances: dict[str, Instance] = {}
         self.clones: dict[str, Instance] = {}
+        self.joiners: dict[Instance, bytes] = {}
         self.checkers: Sequence[Observer] = ()
         self.injected_faults: list[InjectedFault] = []
         self.totals: Counter[str] = Counter()
@@ -107,9 +110,11 @@ class World:
         self._trace = blake2b(digest_size=32)
         self._until_ms: int | None = None
         view = self.drive.mount("the steward", SeededRng(self.seed, "steward"))
+        encrypted = plan.scenario.encrypted
         self.steward = SimulatedSteward(
-            view, VirtualClock(self.true_ms), self.ledger, cluster, self.seed
+            view, VirtualClock(self.true_ms), self.ledger, cluster, self.seed, encrypted=encrypted
         )
+        self.escrow = KeyEscrow(self.steward.signing, self.ledger, is_encrypted=encrypted)
 
     # ---------------------------------------------------------------------------- time and events
 
@@ -190,6 +195,7 @@ class World:
         """
         rng = self.make_rng("instance", name, *labels)
         signer = ObservedSigner(rng.random_bytes(32))
+        self.escrow.deposit(name, signer)
         clock = VirtualClock(self.true_ms)
         identity = Identity(
             name=name,
@@ -277,6 +283,17 @@ class World:
         if clone.slot and original.is_member:
             self.repair(original)
 
+    def retire(self, instance: Instance) -> None:
+        """Switch off a peer for good, because its key is no longer valid."""
+        instance.kill_processes()
+        instance.powered_on = instance.is_member = False
+        self.stop_clone(instance.name)
+
+    def encrypt(self, path: str, content: bytes) -> bytes:
+        """Return a file that the current readers of a path can decrypt."""
+        keys = {name: instance.signer.key for name, instance in self.instances.items()}
+        return self.escrow.encrypt(path, content, keys)
+
     def list_own_item_ids(self, instance: Instance) -> list[str]:
         """Return the ids of the items that a peer wrote and still has in its home."""
         return [row[0] for row in instance.home.db.read("SELECT id FROM item WHERE is_local = 1")]
@@ -341,13 +358,9 @@ class World:
             body: The content of the message.
         """
         rng = self.make_rng("parcel", instance.name, self.now_ms)
-        # A message encrypted for the previous holder of a name could not be read by the new one.
-        may_encrypt = not any(
-            member.reuses_name for member in self.instances.values() if member.name in to
-        )
 
         def send() -> None:
-            sent = send_with_random_options(instance.get_local(), to, body, rng, may_encrypt)
+            sent = send_with_random_options(instance.get_local(), to, body, rng)
             for checker in self.checkers:
                 checker.on_sent(instance, sent)
 
@@ -513,9 +526,14 @@ class World:
         self.add_to_digest(data)
         self.heartbeat_log.record_write(instance.name, path, data, self.now_ms)
         for checker in self.checkers:
-            checker.on_file_written(instance, path, data)
+            checker.on_raw_write(instance, path, data)
+        content = self.escrow.decrypt(path, data) or b""
+        for checker in self.checkers:
+            checker.on_file_written(instance, path, content)
 
     def _on_signed(self, instance: Instance, message: bytes) -> None:
+        if ADMISSION.encode() in message[:40] and (admission := parse_signed_message(message)):
+            self.ledger.admissions.append(admission.body)
         for checker in self.checkers:
             checker.on_signed(instance, message)
 
@@ -602,26 +620,22 @@ def describe_exception(error: Exception, operation: str) -> str:
 
 
 ATTACHMENT_PERMILLE = 60
-ENCRYPTION_PERMILLE = 60
 _MAX_ATTACHMENT_BYTES = 600
 
 
 def send_with_random_options(
-    peer: LocalPeer, to: Sequence[str], body: Body, rng: SeededRng, may_encrypt: bool
+    peer: LocalPeer, to: Sequence[str], body: Body, rng: SeededRng
 ) -> Sent:
-    """Send a message, occasionally encrypting it or adding a random attachment.
+    """Send a message, occasionally adding a random attachment.
 
     Args:
         peer: The sender.
         to: The recipients' names or addresses, or "all".
         body: The content of the message.
         rng: The source of random choices.
-        may_encrypt: Whether encryption is allowed.
     """
-    encrypt = rng.roll_permille(ENCRYPTION_PERMILLE) and may_encrypt and ALL not in to
-    encrypt = encrypt and not any("@" in name for name in to)  # Remote keys may not be known yet.
     files = []
     if rng.roll_permille(ATTACHMENT_PERMILLE):
-        data = rng.random_bytes(1 + rng.randrange(_MAX_ATTACHMENT_BYTES))
+        data = PRIVATE_TEXT.encode() + rng.random_bytes(1 + rng.randrange(_MAX_ATTACHMENT_BYTES))
         files.append(AttachmentSource("notes.txt", lambda: [data]))
-    return send_items(peer, to, [body], files=files, encrypt=encrypt)
+    return send_items(peer, to, [body], files=files)

@@ -18,7 +18,7 @@ from collections.abc import Iterator
 
 import click
 
-from peer.cli.commands.simulate.run import (
+from peer.cli.commands.network.simulate.run import (
     DEFAULT_SEED,
     format_outcome,
     format_violation,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -24,6 +25,7 @@ from soma_protocol.errors import (
     ShareDeniedError,
     ShareFullError,
     ShareUnavailableError,
+    UndecryptableError,
 )
 from soma_protocol.governance.documents import Order, find_active_halts
 from soma_registry import layout
@@ -112,6 +114,9 @@ def test_each_fault_can_be_injected_and_is_undone_by_the_end_of_the_simulation(
     scenario = replace(make_scenario(8), links=(("lab", "eu"),) if fault in BRIDGE_FAULTS else ())
     if fault in BATCH_FAULTS:
         scenario = replace(scenario, drive="git")
+    if fault == "tight-budget":  # It needs a user who has yet to submit a plan.
+        scenario = replace(scenario, traffic={**scenario.traffic, "plan": 8})
+        rates[fault] = 1_000
     for seed in range(1, 5):  # Some faults need another one to have been injected first.
         result = run.run_simulation(Plan(scenario, seed, faults=rates))
         if injected := [entry for entry in result.injected_faults if entry.fault == fault]:
@@ -179,7 +184,25 @@ def test_corruption_fault_changes_exactly_one_file(
     before = read_drive(world)
     inject(world, fault, "peers/")
     (path,) = list_changed_paths(before, read_drive(world))
-    assert has_effect(before[path], read_drive(world)[path])
+    changed = read_drive(world)[path]
+    assert has_effect(before[path], world.escrow.decrypt(path, changed) or changed)
+
+
+@pytest.mark.parametrize(
+    "fault", ["forge", "tampered", "struck-out", "double-use", "false-receipt", "bad-ciphertext"]
+)
+def test_forgeries_decrypt_for_their_readers_unless_the_ciphertext_is_attacked(
+    fault: str, worlds: list[World]
+) -> None:
+    world = make_running_world(worlds)
+    before = read_drive(world)
+    inject(world, fault, "page|tells")
+    after = read_drive(world)
+    path = next(path for path in list_changed_paths(before, after) if not layout.is_public(path))
+    route = layout.parse_direct_path(path)
+    share = world.instances[route.reader if route else "scout"].get_local().share
+    with pytest.raises(UndecryptableError) if fault == "bad-ciphertext" else nullcontext():
+        share.decode(path, after[path])
 
 
 @pytest.mark.parametrize("fault", ["duplicated", "conflict-copy", "swap"])

@@ -60,6 +60,8 @@ def test_night_ends_within_its_budget_without_its_coordinator(first: int, count:
         pytest.param(3, id="cancelled task moved to a dead machine"),
         pytest.param(27, id="silent worker and unconfirmed command"),
         pytest.param(100, id="dead coordinator and rebooted laptop"),
+        pytest.param(145, id="heartbeat that arrives when a partition heals"),
+        pytest.param(252, id="predecessor that fails over alone"),
     ],
 )
 @pytest.mark.slow

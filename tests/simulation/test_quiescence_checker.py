@@ -50,6 +50,7 @@ class FinalRound:
             instances={"core": core},
             list_honest_members=lambda: [SimpleNamespace(name="core", powered_on=True)],
             drive=SimpleNamespace(list_files=self.list_files),
+            escrow=SimpleNamespace(decrypt=lambda path, data: data),
             make_violation=lambda checker, peer_name, text: Violation(
                 checker, 0, 0, peer_name, text
             ),

@@ -75,7 +75,7 @@ def test_invalid_page_in_own_outbox_is_quarantined_and_removed(to: str | None, j
     folder = layout.feed_folder("core") if to is None else layout.mail_folder("core", to)
     path = f"{folder}/{layout.outbox_file_name(PageName('core', 'abcdefgh', 7))}"
     network.memory.make_folder(folder)
-    network.memory.write(path, genuine if junk == b"copied" else junk)
+    network.files.write(path, genuine if junk == b"copied" else junk)
     peer = network.peers["core"]
     homes.set_value(peer, state_keys.HAS_OUTBOX_MAIL[peer.full_address("scout")], 1)
     network.run_rounds(3)
@@ -99,7 +99,7 @@ def test_page_signed_before_a_backup_restore_stays_in_the_outbox_unless_it_is_da
     network.restart("core")
     network.run_rounds(3)
     assert network.read_file(page) == data
-    network.memory.write(page, data[:-1])
+    network.files.write(page, data[:-1])
     network.run_rounds(3)
     assert page not in network.list_files()
 
@@ -110,7 +110,7 @@ def test_temporarily_unreadable_outbox_page_is_not_removed() -> None:
     path = (
         f"{layout.feed_folder('core')}/{layout.outbox_file_name(PageName('core', 'abcdefgh', 7))}"
     )
-    network.memory.write(path, b"{}")
+    network.files.write(path, b"{}")
     network.tick("core", fail_always("unavailable", "read", path))
     assert path in network.list_files()
     network.tick("core")
@@ -434,7 +434,7 @@ def test_missing_damaged_or_outdated_own_receipt_is_rewritten(damage: str) -> No
     assert old != data
     network.memory.remove(path)
     if damage != "removed":
-        network.memory.write(path, old if damage.startswith("replaced") else data[:-9])
+        network.files.write(path, old if damage.startswith("replaced") else data[:-9])
     network.run_rounds(2, only=["scout"])
     assert network.read_receipt("scout", "core")["streams"][-1]["received"] == 2
     assert network.record_round_writes() == []

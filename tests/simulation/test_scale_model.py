@@ -1,4 +1,4 @@
-"""Tests that the model of `peer simulate levels` matches simulated peers.
+"""Tests that the model of `peer network simulate levels` matches simulated peers.
 
 Within one cluster, the latencies are compared with a Kolmogorov-Smirnov test at the 1 %
 significance level.
@@ -197,3 +197,14 @@ def test_resized_network_has_room_for_its_peers_and_bridges(peers: int, bridges:
     experiment = scale_model.resize_network(Experiment((), 1_000, bridges), peers)
     assert peers <= experiment.peers < 1.1 * peers
     assert all((children + 1) * bridges <= limits.members_max for children in experiment.shape)
+
+
+def test_top_folder_limits_questions_whatever_lies_below_it() -> None:
+    small = scale_model.estimate_questions(Experiment((10, 10), insights=500))
+    large = scale_model.estimate_questions(Experiment((100, 100, 100), insights=500))
+    assert small is not None
+    assert large is not None
+    assert (small["hops"], large["hops"]) == (4, 6)
+    assert (small["sketched"], large["sketched"]) == (1, 0.002)
+    assert small["daily_questions"] == large["daily_questions"]
+    assert scale_model.estimate_questions(Experiment(())) is None

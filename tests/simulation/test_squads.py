@@ -12,7 +12,7 @@ from dataclasses import replace
 
 import pytest
 
-from peer.cli.commands.simulate.run import format_outcome
+from peer.cli.commands.network.simulate.run import format_outcome
 from peer.simulation.plan import Plan
 from peer.simulation.results import RunResult
 from peer.simulation.run import run_simulation

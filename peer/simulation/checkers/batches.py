@@ -44,7 +44,7 @@ class FlushChecker(Checker):
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         """Fail if the home records a page or receipt of a dropped batch as written."""
         while instance.view.unconfirmed:
-            data = instance.view.unconfirmed.pop()
+            data = self.world.escrow.decrypt(*instance.view.unconfirmed.pop()) or b""
             document = parse_document(data)
             if document is None or document.hash in self._written_digests:
                 continue

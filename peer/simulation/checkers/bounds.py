@@ -27,9 +27,10 @@ MAX_QUARANTINE_BYTES = (64 + 16) * 1024 * 1024
 _match_protocol_path = re.compile(
     r"peers/[a-z0-9-]+/(card\.json|heartbeat\.json|canary|inbox/[a-z0-9-]+\.[a-z2-7]{8}\.\d+\.page"
     r"|outbox/(feed|mail/[a-z0-9-]+)/[a-z2-7]{8}\.\d+\.page|receipts/[a-z0-9.-]+/[a-z0-9-]+\.json"
-    r"|summaries\.json|links/[a-z0-9.-]+\.json|blobs/[0-9a-f]{64})"
+    r"|(sketches|summaries)\.json|links/[a-z0-9.-]+\.json|blobs/[0-9a-f]{64})"
     r"|NETWORK\.json"  # Peers restore a deleted marker.
     r"|charter/\d+\.(root|charter|roster)\.[0-9a-f]{8}\.json|orders/[0-9a-f]{16}\.json"
+    r"|charter/(revocation|(request|admission)\.[0-9a-f]{16})\.[0-9a-f]{16}\.json"
 ).fullmatch
 
 
@@ -137,7 +138,10 @@ class ResourceBoundsChecker(Checker):
     def _check_unread_pages(self, files: dict[str, bytes]) -> None:
         """Fail if the shared folder holds too many pages that their recipient has not stored."""
         unread: Counter[tuple[str, str, str]] = Counter()
-        for data in {data for path, data in files.items() if "/inbox/" in path or "/mail/" in path}:
+        paths = [path for path in files if "/inbox/" in path or "/mail/" in path]
+        if len(paths) <= WINDOW_PAGES:
+            return
+        for data in {self.world.escrow.decrypt(path, files[path]) or b"" for path in paths}:
             page = self._genuine_pages.get(data)
             if page is not None and not self._is_stored_by_recipient(page):
                 unread[page.author, page.to, page.epoch8] += 1
@@ -312,7 +316,10 @@ class QuiescenceChecker(Checker):
             for path in feed
             if self.world.now_ms - self._first_written_ms.get(path, 0) >= MIN_FEED_RETENTION_MS
         }
-        attachments = {path: _list_attachment_hashes(data) for path, data in feed.items()}
+        attachments = {
+            path: _list_attachment_hashes(self.world.escrow.decrypt(path, data) or b"")
+            for path, data in feed.items()
+        }
         expiring = {blob for path in old for blob in attachments[path]}
         staying = {blob for path in feed.keys() - old for blob in attachments[path]}
         return old | {f"peers/{name}/blobs/{blob}" for blob in expiring - staying}
@@ -431,7 +438,7 @@ class QuiescenceChecker(Checker):
 
 def _is_periodic(path: str) -> bool:
     """Return whether a file is renewed even in an idle network, as proof of liveness."""
-    return is_heartbeat_path(path) or path.endswith("/summaries.json")
+    return is_heartbeat_path(path) or path.endswith(("/summaries.json", "/sketches.json"))
 
 
 def _list_item_hashes(page: bytes) -> list[str]:

@@ -44,9 +44,7 @@ class EffectsChecker(Checker):
                 instance.name, f"wrongly processed item {item_id[:8]}, which is not in its home"
             )
         kind, author, audience = row
-        item = instance.read_item(item_id, audience)
-        if kind == "encrypted" and item["kind"] in ("alert", "question"):
-            kind = item["kind"]  # No other encrypted kind has an effect.
+        item = instance.read_item(item_id)
         if kind in ("insight", "announcement"):
             self._check_insight(instance, item_id, item)
             if kind == "announcement" and not instance.has_custom_handlers:
@@ -186,10 +184,7 @@ class EffectsChecker(Checker):
             "SELECT author, kind FROM item WHERE is_local = 0 AND state = 'processed'"
             " ORDER BY row_id DESC LIMIT 400"
         )
-        return sum(
-            item_author == author and kind in ("question", "encrypted")
-            for item_author, kind in rows
-        )
+        return sum(item_author == author and kind == "question" for item_author, kind in rows)
 
     def _count_automatic_items(self, instance: Instance, field: str, value: str) -> int:
         """Count recent automatic items whose "audience" or "re" field has this value."""
@@ -199,9 +194,7 @@ class EffectsChecker(Checker):
         )
         if field == "audience":
             return sum(audience == value for audience, _ in rows)
-        return sum(
-            instance.read_item(item_id, audience).get("re") == value for audience, item_id in rows
-        )
+        return sum(instance.read_item(item_id).get("re") == value for _, item_id in rows)
 
 
 MAX_AUTO_QUESTIONS = 16  # Per home and thread.
@@ -279,7 +272,7 @@ class MentoringChecker(Checker):
         for audience, step, item_id in sent:
             if step == "ask":
                 continue
-            item = instance.read_item(item_id, audience)
+            item = instance.read_item(item_id)
             if step not in ("offer", "decline") or item.get("re") not in asks:
                 self.fail(
                     instance.name,

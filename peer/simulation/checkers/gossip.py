@@ -7,6 +7,7 @@ from peer.simulation.instance import Instance
 from peer.simulation.ledger import Message
 from peer.simulation.world import World
 from peer.storage import Home
+from soma_protocol import canonical, limits
 
 FORWARDED_KINDS = ("announcement", "answer", "insight")
 WARM_UP_ROUNDS = 2  # By then every bridge has read its other home once.
@@ -81,7 +82,12 @@ class GossipChecker(Checker):
         known = {row[0] for row in recipient.home.db.read("SELECT id FROM node")}
         for item_id, author in remote_identity.home.db.read(
             "SELECT id, author FROM node WHERE audience = 'all'"
-            f" AND kind IN {FORWARDED_KINDS} ORDER BY row_id"
+            # An answer only travels back to the cluster that asked.
+            f" AND kind IN {FORWARDED_KINDS} AND NOT EXISTS (SELECT 1 FROM edge"
+            " JOIN node AS asked ON asked.id = edge.target WHERE edge.source = node.row_id"
+            " AND link = 'answers' AND asked.kind = 'question' AND asked.author NOT LIKE ?)"
+            " ORDER BY row_id",
+            f"%@{self.world.cluster}",
         ):
             message = self._find_genuine_message(item_id, author)
             if item_id not in known and message is not None and message.round >= WARM_UP_ROUNDS:
@@ -136,6 +142,29 @@ class GossipChecker(Checker):
         if world is None or message is None or message.author != name:
             return None
         return message if world.instances[name].honest else None
+
+
+class QuestionRouteChecker(Checker):
+    """Check that a question uses up a visit on each link, so that its route ends."""
+
+    name = "question-routes"
+
+    def on_run_end(self) -> None:
+        """Inspect the questions that each honest bridge has forwarded."""
+        for bridge in self.world.list_honest_members():
+            if not (bridge.remote_identities and bridge.powered_on):
+                continue
+            for item_id, data in bridge.home.db.read(
+                "SELECT node.id, item.data FROM node"
+                " JOIN forwarded_item USING (id) JOIN item ON item.id = forwarded_item.relay"
+                " WHERE item.is_local = 1 AND node.kind = 'question'"
+            ):
+                relay = canonical.decode(data).get("body", {})
+                if (
+                    relay.get("visits", 0) + len(relay.get("path", ()))
+                    >= limits.question_visits_max
+                ):
+                    self.fail(bridge.name, f"gave question {item_id[:8]} too many visits")
 
 
 class CrossClusterMailChecker(Checker):

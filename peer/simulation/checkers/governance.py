@@ -393,12 +393,9 @@ class ApprovalChecker(Checker):
         if instance.home.db.read_one(sql, item.id) is not None:
             return True
         effect = "publish" if item.audience == "all" else "send"
-        # Policy applies to both the encrypted wrapper and its content.
-        row = instance.home.db.read_one("SELECT kind FROM item WHERE id = ?", item.id)
-        kinds = {instance.read_item(item.id, item.audience)["kind"], *(row or ())}
+        kind = instance.read_item(item.id)["kind"]
         return bool(item.policies) and all(
-            any(_evaluate_policy(policy, effect, kind) == "approve" for kind in sorted(kinds))
-            for policy in item.policies
+            _evaluate_policy(policy, effect, kind) == "approve" for policy in item.policies
         )
 
     def _read_policies(self, instance: Instance) -> list[list[dict[str, Any]]]:
@@ -508,7 +505,7 @@ class AuthorizationChecker(Checker):
 
     def _check_automatic_item(self, instance: Instance, item_id: str, audience: str) -> None:
         """Fail unless an automatic item has one of the permitted causes."""
-        item = instance.read_item(item_id, audience)
+        item = instance.read_item(item_id)
         if item["kind"] in ("certificate", "mentoring") or item["kind"].startswith("task"):
             return  # QuorumChecker, MentoringChecker and TaskChecker cover these.
         if self.world.linked and audience == "all" and is_gossip_item(instance, item):
@@ -528,8 +525,6 @@ class AuthorizationChecker(Checker):
                 instance.name, f"violation: {action}, which does not reply to any received item"
             )
         kind, auto, state, author, depth, to = row
-        if kind == "encrypted":
-            kind = instance.read_item(item["re"], instance.identity.address)["kind"]
         answerable_kinds = ("question", "answer") if instance.has_custom_handlers else ("question",)
         # An answer to another cluster is broadcast, because nothing else can reach the asker.
         if auto and (kind not in answerable_kinds or (to == "all" and kind != "answer")):

@@ -229,8 +229,8 @@ class FailureDetectionChecker(Checker):
     waits three more scans, possibly several times.
 
     A peer under a halt may be reported as halted instead. Hostile peers are exempt, because a fault
-    may have written heartbeats for them. So are peers that left or are missing from the observer's
-    roster.
+    may have written heartbeats for them. So are peers that left, were revoked or are missing from
+    the observer's roster.
     """
 
     name = "failure-detection"
@@ -310,6 +310,8 @@ class FailureDetectionChecker(Checker):
         if row is None or row[1] == "left" or not other.honest:
             return
         if roster is None or other.signer.key.encode() not in roster[0]:
+            return
+        if row[0] == "revoked" and not other.is_member:
             return
         if row[0] not in ("dead", "halted"):
             self.fail(

@@ -12,7 +12,6 @@ from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL, Message
 from peer.simulation.parsing import (
-    ENCRYPTED,
     PAGE,
     list_page_item_ids,
     parse_document,
@@ -98,7 +97,6 @@ class DeliveryChecker(Checker):
             if recipient.name != message.author
             and message.to in (ALL, recipient.name)
             and not recipient.processed[message.id]
-            and not _is_for_former_holder(message, recipient)
             and not self._is_expired(message, authors[message.author])
         ]
         if not missing:
@@ -210,15 +208,6 @@ class DeliveryChecker(Checker):
         return ", ".join(facts)
 
 
-def _is_for_former_holder(message: Message, recipient: Instance) -> bool:
-    """Return whether a message was encrypted for the previous holder of the recipient's name."""
-    return (
-        recipient.reuses_name
-        and message.kind == ENCRYPTED
-        and recipient.read_item(message.id, recipient.identity.address)["kind"] == ENCRYPTED
-    )
-
-
 class ExactlyOnceChecker(Checker):
     """Check that an item's effects are committed once, together with its processed mark.
 
@@ -247,16 +236,14 @@ class ExactlyOnceChecker(Checker):
 
     def _check_processed_marks(self, instance: Instance) -> None:
         rows = instance.home.db.read(
-            "SELECT id, kind, audience, author, stream_row_id FROM item"
+            "SELECT id, author, stream_row_id FROM item"
             " WHERE is_local = 0 AND state = 'processed' AND understood = 1"
         )
         marked = {
             item_id
-            for item_id, kind, audience, author, stream in rows
+            for item_id, author, stream in rows
             # A broadcast from another cluster arrives in a relay, which is the processed item.
             if (stream is not None or not instance.is_remote_address(author))
-            # An item encrypted for the previous holder of a name has no effects.
-            and (kind != ENCRYPTED or instance.read_item(item_id, audience)["kind"] != ENCRYPTED)
         }
         committed = {item_id for item_id, times in instance.processed.items() if times}
         for item_id in sorted(marked - committed):
@@ -280,7 +267,7 @@ class ExactlyOnceChecker(Checker):
 
     def _check_single_answers(self, instance: Instance) -> None:
         rows = instance.home.db.read(
-            "SELECT id, audience FROM item WHERE is_local = 1 AND auto = 1 AND kind <> 'alert'"
+            "SELECT id FROM item WHERE is_local = 1 AND auto = 1 AND kind <> 'alert'"
         )
         answered = Counter(instance.read_item(*row).get("re") for row in rows)
         for question, times in answered.items():

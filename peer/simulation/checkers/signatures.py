@@ -188,7 +188,10 @@ class ForgeryChecker(Checker):
                         for member in roster.body["members"]
                         for entry in member["keys"]
                     }
-        return (name, key) in self._admitted
+        requests = (admission["request"]["signed"] for admission in self.world.ledger.admissions)
+        return (name, key) in self._admitted or any(
+            (request["name"], request["key"]) == (name, key) for request in requests
+        )
 
 
 class SequenceNumberChecker(Checker):
@@ -406,6 +409,7 @@ class ForkDetectionChecker(Checker):
             file = parse_page_path(f"{folder}/{name}")
             author = None if file is None else self.world.instances.get(file.author)
             data = view.peek_file(f"{folder}/{name}") if author is not None else None
+            data = data and self.world.escrow.decrypt(f"{folder}/{name}", data)
             page = None if data is None else parse_document(data)
             if file is None or author is None or data is None or page is None:
                 continue
@@ -557,7 +561,10 @@ class WriteAheadChecker(Checker):
             self._check_heartbeat(instance, path, data)
         elif parse_receipt_path(path) is not None:
             self._check_receipt(instance, path, data)
-        elif path.startswith(("charter/", "orders/")):
+        elif path.startswith("charter/admission."):
+            if not instance.home.db.read_one("SELECT 1 FROM admission WHERE data = ?", data):
+                self.fail(instance.name, f"wrongly wrote {path} before storing it in its home")
+        elif path.startswith(("charter/", "orders/")) and data != self.world.joiners.get(instance):
             self._check_document(instance, path, data)
 
     def _check_page(self, instance: Instance, path: str, data: bytes) -> None:

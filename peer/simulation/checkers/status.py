@@ -10,6 +10,7 @@ from peer.simulation.world import World
 from peer.tasks.progress.assess import assess_progress
 from peer.views.action_items import list_action_items
 from soma_protocol import HOUR_MS
+from soma_registry.memory import MemoryShare
 
 MAX_SILENT_ROUNDS = 4  # A lease, and the round in which the last heartbeat is read.
 MAX_BACKOFF_MS = HOUR_MS
@@ -32,11 +33,15 @@ class StatusChecker(Checker):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._reached_ms: dict[str, int] = {}
+        self._isolated_operations: dict[str, tuple[MemoryShare, int]] = {}
         self._states: dict[str, set[tuple[str, int, int, str]]] = {}
         self._active_ms = 0
 
     def before_operation(self, instance: Instance, operation: str) -> None:
         """Check the status that the user gets without a tick."""
+        for name, (side, at_ms) in self._isolated_operations.items():
+            if side not in self.world.drive.partitions:  # What it wrote there has arrived.
+                self._reached_ms[name] = max(self._reached_ms.get(name, 0), at_ms)
         if (instance.name, operation) == (self.world.user_name, "tick"):
             self._check_status(instance)
 
@@ -47,6 +52,8 @@ class StatusChecker(Checker):
             return
         if instance.view.store is user.view.store:
             self._reached_ms[instance.name] = world.now_ms
+        elif world.drive.partitions:
+            self._isolated_operations[instance.name] = world.drive.partitions[0], world.now_ms
         before = self._states.get(instance.name)
         if instance.has_changed(self.name, "task"):
             rows = read_task_rows(instance).values()

@@ -164,7 +164,9 @@ class TaskChecker(Checker):
         if instance.view.interceptors.was_hidden(f"peers/{worker}/heartbeat.json"):
             return
         other = self.world.instances[worker]
-        signed = orjson.loads(heartbeat.data)["signed"]
+        if not other.is_member:  # A removal ends the worker's leases at once.
+            return
+        signed = self.world.escrow.open_heartbeat(worker, heartbeat.data)
         capacity = signed.get("work")
         lease_ms = max(MIN_LEASE_MS, 3 * signed["next_tick_ms"])
         age_ms = self.world.now_ms - heartbeat.at_ms

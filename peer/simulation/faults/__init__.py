@@ -10,6 +10,9 @@ sets. It changes the world immediately or arms an action for a step of the comin
 short description, or None if the fault could not be injected and nothing changed. A lasting fault
 schedules its own end with `World.schedule_recovery`.
 
+The host's faults act on ciphertext. Forgers are given every encryption key, so that only signatures
+stand in their way.
+
 Fault names and RNG labels seed the random numbers, so changing one changes every run. Descriptions
 are hashed into the digest of a run.
 """
@@ -28,7 +31,16 @@ if TYPE_CHECKING:
 
     FaultInjector = Callable[[World, Instance, SeededRng], str | None]
 
-FAULT_MODULES = ("drive", "files", "machines", "byzantine", "outsiders", "membership", "stewards")
+FAULT_MODULES = (
+    "drive",
+    "files",
+    "machines",
+    "byzantine",
+    "outsiders",
+    "membership",
+    "stewards",
+    "encryption",
+)
 MIN_HONEST_PEERS = 3  # No fault reduces the number of honest members below this.
 # Names of the peers that the `join` fault adds.
 NEWCOMERS = ("newcomer-1", "newcomer-2", "newcomer-3")
@@ -54,5 +66,5 @@ def load_faults() -> dict[str, FaultInjector]:
 
 
 def describe_fault(name: str) -> str:
-    """Return the one-line description of a fault for `peer simulate run --list`."""
+    """Return the one-line description of a fault for `peer network simulate run --list`."""
     return (load_faults()[name].__doc__ or "").partition("\n")[0]

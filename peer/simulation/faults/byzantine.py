@@ -8,10 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
+from peer.core.encryption.keyring import get_writing_key
 from peer.delivery.write_heartbeat import build_heartbeat
 from peer.delivery.write_receipts import build_receipt
 from peer.simulation.faults import MIN_HONEST_PEERS, register_fault
-from peer.simulation.faults.files import get_visible_store, write_node
+from peer.simulation.faults.files import get_visible_store, write_as_insider, write_node
 from peer.simulation.faults.forgeries import forge_item, forge_page
 from peer.simulation.faults.membership import is_admitted
 from peer.simulation.instance import Instance
@@ -19,6 +20,8 @@ from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
 from peer.storage import state_keys
 from soma_protocol import canonical, peer_documents, wire
+from soma_protocol.encrypted_fields import encrypt_heartbeat
+from soma_protocol.file_encryption import derive_decryption_key
 from soma_protocol.governance.documents import HEAD, ORDER, ROSTER, DocumentHead
 from soma_protocol.messages import (
     Alert,
@@ -40,6 +43,7 @@ from soma_protocol.peer_documents import (
     RefusedPage,
     StreamReceipt,
 )
+from soma_protocol.relay_encryption import encrypt_mail
 from soma_protocol.signing import Signer, sign_envelope
 from soma_registry import layout
 from soma_registry.layout import PageName
@@ -94,10 +98,11 @@ def write_false_heartbeat(
     state = attacker.home.state
     with attacker.suspend_armed_actions(), attacker.home.transaction():
         seq = state.get(state_keys.HEARTBEAT_SEQ) + 1
-        data = peer_documents.sign_peer_document(
-            falsify(build_heartbeat(attacker.get_local(), "idle", seq, False)),
-            Signer(attacker.signer.seed),
-        )
+        peer = attacker.get_local()
+        heartbeat = falsify(build_heartbeat(peer, "idle", seq, False))
+        if peer.is_encrypted:
+            heartbeat = encrypt_heartbeat(heartbeat, get_writing_key(peer))
+        data = peer_documents.sign_peer_document(heartbeat, Signer(attacker.signer.seed))
         if record_locally:
             state.put_all({state_keys.HEARTBEAT_SEQ: seq, state_keys.HEARTBEAT: data})
     write_node(
@@ -147,7 +152,7 @@ def inject_equivocation(world: World, instance: Instance, rng: SeededRng) -> str
     path = f"{layout.inbox_folder(recipient.name)}/{layout.inbox_file_name(name)}"
     if audience == ALL:
         path = f"{layout.feed_folder(attacker.name)}/{layout.outbox_file_name(name)}"
-    write_node(world, get_visible_store(world, recipient), path, data)
+    write_as_insider(world, recipient, path, data)
     target = ALL if audience == ALL else recipient.name
     return f"the attacker {attacker.name} signs a conflicting page {second_header.seq} for {target}"
 
@@ -181,11 +186,8 @@ def inject_false_receipt(world: World, instance: Instance, rng: SeededRng) -> st
     if rng.roll_permille(200):
         false_receipt = replace(false_receipt, seq=number + 1 + rng.randrange(1_000))
     data = peer_documents.sign_peer_document(false_receipt, Signer(attacker.signer.seed))
-    write_node(
-        world,
-        get_visible_store(world, attacker),
-        layout.receipt_path(attacker.name, world.cluster, author.name),
-        data,
+    write_as_insider(
+        world, attacker, layout.receipt_path(attacker.name, world.cluster, author.name), data
     )
     return f"{attacker.name} tells {author.name} {description}"
 
@@ -487,7 +489,11 @@ def inject_false_remote_receipt(world: World, instance: Instance, rng: SeededRng
     )
     card = Card(network=network, name=name, cluster=cluster, key=signer.key, at=now_ms)
     relay = Relay(
-        page=canonical.decode(peer_documents.sign_peer_document(receipt, signer)),
+        mail=encrypt_mail(
+            peer_documents.sign_peer_document(receipt, signer),
+            derive_decryption_key(signer),
+            derive_decryption_key(author.signer).key,
+        ),
         card=canonical.decode(peer_documents.sign_peer_document(card, signer)),
     )
     relay_item = forge_item(attacker.identity.address, relay, rng, now_ms, auto=True)

@@ -77,6 +77,21 @@ def choose_file(
     return rng.choice(files[rng.choice(kinds)]) if kinds else None
 
 
+def choose_plaintext(
+    world: World, instance: Instance, rng: SeededRng, kinds_allowed: tuple[str, ...] = FILE_KINDS
+) -> tuple[str, bytes] | None:
+    """Do the same as `choose_file`, but decrypt the file; return None if it is damaged."""
+    file = choose_file(world, instance, rng, kinds_allowed)
+    if file is None or (content := world.escrow.decrypt(*file)) is None:
+        return None
+    return file[0], content
+
+
+def write_as_insider(world: World, instance: Instance, path: str, content: bytes) -> bool:
+    """Encrypt a file for its readers, and write it where a peer sees it; see `write_node`."""
+    return write_node(world, get_visible_store(world, instance), path, world.encrypt(path, content))
+
+
 def write_node(world: World, store: MemoryShare, path: str, node: Node) -> bool:
     """Put a file, folder or special file at a path as an external actor (not a peer).
 
@@ -278,7 +293,7 @@ def inject_removed_item(world: World, instance: Instance, rng: SeededRng) -> str
     Returns:
         A description of the fault, or None if it could not be injected.
     """
-    file = choose_file(world, instance, rng, ("message", "feed", "mail"))
+    file = choose_plaintext(world, instance, rng, ("message", "feed", "mail"))
     if file is None:
         return None
     path, data = file
@@ -291,7 +306,7 @@ def inject_removed_item(world: World, instance: Instance, rng: SeededRng) -> str
     if items[index] is None:
         return None
     items[index] = None
-    write_node(world, get_visible_store(world, instance), path, canonical.encode(page))
+    write_as_insider(world, instance, path, canonical.encode(page))
     return f"{path}: item {index} of {len(items)} removed"
 
 
@@ -444,13 +459,13 @@ def inject_misplaced_copy(world: World, instance: Instance, rng: SeededRng) -> s
     if file is None:
         return None
     path, data = file
-    target = _choose_copy_target(world, path, rng)
+    target = choose_copy_target(world, path, rng)
     if target == path or not write_node(world, get_visible_store(world, instance), target, data):
         return None
     return f"{path} copied to {target}"
 
 
-def _choose_copy_target(world: World, path: str, rng: SeededRng) -> str:
+def choose_copy_target(world: World, path: str, rng: SeededRng) -> str:
     """Return a random, well-formed path at which a file does not belong."""
     parts = path.split("/")
     owner = parts[1]

@@ -71,6 +71,15 @@ def tamper_with_field(data: bytes, rng: SeededRng) -> tuple[bytes, str] | None:
     return canonical.encode(value), field
 
 
+def advance_number(data: bytes) -> bytes:
+    """Raise a document's sequence number, so that a reader would not skip it as a replay."""
+    value = _decode_envelope(data)
+    if value is None or not isinstance(value["signed"].get("seq"), int):
+        return data
+    value["signed"]["seq"] += 1_000
+    return canonical.encode(value)
+
+
 def _mutate_value(value: Any, rng: SeededRng) -> Any:
     if isinstance(value, bool):
         return not value

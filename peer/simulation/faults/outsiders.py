@@ -1,4 +1,4 @@
-"""Attacks by an outsider who can write to the drive but has no admitted key."""
+"""Attacks by an outsider who can write to the drive but has no admitted signing key."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from peer.simulation.drive import peek_node
 from peer.simulation.faults import register_fault
 from peer.simulation.faults.drive import install_interceptor
 from peer.simulation.faults.files import (
-    choose_file,
+    choose_plaintext,
     classify_path,
     draw_duration_ms,
     get_visible_store,
@@ -17,10 +17,12 @@ from peer.simulation.faults.files import (
     restore_old_content,
     restore_steward_documents,
     schedule_steward_repair,
+    write_as_insider,
     write_node,
 )
 from peer.simulation.faults.forgeries import (
     ForgedFile,
+    advance_number,
     forge_card,
     forge_item,
     forge_order,
@@ -81,7 +83,7 @@ def _forge_existing_file(
     world: World, instance: Instance, rng: SeededRng, signer: Signer
 ) -> str | None:
     """Modify or re-sign an existing file."""
-    file = choose_file(world, instance, rng)
+    file = choose_plaintext(world, instance, rng)
     if file is None:
         return None
     path, data = file
@@ -92,13 +94,15 @@ def _forge_existing_file(
         description = f"with a different {field}"
     else:
         modified = tamper_with_field(data, rng) if rng.roll_permille(500) else None
+        is_replaced_in_place = classify_path(path) in ("heartbeat", "receipt")
+        newer = advance_number(data) if is_replaced_in_place else data
         forged = replace_signature(
-            data if modified is None else modified[0], signer, use_signer_key=variant == 0
+            newer if modified is None else modified[0], signer, use_signer_key=variant == 0
         )
         description = "signed by another key" if variant == 0 else "with a copied signature"
     if forged is None or forged == data:
         return None
-    write_node(world, get_visible_store(world, instance), path, forged)
+    write_as_insider(world, instance, path, forged)
     schedule_steward_repair(world, rng, path)
     return f"{path} {description}"
 
@@ -133,7 +137,7 @@ def _forge_new_page(world: World, instance: Instance, rng: SeededRng, signer: Si
     path = f"{layout.inbox_folder(recipient.name)}/{layout.inbox_file_name(page)}"
     if audience == "all":
         path = f"{layout.feed_folder(instance.name)}/{layout.outbox_file_name(page)}"
-    if not write_node(world, get_visible_store(world, instance), path, data):
+    if not write_as_insider(world, instance, path, data):
         return None
     return f"{path}, forged in the name of {instance.name}"
 
@@ -266,7 +270,10 @@ def _make_junk_messages(
     position = (author, epoch, instance.identity.address, 1)
     data = forge_page(world, signer, position, [note])
     names = (PageName(author.partition("@")[0], epoch[:8], seq + 1) for seq in range(count))
-    return {layout.inbox_file_name(name): data for name in names}
+    inbox = layout.inbox_folder(instance.name)
+    return {
+        name: world.encrypt(f"{inbox}/{name}", data) for name in map(layout.inbox_file_name, names)
+    }
 
 
 def _make_junk_documents(folder: str, rng: SeededRng, count: int) -> dict[str, bytes]:

@@ -13,6 +13,7 @@ from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
 from peer.voting import proposals
+from peer.voting.publishing import cast_vote, publish_proposal
 from soma_protocol import DAY_MS
 from soma_protocol.errors import ShareError, SomaError
 from soma_protocol.governance.documents import Budget, Rule
@@ -95,13 +96,13 @@ def _crash_during_admission(world: World, rng: SeededRng, instance: Instance) ->
     def admit() -> bool:
         return world.steward.admit(instance.name, instance.signer, reuse=instance.reuses_name)
 
-    crash = _run_with_crash(world, rng, admit)
+    crash = run_with_crash(world, rng, admit)
     # No retry is scheduled here, because a peer that is not admitted asks again.
     return crash and f"the admission of {instance.name} {crash}"
 
 
 def _crash_during_halt(world: World, rng: SeededRng, scope: str) -> str | None:
-    crash = _run_with_crash(world, rng, lambda: world.steward.halt(scope))
+    crash = run_with_crash(world, rng, lambda: world.steward.halt(scope))
     if crash is None:
         return None
     if rng.roll_permille(700):  # Otherwise the steward no longer needs the halt.
@@ -118,7 +119,7 @@ def _crash_during_resume(world: World, rng: SeededRng, scope: str) -> str | None
     crash_rng = rng.fork("end")
     world.schedule(
         draw_duration_ms(world, rng, 2),
-        lambda: _run_with_crash(world, crash_rng, lambda: world.steward.resume(scope)),
+        lambda: run_with_crash(world, crash_rng, lambda: world.steward.resume(scope)),
     )
     world.schedule_recovery(
         2 * world.every_ms + draw_duration_ms(world, rng), lambda: lift_halts(world, scope)
@@ -126,8 +127,13 @@ def _crash_during_resume(world: World, rng: SeededRng, scope: str) -> str | None
     return f"{scope} is halted, and the resume command crashes"
 
 
-def _run_with_crash(world: World, rng: SeededRng, command: Callable[[], object]) -> str | None:
-    """Crash a steward command at a random point; return None if it never reaches that point."""
+def run_with_crash(
+    world: World, rng: SeededRng, command: Callable[[], object], *, skipped: int = 0
+) -> str | None:
+    """Crash a steward command at a random point; return None if it never reaches that point.
+
+    The command first passes the point `skipped` times.
+    """
     crash_point = rng.choice(CRASH_POINTS)
     kill = make_kill_action(world, world.steward.view, torn=rng.roll_permille(500))
     reached = []
@@ -135,11 +141,12 @@ def _run_with_crash(world: World, rng: SeededRng, command: Callable[[], object])
     def step(phase: str, op: str, path: str, data: bytes) -> None:
         if (phase, op) == crash_point:
             reached.append(path)
-            kill(phase, op, path, data)
+            if len(reached) > skipped:
+                kill(phase, op, path, data)
 
     with world.steward.observe_steps(step):
         command()
-    return f"crashed {' '.join(crash_point)} {reached[0]}" if reached else None
+    return f"crashed {' '.join(crash_point)} {reached[skipped]}" if reached[skipped:] else None
 
 
 APPROVAL_POLICIES = (
@@ -225,7 +232,7 @@ def _propose_value(world: World, instance: Instance, key: str, value: str) -> No
         world,
         instance,
         "propose",
-        lambda: proposals.publish_proposal(instance.get_local(), key, value),
+        lambda: publish_proposal(instance.get_local(), key, value),
     )
 
 
@@ -242,7 +249,7 @@ def _cast_vote(world: World, instance: Instance, key: str, rng: SeededRng) -> No
             world,
             instance,
             "vote",
-            lambda: proposals.cast_vote(instance.get_local(), proposal.id, yes),
+            lambda: cast_vote(instance.get_local(), proposal.id, yes),
         )
 
 

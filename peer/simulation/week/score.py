@@ -11,11 +11,11 @@ from collections.abc import Iterator
 from peer.api.peer import Peer
 from peer.core.text import JsonModel
 from peer.demo.fixture import NEWCOMER
-from peer.knowledge.injection import build_scope
 from peer.knowledge.questions.asking import select_best_answer
 from peer.knowledge.questions.history import QuestionLog
 from peer.knowledge.recall import MAX_HITS, RecallHit
 from peer.knowledge.relevance import find_relevant_insights
+from peer.knowledge.selection.situation import build_scope
 from peer.simulation.week import agents
 from peer.simulation.week.project import LIAR, SPECIALISTS, VOTABLE_KEY
 from peer.simulation.week.run import NEWCOMER_DAY, Week

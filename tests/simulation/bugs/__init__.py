@@ -32,6 +32,7 @@ BUG_MODULES = (
     "recovery",
     "gossip",
     "tasks",
+    "privacy",
 )
 
 

@@ -30,12 +30,18 @@ FASTER_SCENARIOS = {
         "gap-treated-as-broken-chain",
         "missing-pages-skipped",
     ),
+    "false-heads": ("oldest-page-announced-as-head",),
     "partitions": ("local-outage-not-detected",),
-    "crashes": ("dead-threshold-too-low", "only-first-item-processed"),
+    "crashes": (
+        "dead-threshold-too-low",
+        "only-first-item-processed",
+        "acknowledged-but-not-stored",
+    ),
     "hidden-orders": ("hidden-order-ignored", "orders-read-once"),
     "restores": (
         "no-resend-after-home-loss",
         "clone-evidence-ignored",
+        "stale-heartbeat-accepted",
         "receipt-ignores-epoch",
         "repair-does-not-requeue",
         "recipient-new-epoch-missed",
@@ -52,7 +58,14 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
     "busy": {"peers": (2, 2), "traffic": {"note": 10_000}},
     "crashes": {"faults": {"kill": 300}, "traffic": {"note": 90, "question": 20, "insight": 20}},
     "junk-files": {
-        "faults": {"damaged": 100, "junk": 80, "duplicated": 60, "swap": 60, "torn": 40}
+        "faults": {
+            "damaged": 100,
+            "junk": 80,
+            "duplicated": 60,
+            "swap": 60,
+            "torn": 40,
+            "tampered": 200,
+        }
     },
     "removed-items": {"faults": {"struck-out": 150, "deleted": 60, "delete-receipts": 60}},
     "partitions": {"peers": (5, 5), "faults": {"partition": 60}},
@@ -98,6 +111,13 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
         "quiet": 12,
         "faults": {"restored": 60},
         "traffic": {"insight": 40},
+    },
+    "linked-questions": {
+        "links": (("lab", "eu"),),
+        "peers": (2, 2),
+        "quiet": 12,
+        "faults": {},
+        "traffic": {"insight": 40, "question": 40},
     },
     "forging-bridges": {
         "links": (("lab", "eu"),),
@@ -148,6 +168,12 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
         "faults": {"tight-budget": 1_000, "partition": 150},
         "traffic": {"plan": 60},
     },
+    "removals": {
+        "peers": (5, 5),
+        "faults": {"revoke": 100, "new-holder": 30},
+        "traffic": {"note": 120, "insight": 60},
+    },
+    "racing-joins": {"faults": {"racing-joins": 200}},
     "false-heads": {"faults": {"false-heads": 150}, "traffic": {"insight": 90, "note": 20}},
 }
 

@@ -30,6 +30,12 @@ BUGS = (
         scenario="linked",
     ),
     Bug(
+        "question-visit-not-counted",
+        "Passes on all of a question's visits, so that it never stops.",
+        (Edit("peer.gossip.forward:_forward_queued_items", "route.visits - 1", "route.visits"),),
+        scenario="linked-questions",
+    ),
+    Bug(
         "forwarded-key-not-checked",
         "Lets bridges forward items signed by a key that the author never had.",
         (Edit("peer.gossip.audit:_detect_forgery", "if state is None:", "if not author:"),),
@@ -41,8 +47,8 @@ BUGS = (
         (
             Edit(
                 "peer.delivery.cross_cluster:_select_bridge_and_pages",
-                "        last_row_id = 0\n",
-                "",
+                "attempts += 1\n        last_row_id = 0\n",
+                "attempts += 1\n",
             ),
         ),
         scenario="cross-cluster-mail",
@@ -54,7 +60,7 @@ BUGS = (
             Edit(
                 "peer.delivery.cross_cluster:ingest_remote_mail",
                 "is_active = _verify_remote_key(",
-                "is_active = not isinstance(document, Page) or _verify_remote_key(",
+                "is_active = mail.encrypted.is_receipt or _verify_remote_key(",
             ),
         ),
         scenario="cross-cluster-mail",

@@ -10,7 +10,7 @@ BUGS = (
         "Measures heartbeat age with the wall clock, which users can change.",
         (
             Edit(
-                "peer.delivery.read_heartbeats:measure_heartbeat_age_ms",
+                "peer.delivery.heartbeat_age:measure_heartbeat_age_ms",
                 "same_boot = now.boot_id == neighbour.seen_boot_id",
                 "same_boot = False",
             ),
@@ -50,7 +50,7 @@ BUGS = (
         "Stops reading heartbeats at the first unreadable one.",
         (
             Edit(
-                "peer.delivery.read_heartbeats:read_member_heartbeats",
+                "peer.delivery.read_heartbeats:_read_heartbeats",
                 "_report_unreadable(peer, member.name, data, report)",
                 "_report_unreadable(peer, member.name, data, report)\n"
                 "                from soma_protocol.errors import ShareUnavailableError\n"
@@ -111,8 +111,8 @@ BUGS = (
         (
             Edit(
                 "peer.delivery.read_heartbeats:_verify_heartbeat",
-                "return heartbeat if heartbeat.seq > previous.seq else None",
-                "return heartbeat",
+                "return reading if is_usable else None",
+                "return reading",
             ),
         ),
     ),

@@ -184,7 +184,7 @@ BUGS = (
         (
             Edit(
                 "peer.delivery.send:repair_feed",
-                "is_intact = _outbox_has_page(peer, None, name, page.data)",
+                "is_intact = _feed_has_page(peer, name, page.data)",
                 "is_intact = False",
             ),
         ),

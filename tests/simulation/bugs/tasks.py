@@ -22,7 +22,7 @@ BUGS = (
         "Never expires a lease.",
         (
             Edit(
-                "peer.tasks.lifecycle.leases:expire_leases",
+                "peer.tasks.lifecycle.lease_expiry:expire_leases",
                 "if age_ms <= lease_ms:",
                 "if age_ms >= 0:",
             ),
@@ -184,8 +184,8 @@ BUGS = (
         (
             Edit(
                 "peer.tasks.progress.machines:find_absence",
-                "_find_silence(peer, neighbour)",
-                "None",
+                "_find_silence(peer, neighbour) or _convert_fault",
+                "_convert_fault",
             ),
         ),
         scenario="nights",
@@ -195,7 +195,7 @@ BUGS = (
         "Merges a task whose coordinator has not confirmed its cancellation yet.",
         (
             Edit(
-                "peer.tasks.merging.unmerged:is_ready",
+                "peer.tasks.lifecycle.states:is_ready",
                 '("reject", "cancel")',
                 '("reject",)',
             ),

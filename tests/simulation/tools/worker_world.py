@@ -34,6 +34,7 @@ from peer.storage.tasks.rows import NO_METADATA, Task
 from peer.tasks.dispatch import launcher
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.lifecycle.states import OPEN_STATES
 from peer.tasks.submission import submit
 from peer.worker import loop
 from peer.worker.attempt import format_attempt_id
@@ -473,7 +474,7 @@ class World:
     def _read_tasks(self) -> dict[int, Task]:
         return {
             task.row_id: task
-            for task in homes.list_tasks(self._home, *FINISHED_STATES, *transitions.OPEN_STATES)
+            for task in homes.list_tasks(self._home, *FINISHED_STATES, *OPEN_STATES)
         }
 
     def _check_commit(self, kind: str) -> None:
