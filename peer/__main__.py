@@ -28,6 +28,8 @@ def main() -> int:
             if answer_prompt_hook(sys.argv[1:]):
                 os._exit(0)  # All is committed and flushed, and a shutdown is slow.
             gc.enable()
+    if sys.argv[1:2] in (["status"], ["task"], ["tick"]):
+        gc.set_threshold(150_000)  # Their imports alone would trigger a collection of 15 ms.
     from peer.cli import main
     from peer.platform import restrict_own_search_path
 

@@ -21,14 +21,13 @@ if TYPE_CHECKING:
 class PeerBase:
     """Base class of `Peer`: one identity whose database and `LocalPeer` are opened on first use."""
 
-    _defers_key = False  # See `open_peer`.
-
     def __init__(
         self,
         folder: str,
         identity: Identity,
         *,
         exit_on_hang: bool = False,
+        defer_key: bool = False,
         local: LocalPeer | None = None,
     ) -> None:
         """Wrap an identity. Most callers use `Peer.open` instead.
@@ -37,12 +36,14 @@ class PeerBase:
             folder: The identity's directory in the home.
             identity: The identity stored in that directory.
             exit_on_hang: Exit the process if the shared folder stops responding.
+            defer_key: Load the signing key, and report damage to it, only on first use.
             local: The identity's open `LocalPeer`, if a simulation has given it its own clock.
         """
         self.folder = folder
         self.identity = identity
         self.warning: str | None = None
         self._exit_on_hang = exit_on_hang
+        self._defers_key = defer_key
         self._thread = get_ident()
         self._home: Home | None = None if local is None else local.home
         self._local = local
@@ -64,7 +65,7 @@ class PeerBase:
     def allow_secrets(self) -> Iterator[None]:
         """Turn off the check for keys and tokens in outgoing items, within a `with` block.
 
-        Without this, sending such an item unencrypted raises `SecretError`. It has no effect if the
+        Without this, sending such an item raises `SecretError`. It has no effect if the
         caller is an agent.
         """
         original = self.caller

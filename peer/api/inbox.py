@@ -157,7 +157,7 @@ class InboxApi(PeerBase):
         self.warning = poll.warning
         if not poll.changes:
             return
-        from peer.tick.phases import receive_only
+        from peer.tick.receiving import receive_only
 
         try:
             if receive_only(self.local.with_deadline(started_ms + RECEIVE_TIMEOUT_MS)):
@@ -226,8 +226,6 @@ class InboxApi(PeerBase):
 
     def search(self, query: str, *, author: str | None = None, limit: int = 20) -> list[Message]:
         """Search messages and published items by full text, best match first.
-
-        Encrypted messages are not searched, including the peer's own.
 
         Args:
             query: Words that must all occur in an item, each as the prefix of a word.

@@ -13,6 +13,7 @@ from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
+    from peer.knowledge.curation.staleness import FileHistory
     from peer.knowledge.markdown.commands import ImportSummary
     from peer.knowledge.markdown.exporting import ExportResult
     from peer.knowledge.markdown.importing import ImportResult
@@ -108,8 +109,26 @@ class KnowledgeApi(PeerBase):
             # Few searches find a correction, and the others need not open the `LocalPeer`.
             trustworthy=lambda nodes: filter_trustworthy(self.local, nodes),
             shared=open_shared_index(url, self.identity),
+            history=self._open_file_history(),
         )
         return search.run(request, progress, size or _measure_json_bytes)
+
+    def _open_file_history(self) -> FileHistory | None:
+        """Return the history of the repository in which the caller works, if there is one."""
+        from peer.knowledge.curation.staleness import FileHistory
+        from peer.sessions.repository import find_repository
+
+        if self.caller.task is not None:
+            from peer.tasks.learning.file_history import open_task_history
+
+            return open_task_history(self.local, self.home.tasks.get(self.caller.task.id))
+        directory = self.caller.directory
+        if self.caller.is_agent:
+            from peer.knowledge.scope import find_caller_directory
+
+            directory = find_caller_directory(self.local)
+        repository = find_repository(directory) if directory else None
+        return FileHistory(repository.root) if repository else None
 
     def topics(self) -> dict[str, int]:
         """Return the number of insights on each topic, largest first."""
@@ -139,9 +158,13 @@ class KnowledgeApi(PeerBase):
             NotFoundError: No item matches.
             UsageError: Several items match, or the item is not an insight.
         """
+        from peer.knowledge.curation.similar import find_caveats
         from peer.storage.paths import get_home_root, list_identities
 
         explanation = self._provenance.explain_insight(id)
+        if explanation.state == "current":
+            caveats = find_caveats(self.local, explanation.id, self._open_file_history())
+            explanation = replace(explanation, caveats=caveats)
         home = get_home_root(self.folder)
         cluster = self.identity.cluster
         if all(

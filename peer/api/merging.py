@@ -72,10 +72,10 @@ class MergingApi(TasksApi):
 
         Args:
             ids: The ids of tasks, or prefixes. Their predecessors are merged too. By default, all
-                done tasks are merged.
+                done tasks are merged, or only those of the current repository if it has tasks.
             into: The branch to merge into, instead of the tasks' own. Without `ids`, only the tasks
                 of the current directory's repository are merged.
-            pull_request: Push the commits and open a pull request with `gh` instead.
+            pull_request: Open or update a pull request instead. `into` is then a remote's branch.
             recheck: Repeat the checks that another coordinator reports as passed.
             reviewed: The commits that the user has reviewed, by task id, for every task to merge.
                 By default, the latest `task_diff` of each task applies.
@@ -90,12 +90,13 @@ class MergingApi(TasksApi):
         """
         from peer.tasks.merging.commit_message import MessageOptions
         from peer.tasks.merging.merge import merge_tasks
+        from peer.tasks.pull_requests.publish import publish_tasks
 
-        outcome = merge_tasks(
+        deliver = publish_tasks if pull_request else merge_tasks
+        outcome = deliver(
             self.local,
             ids,
             into=into,
-            pull_request=pull_request,
             recheck=recheck,
             reviewed=reviewed,
             messages=messages or MessageOptions(),

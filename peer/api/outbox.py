@@ -57,8 +57,8 @@ class OutboxApi(PeerBase):
             priority: From 0 (most urgent) to 4.
             expires_ms: The time to live, in milliseconds. Defaults to the peer's setting.
             attach: Paths of files to attach.
-            encrypt: Encrypt the message and its attachments so that only the recipient can read
-                them.
+            encrypt: Fail for a broadcast or on an unencrypted network, and permit credentials in
+                the message. An encrypted network encrypts every message without this.
             wait: Block until the message is "received" or "processed" by every recipient, or has an
                 "answer".
             timeout: The maximum time to wait, in seconds.
@@ -68,8 +68,7 @@ class OutboxApi(PeerBase):
 
         Raises:
             NotFoundError: A recipient, or a session of this peer, is unknown.
-            HumanNeededError: The peer is paused or halted, or the roster has no encryption key for
-                a recipient.
+            HumanNeededError: The peer is paused or halted.
             UsageError: An argument is invalid, or a file cannot be attached.
             TimedOutError: The wait timed out. Delivery continues.
         """
@@ -203,6 +202,7 @@ class OutboxApi(PeerBase):
             NotFoundError: An id is unknown.
             UsageError: The scope is invalid.
         """
+        from peer.knowledge.learning.lessons import close_cues, complete_lesson
         from peer.knowledge.scope import resolve_repository, resolve_squad
         from peer.mail.publication import extend_superseded
         from peer.mail.replies import resolve_id_prefixes
@@ -224,7 +224,14 @@ class OutboxApi(PeerBase):
             repository=resolve_repository(self.local, repository, everywhere=everywhere),
             squad=resolve_squad(self.local, squad, (*superseded_ids, *source_ids)),
         )
-        return replace(self._publish(body), repository=body.repository, squad=body.squad)
+        if superseded_ids:
+            from peer.knowledge.curation.editing import complete_replacement
+
+            body = complete_replacement(self.local, body)
+        body, answered_cues = complete_lesson(self.local, body)
+        sent = self._publish(body)
+        close_cues(self.local, answered_cues)
+        return replace(sent, repository=body.repository, squad=body.squad)
 
     def ask(
         self,
@@ -359,7 +366,7 @@ class OutboxApi(PeerBase):
             SomaError: The same proposal is already open.
         """
         from peer.mail.send import validate_proposal
-        from peer.voting.proposals import publish_proposal
+        from peer.voting.publishing import publish_proposal
 
         return publish_proposal(self.local, *validate_proposal(key, value, reason))
 
@@ -371,7 +378,7 @@ class OutboxApi(PeerBase):
             SomaError: The vote has ended, or this peer has cast a conflicting ballot.
             HumanNeededError: The roster that decides the vote does not list this peer's key.
         """
-        from peer.voting.proposals import cast_vote
+        from peer.voting.publishing import cast_vote
 
         return cast_vote(self.local, id, yes)
 

@@ -24,16 +24,16 @@ import os
 from typing import Self
 
 from peer.api.autonomy import AutonomyApi
+from peer.api.handoff import HandoffApi
 from peer.api.inbox import InboxApi
 from peer.api.knowledge import KnowledgeApi
-from peer.api.merging import MergingApi
 from peer.api.outbox import OutboxApi
 from peer.api.reputation import ReputationApi
 from peer.core.caller import UNREGISTERED, Caller, get_agent_name
 from peer.locator import Locator
 
 
-class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, MergingApi, AutonomyApi):
+class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, HandoffApi, AutonomyApi):
     """A local identity that sends and receives messages, shares knowledge and runs tasks.
 
     Attributes:

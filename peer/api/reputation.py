@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from peer.api.base import PeerBase
 
 if TYPE_CHECKING:
-    from peer.knowledge.mentoring.relations import MentoringStatus
+    from peer.knowledge.mentoring.status import MentoringStatus
     from peer.mail.send import Sent
     from peer.views.reputation import Expert, ReputationSummary
 
@@ -51,7 +51,7 @@ class ReputationApi(PeerBase):
 
         A mentor is an experienced peer that introduces a newcomer to the network's knowledge.
         """
-        from peer.knowledge.mentoring.relations import get_mentoring_status
+        from peer.knowledge.mentoring.status import get_mentoring_status
 
         return get_mentoring_status(self.local)
 

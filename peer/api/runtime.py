@@ -202,7 +202,7 @@ class RuntimeApi(PeerBase):
         The latest heartbeats are read first, for at most two seconds. If that fails,
         `self.warning` is set and the heartbeats that were read earlier are used.
         """
-        from peer.tick.presence import fetch_presence
+        from peer.tick.receiving import fetch_presence
         from peer.views.status import list_sessions
 
         self.warning = None
@@ -240,7 +240,11 @@ class RuntimeApi(PeerBase):
 
     def refresh_merges(self) -> None:
         """Make the merge state and the `peer/` branches follow git. Cheap if no ref has moved."""
-        if self.home.merge_queues.list_all():
+        if not self.home.merge_queues.list_all():
+            return
+        from peer.tasks.merging.stamps import has_stale_queue
+
+        if has_stale_queue(self.local):
             from peer.tasks.merging.refresh import refresh_queues
 
             refresh_queues(self.local)
@@ -254,7 +258,7 @@ class RuntimeApi(PeerBase):
 
     def approvals(self) -> list[Approval]:
         """Return this peer's requests for a steward's approval, or those sent to this steward."""
-        from peer.stewards.decisions import list_approval_requests
+        from peer.stewards.requests import list_approval_requests
         from peer.views.models import Approval
 
         rows = list_approval_requests(self.local)
@@ -333,7 +337,7 @@ class RuntimeApi(PeerBase):
             UsageError: The grouping is unknown.
         """
         from peer.governance.authorization import get_authorization
-        from peer.tick.presence import fetch_presence
+        from peer.tick.receiving import fetch_presence
         from peer.views.spending import collect_usage, summarize_spending
 
         peer = self.local

@@ -207,7 +207,12 @@ class TasksApi(RuntimeApi):
         return self._start_worker_for_all(commands.retry_plan(self.local, id, budget))
 
     def wait_for(
-        self, task: TaskSummary, seconds: float, *, wait_if_deferred: bool = True
+        self,
+        task: TaskSummary,
+        seconds: float,
+        *,
+        wait_if_deferred: bool = True,
+        on_change: Callable[[TaskSummary], object] | None = None,
     ) -> TaskSummary:
         """Block until a task has finished or needs a human, and return its new state.
 
@@ -218,12 +223,18 @@ class TasksApi(RuntimeApi):
             task: The task to wait for.
             seconds: The timeout.
             wait_if_deferred: If False, also return when the task is postponed.
+            on_change: Called with the task at the start, and whenever it has changed.
 
         Raises:
             TimedOutError: The task has not finished in time. It keeps running.
         """
+        previous: Task | None = None
 
         def is_over(row: Task) -> bool:
+            nonlocal previous
+            if on_change and row != previous:
+                on_change(self._as_task(row))
+            previous = row
             return _is_finished_or_blocked(row) or (row.state == "waiting" and not wait_if_deferred)
 
         task = self._wait_until(task, seconds, is_over)
@@ -438,7 +449,7 @@ class TasksApi(RuntimeApi):
             NotFoundError: No task matches.
             UsageError: Several tasks match.
         """
-        from peer.views.tasks import get_task_details
+        from peer.views.task_details import get_task_details
 
         row = self.home.tasks.get(id)
         if self.home.transfers.has_pending():
@@ -716,6 +727,11 @@ class TasksApi(RuntimeApi):
             return self._start_worker_for(reject_draft(self.local, id, reason))
         if self.home.tasks.get(id).code.landed:
             self.refresh_merges()  # The user may have merged the task by hand.
+        task = self.home.tasks.get(id)
+        if self.home.pull_requests.find_by_task(task.id):
+            from peer.tasks.pull_requests.rounds import return_task
+
+            return self._start_worker_for(return_task(self.local, task, reason))
         return self._start_worker_for(self._submit_command(id, "reject", reason))
 
     def answer_task(self, id: str, text: str) -> TaskSummary:

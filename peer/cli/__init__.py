@@ -35,7 +35,7 @@ COMMANDS = {
         "join": "Add a peer on this machine and ask to be admitted",
         "connect": "Connect Claude Code, Codex or another agent",
         "member": "List, invite and remove members",
-        "network": "Create, move and show a network, and link its clusters",
+        "network": "Create, move, show or simulate a network; link clusters",
         "config": "Show and change the settings and the schedule of a peer",
     },
     "Messages and knowledge": {
@@ -47,6 +47,8 @@ COMMANDS = {
     "Tasks": {
         "do": "Submit a task for an agent to run in the background",
         "task": "List, control, review and merge tasks",
+        "handoff": "Continue a session elsewhere, and take it back",
+        "forge": "Turn issues on GitHub or Gitea into pull requests",
         "agent": "Show the agent programs, their sessions and their skills",
         "squad": "Manage squads, whose members run each other's tasks",
         "autonomy": "Let a peer answer, pursue goals and vote, within a budget",
@@ -66,7 +68,6 @@ COMMANDS = {
     },
     "More": {
         "demo": "Watch a scripted team work in a new folder",
-        "simulate": "Run simulated networks with faults",
         "help": "Explain a command, or list them all",
     },
 }

@@ -18,20 +18,23 @@ from peer.formatting.diff import (
     format_patches,
     format_task_command,
 )
-from peer.git.read_only import format_paths
+from peer.git.path_text import format_paths
 from peer.platform.shell import quote_argument
 from peer.platform.terminal import is_terminal
 from peer.tasks.lifecycle.evidence import list_changed_tests
 from peer.tasks.merging.gate import list_findings
 from peer.tasks.merging.merge import list_mergeable_tasks, list_unaffected_tasks
 from peer.tasks.policy.acceptance import Finding, encode_path, record_shown
+from peer.tasks.pull_requests.selection import select_pull_requests
 from soma_protocol.errors import SomaError
 
 _MAX_PREVIEW_LINES = 40
 _MAX_PREVIEW_CHARS = 4_000
 
 
-def ask_about_findings(peer: Peer, ids: Sequence[str], into: str = "") -> None:
+def ask_about_findings(
+    peer: Peer, ids: Sequence[str], into: str = "", *, pull_request: bool = False
+) -> None:
     """At a terminal, ask about each finding that would hold back a merge of some tasks.
 
     The first refusal ends the questions. The tasks before it stay accepted. Nothing is asked about
@@ -40,7 +43,12 @@ def ask_about_findings(peer: Peer, ids: Sequence[str], into: str = "") -> None:
     if not (is_terminal(sys.stdin) and is_terminal(sys.stderr)) or get_agent_name(peer.caller):
         return
     peer.refresh_merges()
-    for task in list_mergeable_tasks(peer.local, ids, into):
+    if pull_request:
+        selections, _ = select_pull_requests(peer.local, ids)
+        tasks = [task for _, members in selections for task in members if task.state == "done"]
+    else:
+        tasks = list_mergeable_tasks(peer.local, ids, into)
+    for task in tasks:
         findings = []
         with suppress(SomaError):  # The merge reports the error.
             findings = list_findings(peer.local, [task])

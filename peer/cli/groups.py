@@ -26,6 +26,7 @@ class PackageGroup(PeerGroup):
     """A group whose subcommands the modules of one package add with `@group.command(NAME)`.
 
     The modules are imported on demand. A subcommand in a module of its own name imports no other.
+    A nested group can be a subpackage.
     """
 
     group_class = PeerGroup
@@ -37,6 +38,7 @@ class PackageGroup(PeerGroup):
         *,
         examples: Sequence[str],
         default: str = "",
+        default_takes_arguments: bool = False,
         main_module: str = "",
     ) -> None:
         """Create the group.
@@ -46,6 +48,7 @@ class PackageGroup(PeerGroup):
             help: The description in the group's help.
             examples: The command lines that end the help.
             default: The subcommand that runs if none is given. Without one, the help is shown.
+            default_takes_arguments: Whether it also runs if the first word is no subcommand.
             main_module: The module to try first for a subcommand that has no module of its own.
         """
         super().__init__(
@@ -56,6 +59,7 @@ class PackageGroup(PeerGroup):
         )
         self._package = package
         self._default = default
+        self._default_takes_arguments = default_takes_arguments
         self._main_module = main_module
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -63,6 +67,8 @@ class PackageGroup(PeerGroup):
         word = next((args[index] for index in find_command_words(args)), None)
         # During shell completion, the missing word may be the one that is being typed.
         is_omitted = not ctx.resilient_parsing if word is None else word.startswith("-")
+        if self._default_takes_arguments and word is not None and not is_omitted:
+            is_omitted = self.get_command(ctx, word) is None
         if self._default and is_omitted and word not in ("-h", "--help", "--"):
             args = [self._default, *args]
         return super().parse_args(ctx, args)
@@ -87,7 +93,8 @@ class PackageGroup(PeerGroup):
     def _import_until(self, name: str | None) -> None:
         """Import modules until one has added the subcommand `name`, starting with its namesake."""
         files = sorted(os.listdir(importlib.import_module(self._package).__path__[0]))
-        modules = [file[:-3] for file in files if file.endswith(".py") and file[0].isalpha()]
+        stems = (file.removesuffix(".py") for file in files)
+        modules = [stem for stem in stems if stem.isidentifier() and stem[0].isalpha()]
         modules.sort(key=lambda module: (module != name, module != self._main_module))
         for module in modules:
             if name not in self.commands:

@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 from peer.core.caller import Caller, get_agent_name
 from peer.locator import Locator
-from soma_protocol.errors import HomeError
+from peer.storage.join_files import ADMITTER_FILE, REQUEST_FILE, list_marked_folders
+from soma_protocol.errors import HomeError, SomaError
 
 if TYPE_CHECKING:
     from peer.api.base import PeerBase
@@ -48,12 +49,26 @@ class Invocation(Locator):
         self.json = json
         self._allows_secrets = allows_secrets
 
-    def open_peer(self) -> Peer:
-        """Open the selected peer. The process exits if the shared folder hangs."""
+    def advance_joins(self) -> list[str]:
+        """Advance the joins that no daemon attends to, and return a note on each new member."""
+        with suppress(SomaError, OSError):  # The command reports an unusable home.
+            admitters = _omit_running(list_marked_folders(self.home, ADMITTER_FILE))
+            joiners = _omit_running(list_marked_folders(self.home, REQUEST_FILE))
+            if admitters or joiners:
+                from peer.tick.joins import advance_joins
+
+                return advance_joins(admitters, joiners)
+        return []
+
+    def open_peer(self, *, defer_key: bool = False) -> Peer:
+        """Open the selected peer. The process exits if the shared folder hangs.
+
+        With `defer_key`, the signing key is loaded only if the command signs something.
+        """
         from peer.api.peer import Peer
         from peer.formatting.output import print_warning
 
-        peer = Peer(*self.identity(), exit_on_hang=True)
+        peer = Peer(*self.identity(), exit_on_hang=True, defer_key=defer_key)
         peer.on_stall = print_warning
         return self._bind_caller(peer)
 
@@ -94,12 +109,20 @@ class Invocation(Locator):
         return open_home_in(folder), identity
 
 
+def _omit_running(folders: list[str]) -> list[str]:
+    if not folders:
+        return []
+    from peer.core import lock
+
+    return [folder for folder in folders if not lock.is_held(folder, lock.DAEMON_LOCK)]
+
+
 def fetch_updates(peer: Peer) -> None:
     """Read the changes since the last tick, which is hours ago on a machine that has just woken.
 
     A failure leaves the stored state, and sets `peer.warning` if tasks may be out of date.
     """
-    from peer.tick.presence import fetch_presence
+    from peer.tick.receiving import fetch_presence
 
     peer.sync_tasks()
     if not peer.warning:

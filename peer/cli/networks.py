@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+import click
+
 from peer.cli.arguments import parse_name
 from peer.cli.invocation import Invocation
-from peer.cli.signing import (
-    obtain_new_secret,
-    open_documents,
-)
+from peer.cli.signing import obtain_new_secret, open_documents
 from peer.cli.visitors import open_as_visitor
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.git_remote.access import describe_unattended_problem
@@ -20,10 +19,14 @@ from peer.governance.pinning import format_root_fingerprint
 from peer.membership.join import JoinResult, create_network_with_mailbox
 from peer.stewards.create_network import CreatedNetwork, check_not_a_network
 from peer.storage.paths import is_git_url
-from peer.views.status import (
+from peer.views.network import (
     describe_network_for_peer,
     describe_network_for_steward,
     describe_shared_folder,
+)
+
+NO_ENCRYPTION_OPTION = click.option(
+    "--no-encryption", is_flag=True, help="Leave the shared folder permanently unencrypted"
 )
 
 
@@ -35,6 +38,7 @@ def create_and_describe_network(
     *,
     no_passphrase: bool,
     passphrase_file: str | None,
+    encrypted: bool,
 ) -> dict[str, Any]:
     """Create a network with one steward and that steward's own peer; return a JSON summary.
 
@@ -45,6 +49,7 @@ def create_and_describe_network(
         steward: The steward's name.
         no_passphrase: Store the steward's key unencrypted.
         passphrase_file: A file with the key's passphrase. The default is the keychain or a prompt.
+        encrypted: Whether the network encrypts its files.
     """
     steward = parse_name(steward)
     check_not_a_network(share)  # Fail before asking for a passphrase.
@@ -52,7 +57,14 @@ def create_and_describe_network(
         invocation.home, steward, no_passphrase=no_passphrase, file=passphrase_file
     )
     created = create_network_with_mailbox(
-        invocation.home, share, cluster, steward, secret, SystemClock(), SystemEntropy()
+        invocation.home,
+        share,
+        cluster,
+        steward,
+        secret,
+        SystemClock(),
+        SystemEntropy(),
+        encrypted=encrypted,
     )
     print_git_notes(share)
     return network_to_json(created, share)
@@ -63,7 +75,7 @@ def print_git_notes(share: str) -> None:
     if not is_git_url(share):
         return
     output.print_note(
-        "the git host can read unencrypted messages, and anyone who can push can delete files; "
+        "the git host sees who writes to whom, and anyone who can push can delete files; "
         "use a private repository that holds nothing else"
     )
     if problem := describe_unattended_problem(share):

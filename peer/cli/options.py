@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from peer.formatting.hints import GIVEN_OPTIONS_KEY, complete_hints, matches_command
-from peer.formatting.output import format_examples
+from peer.formatting.output import format_examples, print_note
 from soma_protocol.errors import HomeError, HumanNeededError, SomaError
 
 if TYPE_CHECKING:
@@ -38,6 +38,7 @@ _AGENT_COMMANDS = {
     "charter vote": "cast list propose",
     "config": "completion schedule",
     "config schedule": "print show",
+    "handoff": "start",
     "knowledge": "add ask digest dispute endorse experts export feed graph imports index list"
     " mentor retract search show",
     "knowledge mentor": "ask decline end",
@@ -45,7 +46,7 @@ _AGENT_COMMANDS = {
     "message": "alert cancel erase outbox reply save search show thread trace",
     "network": "clusters link show",
     "network link": "list",
-    "simulate": "hierarchy levels run",
+    "network simulate": "hierarchy levels run",
     "squad": "list skill",
     "squad skill": "list show",
     "status": "attention metrics report show spend",
@@ -56,6 +57,12 @@ _AGENT_COMMANDS = {
 _USER_FLAGS = {"agent list": "retry", "doctor": "fix"}
 # For these commands, `--as NAME` never means an agent.
 _NAMING_COMMANDS = ("connect", "init", "join", "network create", "setup")
+# These commands do not advance unfinished joins first. They do so themselves, must not be delayed,
+# or may be meant to keep a joiner out.
+_COMMANDS_THAT_SKIP_JOINS = (
+    *("join", "setup", "tick", "run", "uninstall", "config", "help", "demo"),
+    *("hook", "mcp", "work", "member revoke", "network simulate", "steward reset"),
+)
 
 
 def make_common_options() -> list[click.Parameter]:
@@ -122,13 +129,29 @@ def _run_command(function: Callable[..., R], /, **arguments: object) -> R:
         _detect_agent_shell()
         _select_named_agent()
         _check_agent_access(os.environ.get("PEER_AGENT", ""), os.environ.get("PEER_TASK", ""))
-        return function(_build_invocation(), **arguments)
+        invocation = _build_invocation()
+        notes = invocation.advance_joins() if _should_advance_joins() else []
+        result = function(invocation, **arguments)
     except SomaError as error:
         error.args = tuple(
             complete_hints(argument) if isinstance(argument, str) else argument
             for argument in error.args
         )
         raise
+    for note in notes:
+        print_note(note)
+    return result
+
+
+def _should_advance_joins() -> bool:
+    context = click.get_current_context()
+    command_path = context.command_path.partition(" ")[2]
+    return not (
+        os.environ.get("PEER_TASK")
+        or matches_command(command_path, _COMMANDS_THAT_SKIP_JOINS)
+        or (command_path == "member invite" and context.params["cancel"])
+        or (command_path == "halt" and not context.params["scope"])
+    )
 
 
 def context_option(name: str, key: str, **attributes: Any) -> Callable[[C], C]:
@@ -211,8 +234,10 @@ def _check_agent_access(agent: str, task: str) -> None:
         # only checks for a halt, and refusing it would block every tool.
         return
     if is_human_only(command_path):
+        # Without that option, the user would merge into their own branch.
+        command = f"peer {command_path}" + (" --pr" if context.params.get("pr") else "")
         raise HumanNeededError(
-            f"the caller is an agent and may not run `peer {command_path}`; ask your user to run it"
+            f"the caller is an agent and may not run `{command}`; ask your user to run it"
         )
     if context.params.get(flag := _USER_FLAGS.get(command_path, "")):
         raise HumanNeededError(f"an agent may not use --{flag}; ask your user to run the command")

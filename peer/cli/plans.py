@@ -12,10 +12,17 @@ from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.cli.progress import Progress
 from peer.cli.start import WaitOptions, offer_remedy, report_start, require_baseline
-from peer.cli.submission import confirm_and_submit, dump_submitted_task, print_run_details
+from peer.cli.submission import (
+    confirm_and_submit,
+    describe_publication,
+    dump_submitted_task,
+    print_run_details,
+    publish_results,
+)
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.formatting.tasks import describe_task_state, format_task_details
+from peer.integrations.forge.commands import require_published
 from peer.platform.terminal import is_terminal
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.submission.drafts import record_shown
@@ -80,6 +87,7 @@ def run_plan(
         output.print_note("this plan was already submitted; to run it again, add --key NEW_NAME")
     if waiting.for_result:
         tasks = _wait_with_progress(invocation, peer, tasks, waiting.timeout_s)
+        tasks = publish_results(peer, tasks)
         output.print_committed(invocation, {"tasks": tasks}, lambda: _format_tasks(tasks))
         require_baseline(peer, tasks)
     else:
@@ -93,6 +101,8 @@ def run_plan(
         )
     has_ended = not is_new and all(task.state in FINISHED_STATES for task in tasks)
     _report_next_step(invocation, tasks, has_ended=waiting.for_result or has_ended)
+    if waiting.for_result:
+        require_published(peer.local, [task.id for task in tasks])
 
 
 def print_task(invocation: Invocation, peer: Peer, task: TaskSummary) -> None:
@@ -169,6 +179,8 @@ def _format_tasks(tasks: list[TaskSummary]) -> Iterator[str]:
     for task in tasks:
         short_id = output.bold(task.id[: output.ID_CHARS])
         yield f"{short_id}  {task.name:{width}}  {describe_task_state(task)}"
+    places = dict.fromkeys(filter(None, map(describe_publication, tasks)))
+    yield from map(output.sanitize_line, places)
 
 
 def _require_all_done(tasks: list[TaskSummary]) -> None:

@@ -34,13 +34,12 @@ from peer.stewards.cosigning import can_cosign, list_pending_documents
 from peer.stewards.describe import WarningLine
 from peer.stewards.first_seen import FirstSeenLog
 from peer.stewards.halts import resolve_scope
-from peer.stewards.invitations import finalize_invitations
 from peer.stewards.move_network import have_all_followed
 from peer.stewards.signing import SigningSession
 from peer.stewards.steward_keys import StewardKeys, adopt_next_key, discard_unused_entry
 from peer.stewards.store import FolderArchive
 from peer.storage.paths import expand_user_path
-from soma_protocol.errors import HomeError, HumanNeededError, RuleError, SomaError, UsageError
+from soma_protocol.errors import HomeError, HumanNeededError, RuleError, UsageError
 from soma_protocol.governance.documents import Charter
 from soma_protocol.names import check_scope
 
@@ -219,10 +218,7 @@ def open_signing_with_ring(
             if not read_only:  # Reading needs no key.
                 raise
     if not read_only:
-        click.get_current_context().call_on_close(lambda: _warn_about_history(signing))
-        click.get_current_context().call_on_close(
-            lambda: _settle_invitations_on_exit(signing, folder)
-        )
+        click.get_current_context().call_on_close(lambda: _warn_about_rosters(signing))
         click.get_current_context().call_on_close(lambda: _warn_about_unreached_folders(signing))
     return signing
 
@@ -237,8 +233,10 @@ def hold_signing_lock(folder: str, steward: str) -> None:
         click.get_current_context().with_resource(signing_lock)
 
 
-def _warn_about_history(signing: SigningSession) -> None:
-    """Warn if superseded rosters could not be packed, which slows down later commands."""
+def _warn_about_rosters(signing: SigningSession) -> None:
+    """Warn if a cluster key was not replaced, or superseded rosters could not be packed."""
+    for text in signing.key_warnings:
+        output.print_warning(output.sanitize_line(text))
     if signing.history_error is not None:
         reason = output.sanitize_line(str(signing.history_error))
         output.print_note(f"peer: could not compact the roster history: {reason}")
@@ -263,21 +261,6 @@ def _warn_about_unreached_folders(signing: SigningSession) -> None:
         )
 
 
-def _settle_invitations_on_exit(signing: SigningSession, folder: str) -> None:
-    """Finalize used or expired invitations after the command has signed its own documents."""
-    if not signing.has_signed or signing.is_offline:
-        return
-    signing.show = partial(
-        print_signing_preview, heading="also signing, because of an open invitation:"
-    )
-    try:
-        settle_invitations(signing, folder)
-    except SomaError as error:  # The command itself succeeded, and the next one retries.
-        output.print_note(
-            f"peer: could not update the open invitations: {output.sanitize_line(str(error))}"
-        )
-
-
 def format_pending_signatures(signing: SigningSession) -> list[str]:
     """Return a one-line reminder if any documents need this steward's signature, else `[]`."""
     count = sum(
@@ -286,22 +269,6 @@ def format_pending_signatures(signing: SigningSession) -> list[str]:
     )
     documents = format_count(count, "document needs", "documents need")
     return [f"{documents} your signature; review with `peer charter pending`"] if count else []
-
-
-def settle_invitations(
-    signing: SigningSession, folder: str, cancel_name: str | None = None
-) -> None:
-    """Finalize the steward's used or expired invitations and print any warnings on stderr.
-
-    Args:
-        signing: The steward's signing session.
-        folder: The steward's directory in the home.
-        cancel_name: The name of a peer whose open invitation is cancelled as well.
-    """
-    for text in finalize_invitations(
-        signing, folder, () if cancel_name is None else (cancel_name,)
-    ):
-        output.print_warning(text)
 
 
 def print_signing_preview(lines: list[str], heading: str = "signing:") -> None:

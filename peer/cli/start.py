@@ -31,6 +31,19 @@ DEFAULT_TIMEOUT_S = 3600.0
 _OUTPUT_LINES = 15
 _STATUS_HINT = "check with `peer status`"
 
+WAIT_START_OPTION = click.option(
+    "--wait-start/--no-wait-start",
+    default=None,
+    help="Wait until the work can start  [default: at a terminal]",
+)
+TIMEOUT_OPTION = click.option(
+    "--timeout",
+    type=float,
+    default=DEFAULT_TIMEOUT_S,
+    metavar="SECONDS",
+    help="Time limit for waiting  [default: 3600]",
+)
+
 
 class WaitOptions(NamedTuple):
     """The options `--timeout`, `--wait-start` (None without it or its negation) and `--wait`."""

@@ -13,6 +13,8 @@ from peer.core.text import Row
 from peer.formatting import output
 from peer.formatting.equipment import describe_lacks, describe_model
 from peer.formatting.terminal import wrap_line
+from peer.integrations.forge.commands import publish_requested
+from peer.tasks.lifecycle.merge_records import get_target
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.submission.prepare import PreparedTasks
 from peer.tick.overlap import describe_overlaps, find_overlaps_before_submission
@@ -20,6 +22,10 @@ from peer.views.models import TaskSummary
 from soma_protocol.errors import SomaError
 
 _LABEL_COLUMNS = 11
+
+SEND_COPIES_OPTION = click.option(
+    "--send-copies", is_flag=True, help="Send `copy` files and personal rules and skills, encrypted"
+)
 
 
 def confirm_and_submit(
@@ -46,10 +52,28 @@ def confirm_and_submit(
     return tasks, is_new
 
 
+def publish_results(peer: Peer, tasks: Sequence[TaskSummary]) -> list[TaskSummary]:
+    """Open the pull requests that finished tasks were submitted for, and return the tasks."""
+    publish_requested(peer.local, [task.id for task in tasks])
+    return [peer.task(task.id) if task.awaited_pull_request else task for task in tasks]
+
+
+def describe_publication(task: TaskSummary) -> str:
+    """Say where a task's result was published, or return "" if it was not."""
+    request = task.awaited_pull_request
+    if request is None or request.is_behind:
+        return ""
+    return request.url or f"pushed {request.branch}; open the request on your host's web site"
+
+
 def print_run_details(peer: Peer, tasks: Sequence[TaskSummary]) -> None:
     """Print the detected commands and the models of new tasks, and the equipment that they lack."""
     details = []
     for task in tasks:
+        stored = peer.home.tasks.get(task.id)
+        if stored.options.pull_request and stored.code.queue:
+            base = get_target(peer.local, stored)
+            details.append(("base", f"{base} on the remote, without your unpushed changes"))
         commands = _get_commands(peer, task)
         if commands and commands["detected"]:
             tools = ", ".join(commands["detected"])

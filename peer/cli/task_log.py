@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections import deque
-from collections.abc import Iterator
+from contextlib import suppress
 from itertools import count
 from queue import SimpleQueue
 from threading import Thread
@@ -19,6 +19,8 @@ from peer.core.task_paths import LOG
 from peer.formatting import output
 from peer.formatting.tasks import describe_task_state
 from peer.platform.terminal import is_terminal
+from peer.tasks.transfer import live_output
+from peer.tasks.transfer.attempt_logs import LogFollower, load_preview
 from soma_protocol.tasks import SETTLED_STATES
 
 _INITIAL_LINES = 20
@@ -26,18 +28,15 @@ _POLL_INTERVAL_MS = 250
 _POLLS_PER_SYNC = 8
 
 
-def get_log_path(peer: Peer, task_id: str) -> str:
-    """Return the path of a task's log file, which exists only once an attempt has started."""
-    return os.path.join(peer.task(task_id).details["folder"], LOG)
-
-
-def read_last_lines(path: str, max_lines: int) -> list[str]:
-    """Return up to `max_lines` lines from the end of a file, or `[]` if it does not exist."""
-    try:
-        with open(path, encoding="utf-8", errors="replace") as file:
-            return [line.rstrip("\n") for line in deque(file, max_lines)]
-    except FileNotFoundError:
-        return []
+def read_last_lines(folder: str, max_lines: int) -> list[str]:
+    """Return up to `max_lines` lines from the end of the log and live output in a task's folder."""
+    lines = deque[str](maxlen=max_lines)
+    path = os.path.join(folder, LOG)
+    with suppress(FileNotFoundError), open(path, encoding="utf-8", errors="replace") as file:
+        lines.extend(file)
+    if preview := load_preview(folder):
+        lines.extend(preview.log.splitlines())
+    return [line.rstrip("\n") for line in lines]
 
 
 def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
@@ -51,19 +50,22 @@ def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
         task_id: The task's ID or a prefix of it.
     """
     task = peer.task(task_id)
-    log = _tail_file(get_log_path(peer, task.id))
+    log = LogFollower(task.details["folder"])
     input_lines = _start_stdin_reader()
     if is_terminal(sys.stdin) and task.state == "running" and task.agent:
         output.print_note(
             "lines that you type are sent to the agent; Ctrl-C stops watching, not the task"
         )
     last_state = ""
+    was_current = True
     try:
         for poll in count():
             if poll % _POLLS_PER_SYNC == 0:
                 _sync_tasks(peer)
+                was_current = _request_output(peer, task.id, was_current=was_current)
             task = peer.task(task.id)
-            for line in iter(lambda: next(log), None):
+            lines = log.read_lines()
+            for line in lines if poll else lines[-_INITIAL_LINES:]:
                 if not invocation.json:
                     click.echo(output.sanitize_text(line))
             if task.state in SETTLED_STATES and task.pending_action in (None, "merged"):
@@ -96,16 +98,13 @@ def _sync_tasks(peer: Peer) -> None:
         output.print_warning(peer.warning)
 
 
-def _tail_file(path: str) -> Iterator[str | None]:
-    """Yield a file's last lines and then each new one, or None while no line is ready."""
-    while not os.path.exists(path):
-        yield None
-    with open(path, "rb") as file:
-        rest = b"".join(deque(file, _INITIAL_LINES))
-        while True:
-            *complete_lines, rest = (rest + file.read()).split(b"\n")
-            yield from (line.decode(errors="replace") for line in complete_lines)
-            yield None
+def _request_output(peer: Peer, task_id: str, *, was_current: bool) -> bool:
+    """Keep another peer's output coming, and return whether it does. Say so when it stops."""
+    task = peer.home.tasks.get(task_id)
+    is_current = live_output.request_output(peer.local, task)
+    if was_current and not is_current:
+        output.print_note(live_output.describe_delay(peer.local, task))
+    return is_current
 
 
 def _start_stdin_reader() -> SimpleQueue[str]:

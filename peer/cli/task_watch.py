@@ -112,7 +112,7 @@ class TaskWatch:
         if task.progress.is_troubled:
             return describe_task_state(task)
         if task.state == "running" and not task.pending_action and not task.is_claimed_by_user:
-            # Another peer sends its log only when the attempt ends.
+            # A list may stay open all night, so it requests no live output from other peers.
             is_local = task.worker == self.peer.name
             if is_local and task.lifecycle not in ("stuck", "dead"):
                 tail = read_log_tail(

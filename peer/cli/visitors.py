@@ -11,6 +11,7 @@ from peer.formatting import output
 from peer.governance.pinning import format_root_fingerprint
 from peer.governance.verify_documents import verify_network_marker
 from peer.stewards.catalog import DocumentCatalog, build_catalog
+from peer.stewards.roster_keys import is_encrypted
 from peer.storage.paths import Identity
 from soma_protocol.governance.documents import ROSTER, Roster
 from soma_registry import steward_documents
@@ -42,6 +43,8 @@ def open_as_visitor(invocation: Invocation) -> VisitedFolder | None:
         "peer: reading as a non-member; ask a steward to confirm the root "
         f"{format_root_fingerprint(catalog.trust.hash)}"
     )
+    if is_encrypted(catalog):
+        output.print_note("peer: goals, values, skills and reasons are encrypted, and are left out")
     document = catalog.get_effective(ROSTER, identity.cluster)
     roster = None
     if document is not None and isinstance(document.body, Roster):

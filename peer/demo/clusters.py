@@ -114,7 +114,9 @@ class _ClusterDemo:
             self.run_rounds(1)
             answer = self._find_answer(question_id)
             if answer:
-                self._print_wrapped(f"{hours} hours later eli has an answer in its inbox:")
+                self._print_wrapped(
+                    f"{hours} hours later an answer in eli's inbox cites this insight:"
+                )
                 self._print_wrapped(answer, "    ")
                 break
 
@@ -187,12 +189,14 @@ class _ClusterDemo:
             self._print_line(line)
 
     def _find_answer(self, question_id: str) -> str | None:
-        """Return the answer to a question from eli's inbox, or None if none has arrived."""
+        """Return the insight that an answer in eli's inbox cites, or None if none has arrived."""
         home = self.networks["port"].peers["eli"].home
         for message in home.messages.list_inbox(include_read=True):
             body = load_stored_item(message.data, understood=True).body
             if isinstance(body, Answer) and question_id in str(message.data):
-                return f"{message.author}: {body.text}"
+                for insight_id in body.insights:
+                    if insight := home.knowledge.get(insight_id):
+                        return f"{insight.author}: {insight.text}"
         return None
 
     def _print_insight_reach(self, insight_id: str) -> None:

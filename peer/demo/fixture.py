@@ -29,6 +29,7 @@ from peer.tick.phases import run_tick
 from soma_protocol import canonical
 from soma_protocol.messages import Body, ItemHead, Note, build_item
 from soma_protocol.page import PageHeader, build_page
+from soma_protocol.records import replace
 from soma_protocol.signing import Signer
 from soma_registry import inbox
 from soma_registry.layout import PageName
@@ -72,6 +73,7 @@ class DemoNetwork:
         make_seed: Callable[[str], bytes | None],
         cluster: str = CLUSTER,
         names: tuple[str, ...] = PEERS,
+        encrypted: bool = True,
     ) -> None:
         """Create the network and admit every peer except `NEWCOMER`.
 
@@ -83,6 +85,7 @@ class DemoNetwork:
             make_seed: Returns the key seed for a name, or None for a random key.
             cluster: The cluster's name.
             names: The peers' names.
+            encrypted: Whether the network encrypts its files.
         """
         self.home = home
         self.share = share
@@ -91,7 +94,15 @@ class DemoNetwork:
         self._entropies = {name: make_entropy(name) for name in (STEWARD, INTRUDER, *names)}
         self._make_seed = make_seed
         created = create_network(
-            home, share, cluster, STEWARD, None, clock, self._entropies[STEWARD], make_seed(STEWARD)
+            home,
+            share,
+            cluster,
+            STEWARD,
+            None,
+            clock,
+            self._entropies[STEWARD],
+            make_seed(STEWARD),
+            encrypted=encrypted,
         )
         self.network = created.network
         self.root = format_root_fingerprint(created.network)
@@ -122,8 +133,7 @@ class DemoNetwork:
 
     def invite(self, name: str, ttl_ms: int, squad: str) -> str:
         """Have the steward invite a peer to a squad, and return the invitation code."""
-        folder, _ = select_identity(self.home, "stewards", STEWARD, self.share)
-        code, _ = create_invitation(self.signing, folder, name, ttl_ms, squad=squad)
+        code, _ = create_invitation(self.signing, name, ttl_ms, squad=squad)
         return str(code)
 
     def join_by_invitation(self, name: str, code: str) -> LocalPeer:
@@ -204,9 +214,9 @@ class DemoNetwork:
         )
         page = build_page(header, [build_item(head, Note(text=text)).data], self._intruder)
         name = PageName(claimed_author, header.epoch[:8], header.seq)
-        inbox.deliver_page(
-            open_share(self.share, INTRUDER, self._intruder_entropy), to, name, page.data
-        )
+        intruder = replace(self.peers[to], signer=self._intruder)  # The roster's keys are public.
+        data = intruder.share.encode(inbox.page_path(to, name), page.data)
+        inbox.deliver_page(open_share(self.share, INTRUDER, self._intruder_entropy), to, name, data)
         return inbox.page_path(to, name)
 
     def _make_random_id(self) -> str:

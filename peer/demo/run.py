@@ -95,8 +95,6 @@ class _Demo:
             machine.run_git("clone", str(self.laptop.repository), ".")
             code = self.laptop.run_peer("member", "invite", machine.name, "--squad", "dev")["code"]
             machine.run_peer("join", share, "--code", code, "--every", "never")
-        # This signature replaces the key that the last invitation contained.
-        self.laptop.run_peer("member", "admit", self.desktop.name, "--rekey")
         self._configure(
             {f"work.{level}": "scripted" for level in ("light", "normal", "hard")}
             | {"engines.scripted": join_command([python, AGENT_FILE]), "memory.semantic": "no"}

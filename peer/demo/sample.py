@@ -127,7 +127,9 @@ def _run_script(scratch: str) -> tuple[str, str]:
     home = os.path.join(scratch, "home")
     share = os.path.join(scratch, "share")
     clock = OffsetClock(StoppedClock(), SCRIPT_DURATION_MS + ROUND_LEAD_MS)
-    network = DemoNetwork(home, share, clock, DeterministicEntropy, derive_demo_seed)
+    network = DemoNetwork(
+        home, share, clock, DeterministicEntropy, derive_demo_seed, encrypted=False
+    )
     try:
         SampleScript(network).run()
     finally:

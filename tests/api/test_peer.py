@@ -159,15 +159,14 @@ def test_list_of_texts_is_sent_as_separate_messages_in_order(peers: PeersByName)
         peers["core"].send("scout", [])
 
 
-@pytest.mark.parametrize("encrypt", [False, True])
 def test_two_attachments_with_equal_content_keep_both_names(
-    peers: PeersByName, tmp_path: Path, encrypt: bool
+    peers: PeersByName, tmp_path: Path
 ) -> None:
     names = ["errors.txt", "warnings.txt"]
     for name in names:
         (tmp_path / name).write_text("0")
     attach = [str(tmp_path / name) for name in names]
-    peers["core"].send("scout", "the counts", attach=attach, encrypt=encrypt)
+    peers["core"].send("scout", "the counts", attach=attach)
     run_rounds(peers, 2)
     (message,) = peers["scout"].inbox()
     (tmp_path / "out").mkdir()
@@ -195,7 +194,9 @@ def test_concurrent_threads_store_attachments_intact(cli: PeerCli, tmp_path: Pat
     digests = {
         path.name: hashlib.sha256(path.read_bytes()).hexdigest() for path in folder.iterdir()
     }
-    assert set(digests) == {hashlib.sha256(data).hexdigest() for data in contents}
+    with Peer.open(home=str(cli.home), name="core") as core:
+        saved = [core.save(message.id, str(tmp_path))[0] for message in core.outbox()]
+    assert sorted(Path(file.path).read_bytes() for file in saved) == contents
     assert all(name == digest for name, digest in digests.items())
 
 

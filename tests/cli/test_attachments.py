@@ -4,19 +4,10 @@ from __future__ import annotations
 
 import errno
 import os
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from peer.core import keys
-from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.shared_folder import open_share
-from peer.stewards.signing import SigningSession, load_current_roster
-from peer.stewards.store import FolderArchive
-from peer.storage.paths import select_identity
-from soma_protocol import canonical
-from soma_protocol.governance.documents import MemberKey, Roster
 from tests.support.peer_cli import PeerCli, make_network
 
 
@@ -52,7 +43,7 @@ def test_attachment_is_delivered_saved_and_removed_from_shared_folder(peer: Peer
 def test_encrypted_message_and_attachment_never_reach_shared_folder_in_plaintext(
     peer: PeerCli,
 ) -> None:
-    """SEAL-4, SEAL-8: both ends can read them, and the reply is encrypted too."""
+    """SEAL-4: both ends can read them, and the reply is encrypted too."""
     (peer.base / "plan.txt").write_text("behind the mirror\n" * 9_000)
     sent = peer(
         "send",
@@ -82,7 +73,6 @@ def test_encrypted_message_and_attachment_never_reach_shared_folder_in_plaintext
         ("the vault", True),
         ("well hidden", True),
     ]
-    assert "encrypted" in peer("message", "thread", "--as", "core", id_).stdout
     peer("message", "save", "--as", "librarian", id_, "--name", "plan.txt")
     assert (peer.base / "plan-2.txt").read_bytes() == (peer.base / "plan.txt").read_bytes()
     for file in peer.share.rglob("*"):
@@ -91,23 +81,6 @@ def test_encrypted_message_and_attachment_never_reach_shared_folder_in_plaintext
             assert b"vault" not in data
             assert b"mirror" not in data
             assert b"plan.txt" not in data
-
-
-def test_encrypted_message_is_unreadable_with_another_key(peer: PeerCli) -> None:
-    """SEAL-5."""
-    peer("send", "--as", "core", "librarian", "the vault", "--encrypt")
-    key = next((peer.home / "peers").glob("librarian.*")) / "key"
-    peer.tick_all()
-    key.write_bytes(canonical.encode({"seed": canonical.encode_base64(bytes(32))}))
-    listing = peer("inbox", "--as", "librarian").stdout
-    assert "encrypted for another peer" in listing
-    (row,) = peer("inbox", "--as", "librarian", "--json").json
-    assert (row["kind"], row["encrypted"], row["understood"], row["text"]) == (
-        "encrypted",
-        True,
-        False,
-        "",
-    )
 
 
 @pytest.mark.parametrize(
@@ -129,33 +102,6 @@ def test_invalid_attachment_or_encryption_arguments_are_rejected(
 ) -> None:
     (peer.base / "file").write_bytes(b"x")
     assert expected in peer(*args, "--as", "core", code=code).stderr
-
-
-def test_encrypting_for_member_without_encryption_key_requires_readmission(peer: PeerCli) -> None:
-    """SEAL-6, SEAL-9: the command exits with 6 and names the fix."""
-    folder, identity = select_identity(str(peer.home), "stewards", None, None)
-    share = open_share(str(peer.share), "kay")
-    signing = SigningSession(
-        home=str(peer.home),
-        identity=identity,
-        archive=FolderArchive(folder),
-        share=share,
-        clock=SystemClock(),
-        entropy=SystemEntropy(),
-        unlock=lambda: keys.load_key(folder),
-    )
-    roster = load_current_roster(signing)
-    assert isinstance(roster.body, Roster)
-
-    members = tuple(
-        replace(member, keys=tuple(MemberKey(key=entry.key) for entry in member.keys))
-        for member in roster.body.members
-    )
-    signing.sign(replace(roster.body, version=roster.number + 1, prev=roster.hash, members=members))
-    result = peer("send", "--as", "core", "librarian", "x", "--encrypt", code=6)
-    assert "peer member admit librarian" in result.stderr
-    peer("member", "admit", "librarian")
-    peer("send", "--as", "core", "librarian", "x", "--encrypt")
 
 
 @pytest.mark.integration

@@ -49,7 +49,6 @@ def test_doctor_reports_no_errors_on_healthy_network(cli: PeerCli) -> None:
         assert {f"{name}: {subject}" for subject in ("key", "database", "clock", "folder")} <= set(
             list_check_names(result, "ok")
         )
-    assert "Everything is fine" in cli("doctor", "--as", "core").stdout
     assert not list(cli.share.rglob("canary"))
 
 

@@ -47,7 +47,7 @@ def test_create_join_admit_and_send_deliver_a_first_message(tmp_path: Path) -> N
             "thread": item,
             "read": False,
             "auto": False,
-            "encrypted": False,
+            "encrypted": True,
         }.items()
     )
     assert row["at"].endswith("Z")

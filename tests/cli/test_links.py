@@ -8,7 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.links import ClusterCli, find_admit_commands
+from peer.cli.commands.network import link
+from peer.core.encryption.keyring import find_cluster_key, get_writing_key
+from peer.stewards.admission import list_foreign_guests, unlink_cluster
+from tests.support.links import ClusterCli, find_admit_commands, make_linked_clusters
 from tests.support.web_client import WebClient
 
 
@@ -293,3 +296,41 @@ def test_cross_cluster_message_can_be_awaited_and_cancelled_while_queued(
     assert (
         "already received" in lab("message", "cancel", message["id"], "--as", "kay", code=1).stderr
     )
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("options", [(), ("--no-encryption",)])
+def test_link_to_an_unencrypted_cluster_prints_a_warning(
+    lab: ClusterCli, tmp_path: Path, options: tuple[str, ...]
+) -> None:
+    plant = ClusterCli(tmp_path)
+    plant(
+        "init",
+        str(plant.share),
+        "--cluster",
+        "plant",
+        "--as",
+        "pia",
+        "--no-passphrase",
+        "--every",
+        "never",
+        *options,
+    )
+    result = lab("network", "link", "add", str(plant.share), "--as", "gate")
+    assert ("plant is not encrypted" in result.stderr) == bool(options)
+
+
+@pytest.mark.parametrize("agrees", [True, False])
+def test_bridge_of_a_removed_link_loses_the_key_if_the_user_agrees(
+    monkeypatch: pytest.MonkeyPatch, agrees: bool
+) -> None:
+    network, _ = make_linked_clusters("lab", "plant")
+    monkeypatch.setattr(link, "is_terminal", lambda stream: True)
+    monkeypatch.setattr("click.confirm", lambda *arguments, **options: agrees)
+    names, _ = unlink_cluster(network.signing, "plant")
+    [name] = list_foreign_guests(network.signing, names)
+    assert link._offer_revocation(network.signing, name) == agrees
+    network.run_rounds(1)
+    key = get_writing_key(network.peers["core"])
+    assert key is not None
+    assert (find_cluster_key(network.peers[name], key.id) is None) == agrees

@@ -64,7 +64,7 @@ def find_unknown_word(line: str) -> str | None:
         context = click.Context(command)
         if words[0] in command.list_commands(context):
             command = command.get_command(context, words.pop(0))
-        elif default and (words[0].startswith("-") or command.name == "simulate"):
+        elif default and (words[0].startswith("-") or command.name in ("simulate", "handoff")):
             command = command.get_command(context, default)
         elif words[0].startswith("-"):
             break

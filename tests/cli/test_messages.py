@@ -8,6 +8,7 @@ import pytest
 
 from peer.formatting.terminal import display_width
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
+from tests.support.plaintext import read_own_feed
 
 
 @pytest.fixture
@@ -84,7 +85,7 @@ def test_erase_removes_own_published_item_everywhere(peer: PeerCli) -> None:
     assert peer("message", "erase", "--as", "core", id, "--json").json["erasure_id"] is None, (
         "no second erasure"
     )
-    assert not [f for f in peer.share.rglob("*.page") if b"a slip" in f.read_bytes()]
+    assert b"a slip" not in read_own_feed(peer.home, "core")
     peer.tick_all()
     rows = {row["id"]: row for row in peer("knowledge", "feed", "--as", "scout", "--json").json}
     assert (rows[id]["text"], rows[id]["erased"]) == ("", True)
@@ -96,7 +97,7 @@ def test_erase_removes_own_published_item_everywhere(peer: PeerCli) -> None:
     assert f"erased {id[:8]}" in newest, "the notice is shown if the item is not"
     (other,) = peer("knowledge", "add", "--as", "core", "another", "--json").json["ids"]
     assert other in peer("message", "erase", "--as", "core", other).stdout
-    assert not [f for f in peer.share.rglob("*.page") if b"another" in f.read_bytes()]
+    assert b"another" not in read_own_feed(peer.home, "core")
     (third,) = peer("knowledge", "add", "--as", "core", "a third", "--json").json["ids"]
     peer.share.rename(peer.base / "away")
     assert peer("message", "erase", "--as", "core", third, "--json").json["share"] == "queued"
@@ -123,29 +124,6 @@ def test_search_matches_word_prefixes_without_marking_read(peer: PeerCli) -> Non
     peer("message", "search", "--as", "core", code=2)
     (row,) = peer("inbox", "--as", "scout", "--json").json
     assert row["read"] is False
-
-
-@pytest.mark.integration
-def test_search_without_results_says_how_many_encrypted_messages_it_skipped(peer: PeerCli) -> None:
-    assert "encrypted" not in peer("message", "search", "copper", "--as", "core").stdout
-    peer("send", "--as", "core", "scout", "copper conducts", "--encrypt")
-    peer.tick_all(2)
-    for name in ("core", "scout"):
-        assert (
-            "1 encrypted message is not searched"
-            in peer("message", "search", "copper", "--as", name).stdout
-        )
-    peer("send", "--as", "core", "scout", "tin, too", "--encrypt")
-    assert (
-        "2 encrypted messages are not searched"
-        in peer("message", "search", "copper", "--as", "core").stdout
-    )
-    stdout = peer("message", "search", "copper", "--from", "librarian", "--as", "core").stdout
-    assert "encrypted" not in stdout
-    assert peer("message", "search", "copper", "--as", "core", "--json").json == []
-    assert "Encrypted messages are not searched" in " ".join(
-        peer("message", "search", "--help").stdout.split()
-    )
 
 
 def test_inbox_lists_urgent_messages_first(peer: PeerCli) -> None:

@@ -1,4 +1,4 @@
-"""`peer simulate`: verdicts, statistics and reproducibility."""
+"""`peer network simulate`: verdicts, statistics and reproducibility."""
 
 from __future__ import annotations
 
@@ -37,7 +37,10 @@ def test_simulate_needs_and_creates_no_home(peer: PeerCli) -> None:
     result = peer(*SMALL)
     assert result.stdout.startswith("every guarantee held: five-at-home, seed 4\n")
     assert "3 peers, 18 rounds of 6 hours" in result.stdout
-    assert "replay    peer simulate five-at-home --seed 4 --peers 3 --ticks 6\n" in result.stdout
+    assert (
+        "replay    peer network simulate five-at-home --seed 4 --peers 3 --ticks 6\n"
+        in result.stdout
+    )
     assert result.stderr == ""
     assert not list(peer.base.iterdir())
 
@@ -86,7 +89,7 @@ def test_simulation_that_violates_a_guarantee_exits_1_and_prints_a_replay_comman
     verdict, violation, *_ = result.stdout.splitlines()
     assert verdict == "A GUARANTEE WAS VIOLATED: restless.toml, seed 3"
     assert "round 4" in violation
-    assert "replay    peer simulate restless.toml --seed 3\n" in result.stdout
+    assert "replay    peer network simulate restless.toml --seed 3\n" in result.stdout
 
 
 @pytest.mark.parametrize(
@@ -98,7 +101,7 @@ def test_simulation_that_violates_a_guarantee_exits_1_and_prints_a_replay_comman
         (("--faults", "none,kill"), "unknown fault 'none'"),
         (("--faults", ""), "unknown fault ''"),
         (("--peers", "0"), "from 1 to 1000"),
-        (("--peers", "many"), "peer simulate run --help"),
+        (("--peers", "many"), "peer network simulate run --help"),
         (("--ticks", "0"), "from 1 to"),
         (("--seed", "-1"), "from 0 to"),
         (("five-at-hom",), "did you mean 'five-at-home'"),
@@ -109,8 +112,8 @@ def test_simulation_that_violates_a_guarantee_exits_1_and_prints_a_replay_comman
         (("levels", "--bridges", "0"), "from 1 to 20"),
         (("levels", "--shape", "600", "--bridges", "2"), "reduce --shape or --bridges"),
         (("hierarchy", "--shape", "3x0"), "such as 3x9"),
-        (("hierarchy", "--shape", "30x30"), "peer simulate levels"),
-        (("hierarchy", "--insights", "1000"), "peer simulate levels"),
+        (("hierarchy", "--shape", "30x30"), "peer network simulate levels"),
+        (("hierarchy", "--insights", "1000"), "peer network simulate levels"),
         (("hierarchy", "--bridges", "6"), "increase --cluster-peers"),
     ],
 )

@@ -145,6 +145,8 @@ def test_status_reports_killed_tick_as_unfinished(peer: PeerCli) -> None:
     status = peer("status", "--as", "core", "--json").json
     assert status["last_tick_result"] == "unfinished"
     assert "has not finished" in peer("status", "--as", "core").stdout
+    with lock.try_acquire(core.folder):
+        assert peer("status", "--as", "core", "--json").json["last_tick_result"] == "ok"
 
 
 class TwoDaysAgo(SystemClock):
@@ -321,11 +323,16 @@ def test_trace_rejects_receipt_signed_with_wrong_key(peer: PeerCli) -> None:
     item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
     peer("tick", "--as", "librarian")
     scout = open_peer(*select_identity(str(peer.home), "peers", "scout", None))
-    path = peer.share / "peers" / "librarian" / "receipts" / "lab" / "core.json"
-    genuine = verify_receipt(path.read_bytes(), scout.identity.network, "librarian@lab", "core@lab")
-    path.write_bytes(
-        peer_documents.sign_peer_document(replace(genuine, key=scout.signer.key), scout.signer)
+    librarian = open_peer(*select_identity(str(peer.home), "peers", "librarian", None))
+    name = "peers/librarian/receipts/lab/core.json"
+    path = peer.share / name
+    data = librarian.share.read(name, path.stat().st_size)
+    genuine = verify_receipt(data, scout.identity.network, "librarian@lab", "core@lab")
+    librarian.share.write(
+        name,
+        peer_documents.sign_peer_document(replace(genuine, key=scout.signer.key), scout.signer),
     )
+    librarian.home.close()
     scout.home.close()
     *_, fact = peer("message", "trace", "--as", "core", item, "--json").json["share"]["facts"]
     assert fact["what"] == "refused"
@@ -390,3 +397,14 @@ def _read_until(descriptor: int, marker: bytes, times: int) -> bytes:
         assert ready, f"nothing more after {seen!r}"
         seen += os.read(descriptor, 65536)
     return seen
+
+
+@pytest.mark.integration
+def test_failing_forge_is_not_hidden_by_older_items(peer: PeerCli) -> None:
+    core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
+    with core.home.transaction():
+        for number in range(12):
+            homes.open_problem(core, f"trouble:{number}", "warn", "trouble", "wait", number)
+        homes.open_problem(core, "shop", "warn", "shop is down", "wait", 60_000, kind="forge")
+    core.home.close()
+    assert "shop is down" in peer("status", "--as", "core").stdout

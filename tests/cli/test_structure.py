@@ -8,6 +8,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import click
@@ -16,6 +17,7 @@ import pytest
 from peer.cli import HIDDEN_COMMANDS, cli, main
 from peer.platform.programs import restrict_search_path
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.tasks.git_repositories import RepositoryPeer
 
 COMMON = {"--home", "--network", "--as", "--json"}
 SLOW = {"pydantic", "cryptography", "croniter", "watchdog", "yaml"}
@@ -173,6 +175,35 @@ def test_frequent_commands_do_not_import_unneeded_packages(
     assert not sorted(name for name in list_imports(peer, *args) if name.startswith(prefixes))
 
 
+NEVER_FOR_VIEWS = {
+    "pydantic",
+    "tomlkit",
+    "peer.forge.connection",
+    "peer.mail.send",
+    "peer.sandbox.launch",
+    "peer.stewards.signing",
+    "peer.tasks.lifecycle.transitions",
+    "peer.tasks.lifecycle.updates",
+    "peer.tasks.merging.refresh",
+    "peer.tasks.workspace.repo_config",
+    "peer.tick.phases",
+}
+
+
+@pytest.mark.integration
+def test_status_and_task_list_do_not_import_the_code_that_runs_tasks(tmp_path: Path) -> None:
+    """Each of these modules brings in dozens of others."""
+    shop = RepositoryPeer(tmp_path)
+    with closing(shop.peer.home):
+        shop.add_task()
+        shop.run_until_idle("echo right > price.txt")
+    shop.cli("status", "--as", "core")  # Leave no new heartbeats or refs to read.
+    shop.cli("task", "list", "--as", "core")
+    assert not list_imports(shop.cli, "status", "--as", "core") & NEVER_FOR_VIEWS
+    loaded = list_imports(shop.cli, "task", "list", "--as", "core")
+    assert not loaded & {*NEVER_FOR_VIEWS, "peer.delivery.receive"}
+
+
 @pytest.mark.integration
 def test_self_checks_are_imported_by_tick_but_not_send(peer: PeerCli) -> None:
     assert "peer.health.self_checks" not in list_imports(
@@ -180,7 +211,8 @@ def test_self_checks_are_imported_by_tick_but_not_send(peer: PeerCli) -> None:
     )
     loaded = list_imports(peer, "tick", "--as", "core")
     assert "peer.health.self_checks" in loaded
-    assert "peer.storage.remote_peers" not in loaded, "few clusters have links"
+    assert "peer.delivery.cross_cluster" not in loaded, "few clusters have links"
+    assert "peer.storage.tasks.rows" not in loaded, "this peer has no tasks"
 
 
 def test_help_lists_common_commands_and_help_all_lists_every_command(peer: PeerCli) -> None:

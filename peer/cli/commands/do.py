@@ -14,26 +14,37 @@ from peer.cli.options import allow_secret_option
 from peer.cli.plans import print_task, reject_task_options, run_plan
 from peer.cli.progress import Progress
 from peer.cli.start import (
-    DEFAULT_TIMEOUT_S,
+    TIMEOUT_OPTION,
+    WAIT_START_OPTION,
     WaitOptions,
     offer_remedy,
     report_start,
     require_baseline,
 )
-from peer.cli.submission import confirm_and_submit, dump_submitted_task
+from peer.cli.submission import (
+    SEND_COPIES_OPTION,
+    confirm_and_submit,
+    describe_publication,
+    dump_submitted_task,
+    publish_results,
+)
+from peer.core.text import one_line
 from peer.core.validation import validate_timeout
 from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
 from peer.formatting.tasks import SANDBOX_MODES, describe_task_state
+from peer.integrations.forge.commands import prepare_named_issue, require_published
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.tasks.lifecycle.evidence import describe_result
-from peer.tasks.submission.prepare import prepare_tasks
+from peer.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.tasks.submission.request import NewTask
 from peer.views.models import TaskSummary
 from peer.views.questions import describe_early_acceptance
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS
+
+_PROGRESS_COLUMNS = 77  # This leaves room for the echo of Ctrl-C.
 
 
 @click.command(
@@ -41,6 +52,7 @@ from soma_protocol.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS
     examples=[
         'peer do "audit all plans for stale version numbers"',
         "peer do --plan plan.toml --squad dev",
+        "peer do --issue 12",
         'peer do --wait --attach page.py "which inputs does this module reject?"',
         'peer do --wait --uncommitted --engine codex "review my change"',
         'peer do "sleep 5 seconds"',
@@ -57,19 +69,12 @@ from soma_protocol.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS
     type=parse_path,
     help="Submit all tasks of this TOML file instead of TEXT",
 )
+@click.option(
+    "--issue", metavar="NUMBER|URL", help="Resolve this issue instead of TEXT; implies --pr"
+)
 @click.option("--wait", is_flag=True, help="Wait for the result and print only that")
-@click.option(
-    "--wait-start/--no-wait-start",
-    default=None,
-    help="Wait until the work can start  [default: at a terminal]",
-)
-@click.option(
-    "--timeout",
-    type=float,
-    default=DEFAULT_TIMEOUT_S,
-    metavar="SECONDS",
-    help="Time limit for waiting  [default: 3600]",
-)
+@WAIT_START_OPTION
+@TIMEOUT_OPTION
 @click.option(
     "--on", default="", metavar="PEER", help="Run the task on this peer, which may be this one"
 )
@@ -108,14 +113,13 @@ from soma_protocol.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS
 @click.option(
     "--uncommitted", is_flag=True, help="Start from your working tree, not your last commit"
 )
+@click.option("--pr", "pull_request", is_flag=True, help="Open a pull request with the result")
 @allow_secret_option
 @click.option("--no-repo", is_flag=True, help="Do not use the current git repository")
 @click.option(
     "--check", default="", metavar="COMMAND", help="Command that must succeed on the result"
 )
-@click.option(
-    "--send-copies", is_flag=True, help="Send `copy` files and personal rules and skills, encrypted"
-)
+@SEND_COPIES_OPTION
 @click.option("--no-sandbox", is_flag=True, help="Run this local task with all of your permissions")
 @click.option("--terminal", is_flag=True, help="Run the agent in a tmux session that you can join")
 @click.option("--review", is_flag=True, help="Hold the result until you accept or reject it")
@@ -145,6 +149,7 @@ def command(
     *,
     text: str | None,
     plan_path: str | None,
+    issue: str | None,
     wait: bool,
     wait_start: bool | None,
     timeout: float,
@@ -178,18 +183,25 @@ def command(
     if no_repo and (options.repo or options.uncommitted):
         option = "--repo" if options.repo else "--uncommitted"
         raise UsageError(f"{option} and --no-repo contradict each other; remove one")
+    given = {"TEXT": text, "--plan": plan_path, "--key": key, "--no-repo": no_repo}
+    if issue is not None and (names := [name for name, value in given.items() if value]):
+        raise UsageError(f"{names[0]} and --issue contradict each other; remove one")
     waiting = WaitOptions(timeout_s, for_start=wait_start, for_result=wait)
     if plan_path is not None:
         reject_task_options(text)
         run_plan(invocation, plan_path, options, key or "", waiting, no_repo=no_repo)
         return
-    if text is None and method not in TEXTLESS_METHODS:
+    if text is None and issue is None and method not in TEXTLESS_METHODS:
         raise UsageError("no task text given; pass it as an argument or use --file F")
     if wait and options.every:
         raise UsageError("a recurring task never finishes; remove --wait")
     dependencies = tuple(task_id.strip().lower() for task_id in after.split(",") if task_id.strip())
     request = NewTask(text or "", method, options, priority, dependencies, attach)
-    run_task(invocation, request, key, waiting, no_repo=no_repo)
+    if issue is None:
+        run_task(invocation, request, key, waiting, no_repo=no_repo)
+    else:
+        peer = invocation.open_peer()
+        _run_prepared(invocation, peer, prepare_named_issue(peer.local, issue, request), waiting)
 
 
 def run_task(
@@ -205,15 +217,23 @@ def run_task(
     prepared = prepare_tasks(
         peer.local, request, "interactive", key=key, use_current_repository=not no_repo
     )
+    _run_prepared(invocation, peer, prepared, waiting)
+
+
+def _run_prepared(
+    invocation: Invocation, peer: Peer, prepared: PreparedTasks, waiting: WaitOptions
+) -> None:
     [task], _ = confirm_and_submit(invocation, peer, prepared)
     assignee = prepared.runners[""]
     if waiting.for_result:
-        task = _wait_with_progress(invocation, peer, task, assignee, waiting.timeout_s)
+        task = _wait_with_progress(invocation, peer, task, waiting.timeout_s)
         _report_remote_sandbox(peer, task, prepared.tasks[""].options)
         if task.method == PLAN and task.state == "review":
             print_task(invocation, peer, peer.task(task.id))
         else:
+            [task] = publish_results(peer, [task])
             _print_result(invocation, peer, task)
+            require_published(peer.local, [task.id])
         return
     [task] = report_start(
         invocation,
@@ -239,20 +259,27 @@ def _print_next_step(
 
 
 def _wait_with_progress(
-    invocation: Invocation, peer: Peer, task: TaskSummary, assignee: str | None, timeout_s: float
+    invocation: Invocation, peer: Peer, task: TaskSummary, timeout_s: float
 ) -> TaskSummary:
     """Wait for a task to finish, showing a progress line at a terminal."""
+    short_id = task.id[: output.ID_CHARS]
+
+    def show(current: TaskSummary) -> None:
+        hint = f" · `peer task {'attach' if current.terminal else 'log --follow'} {short_id}`"
+        progress.update(
+            one_line(describe_task_state(current), _PROGRESS_COLUMNS - len(hint)) + hint
+        )
+
     with Progress() as progress:
         try:
             while True:
-                progress.update(_format_submission(task, assignee))
-                task = peer.wait_for(task, timeout_s)
+                task = peer.wait_for(task, timeout_s, on_change=show if progress.enabled else None)
                 progress.clear()
                 if not offer_remedy(invocation, peer, [task], timeout_s):
                     return task
                 task = peer.task(task.id)
         except KeyboardInterrupt:
-            short_id = task.id[: output.ID_CHARS]
+            progress.update(" " * (_PROGRESS_COLUMNS + len("^C")))
             raise KeyboardInterrupt(
                 f"task {short_id} continues in the background; see `peer task log --follow "
                 f"{short_id}`"
@@ -294,9 +321,11 @@ def _list_result_notes(task: TaskSummary) -> Iterator[str]:
         yield f"run by {task.runner_with_engine}"
     if task.evidence:
         yield f"evidence: {describe_result(task.evidence, task.changed_tests)}"
-    if task.is_unmerged:
+    if task.awaited_pull_request and not task.needs_acceptance:
+        yield describe_publication(task) or f"not published yet; see `peer task show {short_id}`"
+    elif task.is_unmerged:
         ending = " asks you to accept it" if task.needs_acceptance else ""
-        yield f"`peer task diff {short_id}` · `peer task merge {short_id}`{ending}"
+        yield f"`peer task diff {short_id}` · `{task.merge_command}`{ending}"
     elif task.needs_acceptance:
         yield f"`peer task accept {short_id}` · `peer task reject {short_id} WHY`"
 

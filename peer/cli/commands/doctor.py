@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import os
+import textwrap
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import click
 
+from peer.cli.confirmation import shorten_paths
 from peer.cli.invocation import Invocation
 from peer.cli.options import PeerCommand
 from peer.core.clock import SystemClock
@@ -15,14 +18,18 @@ from peer.formatting import output
 from peer.health.doctor.checks import run_diagnostics
 from peer.health.doctor.findings import Finding, FixResult, fix_and_recheck
 from peer.installation.agents import check_agents
+from peer.installation.readable_paths import check_readable_paths
+from peer.installation.uninstall import plan_uninstall
 from peer.integrations.agents.doctor import check_connections, check_sessions
 from peer.integrations.notifications.doctor import check_notifications
 from peer.knowledge.doctor import check_shared_indexes
+from peer.views.forge import check_forges
 from peer.views.progress import check_progress
 from peer.views.skills import check_skills
 from soma_protocol.errors import HomeError, NotFoundError, UsageError
 
 SEVERITY_LABELS = {"ok": "ok  ", "warn": "warn", "critical": "FAIL"}
+_PATH_INDENT = " " * 8
 
 
 @click.command(
@@ -47,13 +54,17 @@ def command(invocation: Invocation, fix: bool, dry_run: bool) -> None:
     else:
         findings = _run_checks(invocation)
     code = max((finding.exit_code for finding in findings), default=0)
+    is_set_up = bool(plan_uninstall(os.path.abspath(invocation.home), purge=False))
     value: dict[str, Any] = {
         "ok": code == 0,
+        "set_up": is_set_up,
         "checks": [_finding_to_json(finding) for finding in findings],
     }
     if fix:
         value["fixes"] = [result._asdict() for result in fix_results]
-    output.print_result(invocation, value, lambda: _format_findings(findings, fix_results, fix))
+    output.print_result(
+        invocation, value, lambda: _format_findings(findings, fix_results, fix, is_set_up)
+    )
     raise click.exceptions.Exit(code)
 
 
@@ -69,9 +80,11 @@ def _run_checks(invocation: Invocation) -> list[Finding]:
     return [
         *run_diagnostics(invocation.home, identities, SystemClock(), errors),
         *check_connections(invocation.home, [identity for _, identity in identities]),
+        *check_readable_paths(identities),
         *check_agents(identities),
         *check_sessions(identities),
         *check_notifications(identities),
+        *check_forges(identities),
         *check_progress(identities),
         *check_skills(identities),
         *check_shared_indexes(identities),
@@ -85,11 +98,23 @@ def _finding_to_json(finding: Finding) -> dict[str, Any]:
         "text": finding.text,
         "remedy": finding.remedy,
         "fixable": finding.fix is not None,
+        "paths": list(finding.paths),
     }
 
 
+def _format_paths(paths: Sequence[str]) -> list[str]:
+    return textwrap.wrap(
+        shorten_paths(f" {', '.join(paths)}").strip(),
+        output.get_terminal_width() or 80,
+        initial_indent=_PATH_INDENT,
+        subsequent_indent=_PATH_INDENT,
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
+
+
 def _format_findings(
-    findings: list[Finding], fix_results: list[FixResult], fix: bool
+    findings: list[Finding], fix_results: list[FixResult], fix: bool, is_set_up: bool
 ) -> Iterator[str]:
     """Yield the applied fixes, each finding with its remedy, and a summary."""
     name_width = max(len(finding.check) for finding in findings)
@@ -98,11 +123,12 @@ def _format_findings(
         outcome = f"could not be fixed: {error}" if error else "fixed"
         mark = (output.style_error if error else output.style_success)("fix ")
         yield f"{mark}  {check.ljust(name_width)}  {output.sanitize_line(f'{text}: {outcome}')}"
-    for check, severity, text, remedy, _, repair in findings:
+    for check, severity, text, remedy, _, repair, paths in findings:
         yield (
             f"{colours[severity](SEVERITY_LABELS[severity])}  {check.ljust(name_width)}  "
             f"{output.sanitize_line(text)}"
         )
+        yield from _format_paths(paths)
         if remedy:
             yield f"{' ' * (name_width + 8)}→ {output.sanitize_line(remedy)}"
         if repair and not fix_results:
@@ -114,6 +140,8 @@ def _format_findings(
     warnings = sum(finding.severity == "warn" for finding in findings)
     if problems:
         yield f"{format_count(problems, 'problem')} to fix"
+    elif not is_set_up:
+        yield "Not set up: no service, schedule or connected agent; run `peer setup`"
     elif warnings:
         yield f"Everything is fine, apart from {format_count(warnings, 'warning')}"
     else:

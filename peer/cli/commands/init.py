@@ -9,7 +9,7 @@ import click
 
 from peer.cli.arguments import parse_shared_folder
 from peer.cli.invocation import Invocation
-from peer.cli.networks import create_and_describe_network
+from peer.cli.networks import NO_ENCRYPTION_OPTION, create_and_describe_network
 from peer.cli.options import PeerCommand
 from peer.cli.scheduling import EVERY_OPTION, schedule_and_tick
 from peer.cli.signing import new_passphrase_options
@@ -31,12 +31,14 @@ from peer.scheduling.install import (
 @click.argument("dir", required=False)
 @click.option("--cluster", metavar="C", help="The network's name  [default: FOLDER-USER]")
 @EVERY_OPTION
+@NO_ENCRYPTION_OPTION
 @new_passphrase_options
 def command(
     invocation: Invocation,
     dir: str | None,
     cluster: str | None,
     every: str | None,
+    no_encryption: bool,
     no_passphrase: bool,
     passphrase_file: str | None,
 ) -> None:
@@ -56,6 +58,7 @@ def command(
         steward,
         no_passphrase=no_passphrase,
         passphrase_file=passphrase_file,
+        encrypted=not no_encryption,
     )
     mailbox = Invocation(home=invocation.home, network=share, name=steward, json=invocation.json)
     value["every"] = schedule_and_tick(invocation, mailbox.identity()[1], every)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
@@ -11,14 +10,16 @@ from typing import Any
 import click
 
 from peer.cli.arguments import parse_name, parse_shared_folder
+from peer.cli.invitation_code import CODE_OPTION, can_ask_for_code, read_code
 from peer.cli.invocation import Invocation
 from peer.cli.networks import print_git_notes, warn_unverified_root
 from peer.cli.options import PeerCommand
+from peer.cli.progress import Progress
 from peer.cli.scheduling import EVERY_OPTION, schedule_and_tick, schedule_new_peer, select_identity
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.formatting import output
 from peer.membership.join import JoinResult, join_by_code, join_network
-from peer.platform.encoding import decode_text
+from peer.membership.pending_join import check_join
 from peer.platform.shell import quote_argument
 from peer.sandbox.probe import SANDBOX_REMEDY
 from peer.scheduling.install import (
@@ -27,7 +28,8 @@ from peer.scheduling.install import (
 from peer.stewards.invitations import is_invitation_code
 from peer.storage.paths import list_identities
 from peer.views.engines import describe_squad_readiness
-from soma_protocol.errors import SomaError, UsageError, WrongShareError
+from soma_protocol.errors import HomeError, ShareError, UsageError, WrongShareError
+from soma_protocol.records import replace
 from soma_registry.layout import MARKER
 
 
@@ -43,11 +45,7 @@ from soma_registry.layout import MARKER
 @click.argument("dir", required=False)
 @click.option("--name", metavar="NAME", help="Name of the peer: a-z, 0-9 and -")
 @click.option("--root", metavar="FP", help="Root fingerprint of the network, from a steward")
-@click.option(
-    "--code",
-    metavar="CODE",
-    help="Invitation code from `peer member invite`; - reads it from stdin",
-)
+@CODE_OPTION
 @EVERY_OPTION
 @click.option("--rekey", is_flag=True, help="Request a new key because NAME lost its home")
 def command(
@@ -67,19 +65,22 @@ def command(
     With --root, only that network is accepted; otherwise the one in DIR is trusted on first use.
     Joining again is safe: it keeps the key and updates the location of DIR.
 
-    With --code, the peer is a member at once and DIR defaults to the current folder. A code works
-    for one machine. Automatic syncs are scheduled only with --code, --rekey or --every.
+    Without --name, a terminal asks for an invitation code. With a code, DIR defaults to the current
+    folder, and the inviter's machine admits the peer: within seconds while it is on, and otherwise
+    later by itself. Automatic syncs are scheduled only with a code, --rekey or --every.
     """
+    if dir is not None and is_invitation_code(dir):
+        raise UsageError(
+            f"the argument is an invitation code, not a folder; use `peer join --code {dir}`"
+        )
+    if code is None and not (name or invocation.name or root or rekey) and can_ask_for_code():
+        code = "-"
     if code is not None:
         if name or root or rekey:
             raise UsageError("--code sets the name and network; remove --name, --root and --rekey")
         share = parse_shared_folder(dir or invocation.network or _require_current_network())
         _join_by_code(invocation, share, code, every)
         return
-    if dir is not None and is_invitation_code(dir):
-        raise UsageError(
-            f"the argument is an invitation code, not a folder; use `peer join --code {dir}`"
-        )
     dir = dir or invocation.network
     name = name or invocation.name
     if dir is None or name is None:
@@ -115,14 +116,22 @@ def _require_current_network() -> str:
 
 def _join_by_code(invocation: Invocation, share: str, code: str, every: str | None) -> None:
     """Join with an invitation code, schedule the peer and run its first tick."""
-    text = decode_text(sys.stdin.buffer.readline(), "ignore") if code == "-" else code
-    joined = join_by_code(invocation.home, share, text, SystemClock(), SystemEntropy())
+    text = read_code(code)
+    with Progress() as progress:
+        joined = join_by_code(
+            invocation.home, share, text, SystemClock(), SystemEntropy(), progress.update
+        )
     print_git_notes(joined.identity.share)
     output.print_warning(joined.warning)
     cron = schedule_and_tick(invocation, joined.identity, every)
     readiness = None
-    with suppress(SomaError), select_identity(invocation, joined.identity).open_peer() as peer:
-        readiness = describe_squad_readiness(peer.local)  # The first tick reported any error.
+    # The first tick has reported these errors. It may also have seen the admitter's decision.
+    with (
+        suppress(HomeError, ShareError, UsageError),
+        select_identity(invocation, joined.identity).open_peer() as peer,
+    ):
+        joined = replace(joined, pending=check_join(peer.local))
+        readiness = describe_squad_readiness(peer.local)
     value = _join_to_json(joined) | {"every": cron, "work": readiness}
     link_options = _find_link_options(invocation.home, joined)
     output.print_committed(
@@ -163,7 +172,8 @@ def _join_to_json(joined: JoinResult) -> dict[str, object]:
         "network": identity.network,
         "root": joined.root,
         "pinned": joined.pinned,
-        "admitted": joined.admit_command is None,
+        "admitted": joined.admit_command is None and joined.pending is None,
+        "waiting_for": joined.pending and joined.pending.admitter,
         "admit_command": joined.admit_command,
         "share": identity.share,
     }
@@ -179,14 +189,22 @@ def _format_join(
     name = joined.identity.name
     yield f"{output.bold(joined.identity.address)}  {joined.fingerprint}"
     if joined.admit_command is None:
-        yield f"{name} is a member" + (f", and syncs {describe_cron(cron)}" if cron else "")
+        if joined.pending is None:
+            yield f"{name} is a member" + (f", and syncs {describe_cron(cron)}" if cron else "")
+        elif cron:
+            yield joined.pending.text
+            yield f"it then joins by itself, and syncs {describe_cron(cron)}"
+        else:
+            yield joined.pending.text
+            yield "after that, any command here completes the join, such as `peer status`"
         if link_options is not None:
             share = quote_argument(joined.identity.share)
             yield f"next, to link the clusters: peer network link add {share} {link_options}"
         elif readiness is not None:
             yield from _format_readiness(readiness)
         else:
-            yield f"next: peer inbox --as {name}"
+            if joined.pending is None:
+                yield f"next: peer inbox --as {name}"
             yield "to add this machine's agents, the sandbox and the service: peer setup"
     else:
         if cron:

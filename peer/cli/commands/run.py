@@ -27,12 +27,14 @@ from peer.daemon.supervisor import (
 )
 from peer.daemon.upgrade import restart_after_upgrade
 from peer.formatting import output
+from peer.formatting.hints import GIVEN_OPTIONS_KEY
 from peer.formatting.ticks import format_tick_report, label_identities
 from peer.locator import Identities
 from peer.platform.system import list_stop_signals
 from peer.web.background import run_dashboard_in_background
-from soma_protocol.errors import HomeError
+from soma_protocol.errors import HomeError, UsageError
 
+_TOKEN_VARIABLE = "PEER_WORKER_TOKEN"
 _ACTIVITY_COUNTERS = ("received", "processed", "quarantined", "delivered", "published")
 
 EVENT_MESSAGES = {
@@ -42,6 +44,7 @@ EVENT_MESSAGES = {
     "stuck": "process {pid} is blocked on the drive and cannot be killed; waiting for the drive",
     "ended": "the daemon exited ({code}); restarting it",
     "recovered": "working again",
+    "notice": "{text}",
     "failure": "{error}",
     "action-required": "{text} (waiting until this is resolved)",
 }
@@ -49,7 +52,12 @@ EVENT_MESSAGES = {
 
 @click.command(
     cls=PeerCommand,
-    examples=["peer run", "peer run --as core --json", 'peer run --all --cron "0 * * * *"'],
+    examples=[
+        "peer run",
+        "peer run --as core --json",
+        'peer run --all --cron "0 * * * *"',
+        "peer run --token-file token --exit-when-idle 10m",
+    ],
 )
 @click.option("--all", "all_peers", is_flag=True, help="Run every peer of this home")
 @click.option("--cron", metavar="TEXT", help="When to sync, as in the setting schedule.cron")
@@ -64,6 +72,11 @@ EVENT_MESSAGES = {
     help="How to detect new files, as in the setting run.watch",
 )
 @click.option("--web", is_flag=True, help="Also serve the `peer web` dashboard")
+@click.option("--token-file", metavar="FILE", help=f"Work for a pool  [or {_TOKEN_VARIABLE}]")
+@click.option(
+    "--exit-when-idle", metavar="TIME", help="Leave the pool after this long without work"
+)
+@click.option("--config", metavar="FILE", help="The pool worker's settings.toml")
 @click.option("--service", "is_service", is_flag=True, hidden=True)
 def command(
     invocation: Invocation,
@@ -73,6 +86,9 @@ def command(
     poll: str | None,
     watch: str | None,
     web: bool,
+    token_file: str | None,
+    exit_when_idle: str | None,
+    config: str | None,
     is_service: bool,
 ) -> None:
     """Keep running, and sync on schedule and as soon as messages arrive.
@@ -81,8 +97,40 @@ def command(
     waits while the shared folder is unreachable or a human has to act. SIGTERM or Ctrl-C stops it
     after the current message; a second signal stops it at once. The service of `peer setup` stands
     by while this runs. SIGTERM also hands shared tasks to the other machines.
+
+    With a token from `peer member invite NAME --workers N`, it runs a pool worker in a temporary
+    home instead. That worker needs no setup, and hands its tasks back on SIGTERM or Ctrl-C.
     """
-    environment = {**os.environ, **_options_to_environment(cron, poll, watch)}
+    token = os.environ.pop(_TOKEN_VARIABLE, None)  # No child process may inherit it.
+    overrides = _options_to_environment(cron, poll, watch)
+    if (token is not None or token_file is not None) and not is_service:
+        from peer.cli import pool_worker  # noqa: PLC0415 - it would enlarge every service
+
+        given = click.get_current_context().meta.get(GIVEN_OPTIONS_KEY, {})
+        if all_peers or web or given.keys() - {"json_option"}:
+            raise UsageError(
+                "a pool worker has its own home, in TMPDIR",
+                "remove --all, --web, --home, --network and --as",
+            )
+        os.environ.update(overrides)
+        options = pool_worker.read_worker_options(token or "", token_file, config, exit_when_idle)
+        pool_worker.run_pool_worker(options, _EventPrinter({}, invocation).print_event)
+    elif exit_when_idle is not None or config is not None:
+        raise UsageError("--exit-when-idle and --config need a worker token", "add --token-file")
+    else:
+        _run_peers(invocation, overrides, all_peers=all_peers, web=web, is_service=is_service)
+
+
+def _run_peers(
+    invocation: Invocation,
+    overrides: dict[str, str],
+    *,
+    all_peers: bool,
+    web: bool,
+    is_service: bool,
+) -> None:
+    """Supervise the daemons of this home's peers, which get `overrides` in their environment."""
+    environment = {**os.environ, **overrides}
     errors: list[HomeError] = []
     identities = invocation.identities(errors) if all_peers else [invocation.identity()]
     if errors and not identities:
@@ -177,6 +225,7 @@ class _EventPrinter:
 
     def print_event(self, job: DaemonSpec, event: EventFields) -> None:
         """Print a tick report on stdout, or any other event on stderr."""
+        self._labels.setdefault(job.folder, job.name)
         kind = event["event"]
         if kind == "tick":
             self._print_tick(job, event)

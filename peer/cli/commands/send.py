@@ -34,7 +34,7 @@ if TYPE_CHECKING:
         'peer send librarian/shop "is the migration merged?" --kind question',
         "peer send all --file news.txt",
         'peer send librarian "what conducts?" --kind question --wait answer',
-        'peer send librarian "the figures" --attach figures.csv --encrypt',
+        'peer send librarian "the figures" --attach figures.csv',
     ],
 )
 @click.argument("to")
@@ -66,7 +66,7 @@ if TYPE_CHECKING:
     type=parse_path,
     help="Attach a file; repeatable",
 )
-@click.option("--encrypt", is_flag=True, help="Encrypt the text and attachments for the recipient")
+@click.option("--encrypt", is_flag=True, hidden=True, help="Fail on an unencrypted network")
 @click.option(
     "--wait",
     "stage",

@@ -10,7 +10,12 @@ from peer.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.cli.invocation import Invocation
 from peer.cli.options import PeerCommand
 from peer.formatting import output
-from peer.installation.uninstall import apply_uninstall, list_purge_warnings, plan_uninstall
+from peer.installation.uninstall import (
+    apply_uninstall,
+    list_forge_warnings,
+    list_purge_warnings,
+    plan_uninstall,
+)
 from soma_protocol.errors import UsageError
 
 
@@ -30,6 +35,7 @@ def command(invocation: Invocation, purge: bool, yes: bool) -> None:
     changes = [step.description for step in steps]
     warnings = list(list_purge_warnings(home)) if purge else []
     if steps:
+        warnings += list_forge_warnings(home)
         confirm_changes(changes, warnings, yes=yes, default=False)
     errors, todo = apply_uninstall(home, steps)
     lines = [*errors, *(f"to do: {step}" for step in todo)]

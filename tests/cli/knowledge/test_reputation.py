@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.knowledge.mentoring.relations import RelationSummary
+from peer.knowledge.mentoring.status import RelationSummary
 from peer.views.reputation import EvidenceSummary
 from soma_protocol.errors import UsageError
 from tests.support.peer_cli import PeerCli, make_network

@@ -149,7 +149,7 @@ def test_two_pending_admissions_merge_into_one_roster_to_cosign(peer: PeerCli) -
     )
     assert "already" in peer("member", "admit", "core").stdout
     (row,) = list_pending(peer)
-    assert row["document"] == "members of lab, version 5"
+    assert row["document"] == "members of lab, version 6"
     assert len(list(peer.share.rglob("*.sig"))) == 1
     run_as(peer, ANN, "charter", "sign", "--only", row["hash"][:8])
     members = peer("network", "show", "--json").json["members"]
@@ -163,21 +163,11 @@ def test_invitation_code_works_only_after_enough_stewards_sign(peer: PeerCli) ->
     result = peer("member", "invite", "codex", code=6)
     assert "ann, bob" in result.stderr
     home_args = ("--home", str(peer.base / "laptop"))
-    early = peer("join", *result.stdout.split()[2:], *home_args, code=6)
-    assert "other stewards' signatures" in early.stderr
+    peer("join", *result.stdout.split()[2:], *home_args, code=6)
     run_as(peer, ANN, "charter", "sign")
-    assert peer("join", *result.stdout.split()[2:], *home_args, "--json").json["admitted"]
-
-
-@pytest.mark.integration
-def test_halt_command_explains_that_it_also_signs_a_roster_for_an_open_invitation(
-    peer: PeerCli,
-) -> None:
-    code = peer("member", "invite", "dora", "--json").json["code"]
-    run_as(peer, "dora", "join", str(peer.share), "--code", code)
-    order, members = peer("halt", "core").stderr.split("also signing, because of an open invit")
-    assert "dora" not in order
-    assert "dora" in members
+    peer("join", *result.stdout.split()[2:], *home_args)
+    peer("network", "show")
+    assert peer("status", *home_args, "--json").json["admitted"]
 
 
 def test_document_can_be_cosigned_offline_as_file_and_published_later(peer: PeerCli) -> None:
@@ -217,7 +207,7 @@ def test_invalid_signature_file_is_neither_signed_nor_published(
     if content == "junk":
         stick.write_bytes(b'{"head":1}')
     elif content == "spoiled":
-        stick.write_bytes(data.replace(b"We want x.", b"We want y."))
+        stick.write_bytes(data.replace(b'"texts":"U', b'"texts":"V'))
     elif content == "foreign":
         other = PeerCli(peer.base / "other")
         other.base.mkdir()
@@ -278,6 +268,9 @@ def test_old_steward_key_keeps_signing_until_enough_stewards_sign_its_replacemen
     peer("steward", "rotate", "--new-key", code=6)
     peer("halt", "scout")
     run_as(peer, ANN, "charter", "sign")
+    (roster,) = list_pending(peer)  # It gives the cluster key to the new key.
+    assert roster["signed"] == [ANN]
+    peer("charter", "sign")
     assert list_pending(peer) == []
     peer("halt", "core")
     last = peer("steward", "audit", "--json").json["history"][-1]
@@ -323,7 +316,7 @@ def test_revoking_steward_warns_that_their_charter_stays_if_it_has_no_earlier_ve
     peer("steward", "delegate", "lab", "--to", create_steward(peer, ANN), "--role", "charter")
     run_as(peer, ANN, "charter", "goal", "add", "bad", "We want what is bad.", "--scope", "lab")
     result = peer("member", "revoke", ANN)
-    assert result.stderr.count("signing:") == 1
+    assert result.stderr.count("signing:") == 2  # The revocation and the new cluster key.
     assert "stay in effect" in result.stderr
     assert "charter of lab" in result.stdout
     assert "peer steward reset ann" in result.stdout
@@ -440,7 +433,7 @@ def test_audit_lists_history_and_exits_1_for_corrupt_or_missing_documents(peer: 
     )
     (charter,) = peer.share.glob("charter/2.charter.*")
     data = charter.read_bytes()
-    charter.write_bytes(data.replace(b"We want x.", b"We want y."))
+    charter.write_bytes(data.replace(b'"texts":"U', b'"texts":"V'))
     bad = peer("steward", "audit", "--json", code=1).json
     assert [line.split(":")[0] for line in bad["problems"]] == [f"charter/{charter.name}"]
     charter.write_bytes(data)

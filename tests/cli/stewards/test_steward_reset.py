@@ -99,8 +99,9 @@ def test_repeated_commands_report_that_the_first_run_took_effect(team: Team) -> 
 def test_reset_restores_roster_that_thief_pruned_and_deleted(team: Team) -> None:
     """AUTH-30."""
     team.delegate_to_ann()
+    team.run("kay", "tick --all")
     for number in range(20):
-        team.run("ann", f"member invite spy{number}")
+        team.run("ann", f"member invite spy{number} --admitter core")
     for number in range(18):
         team.run("kay", f"member invite guest{number}")
     for pack in Path(team.net, "charter").glob("history.*"):
@@ -154,15 +155,21 @@ def test_reset_undoes_move_and_reaches_former_location(team: Team, is_deleted: b
 
 
 @pytest.mark.integration
-def test_reset_keeps_roster_of_another_cluster_with_the_same_root(team: Team) -> None:
-    """AUTH-30."""
+@pytest.mark.parametrize("is_admitted", [False, True])
+def test_reset_keeps_roster_of_another_cluster_with_the_same_root(
+    team: Team, is_admitted: bool
+) -> None:
+    """AUTH-30, JOIN-9."""
     team.delegate_to_ann()
     other = str(team.base / "eu")
     team.run("kay", "network create", other, "--cluster", "eu", "--parent", team.net)
     code = team.run("kay", "member invite far --json --network", other).json["code"]
     team.run("far", "join", other, "--code", code)
+    if is_admitted:
+        team.run("kay", "tick --all")
     team.admit("ann", "mallory")
     result = team.run("kay", "steward reset ann --json --network", team.net).json
+    team.show()  # Any command of the inviter admits the peer.
     team.run("far", "tick")
     assert team.show("far")["root"] == result["root"]
     assert team.list_members("far") == {"far"}
@@ -229,8 +236,10 @@ def test_offline_copy_recovers_the_network_when_the_machine_is_gone(team: Team) 
     shutil.copytree(team.base / "stick" / "root-keys", team.base / "kay" / "stewards")
     team.run("kay", "steward reset kay --keep bob")
     team.run("kay", "steward offline", str(team.base / "stick"))
+    team.run("kay", "member invite new", code=2)  # This home has no peer that could admit it.
+    team.admit("kay", "desk")
     team.join_newcomer()
-    assert team.list_members("new") == {"core", "bob", "new"}
+    assert team.list_members("new") == {"core", "bob", "desk", "new"}
 
 
 @pytest.mark.integration
@@ -288,7 +297,8 @@ def test_pinned_root_and_stewards_own_root_win_over_a_rival_with_a_lower_hash(te
     )
     code = team.run(owner, "member invite invited --json").json["code"]
     team.run("invited", "join", team.net, "--code", code)
-    team.run("pinned", "join", team.net, "--name", "pinned", "--root", root)
+    joined = team.run("pinned", "join --json", team.net, "--name", "pinned", "--root", root).json
+    team.run(owner, "member admit pinned --fingerprint", joined["fingerprint"])
     team.run("pinned", "tick", code=None)
     for home in (owner, "invited", "pinned"):
         assert [goal["id"] for goal in team.show(home)["goals"]] == [owner]

@@ -148,12 +148,19 @@ def test_verify_command_traces_a_changed_steward_list_back_to_the_original_one(
     assert "kay" in list_chain(proof)[1][1]
 
 
-def test_charter_tampered_in_the_home_fails_verification(peer: PeerCli) -> None:
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("Clean up.", "Delete it."),
+        ('"policy":[]', '"policy":[{"effect":"*","kind":"*","verdict":"allowed"}]'),
+    ],
+)
+def test_charter_tampered_in_the_home_fails_verification(peer: PeerCli, old: str, new: str) -> None:
     """PROOF-1."""
     peer("charter", "goal", "add", "clean", "Clean up.")
     peer.tick_all()
     assert run_verify(peer, "clean")["proven"]
-    homes.forge_charter(peer.get_peer_dir("core") / "home.db", "Clean up.", "Burn it!!")
+    homes.forge_charter(peer.get_peer_dir("core") / "home.db", old, new)
     proof = run_verify(peer, "clean", code=1)
     assert "does not match what the stewards signed" in proof["summary"]
     assert not proof["chain"]

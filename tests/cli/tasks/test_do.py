@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from peer.api.peer import Peer
+from peer.views.models import TaskSummary
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import add_script_engine
 from tests.support.tasks.git_repositories import finish_with_output, run_git
@@ -125,6 +127,33 @@ def test_plan_runs_once_for_each_commit(peer: PeerCli) -> None:
     assert "stock.txt" in peer(*command).json["tasks"][1]["result"]
     peer(*command, "--level", "hard", code=2)
     peer(*command, "text", code=2)
+
+
+def test_name_in_a_plan_selects_a_task_unless_it_is_ambiguous(peer: PeerCli) -> None:
+    halt_workers(peer)
+    (peer.base / "plan.toml").write_text(PLAN)
+    command = ("do", "--plan", "plan.toml", "--no-repo", "--json", "--key")
+    old, new = (peer(*command, key).json["tasks"][0]["id"] for key in "ab")
+    peer("task", "cancel", "second", code=2)
+    peer("task", "cancel", old)
+    assert peer("task", "show", "second", "--json").json["id"] == new
+    (peer.base / "plan.toml").write_text(PLAN.replace("second", old[:8]))
+    peer(*command, "c")
+    assert peer("task", "show", old[:8], "--json").json["id"] == old
+
+
+def test_waiting_reports_each_change_of_the_task(peer: PeerCli) -> None:
+    halt_workers(peer)
+    states: list[str] = []
+    with Peer.open(name="core", home=peer.env["PEER_HOME"]) as api:
+
+        def cancel_once(task: TaskSummary) -> None:
+            states.append(task.state)
+            if len(states) == 1:
+                api.cancel_task(task.id)
+
+        api.wait_for(api.task(peer("do", "--json", "noop").json["id"]), 120, on_change=cancel_once)
+    assert states[1:] == ["cancelled"]
 
 
 def test_waiting_for_a_plan_ends_at_a_review_or_a_cancellation(peer: PeerCli) -> None:

@@ -13,10 +13,12 @@ from typing import Any
 
 import pytest
 
+from peer.storage.tasks.options import TaskOptions
+from peer.tasks.submission.submit import add_task
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
 from tests.support.polling import wait_until
-from tests.support.tasks.cli import add_script_engine
+from tests.support.tasks.cli import add_script_engine, open_local_peer
 from tests.support.tasks.git_repositories import finish_with_output
 
 TIMEOUT_S = 120.0  # Only reached if something hangs.
@@ -480,3 +482,20 @@ def test_invalid_task_arguments_are_rejected_without_adding_task(
     peer(*args, code=2)
     assert peer("task", "list", "--all", "--json").json == []
     peer("task", "show", "k3va", code=3)
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_retry_sets_the_budget_of_one_task(tmp_path: Path, is_cancelled: bool) -> None:
+    cli = make_network(tmp_path)
+    cli.env["PEER_NAME"] = "core"
+    with open_local_peer(cli, "core") as core:
+        options = TaskOptions(budget=1_000_000)
+        first = add_task(core, "echo a", options=options)
+        homes.update_task(core, first, state="review")  # No worker starts while both tasks wait.
+        second = add_task(core, "echo b", options=options, after=[first.id])
+        if is_cancelled:
+            cli("task", "cancel", second.id)
+        cli("task", "retry", second.id, "--budget", "-1", code=2)
+        retried = cli("task", "retry", second.id, "--budget", "2.5", "--json").json
+        budgets = [homes.get_task(core, task.id).options.budget for task in (first, second)]
+    assert (retried["state"], budgets) == ("waiting", [1_000_000, 2_500_000])

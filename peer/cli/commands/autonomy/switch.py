@@ -94,7 +94,7 @@ def _format_runs(runs: Sequence[AutonomousRun], since: str) -> Iterator[str]:
     yield from output.format_table(("ID", "KIND", "STATE", "COST", "SUBJECT"), rows)
     total = format_usd(sum(run.cost for run in runs))
     shown = f"; the latest {len(rows)} are listed" if len(rows) < len(runs) else ""
-    yield f"{format_count(len(runs), 'task', 'tasks')} in the last {since} cost {total}{shown}"
+    yield f"{format_count(len(runs), 'task')} in the last {since} cost about {total}{shown}"
     yield f"Task details: `peer task show {runs[-1].id[: output.ID_CHARS]}`"
 
 

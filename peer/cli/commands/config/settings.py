@@ -17,11 +17,13 @@ from peer.core.config import settings, settings_editor
 from peer.core.config.settings import ResolvedSetting
 from peer.formatting import output
 from peer.formatting.terminal import wrap_line
-from peer.scheduling.install import find_installed_scheduler
+from peer.git.user_repository import UserRepository
+from peer.scheduling.select import find_installed_scheduler
 from peer.tasks.transfer.notifiers import share_targets
 from soma_protocol.errors import UsageError
 
 MAX_COLUMNS = 80
+_REPOSITORY = "repositories."
 _ENGINE_SETTINGS = ("work.light", "work.normal", "work.hard", "work.expose_login", "answer.engine")
 
 
@@ -65,6 +67,9 @@ def set_setting(
     name = settings.resolve_alias(name)
     require_user(Caller(), "change settings")
     folder, identity = invocation.identity()
+    if value and name.startswith(_REPOSITORY):
+        value = os.path.abspath(os.path.expanduser(value))
+        UserRepository(value)  # A mistake would otherwise show only when the user is away.
     if value is None:
         path = settings_editor.unset_setting(folder, name)
     elif add:
@@ -102,7 +107,7 @@ def set_setting(
 def _apply_setting(invocation: Invocation, name: str) -> None:
     """Do the part of a setting's change that cannot wait for a tick."""
     # Ticks will now start tasks, and a scheduler does not give them the user's PATH.
-    if name in ("brain.every", "telegram.chat", "answer.engine"):
+    if name in ("brain.every", "telegram.chat", "answer.engine") or name.startswith(_REPOSITORY):
         record_user_environment(invocation.open_context())
     if name.startswith(("notify.", "telegram.")):
         share_targets(invocation.open_context())

@@ -10,6 +10,8 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option
 from peer.core.validation import to_permille, validate_topics
 from peer.formatting import output
+from peer.formatting.messages import format_similar_insights
+from peer.knowledge.curation.similar import find_similar
 from peer.knowledge.scope import describe_scope
 
 
@@ -76,7 +78,9 @@ def command(
     """Publish something you learned, for the agents and people who need it.
 
     Inside a git repository, the insight is added only to prompts in clones of that repository.
-    Replacing another peer's insight with --supersedes counts as disputing it.
+    Agents also get it when they use a file that it names, or hit an error that it quotes.
+    Similar insights are listed, so that you can replace one with --supersedes. Replacing another
+    peer's insight counts as disputing it.
     """
     insight = require_text(text)
     valid_topics = validate_topics(topics)
@@ -85,7 +89,8 @@ def command(
     valid_until_ms = (
         None if valid_until is None else parse_timestamp_ms(valid_until, "--valid-until")
     )
-    sent = invocation.open_outbox().share(
+    peer = invocation.open_outbox()
+    sent = peer.share(
         insight,
         topics=valid_topics,
         confidence=confidence,
@@ -97,6 +102,15 @@ def command(
         squad=squad,
         everywhere=everywhere,
     )
-    output.print_sent(invocation, sent, repository=sent.repository, squad=sent.squad)
+    similar = find_similar(peer.local, sent.ids[0])
+    rows = [entry.to_json() for entry in similar]
+    output.print_sent(invocation, sent, repository=sent.repository, squad=sent.squad, similar=rows)
     if not invocation.json:
         output.print_note(describe_scope(sent.repository, sent.squad))
+    if similar and not invocation.json:
+        for line in format_similar_insights(similar):
+            output.print_line(line, err=True)
+        short_id = similar[0].id[: output.ID_CHARS]
+        output.print_note(
+            f"to replace {short_id}, repeat this command with --supersedes {short_id}"
+        )

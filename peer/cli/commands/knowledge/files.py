@@ -54,12 +54,13 @@ def import_files(
 
     PATH can be CLAUDE.md, AGENTS.md or Claude Code's memory in ~/.claude/projects. An insight
     applies to the repository that its file belongs to. Importing a path again supersedes what has
-    changed and retracts what is gone; without options, it uses the earlier ones. Sections with
-    secrets and links to other files are skipped.
+    changed and retracts what is gone; without options, it uses the earlier ones. Rules keep
+    their directory and globs, and include the files that they reference with @. Sections with
+    secrets and symbolic links are skipped. --follow reads the commits of the current branch.
     """
     peer = invocation.open_peer()
     if follow and not (yes or dry_run) and is_terminal(sys.stdin):
-        preview = peer.import_knowledge(path, dry_run=True, **scope)
+        preview = peer.import_knowledge(path, follow=True, dry_run=True, **scope)
         for line in _format_import(preview, is_dry_run=True):
             output.print_line(line, err=True)
         output.print_note(
@@ -92,13 +93,17 @@ def _format_import(result: ImportResult, *, is_dry_run: bool) -> Iterator[str]:
     )
     if is_dry_run:
         yield from _limit_lines([f"  {os.path.relpath(file, base)}" for file in result.files])
+    else:
+        names = [os.path.relpath(file, base) for file in result.referenced]
+        yield from _limit_lines([f"Included {name}" for name in names])
+    yield from _limit_lines([f"Read from the branch {name}" for name in result.branches])
     yield from _limit_lines(
         [f"Applies to {describe_repository(repository)}" for repository in result.repositories]
     )
     if result.exported:
         yield f"Ignored {format_count(result.exported, 'section')} from an export"
     skipped = []
-    for entry in result.skipped:
+    for entry in (*result.skipped, *result.left_out):
         section = f', section "{entry.section}"' if entry.section else ""
         skipped.append(f"Skipped {os.path.relpath(entry.file, base)}{section}: {entry.reason}")
     yield from _limit_lines(skipped)

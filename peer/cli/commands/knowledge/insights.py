@@ -23,7 +23,7 @@ from peer.core.validation import parse_duration_ms, validate_topics
 from peer.formatting import output
 from peer.formatting.messages import format_insight, print_muted_hint
 from peer.knowledge.graph import render_dot
-from peer.knowledge.mentoring.relations import MentoringStatus, RelationSummary
+from peer.knowledge.mentoring.status import MentoringStatus, RelationSummary
 from peer.knowledge.provenance import RatedInsight
 from peer.mail.cancel import Cancelled
 from peer.views.reputation import Expert
@@ -118,7 +118,8 @@ def endorse_insight(invocation: Invocation, id: str) -> None:
     """Publicly endorse an item that another peer published.
 
     `peer knowledge feed` lists published items. Endorsing an answer that was sent directly to you
-    accepts it, and notifies only its author.
+    accepts it, and notifies only its author. An insight that you endorse becomes a convention,
+    which agents are told to follow.
     """
     output.print_sent(invocation, invocation.open_peer().endorse(id))
 

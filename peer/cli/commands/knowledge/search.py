@@ -71,8 +71,8 @@ def command(
 ) -> None:
     """Search the stored knowledge; not every word has to match, and the best hit comes first.
 
-    Each hit shows its author, date and certainty; outdated hits come last. Encrypted messages are
-    not searched. The output ends with a cursor: --since CURSOR without a QUERY lists newer items.
+    Each hit shows its author, date and certainty; outdated hits come last. The output ends with
+    a cursor: --since CURSOR without a QUERY lists newer items.
     After `peer knowledge index`, semantic search is used as well.
     """
     if keywords_only and (hybrid or embed_all):

@@ -9,7 +9,7 @@ from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
 from peer.core.text import Row, format_minute
 from peer.formatting import output
-from peer.formatting.messages import OPINION_LABELS, format_insight
+from peer.formatting.messages import OPINION_LABELS, format_caveats, format_insight
 from peer.knowledge.provenance import InsightExplanation
 
 _SOURCE_LABELS = {"derived-from": "concluded from", "answers": "answers", "supersedes": "replaces"}
@@ -35,6 +35,7 @@ def command(invocation: Invocation, id: str) -> None:
 def _format_explanation(explanation: InsightExplanation) -> Iterator[str]:
     """Yield the insight, the opinions on it, related insights and its forwarding state."""
     yield from format_insight(explanation)
+    yield from format_caveats(explanation.caveats)
     yield ""
     yield (
         f"certainty {explanation.certainty:.2f}: {explanation.belief:.2f} for it, "

@@ -12,18 +12,17 @@ import click
 from peer.cli.arguments import parse_name
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
-from peer.cli.signing import link_option, open_signing, passphrase_option, settle_invitations
+from peer.cli.signing import link_option, open_signing, passphrase_option
 from peer.core.keys import list_public_keys
 from peer.formatting import output
 from peer.platform.terminal import is_terminal
 from peer.stewards.admission import admit_peer
 from peer.stewards.applicants import list_applicants
 from peer.stewards.describe import format_key_fingerprint
-from peer.stewards.signing import load_current_roster
+from peer.stewards.signing import load_admitted_roster
 from peer.stewards.squads import add_own_machine, load_draft_roster
 from peer.storage.paths import get_identity_dir
 from soma_protocol.errors import UsageError
-from soma_protocol.governance.documents import Roster
 
 
 @group.command(
@@ -93,8 +92,6 @@ def command(
         raise UsageError("--root identifies another cluster; name that cluster with --link")
     name = parse_name(name)
     signing = open_signing(invocation, passphrase_file)
-    if mine and not rekey:  # An invited machine has already requested its own key.
-        settle_invitations(signing, invocation.steward()[0])
     confirm = cache(_make_fingerprint_prompt(name))
     confirm_similar_name = cache(_make_lookalike_prompt(name))
     roster, changed = signing.retry_on_conflict(
@@ -139,8 +136,7 @@ def command(
 def _list_applicants(invocation: Invocation) -> None:
     """Print the peers that asked to join, with the command that admits each."""
     signing = open_signing(invocation, None)
-    roster = load_current_roster(signing).body
-    assert isinstance(roster, Roster)
+    roster = load_admitted_roster(signing)
     applicants = list_applicants(signing.share, signing.identity, roster)
     value = [
         {"name": applicant.name, "fingerprint": applicant.fingerprint, "member": applicant.member}

@@ -1,4 +1,4 @@
-"""`peer member invite`: admit a peer in advance and print the command that adds it elsewhere."""
+"""`peer member invite`: sign a ticket, and print the command that uses it on another machine."""
 
 from __future__ import annotations
 
@@ -14,18 +14,24 @@ from peer.cli.arguments import parse_name, parse_shared_folder
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
 from peer.cli.networks import print_git_notes
-from peer.cli.signing import link_option, open_signing, passphrase_option, settle_invitations
-from peer.core.text import format_timestamp
+from peer.cli.signing import link_option, open_signing, passphrase_option
+from peer.core.text import format_count, format_timestamp
 from peer.core.validation import parse_duration_ms
 from peer.formatting import output
 from peer.installation.network import is_local_share
 from peer.platform.shell import quote_argument
-from peer.platform.terminal import is_terminal
-from peer.stewards import invitations
+from peer.platform.terminal import is_terminal, is_world_readable_file
+from peer.stewards import invitations, pools
 from peer.stewards.move_network import move_network
 from peer.stewards.signing import SigningSession
-from peer.stewards.squads import check_squad_name, describe_squads, load_draft_roster
+from peer.stewards.squads import (
+    check_squad_name,
+    describe_squads,
+    include_invited,
+    load_draft_roster,
+)
 from peer.storage.paths import is_url
+from peer.tick.joins import expect_joiner, expect_workers
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
 
@@ -37,18 +43,24 @@ from soma_protocol.errors import HumanNeededError, SomaError, UsageError
         "peer member invite lee --squad dev",
         "peer member invite guest --for 2h",
         "peer member invite plant --link plant.eu",
+        "peer member invite ci --workers 20 > token",
         "peer member invite --cancel guest",
     ],
 )
 @click.argument("name")
-@click.option("--for", "time", metavar="TIME", help="How long the code is valid  [default: 1d]")
+@click.option(
+    "--for", "time", metavar="TIME", help="Validity  [default: 1d, or 30d with --workers]"
+)
 @click.option("--mine", is_flag=True, help="NAME is your own machine: trust it and give it tasks")
 @click.option("--squad", metavar="SQUAD", help="Add NAME and yourself to this squad")
 @click.option(
     "--move-to", metavar="DIR_OR_URL", help="First move the network to this drive or git remote"
 )
+@click.option("--workers", type=int, metavar="N", help="Print a token for a pool of N workers")
+@click.option("--lease", metavar="TIME", help="How long a worker lasts unrenewed  [default: 8h]")
 @link_option
-@click.option("--cancel", is_flag=True, help="Cancel the unused code for NAME")
+@click.option("--admitter", metavar="MEMBER", help="Who admits NAME  [default: this machine]")
+@click.option("--cancel", is_flag=True, help="Cancel NAME's unused code, or end the pool NAME")
 @passphrase_option
 def command(
     invocation: Invocation,
@@ -58,50 +70,144 @@ def command(
     mine: bool,
     squad: str | None,
     move_to: str | None,
+    workers: int | None,
+    lease: str | None,
     link: str | None,
+    admitter: str | None,
     cancel: bool,
     passphrase_file: str | None,
 ) -> None:
-    """Admit NAME and print the command that adds it on another machine.
+    """Print the command that adds NAME on another machine.
 
-    Until it is used, anyone who has the code can become NAME, so send it to one person over a
-    private channel. It works for one machine, and `peer setup` refuses it after a day. Its key
-    stays valid until you next sign something after that; `peer status` reminds you.
+    The code works once, within a day. Until then anyone who has it can become NAME, so send it over
+    a private channel. This machine admits NAME, and shows its key in `peer status`. If this machine
+    will be off, name a member that stays on with --admitter.
 
     With --mine, or --squad for a colleague, NAME runs your tasks and can wake your sessions. The
     first such machine coordinates the tasks, so it should stay on. Any other member is a guest,
     whose messages reach only your inbox. With neither option, a terminal asks.
 
+    With --workers, NAME is a pool. Its token is reusable: `peer run --token-file` turns any
+    container or batch job into a worker, which runs your tasks and can do nothing else.
+
     No other machine can reach the local folder that `peer setup` uses by default. A terminal asks
     where to move it, and a script needs --move-to.
     """
     name = parse_name(name)
-    if cancel and (time or link or squad or mine or move_to):
+    if cancel and (
+        time or link or squad or mine or move_to or admitter or lease or workers is not None
+    ):
         raise UsageError("the other options apply only to a new code; remove them or --cancel")
     if squad is not None:
-        check_squad_name(squad)  # Check before the earlier code is cancelled.
-    lifetime_ms = parse_duration_ms(time or "1d", "--for")
-    folder, steward = invocation.steward()
+        check_squad_name(squad)  # Check before the network is moved.
+    lifetime_ms = parse_duration_ms(time or ("30d" if workers else "1d"), "--for")
+    lease_ms = parse_duration_ms(lease, "--lease") if lease else pools.DEFAULT_LEASE_MS
+    if workers is not None:
+        if mine or link or admitter:
+            raise UsageError("--mine, --link and --admitter do not apply to a pool; remove them")
+        pools.check_pool_options(name, workers, lease_ms)
+    elif lease:
+        raise UsageError("--lease applies only to a pool; add --workers")
+    _, steward = invocation.steward()
     if mine and (squad or link):
         raise UsageError("--mine cannot be combined with --squad or --link; remove one")
-    mine = mine or (not (cancel or squad or link) and _ask_if_mine(invocation, name))
+    mine = mine or (not (cancel or squad or link or workers) and _ask_if_mine(invocation, name))
     if not (cancel or move_to) and is_local_share(invocation.home, steward.share):
         move_to = _ask_for_destination(invocation, name)
     signing = open_signing(invocation, passphrase_file)
     if move_to:
         _move_network(invocation, signing, parse_shared_folder(move_to))
-    settle_invitations(signing, folder, cancel_name=name)  # A new code replaces any earlier one.
     if cancel:
+        _cancel(invocation, signing, name)
+    elif workers:
+        _invite_workers(invocation, signing, name, workers, lifetime_ms, lease_ms, squad)
+    else:
+        _invite_member(
+            invocation,
+            signing,
+            name,
+            time or "1d",
+            link=link,
+            squad=squad,
+            mine=mine,
+            admitter=admitter,
+        )
+
+
+def _cancel(invocation: Invocation, signing: SigningSession, name: str) -> None:
+    if pools.cancel_pool(signing, name):
+        summary = f"the token of {name} is cancelled; its workers stop when they next sync"
+    else:
+        invitations.cancel_invitation(signing, name)
         if (fingerprint := invitations.get_active_fingerprint(signing, name)) is not None:
             raise HumanNeededError(
                 f"{name} has no valid invitation code but is already a member, with the key "
                 f"{fingerprint}; remove it with `peer member revoke {name}`"
             )
         summary = f"{name} no longer has a valid invitation code"
-        output.print_committed(invocation, {"name": name, "cancelled": True}, lambda: [summary])
-        return
+    output.print_committed(invocation, {"name": name, "cancelled": True}, lambda: [summary])
+
+
+def _invite_workers(
+    invocation: Invocation,
+    signing: SigningSession,
+    name: str,
+    size: int,
+    lifetime_ms: int,
+    lease_ms: int,
+    squad: str | None,
+) -> None:
+    """Create a pool, and print only its token to standard output."""
+    token, pending_error = pools.create_pool(signing, name, size, lifetime_ms, lease_ms, squad)
+    roster = include_invited(load_draft_roster(signing))
+    coordinator = roster.get_squad_coordinator(squad or signing.identity.name)
+    assert coordinator is not None
+    expect_workers(invocation.home, coordinator)
+    until = format_timestamp(token.code.expires_ms)
+    tasks = f"the tasks of squad {squad}" if squad else "your tasks"
+    output.print_note(
+        f"up to {format_count(size, 'worker')} at a time can run {tasks} until {until}\n"
+        f"{coordinator} admits and coordinates them, so that machine should stay on\n"
+        "keep the token secret: its holder receives those tasks and their code\n"
+        "save it in a file, and start each worker with `peer run --token-file FILE`"
+    )
+    if is_world_readable_file(sys.stdout):
+        output.print_warning("the token's file is world-readable; run `chmod 600` on it")
+    value = {
+        "name": name,
+        "token": str(token),
+        "until": until,
+        "workers": size,
+        "lease_ms": lease_ms,
+        "squad": squad,
+        "coordinator": coordinator,
+    }
+    output.print_committed(invocation, value, lambda: [output.Verbatim(str(token))])
+    if pending_error is not None:
+        raise pending_error
+
+
+def _invite_member(
+    invocation: Invocation,
+    signing: SigningSession,
+    name: str,
+    time: str,
+    *,
+    link: str | None,
+    squad: str | None,
+    mine: bool,
+    admitter: str | None,
+) -> None:
+    """Sign a ticket, and print the command that uses it."""
+    lifetime_ms = parse_duration_ms(time, "--for")
     code, pending_error = invitations.create_invitation(
-        signing, folder, name, lifetime_ms, link, squad, mine=mine
+        signing,
+        name,
+        lifetime_ms,
+        link,
+        squad,
+        mine=mine,
+        admitter=admitter and parse_name(admitter),
     )
     verb = "join" if link else "setup"  # A bridge adds an identity to a machine that is set up.
     join_command = f"peer {verb} {quote_argument(signing.identity.share)} --code {code}"
@@ -113,7 +219,13 @@ def command(
     }
     if link is None or squad:
         value |= _report_role(signing, name, squad, mine=mine)
-    output.print_note(f"on the other machine, within {time or '1d'}:")
+    if ticket := load_draft_roster(signing).get_ticket(name):
+        expect_joiner(invocation.home, signing.identity, ticket)
+        value["admitter"] = ticket.admitter
+        output.print_note(
+            f"the code works once; keep {admitter or 'this machine'} on until {name} has joined"
+        )
+    output.print_note(f"on the other machine, within {time}:")
     output.print_committed(invocation, value, lambda: [output.Verbatim(join_command)])
     if pending_error is not None:
         raise pending_error
@@ -164,7 +276,7 @@ def _report_role(
     signing: SigningSession, name: str, squad: str | None, *, mine: bool
 ) -> dict[str, object]:
     """Say what an invited member may do, and return the same as JSON fields."""
-    squads = describe_squads(load_draft_roster(signing))
+    squads = describe_squads(include_invited(load_draft_roster(signing)))
     if squad is not None:
         output.print_note(_format_squad(squad, squads[squad], name))
         return {"mine": False, "squad": squad, "coordinator": squads[squad]["coordinator"]}
@@ -172,6 +284,7 @@ def _report_role(
         output.print_note(
             f"{name} is a guest: its messages reach your inbox, but not your agents,\n"
             "and tasks between you need approval\n"
+            "it can read your insights, including those that your agents have published\n"
             f"if it is your machine, once it has joined: `peer member admit {name} --mine`\n"
             f"to work with a colleague: `peer squad add team {signing.identity.name} {name}`"
         )

@@ -11,6 +11,7 @@ from peer.platform.shell import quote_argument
 from peer.scheduling.install import (
     format_removal_reminder,
 )
+from peer.views.forge import list_departure_warnings
 
 
 @group.command("leave", short_help="Leave the network.", examples=["peer member leave --as core"])
@@ -18,19 +19,23 @@ def command(invocation: Invocation) -> None:
     """Leave the network and notify the other peers, so that they do not report you as dead.
 
     Unfinished tasks go back to the other machines, with the work that was done so far.
-    This home keeps all its data; run `peer join` to return.
+    This home keeps all its data; run `peer join` to return. It can read publications until a
+    steward runs `peer member revoke`.
     """
     folder, identity = invocation.identity()
     peer = invocation.open_context()
     hand_back_work(peer)
     seq = leave_network(peer)
-    value = {"peer": peer.name, "seq": seq, "state": "left"}
+    warnings = list(list_departure_warnings(peer))
+    value = {"peer": peer.name, "seq": seq, "state": "left", "warnings": warnings}
     rejoin_command = f"peer join {quote_argument(peer.identity.share)} --name {peer.name}"
     output.print_committed(
         invocation,
         value,
         lambda: [
             f"{output.bold(peer.name)} has left the network",
+            "its key can read publications until a steward runs `peer member revoke`",
+            *map(output.sanitize_line, warnings),
             *format_removal_reminder(invocation.home, folder, identity),
             f"to rejoin: {rejoin_command}",
         ],

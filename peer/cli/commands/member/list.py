@@ -8,11 +8,13 @@ from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
 from peer.core.text import Row, one_line
 from peer.formatting import output
-from peer.formatting.status import build_neighbour_rows
+from peer.formatting.status import build_neighbour_rows, format_pools
 from peer.governance.authorization import get_authorization
 from peer.tasks.dispatch.team_work import AnnouncedWork, list_active_work
 from peer.views.models import Neighbour
-from peer.views.status import build_peer_rows
+from peer.views.network import build_peer_rows
+from peer.views.pools import list_pools
+from peer.views.status import describe_invitations
 
 _TITLE_CHARS = 55
 
@@ -31,17 +33,18 @@ def command(invocation: Invocation) -> None:
     peer = invocation.open_peer()
     neighbours = peer.peers()
     stewards = [name for name in get_authorization(peer.local).mailboxes if name != peer.name]
-    steward_lines = (
-        [f"you can also message the stewards: {', '.join(stewards)}"] if stewards else []
-    )
+    steward_lines = [f"stewards, whom you can message: {', '.join(stewards)}"] if stewards else []
     work = list_active_work(peer.local)
     rows = build_peer_rows(peer.local, neighbours, work)
+    pools = list_pools(peer.local)
     output.print_result(
         invocation,
         rows,
         lambda: [
-            *_format_peers(neighbours),
+            *(_format_peers(neighbours) if neighbours or not (pools or stewards) else ()),
             *steward_lines,
+            *describe_invitations(peer.local),
+            *format_pools(pools, "pool "),
             *_format_engines(rows),
             *_format_work(work),
         ],

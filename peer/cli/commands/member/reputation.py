@@ -44,7 +44,7 @@ def command(invocation: Invocation, name: str | None) -> None:
 def _format_table(reputations: list[ReputationSummary]) -> Iterator[str]:
     """Yield a table with one row per peer."""
     if not reputations:
-        yield "No other members yet; a steward admits them with `peer member admit NAME`"
+        yield "No other permanent members; a steward admits them with `peer member admit NAME`"
         return
     cells = [
         (

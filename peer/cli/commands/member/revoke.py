@@ -9,6 +9,7 @@ import click
 
 from peer.cli.arguments import reason_option, require_single_line
 from peer.cli.commands.member import group
+from peer.cli.confirmation import shorten_paths
 from peer.cli.invocation import Invocation
 from peer.cli.signing import (
     format_pending_signatures,
@@ -20,14 +21,24 @@ from peer.cli.signing import (
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.stewards.catalog import DocumentCatalog
-from peer.stewards.delegation import resolve_keys, revoke_key
+from peer.stewards.confirmations import describe_confirmations
+from peer.stewards.delegation import resolve_keys, revoke_keys
 from peer.stewards.describe import format_key_fingerprint
-from peer.stewards.reset import ResetPlan
-from peer.stewards.reset_evidence import collect_evidence
+from peer.stewards.invitations import cancel_invitation, is_only_invited, is_only_pool
+from peer.stewards.pools import cancel_pool
+from peer.stewards.reset.evidence import collect_evidence
+from peer.stewards.reset.plan import ResetPlan
+from peer.stewards.roster_keys import is_encrypted
 from peer.stewards.signing import SigningSession
 from peer.storage.paths import is_git_url
-from soma_protocol.errors import SomaError
-from soma_protocol.names import describe_scope
+from peer.tasks.transfer.disclosures import Disclosures
+from peer.views.revocation import (
+    build_revocation_report,
+    list_names_to_review,
+    list_orphaned_squads,
+)
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.names import describe_scope, get_worker_pool
 
 _MAX_LISTED_CHANGES = 50
 
@@ -53,26 +64,42 @@ def command(
 ) -> None:
     """Revoke the keys of WHO within SCOPE. Only a reset can undo this.
 
-    WHO is a member, a delegated steward or a key. A member's items that have not been received yet
-    become invalid. A steward's documents become invalid too, except halts, denials, and a charter
-    or roster without an earlier version by another steward. Its changes also survive in versions
-    that other stewards signed later, so use `peer steward reset` if a steward's key was stolen.
+    WHO is a member, a pool, a delegated steward or a key. A member's items still in transit
+    become invalid, and the repositories and copied files that it had received are listed.
+
+    The documents of a steward and of its delegates become invalid too, except halts, denials, and a
+    charter or roster without an earlier version by another steward. Changes also survive in
+    versions that other stewards signed later, so use `peer steward reset` if the key was stolen.
 
     WHO needs a new key to return. To change the keys of the root stewards, use `peer steward
     rotate`.
     """
     reason = require_single_line(reason, "the reason")
     signing = open_signing(invocation, passphrase_file)
+    if scope_ is None and _revoke_invitation(invocation, signing, subject):
+        return
     before = signing.load_catalog()
     keys, default_scope = resolve_keys(signing, before, subject)
     resolved_scope = parse_scope(scope_) if scope_ else default_scope
-    digests = [revoke_key(signing, key, resolved_scope, reason).hash for key in keys]
+    digests = revoke_keys(signing, keys, resolved_scope, reason)
     fingerprints = [format_key_fingerprint(key) for key in keys]
+    after = signing.load_catalog()
+    report = build_revocation_report(signing, after, keys, digests)
+    names = list_names_to_review(before, after, signing.identity.cluster, keys)
+    squads = list_orphaned_squads(before, after, signing.identity.cluster)
+    is_steward = any(
+        not document.keys.isdisjoint(keys) for document in before.documents.list_summaries()
+    ) or any(key in grant.keys for key in keys for grant in before.trust.grants)
     value = {
         "subject": subject,
         "scope": resolved_scope,
         "fingerprints": fingerprints,
         "digests": digests,
+        "received": report.received._asdict() if report.received else None,
+        "unconfirmed": list(report.confirmations.missing),
+        "squads_without_coordinator": squads,
+        "review": names,
+        "reset_command": _format_reset_command(subject) if is_steward else None,
     }
     count = format_count(len(keys), "key")
     scope_label = describe_scope(resolved_scope)
@@ -82,20 +109,57 @@ def command(
     )
     lines = [
         summary,
-        *_format_reverted_orders(before, signing.load_catalog()),
+        *_format_reverted_orders(before, after),
+        *_format_names_to_review(names),
+        *_format_orphaned_squads(squads),
         *format_pending_signatures(signing),
     ]
-    if any(key in grant.keys for key in keys for grant in before.trust.grants):
+    if is_steward:
         lines += _format_surviving_changes(signing, subject, keys)
-    if is_git_url(signing.identity.share):
-        lines.append(
-            "also remove its access at the git host, or it can still read and delete files"
-        )
-    output.print_committed(
-        invocation,
-        value,
-        lambda: [*lines, "to see which peers have confirmed the revocation: peer network show"],
-    )
+    if report.received:
+        lines += _format_received(report.received)
+    host = "at the git host" if is_git_url(signing.identity.share) else "to the shared folder"
+    ability = "delete" if is_encrypted(after) else "read and delete"
+    lines.append(f"also remove its access {host}, or it can still {ability} files")
+    if report.forges:
+        lines.append("its owner can still instruct your agents while they have write access to:")
+        lines += (f"  {output.sanitize_line(url)}" for url in report.forges)
+    lines.append(describe_confirmations(report.confirmations))
+    if report.confirmations.missing:
+        if is_encrypted(after):
+            lines.append("until a peer confirms, the revoked key can read what that peer publishes")
+        lines.append("to see which peers have confirmed the revocation: peer network show")
+    output.print_committed(invocation, value, lines.copy)
+
+
+def _format_names_to_review(names: list[str]) -> Iterator[str]:
+    if names:
+        yield f"it had admitted or removed these, and they have access: {', '.join(names)}"
+        yield "  check their keys, and remove a wrong one with `peer member revoke NAME`"
+
+
+def _format_orphaned_squads(squads: list[str]) -> Iterator[str]:
+    for squad in squads:
+        yield f"the squad {squad} has lost its coordinator"
+        yield f"  name another with `peer squad coordinator {squad} NAME`"
+
+
+def _format_received(received: Disclosures) -> Iterator[str]:
+    yield "it keeps what it had received, including:"
+    yield "  its mail and tasks, and everything published in the cluster so far"
+    for repository, files in received.repositories.items():
+        yield "  " + shorten_paths(f"the repository {repository}, with its history")
+        if files:
+            names = output.sanitize_line(", ".join(files))
+            yield f"    and copies of {names}; replace the secrets in them"
+    if received.has_notification_targets:
+        yield "  your notification URLs and bot token; replace them"
+    yield "repositories and files of other machines' tasks may be missing from this list"
+
+
+def _format_reset_command(subject: str) -> str:
+    separator = "-- " if subject.startswith("-") else ""
+    return f"peer steward reset {separator}{output.sanitize_line(subject)}"
 
 
 def _format_surviving_changes(signing: SigningSession, subject: str, keys: list[str]) -> list[str]:
@@ -114,8 +178,28 @@ def _format_surviving_changes(signing: SigningSession, subject: str, keys: list[
         )
     return [
         *lines,
-        f"if the key was stolen, run: peer steward reset {output.sanitize_line(subject)}",
+        f"if the key was stolen, run: {_format_reset_command(subject)}",
     ]
+
+
+def _revoke_invitation(invocation: Invocation, signing: SigningSession, subject: str) -> bool:
+    """Cancel a pool or an unused invitation; return whether there was one."""
+    cluster = signing.identity.cluster
+    name = subject.removesuffix(f"@{cluster}")
+    if is_only_pool(signing, pool := get_worker_pool(name)):
+        raise UsageError(
+            f"{name} could rejoin with its pool's token",
+            f"stop its job, or end the whole pool with `peer member revoke {pool}`",
+        )
+    if is_only_pool(signing, name) and cancel_pool(signing, name):
+        line = f"the token of {name} is cancelled; its workers keep the code that they received"
+    elif is_only_invited(signing, name) and cancel_invitation(signing, name):
+        line = f"{name} had not joined yet; its invitation is cancelled"
+    else:
+        return False
+    value = {"subject": subject, "scope": cluster, "fingerprints": [], "digests": []}
+    output.print_committed(invocation, value, lambda: [line])
+    return True
 
 
 def _format_reverted_orders(before: DocumentCatalog, after: DocumentCatalog) -> Iterator[str]:
@@ -129,6 +213,6 @@ def _format_reverted_orders(before: DocumentCatalog, after: DocumentCatalog) -> 
         if not after.trust.is_revoked(key, scope):
             revoke_command = f"`peer member revoke -- {key} '{scope}'`"
             yield (
-                f"the key {format_key_fingerprint(key)} is valid again; revoke it again with "
-                f"{revoke_command}"
+                f"the key {format_key_fingerprint(key)} is valid again; if it was rightly "
+                f"revoked, run {revoke_command}"
             )

@@ -29,9 +29,7 @@ def command(invocation: Invocation, id: str) -> None:
     elif erasure.erasure_id is None and erasure.state != "queued":
         summary = f"{erasure.id} was already erased"
     elif erasure.state == "queued":
-        summary = (
-            f"{erasure.id} is erased locally, and from the shared folder once that is reachable"
-        )
+        summary = f"{erasure.id} is erased locally, and from the shared folder as soon as possible"
     else:
         summary = f"{erasure.id} is erased; other peers delete it at their next tick"
     output.print_committed(invocation, erasure, lambda: [summary])

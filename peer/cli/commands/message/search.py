@@ -12,7 +12,6 @@ from peer.cli.commands.message import group
 from peer.cli.invocation import Invocation
 from peer.cli.progress import Progress
 from peer.core.clock import SystemClock
-from peer.core.text import format_count
 from peer.core.validation import parse_duration_ms
 from peer.formatting import output
 from peer.formatting.messages import format_message
@@ -44,8 +43,7 @@ def command(
 ) -> None:
     """Search messages and published items by keyword, best match first.
 
-    Each of WORDS must match the start of a word in the text. Encrypted messages are not searched,
-    not even your own. Nothing is marked as read.
+    Each of WORDS must match the start of a word in the text. Nothing is marked as read.
     """
     name = None if author is None else parse_peer(author)
     since_ms = 0 if since is None else SystemClock().wall_ms() - parse_duration_ms(since, "--since")
@@ -60,20 +58,13 @@ def command(
             lambda done, total, unit: progress.update(f"{done} of {total} {unit}"),
         )
     matches = peer.filter_readable(matches)
-    output.print_result(
-        invocation,
-        matches,
-        lambda: _format_matches(matches, mailbox.count_encrypted(name, since_ms)),
-    )
+    output.print_result(invocation, matches, lambda: _format_matches(matches))
 
 
-def _format_matches(matches: list[Message], unsearched: int) -> Iterator[str]:
-    """Yield a snippet of each match, or a note on the encrypted messages that were skipped."""
+def _format_matches(matches: list[Message]) -> Iterator[str]:
+    """Yield a snippet of each match."""
     if not matches:
         yield "No message contains all of these words"
-        if unsearched:
-            count = format_count(unsearched, "encrypted message is", "encrypted messages are")
-            yield output.dim(f"{count} not searched")
         return
 
     for number, message in enumerate(matches):

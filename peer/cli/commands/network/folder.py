@@ -11,6 +11,7 @@ from peer.cli.arguments import parse_shared_folder
 from peer.cli.commands.network import group
 from peer.cli.invocation import Invocation
 from peer.cli.networks import (
+    NO_ENCRYPTION_OPTION,
     create_and_describe_network,
     load_network_summary,
     network_to_json,
@@ -54,14 +55,17 @@ from soma_protocol.governance.documents import describe_halt
 @click.option(
     "--removable", is_flag=True, help="DIR is on removable media; its absence is not an error"
 )
+@NO_ENCRYPTION_OPTION
 @new_passphrase_options
 def create_network(
     invocation: Invocation,
+    *,
     dir: str,
     cluster: str,
     steward: str | None,
     parent: str | None,
     removable: bool,
+    no_encryption: bool,
     no_passphrase: bool,
     passphrase_file: str | None,
 ) -> None:
@@ -77,6 +81,10 @@ def create_network(
     """
     share = parse_shared_folder(dir)
     if parent is not None:
+        if no_encryption:
+            raise UsageError(
+                "a new cluster inherits its network's encryption; remove --no-encryption"
+            )
         if no_passphrase:
             raise UsageError("--parent uses your existing key; remove --no-passphrase")
         value = _create_subcluster(
@@ -92,6 +100,7 @@ def create_network(
             steward,
             no_passphrase=no_passphrase,
             passphrase_file=passphrase_file,
+            encrypted=not no_encryption,
         )
     if removable:
         mark_share_removable(invocation.home, value["mailbox"], share)
@@ -153,6 +162,7 @@ def show_network(invocation: Invocation) -> None:
 def _format_network(summary: dict[str, Any]) -> Iterator[str]:
     """Yield the lines of `peer network show`."""
     yield f"{output.bold(summary['cluster'])}  {summary['share']}"
+    yield f"  files    {'encrypted' if summary['encrypted'] else 'not encrypted'}"
     yield from format_stewards(summary)
     for mailbox in summary["mailboxes"]:
         yield f"  mailbox  {mailbox['name']}  {mailbox['fingerprint'] or 'no active key'}"

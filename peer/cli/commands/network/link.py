@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -21,15 +22,18 @@ from peer.gossip.status import (
     LinkStatus,
     cancel_link_request,
     create_link,
+    describe_link_exposure,
     list_link_statuses,
     list_unused_bridges,
 )
+from peer.platform.terminal import is_terminal
 from peer.scheduling.install import (
     describe_cron,
     find_installed_cron,
 )
-from peer.stewards.admission import unlink_cluster
-from peer.stewards.signing import SigningSession
+from peer.stewards.admission import list_foreign_guests, unlink_cluster
+from peer.stewards.delegation import resolve_keys, revoke_keys
+from peer.stewards.signing import SigningSession, load_admitted_roster
 from peer.stewards.steward_keys import StewardKeys
 from peer.storage.paths import Identity
 from soma_protocol.errors import NotFoundError, UsageError
@@ -80,6 +84,7 @@ def add_link(
             "peer: a link also shares earlier insights, unless their topic is `local`"
         )
     sides = (local_peer[1], joined.identity)
+    output.print_warning(describe_link_exposure(invocation.home, sides))
     admit_bridges(
         invocation.home,
         sides,
@@ -164,11 +169,32 @@ def remove_link(invocation: Invocation, cluster: str, passphrase_file: str | Non
         raise NotFoundError(
             f"{local_cluster} has no link with {cluster}; run `peer network link` to list its links"
         )
+    revoked = [
+        name for name in list_foreign_guests(signing, names) if _offer_revocation(signing, name)
+    ]
+    roster = load_admitted_roster(signing)
     value = {"cluster": cluster, "bridges": names}
     summary = f"forwarding between {cluster} and {local_cluster} is no longer allowed"
+    hints = [
+        f"{name} keeps the cluster key until you run: peer member revoke {name}@{local_cluster}"
+        for name in names
+        if name not in revoked and (roster.get_member(name) or roster.get_ticket(name))
+    ]
+    hints += [f"{name} is revoked; also remove its access to the shared folder" for name in revoked]
     output.print_committed(
-        invocation, value, lambda: [summary, *_format_unused_bridges(invocation)]
+        invocation, value, lambda: [summary, *hints, *_format_unused_bridges(invocation)]
     )
+
+
+def _offer_revocation(signing: SigningSession, name: str) -> bool:
+    """Revoke a former bridge if the user agrees. Only the user knows whose machine it is."""
+    question = f"{name} can still read this cluster's knowledge. Revoke its key for good?"
+    if not (is_terminal(sys.stdin) and click.confirm(question, default=None, err=True)):
+        return False
+    address = f"{name}@{signing.identity.cluster}"
+    keys, scope = resolve_keys(signing, signing.load_catalog(), address)
+    revoke_keys(signing, keys, scope, "its link was removed")
+    return True
 
 
 def _format_unused_bridges(invocation: Invocation) -> Iterator[str]:

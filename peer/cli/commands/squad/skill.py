@@ -51,7 +51,7 @@ def add_skill(
     """Approve a new or changed skill for SQUAD, as a steward.
 
     PATH is a Markdown file, or a folder with a SKILL.md, after which the skill is named. Only that
-    one file is shared. Anyone with access to the shared folder can read it.
+    one file is shared. Every member of the cluster can read it.
 
     To propose a skill, send the file to a steward with `peer send NAME TEXT --attach FILE`.
     """

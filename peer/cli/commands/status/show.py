@@ -13,7 +13,7 @@ from peer.core.clock import sleep_ms
 from peer.formatting import output
 from peer.formatting.status import format_status
 from peer.platform.screen import open_screen
-from peer.scheduling.install import find_tick_runner
+from peer.scheduling.select import find_tick_runner
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 

@@ -78,8 +78,6 @@ def _format_approval(approval: Approval) -> Iterator[str]:
             f"  + {output.sanitize_line(file['name']) or 'attachment'}  "
             f"{output.format_size(file['size'])}"
         )
-    if approval.encrypted:
-        yield "    encrypted; only the recipient can read it"
     if approval.reason:
         yield f"    reason: {output.sanitize_line(approval.reason)}"
     if approval.signed:

@@ -48,7 +48,9 @@ def command(invocation: Invocation, details: bool) -> None:
         share = open_share(identity.share, identity.name, home=invocation.home)
         with open_network_homes(invocation.home, identity.network) as homes:
             archived = read_steward_archives(invocation.home, identity.network)
-            history = read_history(share, identity.network, now_ms, homes, archived)
+            history = read_history(
+                share, identity.network, now_ms, homes, archived, home_root=invocation.home
+            )
     value = {"network": identity.network, "history": history.rows, "problems": history.problems}
     output.print_result(invocation, value, lambda: _format_history(history, details))
     if history.problems:

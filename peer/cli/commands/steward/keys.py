@@ -40,6 +40,7 @@ from peer.platform.terminal import is_terminal
 from peer.stewards import delegation
 from peer.stewards.delegation import RootChange
 from peer.stewards.describe import describe_document
+from peer.stewards.key_rotation import rotate_cluster_key
 from peer.stewards.steward_keys import back_up_steward, create_steward, restore_steward, rotate_root
 from peer.storage.paths import list_identities
 from soma_protocol import canonical, limits
@@ -252,6 +253,7 @@ def show_root(invocation: Invocation) -> None:
     help="Required signatures, for all roles or for one; repeatable",
 )
 @click.option("--new-key", is_flag=True, help="Replace your own steward key")
+@click.option("--cluster-key", is_flag=True, help="Only replace the cluster's encryption key")
 @click.option(
     "--until",
     metavar="TIME",
@@ -272,6 +274,7 @@ def rotate_stewards(
     removed: tuple[str, ...],
     thresholds: tuple[str, ...],
     new_key: bool,
+    cluster_key: bool,
     until: str | None,
     keep: tuple[str, ...],
     passphrase_file: str | None,
@@ -286,7 +289,16 @@ def rotate_stewards(
     end unless you confirm them at a terminal or name them with --keep. If the key was stolen, use
     `peer steward reset` instead.
     """
-    if not (added or removed or thresholds or new_key or until):
+    changes_root = bool(added or removed or thresholds or new_key or until)
+    if cluster_key:
+        if changes_root or keep:
+            raise UsageError("--cluster-key changes nothing else; remove the other options")
+        roster = rotate_cluster_key(open_signing(invocation, passphrase_file))
+        line = f"{roster.cluster} has a new key; peers use it from their next tick"
+        result = {"cluster": roster.cluster, "roster": roster.version}
+        output.print_committed(invocation, result, lambda: [line])
+        return
+    if not changes_root:
         raise UsageError("no change to the stewards was given; see `peer steward rotate --help`")
     change = RootChange(
         add=_parse_steward_keys(added),

@@ -28,9 +28,9 @@ from peer.governance.pinning import format_root_fingerprint
 from peer.platform.shell import quote_argument
 from peer.platform.terminal import is_terminal
 from peer.stewards.delegation import RootChange
-from peer.stewards.reset import ResetPlan, resolve_steward_keys, select_changes, sign_reset
-from peer.stewards.reset_changes import Change
-from peer.stewards.reset_evidence import collect_evidence
+from peer.stewards.reset.changes import Change
+from peer.stewards.reset.evidence import collect_evidence
+from peer.stewards.reset.plan import ResetPlan, resolve_steward_keys, select_changes, sign_reset
 from peer.stewards.signing import SigningSession
 from peer.stewards.steward_keys import adopt_next_key, move_root_key_offline
 from peer.storage.paths import list_identities

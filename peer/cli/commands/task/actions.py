@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 
 import click
@@ -16,7 +17,7 @@ from peer.cli.options import allow_secret_option
 from peer.cli.plans import accept_plan, print_task
 from peer.cli.progress import Progress
 from peer.cli.start import WaitOptions, report_start
-from peer.cli.task_log import follow_task, get_log_path, read_last_lines
+from peer.cli.task_log import follow_task, read_last_lines
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.formatting.diff import format_accept_command, format_diff, format_findings
@@ -28,13 +29,16 @@ from peer.formatting.tasks import (
 )
 from peer.platform.shell import quote_argument
 from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS
+from peer.tasks.lifecycle.states import is_ready
 from peer.tasks.merging.commit_message import MessageOptions
 from peer.tasks.merging.errors import MergeError, QueueFailure
 from peer.tasks.merging.gate import AcceptanceNeededError
 from peer.tasks.merging.message_editor import open_editor
+from peer.tasks.merging.unmerged import list_tasks_elsewhere
 from peer.tasks.policy.acceptance import record_shown
 from peer.tasks.submission import commands
 from peer.tasks.submission.current_repository import describe_uncommitted_files
+from peer.tasks.transfer.live_output import is_output_current
 from peer.views.models import TaskSummary
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.tasks import PLAN
@@ -83,6 +87,8 @@ def show_task_diff(invocation: Invocation, id: str, stat: bool, path: str, into:
     for file in document["files"] if stat else ():
         del file["patch"]
     output.print_result(invocation, document, lambda: format_diff(diff, with_patches=not stat))
+    if not id:
+        _mention_other_repositories(peer)
     _exit_with_failures(diff.failures)
 
 
@@ -91,7 +97,7 @@ def show_task_diff(invocation: Invocation, id: str, stat: bool, path: str, into:
 )
 @click.argument("ids", nargs=-1, metavar="[ID]...")
 @_into_option
-@click.option("--pr", is_flag=True, help="Push a new branch and open a pull request with `gh`")
+@click.option("--pr", is_flag=True, help="Open or update a pull request instead")
 @click.option("--no-recheck", is_flag=True, help="Do not repeat the checks of another coordinator")
 @click.option("--edit", is_flag=True, help="Edit each commit message in git's editor")
 @click.option(
@@ -116,13 +122,14 @@ def merge_tasks(
     or if the tasks have changed since `peer task diff` showed them. Results that are not "checked",
     and files such as hooks, need your acceptance; at a terminal, you are asked about each.
 
+    Inside a repository that has tasks, those of other repositories are merged only by ID.
     A task from `peer do --uncommitted` changes only your files, unless you have since committed.
     """
     peer = invocation.open_peer()
     editor = open_editor if edit else None
     messages = MessageOptions(editor=editor, signoff=signoff, verify=not no_verify)
     prefixes = [prefix.lower() for prefix in ids]
-    ask_about_findings(peer, prefixes, into)
+    ask_about_findings(peer, prefixes, into, pull_request=pr)
     try:
         with Progress() as progress:
             outcome = peer.merge_tasks(
@@ -135,13 +142,13 @@ def merge_tasks(
             )
     except AcceptanceNeededError as error:
         print_refusal(peer, error.findings)
-        suggest_alternatives(peer, prefixes, error.findings, into)
+        suggest_alternatives(peer, prefixes, error.findings, "" if pr else into)
         output.print_result(invocation, {"merged": [], "findings": error.findings}, list)
         raise
     except MergeError as error:
         _print_check_output(error)
         raise
-    tasks = [peer.task(task_id) for task_id in outcome.merged]
+    tasks = [peer.task(task_id) for task_id in outcome.delivered]
     findings = [
         finding
         for failure in outcome.failures
@@ -152,10 +159,30 @@ def merge_tasks(
     output.print_committed(invocation, document, lambda: format_merge(outcome, tasks))
     if not ids:
         _mention_pending_checks(peer)
+        _mention_handoffs(peer)
+        _mention_other_repositories(peer)
     if findings:
         print_refusal(peer, findings)
-        suggest_alternatives(peer, prefixes, findings, into)
+        suggest_alternatives(peer, prefixes, findings, "" if pr else into)
     _exit_with_failures(outcome.failures)
+
+
+def _mention_other_repositories(peer: Peer) -> None:
+    counts = Counter(
+        peer.home.merge_queues.get(task.code.queue).path
+        for task in list_tasks_elsewhere(peer.local)
+        if is_ready(task) and task.code.landed and not task.origin.is_handoff
+    )
+    for path, count in counts.items():
+        tasks = format_count(count, "unmerged task")
+        output.print_line(f"left out: {tasks} in {output.sanitize_line(path)}", err=True)
+
+
+def _mention_handoffs(peer: Peer) -> None:
+    for task in peer.home.tasks.list_handoffs():
+        if task.is_open_handoff and task.state == "done":
+            command = f"peer handoff back {task.id[:8]}"
+            output.print_line(f"a handoff was left out: run `{command}`", err=True)
 
 
 def _mention_pending_checks(peer: Peer) -> None:
@@ -200,7 +227,7 @@ def rebase_tasks(invocation: Invocation, id: str, into: str) -> None:
     rows = [peer.home.tasks.get(task.id) for task in tasks]
     base = "working tree" if any(row.options.uncommitted for row in rows) else "latest commit"
     queues = [peer.home.merge_queues.get(row.code.queue) for row in rows]
-    for repository in sorted({queue.path for queue in queues if not queue.state.snapshot}):
+    for repository in sorted({queue.path for queue in queues if not queue.state.partition}):
         if warning := describe_uncommitted_files(repository):
             output.print_note(warning)
     lines = []
@@ -255,15 +282,19 @@ def attach_task(invocation: Invocation, id: str, finish: bool) -> None:
 def show_task_log(invocation: Invocation, id: str, lines: int | None, follow: bool) -> None:
     """Print the last lines of a task's log, or follow it live.
 
-    For a task on another peer, the log has only the finished attempts. With --follow, each line
-    that you type at a terminal is sent to the agent as a note, and Ctrl-C leaves the task running.
+    With --follow, another peer sends its output while you watch. Each line that you type at a
+    terminal is sent to the agent as a note, and Ctrl-C leaves the task running.
     """
     if follow:
         if lines is not None:
             raise UsageError("-n cannot be combined with --follow; remove one of them")
         follow_task(invocation, invocation.open_peer(), id)
         return
-    log_lines = read_last_lines(get_log_path(invocation.open_peer(), id), lines or 20)
+    peer = invocation.open_peer()
+    task = peer.task(id)
+    log_lines = read_last_lines(task.details["folder"], lines or 20)
+    if not is_output_current(peer.local, peer.home.tasks.get(task.id)):
+        output.print_note("the task is running on another peer; add --follow for its latest output")
     if invocation.json:
         output.print_json({"lines": log_lines})
     # The log is untrusted, so commands in it are not completed.
@@ -306,13 +337,22 @@ def answer_task(invocation: Invocation, id: str, text: str | None) -> None:
 def cancel_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) -> None:
     """Cancel a task, or dismiss one that failed.
 
-    An agent that is running the task is terminated.
+    An agent that is running the task is terminated. A running handoff keeps its work for
+    `peer handoff back`; cancel it again to discard that.
     """
     peer = invocation.open_peer()
     if whole_plan:
-        _print_plan_change(invocation, peer.cancel_plan(id, reason), "is cancelled")
+        tasks = peer.cancel_plan(id, reason)
+        _print_plan_change(invocation, tasks, "is cancelled")
     else:
-        _print_task_change(invocation, peer.cancel_task(id, reason), "is cancelled")
+        tasks = [peer.cancel_task(id, reason)]
+        _print_task_change(invocation, tasks[0], "is cancelled")
+        if peer.home.tasks.get(tasks[0].id).origin.is_handoff:
+            command = f"peer handoff back {tasks[0].id[: output.ID_CHARS]}"
+            output.print_note(f"`{command}` returns any work that it has saved")
+    requests = filter(None, (task.pull_request for task in tasks))
+    for url in dict.fromkeys(request.url for request in requests if request.state == "open"):
+        output.print_note(output.sanitize_line(f"{url} stays open; close it there"))
 
 
 @group.command("retry", examples=["peer task retry k3vab2c7", "peer task retry k3va --repair"])
@@ -441,6 +481,11 @@ def reject_result(invocation: Invocation, id: str, text: str | None) -> None:
     The agent resumes its work and receives TEXT. A done task can be rejected until you merge it;
     it then gets a follow-up commit.
     """
+    if text is None:
+        raise UsageError(
+            "a rejection needs feedback that tells the agent what to change",
+            f'run `peer task reject {id} "FEEDBACK"`',
+        )
     task = invocation.open_peer().reject_task(id, require_text(text))
     _print_task_change(invocation, task, "was returned to its agent for more work")
 

@@ -9,17 +9,11 @@ import click
 from peer.cli.arguments import number_option
 from peer.cli.commands.task import group
 from peer.cli.invocation import Invocation
-from peer.cli.task_watch import TaskWatch, watch_tasks
 from peer.core.labels import parse_label
 from peer.core.text import one_line
 from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
-from peer.formatting.tasks import (
-    describe_task_state,
-    format_obstacles,
-    format_task_table,
-    format_weak_evidence,
-)
+from peer.formatting.tasks import format_obstacles, format_task_table, format_weak_evidence
 from peer.views.models import TaskSummary
 from peer.views.results import list_open_results
 from peer.views.tasks import HIDDEN_STATES
@@ -52,8 +46,10 @@ def command(
     """
     if watch and count:
         raise UsageError("--watch and --count cannot be combined; use only one")
-    peer = invocation.open_peer()
+    peer = invocation.open_peer(defer_key=True)
     if watch:
+        from peer.cli.task_watch import TaskWatch, watch_tasks
+
         watch_tasks(invocation, TaskWatch(peer, everything=include_all, label=label, limit=limit))
         return
     peer.sync_tasks()
@@ -84,16 +80,20 @@ def _format_tasks(tasks: list[TaskSummary], total: int, *, include_finished: boo
     yield from format_obstacles(tasks)
     yield from format_weak_evidence(tasks)
     for task in tasks:
-        is_stuck = task.state == "needs_input" and task.question is None
-        if task.state == "waiting" or is_stuck or task.pending_action not in (None, "merged"):
-            yield f"{task.id[: output.ID_CHARS]}: {describe_task_state(task)}"
-        elif task.question is not None and task.is_own:
+        is_explained = task.state == "waiting" or task.pending_action not in (None, "merged")
+        if task.question is not None and task.is_own and not is_explained:
             short_id = task.id[: output.ID_CHARS]
             yield f"{short_id} has a question; answer with `peer task answer {short_id} TEXT`"
             yield from format_quoted_text(one_line(task.question, _MAX_QUESTION_CHARS))
     if any(task.is_claimable for task in tasks):
         yield "claim an unassigned task with `peer task claim ID`"
-    if any(task.is_unmerged and task.is_own for task in tasks):
+    for task in tasks:
+        if (request := task.pull_request) and request.url and request.state == "open":
+            yield f"{task.id[: output.ID_CHARS]} is in {output.sanitize_line(request.url)}"
+    if any(task.handoff == "open" for task in tasks):
+        yield "take a handoff's work back with `peer handoff back`"
+    unmerged = [task for task in tasks if task.is_unmerged and task.is_own]
+    if any(not (task.pull_request or task.handoff) for task in unmerged):
         yield "review with `peer task diff`, then run `peer task merge`"
     if any(task.needs_acceptance and not task.is_unmerged for task in tasks):
         yield "read a result with `peer task show ID`, then run `peer task accept ID`"

@@ -67,7 +67,7 @@ def recover_tasks(invocation: Invocation, ids: tuple[str, ...], yes: bool) -> No
 
 def _describe_tasks(peer: Peer, tasks: Sequence[LostTask]) -> Iterator[str]:
     """Yield the whole text and check of each task, because the user vouches for them."""
-    for coordinator, record in tasks:
+    for coordinator, record, _ in tasks:
         method = "" if record.method == AGENT else f" ({record.method})"
         name = peer.local.short_name(coordinator)
         yield f"recover {record.id[:8]} from {name}{method}: {record.text}"

@@ -1,4 +1,4 @@
-"""`peer simulate`: run a simulated network with injected faults.
+"""`peer network simulate`: run a simulated network with injected faults.
 
 It needs no home, network or extra. The subcommands for gossip are in `scale`.
 """
@@ -12,8 +12,8 @@ from typing import Any
 import click
 
 from peer.cli.arguments import parse_path
-from peer.cli.commands.simulate import group
-from peer.cli.commands.simulate.scale import check_range
+from peer.cli.commands.network.simulate import group
+from peer.cli.commands.network.simulate.scale import check_range
 from peer.cli.invocation import Invocation
 from peer.cli.progress import Progress
 from peer.core.text import format_count
@@ -36,11 +36,11 @@ MAX_SYMPTOMS = 3
 @group.command(
     "run",
     examples=[
-        "peer simulate",
-        "peer simulate run flaky-drive --seed 7",
-        "peer simulate --peers 7 --ticks 100 --faults kill=20,deleted,torn",
-        "peer simulate my-office.toml --plot office.png",
-        "peer simulate --list",
+        "peer network simulate",
+        "peer network simulate run flaky-drive --seed 7",
+        "peer network simulate --peers 7 --ticks 100 --faults kill=20,deleted,torn",
+        "peer network simulate my-office.toml --plot office.png",
+        "peer network simulate --list",
     ],
 )
 @click.argument("scenario", default=DEFAULT_SCENARIO)

@@ -1,4 +1,4 @@
-"""`peer simulate hierarchy` and `peer simulate levels`: measure and predict the speed of gossip."""
+"""`peer network simulate hierarchy` and `levels`: measure and predict the speed of gossip."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Any
 import click
 
 from peer.cli.arguments import parse_path
-from peer.cli.commands.simulate import group
+from peer.cli.commands.network.simulate import group
 from peer.cli.invocation import Invocation
 from peer.cli.progress import Progress
 from peer.core.text import format_count
@@ -97,9 +97,9 @@ def _build_experiment(shape: str | None, fields: dict[str, int]) -> Experiment:
     "hierarchy",
     short_help="Measure how fast insights spread between real peers.",
     examples=[
-        "peer simulate hierarchy --plot spread.png",
-        "peer simulate hierarchy --shape 3x3 --bridges 2",
-        "peer simulate hierarchy --daily-budget 1 --rounds-per-day 1",
+        "peer network simulate hierarchy --plot spread.png",
+        "peer network simulate hierarchy --shape 3x3 --bridges 2",
+        "peer network simulate hierarchy --daily-budget 1 --rounds-per-day 1",
     ],
 )
 @click.option(
@@ -120,14 +120,14 @@ def measure_hierarchy(
     The peers run the production code on simulated drives, without faults. By default, 162 peers
     form 27 clusters in 3 regions below one top folder. Every cluster publishes, and the result is
     the share of the other peers that have an insight after each round. The prediction of `peer
-    simulate levels` is shown next to it.
+    network simulate levels` is shown next to it.
     """
     experiment = _build_experiment(shape, fields)
     if experiment.peers > MAX_PEERS or experiment.deliveries > MAX_DELIVERIES:
         raise UsageError(
             f"cannot simulate more than {MAX_PEERS:,} peers or {MAX_DELIVERIES:,}"
             " deliveries; reduce --shape, --cluster-peers or --insights, or use"
-            " `peer simulate levels`"
+            " `peer network simulate levels`"
         )
     if plot is not None:
         plots.validate_plot_path(plot)
@@ -191,9 +191,9 @@ def _format_coverage(measured: Coverage, predicted: Coverage) -> Iterator[str]:
     "levels",
     short_help="Estimate how fast insights spread in larger networks.",
     examples=[
-        "peer simulate levels",
-        "peer simulate levels --peers 5000 --cluster-peers 50 --insights 50",
-        "peer simulate levels --shape 3x9 --cluster-peers 6 --bridges 2",
+        "peer network simulate levels",
+        "peer network simulate levels --peers 5000 --cluster-peers 50 --insights 50",
+        "peer network simulate levels --shape 3x9 --cluster-peers 6 --bridges 2",
     ],
 )
 @click.option(
@@ -216,8 +216,8 @@ def estimate_scaling(
     """Estimate how fast insights spread by gossip in networks of increasing size.
 
     Nothing is simulated. The figures come from a model of review delays, link budgets and bridges,
-    whose assumptions are printed with them. `peer simulate hierarchy` compares that model with real
-    peers.
+    whose assumptions are printed with them. `peer network simulate hierarchy` compares that model
+    with real peers.
     """
     check_range("--peers", peers, 2, scale_model.MAX_PEERS)
     template = _build_experiment(shape, fields)
@@ -260,8 +260,35 @@ def _format_estimates(networks: list[dict[str, Any]], assumptions: dict[str, str
     yield ""
     yield from _format_definitions(legend)
     yield ""
+    yield from _format_question_limits(networks)
     yield output.bold("These are estimates, not measurements. Assumptions:")
     yield from _format_definitions(assumptions)
+
+
+def _format_question_limits(networks: list[dict[str, Any]]) -> Iterator[str]:
+    """Yield a table of the networks that have links, if there are any."""
+    legend = {
+        "HOPS": "Links between a question and the most distant answer.",
+        "QUESTIONS": "Questions a day, from all peers together, that full links carry.",
+        "SKETCHED": "The share of the load that the top folder's sketches describe.",
+        "SKETCHES": "The uncompressed size of the sketches in the widest folder.",
+    }
+    rows = [
+        (
+            f"{network['peers']:,}",
+            str(questions["hops"]),
+            f"{questions['daily_questions']:.3g}",
+            _format_percent(questions["sketched"]),
+            f"{questions['sketch_bytes'] / 1e6:.1f} MB",
+        )
+        for network in networks
+        if (questions := network["questions"])
+    ]
+    if rows:
+        yield from output.format_table(("PEERS", *legend), rows)
+        yield ""
+        yield from _format_definitions(legend)
+        yield ""
 
 
 def _format_definitions(texts: dict[str, str]) -> Iterator[str]:

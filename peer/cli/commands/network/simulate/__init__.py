@@ -1,10 +1,11 @@
-"""Simulate a network with faults, or measure and estimate how fast insights spread.
+"""Simulate faults, or measure how fast insights spread.
 
-Without a subcommand, `peer simulate run` is assumed.
+Without a subcommand, `peer network simulate run` is assumed.
 """
 
 import click
 
+from peer.cli.commands import network
 from peer.cli.groups import PackageGroup
 
 
@@ -21,5 +22,10 @@ class _SimulateGroup(PackageGroup):
 group = _SimulateGroup(
     __name__,
     __doc__,
-    examples=["peer simulate", "peer simulate flaky-drive --seed 7", "peer simulate hierarchy"],
+    examples=[
+        "peer network simulate",
+        "peer network simulate flaky-drive --seed 7",
+        "peer network simulate hierarchy",
+    ],
 )
+network.group.add_command(group)
