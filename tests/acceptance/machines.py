@@ -32,6 +32,7 @@ ANSWERS = {
     r"(?i)(remote|folder|drive).*:$": REMOTE,
 }
 _SYSTEM_ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
+_COMMAND_GROUPS = ("task", "member", "forge", "handoff")
 _EXIT_STATUS = re.compile(r"^exit status (\d+)$", re.MULTILINE)
 # The dead proxy stops the programs' telemetry. Only package downloads may leave the machine.
 _PROFILE = """
@@ -132,6 +133,26 @@ class User:
         yield
         self.home.chmod(0o700)
 
+    @contextmanager
+    def close_lid(self) -> Iterator[None]:
+        """Freeze the user's processes during the `with` block, and keep cron from adding any."""
+        frozen: set[psutil.Process] = set()
+        while running := set(self.list_processes()) - frozen:
+            frozen |= running
+            for process in running:
+                with suppress(psutil.Error):
+                    process.suspend()
+        self.home.chmod(0)
+        try:
+            yield
+        finally:
+            self.home.chmod(0o700)
+            # `runuser` stops together with its child.
+            for process in [*frozen, *psutil.process_iter()]:
+                with suppress(psutil.Error):
+                    if process in frozen or process.name() == "runuser":
+                        process.resume()
+
     def mount_disk(self) -> None:
         """Move the home to a file system of its own, with 3 GB."""
         original = self.home.rename(self.home.with_suffix(".original"))
@@ -178,7 +199,7 @@ def invite(inviter: User, arguments: str, newcomer: User) -> str:
 def _assert_in_readme(command: str) -> None:
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
     words = shlex.split(command)
-    prefix = " ".join(takewhile(str.isalpha, words[: 3 if words[1] in ("task", "member") else 2]))
+    prefix = " ".join(takewhile(str.isalpha, words[: 3 if words[1] in _COMMAND_GROUPS else 2]))
     examples = re.findall(rf"{prefix}\b[^`\n]*", readme)
     options = {word for word in words if word.startswith("--")}
     assert any(options <= set(example.split()) for example in examples), command

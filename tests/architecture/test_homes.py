@@ -39,7 +39,6 @@ EXEMPT = (
     "fuzz/test_regressions.py::test_quarantine_stays_bounded_while_a_flood_of_invalid_files_is_being_read",
     "knowledge/test_beliefs.py::test_pruning_keeps_insights_and_recently_endorsed_items",
     "knowledge/test_beliefs.py::test_pruning_to_size_limit_deletes_oldest_insights_of_most_prolific",
-    "mail/test_encryption.py::test_stored_plaintext_of_sent_message_is_deleted_with_its_item",
     "mail/test_erase.py::test_erasure_records_are_capped_for_remote_authors_but_not_for_own",
     "property/test_knowledge.py::test_knowledge_topics_are_ranked_by_number_of_authors_not_number_of_messages",
     "tasks/test_machine_faults.py::test_full_database_in_a_savepoint_is_not_called_damaged",

@@ -261,6 +261,9 @@ def test_number_of_catch_all_except_clauses_does_not_exceed_the_allowed_maximum(
 # behaviour. The exceptions are the started subprocesses and the reusable NATS and git connections.
 ALLOWED_GLOBAL_STATE = {
     "peer/web/highlight.py": {"highlight_snippets", "_find_lexer"},  # Caches of pure functions.
+    "peer/knowledge/curation/comparison.py": {"_parse"},
+    "peer/tasks/lifecycle/leases.py": {"_decode_capacity"},
+    "protocol/soma_protocol/routing/sketch.py": {"_decode_filters", "_encode_word"},
     "peer/knowledge/embedding/__init__.py": {"load_embedder", "load_model"},
     "peer/knowledge/embedding/model.py": {"_build_gelu_table"},
     "peer/knowledge/questions/history.py": {"_analyze_question", "_find_objects"},

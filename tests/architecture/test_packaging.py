@@ -39,6 +39,7 @@ TOP_LEVEL = {
     "benchmarks",
     "constraints.txt",
     "docs",
+    "mkdocs.yml",
     "peer",
     "protocol",
     "pyproject.toml",

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.harness.tiers import FAST_TIER
+
 pytestmark = pytest.mark.integration
 
 STARTS_PROCESSES = """
@@ -62,6 +64,14 @@ def run_pytest(root: Path, directory: Path, source: str, *options: str) -> str:
 def test_unmarked_test_fails_if_it_starts_a_process(root: Path, tmp_path: Path) -> None:
     output = run_pytest(root, tmp_path, STARTS_PROCESSES, "-ptests.support.harness.tiers")
     assert re.findall(r"PASSED \S+::(\w+)", output) == ["test_marked", "test_in_process"]
+
+
+def test_only_the_fast_tier_ignores_modules_of_other_tiers(root: Path, tmp_path: Path) -> None:
+    source = "import pytest\npytestmark = pytest.mark.slow\nraise LookupError"
+    options = ("-ptests.support.harness.tiers", "-m")
+    assert FAST_TIER in (root / "Makefile").read_text(encoding="utf-8")
+    assert "LookupError" not in run_pytest(root, tmp_path, source, *options, FAST_TIER)
+    assert "LookupError" in run_pytest(root, tmp_path, source, *options, "slow")
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux can adopt orphans")

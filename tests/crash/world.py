@@ -32,16 +32,14 @@ from peer.membership.join import join_network
 from peer.stewards.admission import admit_peer
 from peer.stewards.charters import build_next_charter, get_base_charter
 from peer.stewards.create_network import create_network
-from peer.stewards.decisions import (
-    find_decision_subject,
-    sign_decision,
-)
+from peer.stewards.decisions import find_decision_subject, sign_decision
 from peer.stewards.signing import SigningSession
 from peer.stewards.store import FolderArchive
 from peer.storage.paths import list_identities, select_identity
 from peer.tick.phases import run_tick
 from peer.views.action_items import list_action_items
 from peer.voting import proposals, tally
+from peer.voting.publishing import cast_vote, publish_proposal
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError
 from soma_protocol.governance.documents import Rule, VotableKey
@@ -216,7 +214,7 @@ class World:
         folder, identity = select_identity(str(self.home), "peers", name, None)
         entropy = None if seed is None else SeededEntropy("act", name, seed)
         peer = open_peer(folder, identity, clock=self.clock(), entropy=entropy)
-        peer.share = wrap_share(peer.share)
+        peer.raw_share = wrap_share(peer.raw_share)
         return peer
 
     def open_signing(
@@ -308,14 +306,14 @@ class World:
         self, operation: Operation, seed: object, wrap_share: ShareWrapper
     ) -> dict[str, Any]:
         peer = self.open_context(operation.peer_name, seed, wrap_share)
-        sent = proposals.publish_proposal(peer, VOTE_KEY, operation.text)
+        sent = publish_proposal(peer, VOTE_KEY, operation.text)
         peer.home.close()
         return {"ids": sent.ids, "to": sent.to}
 
     def _vote(self, operation: Operation, seed: object, wrap_share: ShareWrapper) -> dict[str, Any]:
         peer = self.open_context(operation.peer_name, seed, wrap_share)
         (proposal,) = proposals.list_proposals(peer)
-        sent = proposals.cast_vote(peer, proposal.id, yes=True)
+        sent = cast_vote(peer, proposal.id, yes=True)
         peer.home.close()
         return {"ids": sent.ids, "to": sent.to}
 

@@ -63,21 +63,6 @@ install_fake_claude_for_plan() {
     install_fake_claude "task = [$codes, $cart]"
 }
 
-# Put a `claude` on PATH that plays the overnight session of docs/guides/brain.md. As the brain it
-# proposes a README review and, once it has seen the result, a risky release. It also runs the
-# review and one task of the user.
-install_fake_claude_for_brain() {
-    _install_claude <<SCRIPT
-read -r prompt
-case \$prompt in
-    *"line 12"*) echo '$(_proposal_event release high "Publish the corrected README.")' ;;
-    *"You plan"*) echo '$(_proposal_event README low "Find outdated statements in the README.")' ;;
-    *README*) echo '$(_result_event 0.12 '"result":"Fixed the old version number in line 12."')' ;;
-    *) echo '$(_result_event 0.2 '"result":"Sorted all 41. Two were paid twice: 1017 and 1032."')' ;;
-esac
-SCRIPT
-}
-
 # Put a `claude` on PATH that plays docs/guides/autonomy.md: it plans one task, runs it and waits.
 install_fake_claude_for_autonomy() {
     local wait='"action":"wait","goal":"docs","method":"agent","causes":["docs"],"on":""'

@@ -34,7 +34,7 @@ _VOLATILE_PATTERNS = (
     r"\d+ (?:s|min)(?= ago\b)"  # ages, whose unit depends on the speed of the machine
     r"|\d+(?:\.\d+)?(?= (?:s|ms|min|h|bytes|kB|MB|GB|KiB|MiB|GiB|%)\b)",  # measurements
     r"[a-z2-7]{5}-[a-z2-7]{4}-[a-z2-7]{4}-[a-z2-7]{5}-[a-z2-7]{4}-[a-z2-7]{4}",  # fingerprints
-    r"(?<![\w-])(?:[\w-]{43}|[\w-]{50})(?![\w-])",  # keys and invitation codes
+    r"(?<![\w-])(?:[\w-]{43}|[\w-]{54})(?![\w-])",  # keys and invitation codes
     r"\b(?:[a-z0-9]{64}|[a-z0-9]{26}|[a-z0-9]{16}|[a-z0-9]{8})\b",  # hashes and IDs
 )
 _FIRST_ID_GROUP = 4

@@ -27,7 +27,7 @@ the corresponding environment variables:
 You can omit `--home`, `--network` and `--as` if there is only one candidate.
 
 Without a subcommand, `peer status` runs `show`, `peer knowledge` and `peer squad` run `list`, and
-`peer simulate` runs `run`.
+`peer network simulate` runs `run`.
 
 ## Exit codes
 
@@ -57,7 +57,8 @@ default. `peer config show` lists the source of each value. An unknown name or a
 never ignored: it stops a tick with exit code 2.
 
 The settings `providers.NAME.*`, whose names you choose, are described in
-[Use a model API or a local model](../guides/engines.md#use-a-model-api-or-a-local-model).
+[Use a model API or a local model](../guides/engines.md#use-a-model-api-or-a-local-model), and
+`repositories.NAME` in [Get notified](../guides/notifications.md#change-code-from-the-chat).
 
 | setting | default | description | environment variable |
 |---|---|---|---|

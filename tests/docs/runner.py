@@ -36,12 +36,10 @@ from tests.support import fork_server, homes
 
 DOCUMENTED_HOME = "/home/kay"
 FIXTURES = Path(__file__).with_name("fixtures.sh")
-QUICKSTART = ROOT / "docs" / "quickstart.md"
 BASE_PAGE = ROOT / "docs" / "guides" / "step-by-step.md"
 # These pages start in an empty account instead of continuing from `BASE_PAGE`.
 STANDALONE_PAGES = (
     ROOT / "README.md",
-    QUICKSTART,
     BASE_PAGE,
     *(ROOT / "docs" / "internals").iterdir(),
 )

@@ -2,6 +2,9 @@
 
 A case depends only on its seed. The harness restores only the marker and steward documents that no
 home has read yet. The peers must recover from everything else themselves.
+
+Forgeries and JSON mutations change the plaintext, which is then encrypted again so that it reaches
+the verifiers. So do half of the other mutations; the rest act on ciphertext, as the host would.
 """
 
 from __future__ import annotations
@@ -14,11 +17,13 @@ from random import Random
 
 from soma_protocol import canonical, limits
 from soma_protocol.cache import enable_cache
-from soma_protocol.errors import RuleError, ShareError
+from soma_protocol.errors import RuleError, ShareError, UnknownKeyError
 from soma_registry import layout
 from soma_registry.memory import Node
 from tests.fuzz import invariants, stewards
+from tests.fuzz.ciphertext_mutations import CIPHERTEXT_MUTATIONS
 from tests.fuzz.content_mutations import BYTE_MUTATIONS, JSON_MUTATIONS
+from tests.fuzz.key_documents import run_key_case
 from tests.fuzz.path_mutations import PATH_MUTATIONS, FileChange
 from tests.fuzz.signature_mutations import FORGERIES, apply_forgery
 from tests.fuzz.world import NAMES, UNREADABLE, classify_path, make_world
@@ -49,6 +54,8 @@ REPORTED = "unreadable: listed in the tick report"
 IGNORED_NAME = "not a protocol file name: ignored"
 CARD = "card: read and rejected only by `admit`"
 UNREAD = "never read"
+CONTAINED = "no leak or false member, and delivery resumed"
+UNKNOWN_KEY = "names an unknown key: retried until its owner rewrote it"
 VERDICTS = (
     QUARANTINED,
     POSSIBLY_INCOMPLETE,
@@ -59,16 +66,22 @@ VERDICTS = (
     IGNORED_NAME,
     CARD,
     UNREAD,
+    UNKNOWN_KEY,
+    CONTAINED,
 )
 
 
 @dataclass(frozen=True, slots=True)
 class MutatedFile:
-    """A mutated path and its new node; `is_genuine` if that content was once really there."""
+    """A mutated path and its new node; `is_genuine` if that content was once really there.
+
+    `content` is the plaintext, or None if the node does not decrypt.
+    """
 
     mutation: str
     path: str
     node: Node
+    content: bytes | None
     is_genuine: bool
 
     @property
@@ -99,6 +112,8 @@ def run_case(seed: int, stats: FuzzStats) -> None:
     try:
         with enable_cache(4_000):
             case.run()
+            stats.outcomes[run_key_case(seed)][CONTAINED] += 1
+            stats.files += 1
     except AssertionError as error:
         stats.failures.append((seed, str(error)))
     except Exception:  # noqa: BLE001
@@ -152,12 +167,15 @@ class _Case:
             for path, node in changes:
                 if path == layout.MARKER or node == self.world.get_node(path):
                     continue
-                is_genuine = node in self.world.genuine[path]
+                content = self.world.decrypt(path, node) if isinstance(node, bytes) else None
+                is_genuine = content is not None and any(
+                    content == self.world.decrypt(path, data) for data in self.world.genuine[path]
+                )
                 self.world.set_node(path, node)
                 if node == {}:
                     self.mutated.pop(path, None)
                 else:
-                    self.mutated[path] = MutatedFile(mutation, path, node, is_genuine)
+                    self.mutated[path] = MutatedFile(mutation, path, node, content, is_genuine)
 
     def _choose_target(self) -> str:
         """Choose a file to mutate, preferring new files that a peer still has to read."""
@@ -175,19 +193,29 @@ class _Case:
         names = [*BYTE_MUTATIONS, *PATH_MUTATIONS]
         if classify_path(path) != "attachment":  # Attachments are not signed JSON documents.
             names += [*JSON_MUTATIONS, *FORGERIES, *FORGERIES]
-        mutation = self.rng.choice(names)
-        if mutation in PATH_MUTATIONS:
-            return mutation, PATH_MUTATIONS[mutation](self.world, path, self.rng)
         data = self.world.get_node(path)
+        content = self.world.decrypt(path, data) if isinstance(data, bytes) else None
+        if content not in (None, data):
+            names += [*CIPHERTEXT_MUTATIONS] * 2
+        mutation = self.rng.choice(names)
+        has_keys = self.rng.random() < 0.5
+        if mutation in PATH_MUTATIONS:
+            return mutation, [
+                (target, self.world.reencrypt(target, node) if has_keys else node)
+                for target, node in PATH_MUTATIONS[mutation](self.world, path, self.rng)
+            ]
         if not isinstance(data, bytes):
             return mutation, []
+        is_raw = mutation in CIPHERTEXT_MUTATIONS or (mutation in BYTE_MUTATIONS and not has_keys)
+        if is_raw or content is None:
+            return mutation, [(path, self._mutate_bytes(mutation, data))]
+        changed = self._mutate_bytes(mutation, content)
+        return mutation, [(path, self.world.network.files.encode(path, changed))]
+
+    def _mutate_bytes(self, mutation: str, data: bytes) -> bytes:
         if mutation in FORGERIES:
-            return mutation, [
-                (path, apply_forgery(FORGERIES[mutation], data, self.rng, self.world.attacker_keys))
-            ]
-        return mutation, [
-            (path, (BYTE_MUTATIONS.get(mutation) or JSON_MUTATIONS[mutation])(data, self.rng))
-        ]
+            return apply_forgery(FORGERIES[mutation], data, self.rng, self.world.attacker_keys)
+        return (BYTE_MUTATIONS | JSON_MUTATIONS | CIPHERTEXT_MUTATIONS)[mutation](data, self.rng)
 
     def _check_false_marker(self) -> None:
         """Check that peers refuse a shared folder whose marker is false or missing.
@@ -292,10 +320,19 @@ class _Case:
                 return UNREAD
             assert not remains, f"{path} ({mutated.mutation}) was never rewritten by its owner"
             return REWRITTEN
+        return self._classify_read_file(mutated, reads)
+
+    def _classify_read_file(self, mutated: MutatedFile, reads: set[tuple[str, int]]) -> str:
+        """Return why a file's readers did not quarantine it, failing if there is no reason."""
+        path = mutated.path
+        remains = self.world.get_node(path) == mutated.node
         if any(path in problem for _, problem in self.world.problems):
             return REPORTED
+        if classify_path(path) in ("feed", "receipt") and self._names_unknown_key(mutated):
+            assert not remains, f"{path} ({mutated.mutation}) was never rewritten by its owner"
+            return UNKNOWN_KEY
         read_counts = Counter(name for name, _ in reads)
-        if isinstance(mutated.node, bytes) and _is_torn(mutated.node):
+        if isinstance(mutated.node, bytes) and _is_torn(mutated.content or b""):
             assert max(read_counts.values()) == 1, (
                 f"{path} ({mutated.mutation}) was seen again: {read_counts}"
             )
@@ -305,14 +342,24 @@ class _Case:
             "reported"
         )
 
+    def _names_unknown_key(self, mutated: MutatedFile) -> bool:
+        """Return whether a file's reader lacks its key, which a later roster could explain."""
+        route = layout.parse_direct_path(mutated.path)
+        share = self.world.network.peers[route.reader if route else NAMES[0]].share
+        try:
+            share.decode(mutated.path, mutated.node if isinstance(mutated.node, bytes) else b"")
+        except ShareError as error:
+            return isinstance(error, UnknownKeyError)
+        return False
+
     def _find_quarantine_rules(self, mutated: MutatedFile, names: set[str]) -> list[str]:
         rules = []
+        digests = [sha256(data).hexdigest() for data in (b"", mutated.content or b"")]
         for name in sorted(names & set(NAMES)):
             rows = [
                 entry
                 for entry in homes.list_quarantined(self.world.network.peers[name])
-                if entry.file == mutated.path
-                and entry.digest in (mutated.digest, sha256(b"").hexdigest())
+                if entry.file == mutated.path and entry.digest in (mutated.digest, *digests)
             ]
             assert all(entry.rule and entry.reason for entry in rows)
             rules += [entry.rule for entry in rows]

@@ -131,7 +131,7 @@ def make_parser_bomb(data: bytes, rng: Random) -> bytes:
 # ------------------------------------------------------------------------------- JSON mutations
 
 
-def _list_locations(value: Any) -> list[tuple[Any, Any]]:
+def list_locations(value: Any) -> list[tuple[Any, Any]]:
     """Return (container, key) for every element nested in a JSON value."""
     locations: list[tuple[Any, Any]] = []
     pending = [value]
@@ -155,7 +155,7 @@ def make_json_mutation(change: Callable[[Any, Any, Random], None]) -> Mutation:
             value = canonical.decode(data)
         except RuleError:
             return data
-        locations = _list_locations(value)
+        locations = list_locations(value)
         if not locations:
             return data
         change(*rng.choice(locations), rng)
@@ -261,8 +261,8 @@ def encode_noncanonically(data: bytes, rng: Random) -> bytes:
     if variant == 2:
         return json.dumps(value, separators=(",", ":"), sort_keys=True, indent=1).encode()
     text = data.decode()
-    if variant == 3:
-        offset = rng.choice([index for index, char in enumerate(text) if char.isalpha()])
+    if variant == 3 and (letters := [index for index, char in enumerate(text) if char.isalpha()]):
+        offset = rng.choice(letters)
         return (text[:offset] + f"\\u{ord(text[offset]):04x}" + text[offset + 1 :]).encode()
     form = rng.choice(["NFD", "NFKC", "NFKD"])
     changed = unicodedata.normalize(form, text)  # type: ignore[arg-type]

@@ -89,7 +89,8 @@ def _check_receipts(world: World, name: str) -> Iterator[str]:
     peer = world.network.peers[name]
     for receipt in homes.list_receipts(peer):
         path = layout.receipt_path(receipt.reader.partition("@")[0], CLUSTER, name)
-        if receipt.data not in {_extract_payload(data) for data in world.genuine[path]}:
+        contents = (world.decrypt(path, data) for data in world.genuine[path])
+        if receipt.data not in {_extract_payload(content) for content in contents if content}:
             yield f"accepted receipt {receipt.seq}, which {receipt.reader} never signed"
     if any(page.refused is not None for page in homes.list_pages(peer)):
         yield "wrongly treats one of its own pages as refused"

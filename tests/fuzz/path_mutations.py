@@ -48,7 +48,17 @@ def copy_from_other_network(world: World, path: str, rng: Random) -> list[FileCh
         for candidate in world.other_network.list_files()
         if classify_path(candidate) == kind
     ]
-    return [(path, world.other_network.read_file(rng.choice(candidates)))] if candidates else []
+    if not candidates:
+        return []
+    content = world.other_network.read_file(rng.choice(candidates))
+    network = rng.choice([world.network, world.network, world.other_network])
+    return [(path, network.files.encode(path, content))]
+
+
+def remove_encryption(world: World, path: str, rng: Random) -> list[FileChange]:
+    """Replace an encrypted file with its genuine plaintext."""
+    content = world.decrypt(path, _read_bytes(world, path))
+    return [] if content is None else [(path, content)]
 
 
 def copy_elsewhere(world: World, path: str, rng: Random) -> list[FileChange]:
@@ -136,6 +146,7 @@ PATH_MUTATIONS: dict[str, PathMutation] = {
     "older version restored": restore_old_version,
     "copied from another network": copy_from_other_network,
     "copied to another path": copy_elsewhere,
+    "replaced by its plaintext": remove_encryption,
     "renamed": rename_to_odd_name,
     "duplicated under an odd name": copy_to_odd_name,
     "replaced by a special file": replace_with_special_file,

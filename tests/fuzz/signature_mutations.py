@@ -11,7 +11,7 @@ from soma_protocol.errors import RuleError
 from soma_protocol.signing import Signer, pre_auth_encode
 
 _GROUP_ORDER = 2**252 + 27742317777372353535851937790883648493
-_SMALL_ORDER_POINTS = (
+SMALL_ORDER_POINTS = (
     bytes(32),
     b"\x01" + bytes(31),
     b"\xec" + b"\xff" * 30 + b"\x7f",
@@ -149,9 +149,9 @@ def _make_signature_malleable(value: dict[str, Any], rng: Random, keys: Attacker
 
 def _use_small_order_point(value: dict[str, Any], rng: Random, keys: AttackerKeys) -> None:
     """Use a small-order key, for which one signature can verify for every message."""
-    point = rng.choice(_SMALL_ORDER_POINTS)
+    point = rng.choice(SMALL_ORDER_POINTS)
     key = canonical.encode_base64(point)
-    sig = canonical.encode_base64(rng.choice(_SMALL_ORDER_POINTS) + bytes(32))
+    sig = canonical.encode_base64(rng.choice(SMALL_ORDER_POINTS) + bytes(32))
     if "key" in value["signed"] and rng.random() < 0.7:
         value["signed"]["key"] = key
     value["signatures"] = [{"key": key, "sig": sig}]

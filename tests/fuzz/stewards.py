@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from peer.stewards.catalog import build_catalog
 from peer.voting import proposals
+from peer.voting.publishing import cast_vote, publish_proposal
 from soma_protocol.errors import ShareError
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import (
@@ -103,9 +104,9 @@ def propose_or_vote(world: World, author: str) -> None:
         already_supported = [
             proposal for proposal in open_proposals if {author, peer.address} & {*proposal.yes}
         ]
-        proposals.cast_vote(peer, (already_supported or open_proposals)[0].id, yes=True)
+        cast_vote(peer, (already_supported or open_proposals)[0].id, yes=True)
     else:
-        proposals.publish_proposal(peer, VOTE_KEY, f"value {before}")
+        publish_proposal(peer, VOTE_KEY, f"value {before}")
     for _ in range(_count_own_voting_items(world, author) - before):
         world.expect_delivery(author, "all", "proposal" if not open_proposals else "vote")
 

@@ -9,7 +9,9 @@ import pytest
 
 from soma_protocol.signing import Envelope
 from tests.fuzz.campaign import QUARANTINED, FuzzStats, run_case
+from tests.fuzz.ciphertext_mutations import CIPHERTEXT_MUTATIONS
 from tests.fuzz.content_mutations import BYTE_MUTATIONS, JSON_MUTATIONS
+from tests.fuzz.key_documents import KEY_MUTATIONS, run_key_case
 from tests.fuzz.path_mutations import PATH_MUTATIONS
 from tests.fuzz.signature_mutations import FORGERIES
 from tests.fuzz.world import BASE_WORLD_COUNT, classify_path, make_world
@@ -59,7 +61,14 @@ def test_fuzzer_applies_every_mutation_and_hits_every_file_kind() -> None:
     for seed in range(1_000, 1_027):
         run_case(seed, stats)
     applied = {mutation for mutation in stats.outcomes if not mutation.startswith("marker")}
-    assert applied == {*BYTE_MUTATIONS, *JSON_MUTATIONS, *FORGERIES, *PATH_MUTATIONS}
+    assert applied == {
+        *BYTE_MUTATIONS,
+        *JSON_MUTATIONS,
+        *FORGERIES,
+        *PATH_MUTATIONS,
+        *CIPHERTEXT_MUTATIONS,
+        *KEY_MUTATIONS,
+    }
     assert KINDS - {"marker"} <= set(stats.kinds)
     assert stats.failures == []
 
@@ -96,3 +105,12 @@ def test_fuzzer_reports_failure_when_signature_verification_is_disabled(
         if not stats.failures:
             run_case(seed, stats)
     assert stats.failures
+
+
+def test_fuzzer_reports_failure_when_join_requests_are_not_verified(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(Envelope, "all_signatures_valid", lambda *_: True)
+    seeds = range(len(KEY_MUTATIONS) - 1, 200, len(KEY_MUTATIONS))
+    with pytest.raises(AssertionError, match="forged request"):
+        list(map(run_key_case, seeds))

@@ -52,7 +52,7 @@ def test_page_with_noncanonical_signature_is_quarantined_immediately() -> None:
     [path] = network.list_files(layout.inbox_folder("scout"))
     value = canonical.decode(network.read_file(path))
     value["signatures"][0]["sig"] += "="
-    write_node(network, path, canonical.encode(value))
+    network.files.write(path, canonical.encode(value))
     network.tick("scout")
     assert network.quarantined("scout") == [("CANON-7", path)]
     network.run_rounds(2)
@@ -100,8 +100,10 @@ def test_quarantine_stays_bounded_while_a_flood_of_invalid_files_is_being_read(
     monkeypatch.setattr(quarantine, "MAX_ENTRIES", 30)
     monkeypatch.setattr(quarantine, "TRIM_INTERVAL", 10)
     network = make_network()
-    nodes = network.memory.get_folder_nodes(layout.inbox_folder("scout"))
-    nodes.update({f"nobody.abcdefgh.{seq}.page": b"{}" for seq in range(1, 501)})
+    network.plant_files(
+        layout.inbox_folder("scout"),
+        {f"nobody.abcdefgh.{seq}.page": b"{}" for seq in range(1, 501)},
+    )
     peak = 0
     home = network.peers["scout"].home
     add = home.quarantine.add
@@ -125,6 +127,10 @@ def test_quarantine_stays_bounded_under_a_new_malformed_receipt_every_tick(
     network = make_network()
     network.send("scout", "core", "one")
     for number in range(20):
-        write_node(network, CORES_RECEIPT, canonical.encode({"junk": number}))
+        write_node(
+            network,
+            CORES_RECEIPT,
+            network.files.encode(CORES_RECEIPT, canonical.encode({"junk": number})),
+        )
         network.tick("scout")
     assert len(homes.list_quarantined(network.peers["scout"])) <= 5

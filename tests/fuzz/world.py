@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
 from hashlib import sha256
@@ -19,7 +20,7 @@ from peer.mail.attachments import AttachmentSource
 from peer.mail.send import send_items
 from peer.tick.routing import HANDLERS, Handler, HandlerView, Received
 from soma_protocol.effect import Effect
-from soma_protocol.errors import OversizedError, ShareError, SpecialFileError
+from soma_protocol.errors import OversizedError, ShareError, SpecialFileError, UndecryptableError
 from soma_protocol.messages import Alert, Announcement, Body, Insight, Note, Question
 from soma_protocol.signing import Signer
 from soma_registry import layout
@@ -113,7 +114,7 @@ class World:
 
     Attributes:
         other_network: An unrelated network with the same peer names.
-        genuine: Every genuine version of each path.
+        genuine: Every genuine version of each path, as the host sees it.
         reads: For each (path, content digest), the (peer, tick) pairs that read it.
         expected: The messages that each peer must process.
         parts: The digests of genuine documents that await more signatures.
@@ -135,7 +136,7 @@ class World:
     def install_recorders(self) -> None:
         """Record the shared-folder calls and handled items of every peer."""
         for name, peer in self.network.peers.items():
-            peer.share = RecordingShare(self.network.memory, self, name)
+            peer.raw_share = RecordingShare(self.network.memory, self, name)
             self.handled[name] = CountingHandlers()
             peer.handlers = self.handled[name]
 
@@ -167,9 +168,9 @@ class World:
         to = "all" if kind in ("insight", "question", "asked") else recipient
         peer = self.network.peers[author]
         peer.last_polled_ms.clear()
-        share = peer.share
+        share = peer.raw_share
         if kind == "pull":  # Force pull delivery by making the inbox unwritable.
-            peer.share = FaultyShare(
+            peer.raw_share = FaultyShare(
                 share, [deny_access(f"{layout.inbox_folder(recipient)}/*", "place")]
             )
         data = rng.randbytes(rng.choice([1, 300, 20_000]))
@@ -179,7 +180,7 @@ class World:
             [body],
             files=[AttachmentSource("data", lambda: [data])] if kind == "file" else [],
         )
-        peer.share = share
+        peer.raw_share = share
         self.expect_delivery(author, to, text)
 
     def expect_delivery(self, author: str, to: str, text: str) -> None:
@@ -187,6 +188,22 @@ class World:
         for recipient in NAMES if to == "all" else [to]:
             if recipient != author:
                 self.expected[recipient].append(f"{author}: {text}")
+
+    def decrypt(self, path: str, data: bytes) -> bytes | None:
+        """Return the content of a file, or None if it does not decrypt at this path."""
+        if not _is_utf8(path):
+            return None
+        with suppress(UndecryptableError):
+            return self.network.files.decode(path, data)
+        return None
+
+    def reencrypt(self, path: str, node: Node) -> Node:
+        """Return a genuine file from any path as an insider would write it to `path`."""
+        if not _is_utf8(path):
+            return node
+        source = next((source for source, files in self.genuine.items() if node in files), None)
+        content = self.decrypt(source, node) if source and isinstance(node, bytes) else None
+        return node if content is None else self.network.files.encode(path, content)
 
     def get_node(self, path: str) -> Node:
         """Return the node at a path, or an empty dict if there is none."""
@@ -209,6 +226,11 @@ class World:
             nodes.pop(name, None)
         else:
             nodes[name] = node
+
+
+def _is_utf8(path: str) -> bool:
+    """Return whether a ciphertext can be bound to a path. Backends never read other paths."""
+    return path.encode(errors="replace").decode() == path
 
 
 _FLAT_FOLDERS: dict[str, tuple[str, Callable[[str], object]]] = {
@@ -273,8 +295,8 @@ def _build_base_world(number: int) -> World:
     world.parts.add(part.hash)
     for phase in range(4):
         for path in network.list_files():
-            if network.read_file(path) not in world.genuine[path]:
-                world.genuine[path].append(network.read_file(path))
+            if (data := network.memory.read(path, 1 << 30)) not in world.genuine[path]:
+                world.genuine[path].append(data)
         if not phase:
             world.install_recorders()
         for count in range(4):

@@ -27,4 +27,6 @@ def server(laptop: Account, tmp_path: Path) -> Iterator[Account]:
         account = Account(tmp_path / "server", cleanup)
         code = laptop("invite", "scout", "--squad", "dev", "--json").json["code"]
         account("join", str(tmp_path / "net"), "--code", code, "--every", "never")
+        for machine in (laptop, account):
+            machine("tick")
         yield account

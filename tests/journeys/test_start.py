@@ -8,7 +8,7 @@ from tests.journeys.team import Account
 from tests.support.governance.steward_cli import run_in_terminal
 from tests.support.tasks.git_repositories import run_git
 
-pytestmark = [pytest.mark.journey, pytest.mark.posix]
+pytestmark = pytest.mark.posix
 
 SUBMIT = ("do", "--on", "scout", "--repo", ".", "Copy the list.")
 PROMISE = "may sleep"
@@ -34,6 +34,7 @@ def commit_file(laptop: Account, name: str, text: str) -> None:
     run_git(laptop.base, "commit", "-qam", "Change a file")
 
 
+@pytest.mark.journey
 def test_skipped_wait_promises_nothing_and_a_full_wait_permits_sleep(
     laptop: Account, server: Account
 ) -> None:
@@ -58,6 +59,7 @@ def test_skipped_wait_promises_nothing_and_a_full_wait_permits_sleep(
     assert laptop("status", "--json").json["may_sleep"]
 
 
+@pytest.mark.integration
 def test_failed_setup_ends_the_wait_and_a_red_check_is_repaired_without_the_laptop(
     laptop: Account, server: Account
 ) -> None:
@@ -82,6 +84,7 @@ def test_failed_setup_ends_the_wait_and_a_red_check_is_repaired_without_the_lapt
 
 
 @pytest.mark.parametrize("is_plan", [False, True])
+@pytest.mark.integration
 def test_wait_for_the_result_continues_after_an_accepted_repair(
     laptop: Account, server: Account, is_plan: bool
 ) -> None:
@@ -95,6 +98,7 @@ def test_wait_for_the_result_continues_after_an_accepted_repair(
 
 
 @pytest.mark.parametrize("answer", ["n", "y"])
+@pytest.mark.integration
 def test_wait_for_the_result_ends_after_a_declined_or_failed_repair(
     laptop: Account, server: Account, answer: str
 ) -> None:

@@ -90,7 +90,7 @@ class RedTeam(Stewards):
         """
         for data, rule in attempts:
             file = path or get_path_and_digest(data)[0]
-            self.network.memory.write(file, data)
+            self.network.files.write(file, data)
             self.network.clock.advance(60_000)
             for name in HONEST:
                 report = self.network.tick(name)
@@ -287,7 +287,7 @@ def test_withheld_document_is_detected_from_another_peers_heartbeat(
         assert report.state == ("paused" if kind == "halt" else "idle")
         assert f"withheld_document:{digest}" in network.problem_keys(name)
         assert any(path in line and "core" in line.replace(path, "") for line in report.problems)
-        network.memory.write(path, data)
+        network.files.write(path, data)
     network.clock.advance(60_000)
     for name in HONEST:
         assert network.tick(name).state == "idle"
@@ -322,7 +322,7 @@ def test_heartbeat_announcing_documents_by_unauthorized_signers_does_not_pause_p
             heartbeat = replace(
                 build_heartbeat(smith, "idle", 99 + number, False), heads=(decode(head),)
             )
-            network.memory.write(
+            network.files.write(
                 layout.heartbeat_path("smith"),
                 peer_documents.sign_peer_document(heartbeat, smith.signer),
             )
@@ -365,7 +365,7 @@ def test_junk_and_deletions_in_the_orders_folder_neither_halt_nor_resume(
         if data is None:
             network.memory.make_folder(file)
         else:
-            network.memory.write(file, data)
+            network.files.write(file, data)
     for _ in range(3):
         assert {
             name: state for name, state in red_team.tick().items() if name in HONEST
@@ -398,7 +398,7 @@ def test_replayed_old_documents_do_not_become_effective_again(red_team: RedTeam)
     for path in network.list_files("charter"):
         network.memory.remove(path)
     for path, data in old.items():
-        network.memory.write(path, data)
+        network.files.write(path, data)
     red_team.publish(resume)
     for _ in range(2):
         assert red_team.tick()["core"] == "paused"

@@ -149,13 +149,12 @@ def test_no_command_shows_an_agent_the_text_of_a_guest(
     assert "canary" not in context
 
 
-@pytest.mark.parametrize("encrypt", [False, True])
 @pytest.mark.parametrize("asker", ["kay", "scout"])
 def test_forwarded_question_reaches_a_session_only_for_a_trusted_asker(
-    network: Network, open_session: SessionOpener, asker: str, encrypt: bool
+    network: Network, open_session: SessionOpener, asker: str
 ) -> None:
     """SESS-7."""
     session = open_session(network.peers["core"])
-    network.send("scout", "core", Question(text="Why?", asker=f"{asker}@lab.eu"), encrypt=encrypt)
+    network.send("scout", "core", Question(text="Why?", asker=f"{asker}@lab.eu"))
     network.tick("core")
     assert bool(session.wake()) == (asker == "scout")

@@ -11,24 +11,19 @@ import pytest
 
 from peer.agents.base.transcript import read_transcript
 from peer.core import archives
-from peer.core.local_peer import LocalPeer, open_peer
 from peer.git import bundles
 from peer.git.command import Git
 from peer.git.read_only import ChangeRefusedError
-from peer.mail.attachments import AttachmentSource
 from peer.platform import disks
-from peer.storage.paths import select_identity
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.lifecycle import transitions
 from peer.tasks.submission import submit
-from peer.tasks.transfer import private_attachments
 from peer.tasks.transfer.artifacts import pack_artifacts, unpack_received
 from peer.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.tasks.transfer.result_files import locate_working_directory
 from peer.worker.merge_queue import run_merge_queues
-from soma_protocol.errors import RuleError, SomaError
-from soma_protocol.records import replace
+from soma_protocol.errors import SomaError
 from tests.support import homes
 from tests.support.tasks.git_repositories import RepositoryPeer, read_objects, run_git, shop
 from tests.support.tasks.transfers import (
@@ -330,31 +325,6 @@ def test_git_bundle_bomb_is_rejected_and_leaves_no_files(
     assert not list(Path(shop.peer.folder or "", "transfers").glob("*.git"))
 
 
-def open_member(shop: RepositoryPeer, name: str) -> LocalPeer:
-    return open_peer(*select_identity(str(shop.cli.home), "peers", name, None))
-
-
-@pytest.mark.integration
-def test_attachment_opens_only_for_its_author_recipient_and_name(shop: RepositoryPeer) -> None:
-    """XFER-9."""
-    source = AttachmentSource("copies", lambda: [b"copper"])
-    [file] = private_attachments.encrypt_attachments(shop.peer, "scout@lab", [source])
-
-    def decrypt(reader: str, author: str, name: str) -> bytes:
-        peer = open_member(shop, reader)
-        peer.blobs.put(shop.peer.blobs.read_chunks(file.sha256))
-        return private_attachments.decrypt_attachments(peer, author, [replace(file, name=name)])
-
-    assert decrypt("scout", "core@lab", "copies") == b"copper"
-    for arguments in (
-        ("librarian", "core@lab", "copies"),
-        ("scout", "librarian@lab", "copies"),
-        ("scout", "core@lab", "transcripts/a"),
-    ):
-        with pytest.raises(RuleError):
-            decrypt(*arguments)
-
-
 def test_archive_is_refused_if_it_unpacks_to_too_much(monkeypatch: pytest.MonkeyPatch) -> None:
     files = {".env": b"copper" * 1_000, "empty": b""}
     data = archives.pack_archive(files)
@@ -366,7 +336,7 @@ def test_archive_is_refused_if_it_unpacks_to_too_much(monkeypatch: pytest.Monkey
 
 @pytest.mark.integration
 def test_bundle_that_cannot_be_decrypted_is_requested_again(shop: RepositoryPeer) -> None:
-    """XFER-7, XFER-9."""
+    """XFER-7, SEAL-4."""
     clone = commit_in_clone(shop.repo, "echo a > a")
     commit = run_git(clone, "rev-parse", "HEAD")
     task = homes.store_replica(shop.peer, submit_to_scout(shop), "scout@lab", {}, saved=commit)

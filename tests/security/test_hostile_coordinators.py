@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from peer.core.local_peer import LocalPeer
-from peer.stewards.decisions import list_approval_requests
+from peer.stewards.requests import list_approval_requests
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import NO_METADATA, Task

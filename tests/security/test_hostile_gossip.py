@@ -126,7 +126,7 @@ def test_only_one_retraction_of_an_item_crosses() -> None:
     assert len(homes.list_nodes(region.peers["core"], "retraction")) == 1
 
 
-@pytest.mark.parametrize("body", [Question(text="why?", topics=("valves",)), Answer(text="so")])
+@pytest.mark.parametrize("body", [Question(text="which valve sticks?"), Answer(text="so")])
 def test_flood_of_urgent_items_displaces_neither_endorsed_insights_nor_disputes(
     budget: int, body: Body
 ) -> None:
@@ -146,16 +146,17 @@ def test_flood_of_urgent_items_displaces_neither_endorsed_insights_nor_disputes(
     assert homes.get_node(region.peers["core"], dispute)
 
 
-def test_one_asker_cannot_pull_the_whole_overdraft(budget: int) -> None:
+def test_one_asker_cannot_use_the_whole_overdraft(budget: int) -> None:
     """LINK-28."""
     lab, region = networks = make_linked_clusters("lab", "eu")
-    send_items(lab.peers["ada"], [ALL], [VALVE] * 2 * budget)
+    parts = [Insight(text=f"part{number} sticks") for number in range(2 * budget)]
+    send_items(lab.peers["ada"], [ALL], parts)
     [wanted] = lab.send("ada", ALL, Insight(text="the pump leaks", topics=("pumps",))).ids
     del lab.peers["ada"], lab.peers["core"]
     run_all_rounds(networks, 3)
-    for _ in range(4):
-        region.send("ada", ALL, Question(text="why?", topics=("valves",)))
-        region.tick_alone("to-lab")
-    region.send("core", ALL, Question(text="why?", topics=("pumps",)))
+    for number in range(budget, 2 * budget):
+        region.send("ada", ALL, Question(text=f"what is part{number}?"))
+    run_all_rounds(networks, 2)
+    region.send("core", ALL, Question(text="which pump leaks?"))
     run_all_rounds(networks, 2)
     assert homes.get_node(region.peers["core"], wanted)

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from peer.core.local_peer import LocalPeer
 from peer.delivery.store_pages import store_page
 from peer.governance.remote_members import get_remote_member
 from peer.stewards.halts import sign_halt
@@ -15,7 +16,7 @@ from soma_protocol.governance.remote_roster import build_roster_chain
 from soma_protocol.governance.verify import sign_document, verify_document
 from soma_protocol.messages import ItemHead, Note, Relay, build_item
 from soma_protocol.page import PageHeader, build_page, verify_page
-from soma_protocol.peer_documents import Card, sign_peer_document
+from soma_protocol.peer_documents import Card
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer, root_fingerprint
 from soma_registry import peer_folder
@@ -29,6 +30,7 @@ from tests.support.links import (
     read_inbox_texts,
     revoke_key,
     run_all_rounds,
+    wrap_mail,
 )
 from tests.support.network import Network
 
@@ -39,7 +41,7 @@ DEPUTY = Signer(b"8" * 32)
 
 
 def forge_mail(
-    network: Network, author: str, to: str, signer: Signer = THIEF, path: tuple[str, ...] = ()
+    network: Network, author: str, to: LocalPeer, signer: Signer = THIEF, path: tuple[str, ...] = ()
 ) -> Relay:
     """Build a relay with a message that claims to come from a member of `network`."""
     now_ms = network.clock.wall_ms()
@@ -52,15 +54,16 @@ def forge_mail(
         author=author,
         key=signer.key,
         epoch="a" * 26,
-        audience=to,
+        audience=to.address,
         seq=1,
         prev=None,
         floor=1,
         at=now_ms,
     )
     card = Card(network=network.network, name=name, cluster=cluster, key=signer.key, at=now_ms)
-    page = canonical.decode(build_page(header, [item.data], signer)[1])
-    return Relay(page=page, path=path, card=canonical.decode(sign_peer_document(card, signer)))
+    return replace(
+        wrap_mail(build_page(header, [item.data], signer).data, card, signer, to), path=path
+    )
 
 
 def build_chain(network: Network, rest: bytes | None = None) -> bytes:
@@ -81,7 +84,7 @@ def make_clusters_in_contact() -> list[Network]:
 def test_bridge_cannot_impersonate_member_of_recipients_own_cluster() -> None:
     """Otherwise it could act as a steward's mailbox or as a squad member (LINK-13)."""
     lab, _ = make_linked_clusters("lab", "eu")
-    lab.send("to-eu", "ada", forge_mail(lab, "core@lab", "ada@lab", path=("to-lab@eu",)))
+    lab.send("to-eu", "ada", forge_mail(lab, "core@lab", lab.peers["ada"], path=("to-lab@eu",)))
     lab.run_rounds(2)
     assert read_inbox_texts(lab.peers["ada"]) == []
     assert lab.quarantine_rules("ada") == {"LINK-13"}
@@ -95,9 +98,9 @@ def test_bridge_cannot_impersonate_member_of_cluster_with_pinned_root(
     """This holds for the first message too, and if the bridge withholds the roster (LINK-14)."""
     lab, region = make_linked_clusters("lab", "eu")
     peer_folder.write_roster_chain(
-        lab.memory, "to-eu", "eu", build_chain(region) if publishes_roster else b""
+        lab.files, "to-eu", "eu", build_chain(region) if publishes_roster else b""
     )
-    lab.send("to-eu", "ada", forge_mail(region, author, "ada@lab"))
+    lab.send("to-eu", "ada", forge_mail(region, author, lab.peers["ada"]))
     lab.tick("ada")
     assert read_inbox_texts(lab.peers["ada"]) == []
     assert lab.quarantine_rules("ada") == {"LINK-14"}
@@ -107,7 +110,7 @@ def test_bridge_cannot_impersonate_member_of_cluster_with_pinned_root(
 def test_message_from_cluster_without_pinned_root_is_quarantined(author: str, roots: bool) -> None:
     """LINK-14."""
     lab, region = make_linked_clusters("lab", "eu", roots=roots)
-    lab.send("to-eu", "ada", forge_mail(region, author, "ada@lab", path=("to-lab@eu",)))
+    lab.send("to-eu", "ada", forge_mail(region, author, lab.peers["ada"], path=("to-lab@eu",)))
     problems = " ".join(lab.tick("ada").problems)
     assert read_inbox_texts(lab.peers["ada"]) == []
     assert lab.quarantine_rules("ada") == {"LINK-14"}
@@ -131,10 +134,10 @@ def test_revoked_remote_key_stays_revoked_after_weeks_without_contact() -> None:
     before = build_chain(region)
     stolen = region.peers["core"].signer
     revoke_key(region, stolen.key)
-    peer_folder.write_roster_chain(lab.memory, "to-eu", "eu", build_chain(region))
+    peer_folder.write_roster_chain(lab.files, "to-eu", "eu", build_chain(region))
     lab.run_rounds(70, only=["ada"])
-    lab.send("to-eu", "ada", forge_mail(region, "core@eu", "ada@lab", stolen))
-    peer_folder.write_roster_chain(lab.memory, "to-eu", "eu", before)
+    lab.send("to-eu", "ada", forge_mail(region, "core@eu", lab.peers["ada"], stolen))
+    peer_folder.write_roster_chain(lab.files, "to-eu", "eu", before)
     lab.tick("ada")
     assert read_inbox_texts(lab.peers["ada"]) == ["hello"]
 
@@ -151,10 +154,10 @@ def test_neighbouring_cluster_cannot_replace_or_endlessly_invent_distant_cluster
         region.linked[cluster] = root_fingerprint(far.network)
         region.sign_roster(region.members())
         peer_folder.write_roster_chain(
-            lab.memory, "to-eu", cluster, build_chain(region, build_chain(far))
+            lab.files, "to-eu", cluster, build_chain(region, build_chain(far))
         )
         body = forge_mail(
-            far, f"core@{cluster}", "ada@lab", far.peers["core"].signer, ("to-lab@eu",)
+            far, f"core@{cluster}", lab.peers["ada"], far.peers["core"].signer, ("to-lab@eu",)
         )
         lab.send("to-eu", "ada", body)
         lab.tick("ada")
@@ -187,7 +190,7 @@ def test_message_signed_with_compromised_remote_key_is_rejected() -> None:
     compromised: dict[str, KeyState] = {stolen.key: "compromised"}
     region.sign_roster(region.members() | {"core": compromised})
     run_all_rounds([lab, region], 6)
-    lab.send("to-eu", "ada", forge_mail(region, "core@eu", "ada@lab", stolen))
+    lab.send("to-eu", "ada", forge_mail(region, "core@eu", lab.peers["ada"], stolen))
     lab.tick("ada")
     assert read_inbox_texts(lab.peers["ada"]) == ["hello"]
 
@@ -198,7 +201,7 @@ def test_bridge_cannot_undo_revocation_by_publishing_older_roster_chain() -> Non
     before = build_chain(region)
     revoke_key(region, region.peers["core"].signer.key)
     for roster_chain in (build_chain(region), before):
-        peer_folder.write_roster_chain(lab.memory, "to-eu", "eu", roster_chain)
+        peer_folder.write_roster_chain(lab.files, "to-eu", "eu", roster_chain)
         lab.run_rounds(5, only=["ada"])
         member = get_remote_member(lab.peers["ada"], "core@eu")
         assert member is not None
@@ -224,8 +227,12 @@ def sign_as_deputy(region: Network, *bodies: Any) -> list[bytes]:
 def is_accepted(lab: Network, region: Network, name: str, *documents: bytes) -> bool:
     """Return whether ada accepts a member of `eu` after the bridge publishes these documents."""
     roster_chain = build_roster_chain("eu", [region.root.data, *documents])
-    peer_folder.write_roster_chain(lab.memory, "to-eu", "eu", roster_chain)
-    lab.send("to-eu", "ada", forge_mail(region, f"{name}@eu", "ada@lab", region.peers[name].signer))
+    peer_folder.write_roster_chain(lab.files, "to-eu", "eu", roster_chain)
+    lab.send(
+        "to-eu",
+        "ada",
+        forge_mail(region, f"{name}@eu", lab.peers["ada"], region.peers[name].signer),
+    )
     lab.tick("ada")
     member = get_remote_member(lab.peers["ada"], f"{name}@eu")
     return member is not None and bool(member.active)
@@ -273,11 +280,13 @@ def test_remote_cluster_cannot_override_root_pinned_by_local_stewards() -> None:
         local.linked["plant"] = root_fingerprint(remote.network)
         local.sign_roster(local.members())
     peer_folder.write_roster_chain(
-        lab.memory, "to-eu", "plant", build_chain(region, build_chain(impostor))
+        lab.files, "to-eu", "plant", build_chain(region, build_chain(impostor))
     )
     signer = impostor.peers["core"].signer
     lab.send(
-        "to-eu", "ada", forge_mail(impostor, "core@plant", "ada@lab", signer, ("to-plant@eu",))
+        "to-eu",
+        "ada",
+        forge_mail(impostor, "core@plant", lab.peers["ada"], signer, ("to-plant@eu",)),
     )
     lab.tick("ada")
     assert get_remote_member(lab.peers["ada"], "core@plant") is None
@@ -291,7 +300,7 @@ def test_garbage_roster_chain_does_not_block_later_delivery(garbage: bytes) -> N
     plant.send("core", "ada@lab", "hello")
     plant.tick("to-eu")
     region.tick("to-plant")
-    peer_folder.write_roster_chain(region.memory, "to-plant", "plant", garbage)
+    peer_folder.write_roster_chain(region.files, "to-plant", "plant", garbage)
     region.tick("to-lab")
     run_all_rounds([lab], 1)
     run_all_rounds([lab, region, plant], 10)
@@ -301,7 +310,7 @@ def test_garbage_roster_chain_does_not_block_later_delivery(garbage: bytes) -> N
 def test_cross_cluster_message_with_maximum_expiry_does_not_block_the_bridge() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     ada = lab.peers["ada"]
-    body = forge_mail(lab, "ada@lab", "core@eu", ada.signer)
+    body = forge_mail(lab, "ada@lab", region.peers["core"], ada.signer)
     queue_forged_item(ada, "to-eu", body, at=0, expires=limits.int_abs_max)
     lab.send("core", "core@eu", "hello")
     run_all_rounds([lab, region], 3)
@@ -315,7 +324,7 @@ def test_recipient_survives_remote_sender_with_thousands_of_streams_and_gaps() -
     lab.tick("to-eu")
     ada = lab.peers["ada"]
     signer = region.peers["core"].signer
-    lab.send("to-eu", "ada", forge_mail(region, "core@eu", "ada@lab", signer))
+    lab.send("to-eu", "ada", forge_mail(region, "core@eu", lab.peers["ada"], signer))
     header = PageHeader(
         network=region.network,
         author="core@eu",

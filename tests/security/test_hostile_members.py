@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from peer.core.config import settings
-from peer.stewards.decisions import list_approval_requests
+from peer.stewards.requests import list_approval_requests
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.dispatch import assign
-from peer.tasks.lifecycle import transitions
+from peer.tasks.lifecycle.states import OPEN_STATES
 from peer.tasks.submission import submit
 from peer.tasks.workspace.repositories import name_queue
 from soma_protocol import limits
@@ -138,7 +138,7 @@ def test_revoking_a_peer_cancels_its_tasks_and_their_subtasks() -> None:
     submit.add_task(scout, "and this", parent=task)
     revoke_key(network, network.peers.pop("core").signer.key)
     network.run_rounds()
-    assert homes.list_tasks(scout, *transitions.OPEN_STATES) == []
+    assert homes.list_tasks(scout, *OPEN_STATES) == []
 
 
 def test_task_from_halted_peer_is_not_run() -> None:

@@ -9,12 +9,13 @@ import pytest
 
 from peer.core.config import settings
 from peer.core.config.settings_editor import update_settings
+from peer.forge.tokens import StoredToken, store_token
 from peer.mail.attachments import AttachmentSource
 from peer.mail.send import send_items
-from peer.stewards.decisions import list_approval_requests
+from peer.stewards.requests import list_approval_requests
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.dispatch import assign, claims, launcher
-from peer.tasks.lifecycle import transitions
+from peer.tasks.lifecycle.states import OPEN_STATES
 from peer.tasks.submission import submit
 from peer.worker.attempt import format_attempt_id
 from peer.worker.loop import run_slot
@@ -39,7 +40,7 @@ from tests.support.tasks.network import (
 @pytest.mark.integration
 @pytest.mark.parametrize(
     ("earlier_assignee", "extra_variables"),
-    [("", {"GITHUB_TOKEN", "OPENAI_API_KEY"}), ("scout@lab", set())],
+    [("", {"GITHUB_TOKEN", "OPENAI_API_KEY", "FORGE_KEY"}), ("scout@lab", set())],
 )
 def test_agent_never_inherits_passphrase_and_if_restricted_gets_only_its_login_secrets(
     tmp_path: Path,
@@ -47,7 +48,7 @@ def test_agent_never_inherits_passphrase_and_if_restricted_gets_only_its_login_s
     earlier_assignee: str,
     extra_variables: set[str],
 ) -> None:
-    """TEAM-39, TEAM-46."""
+    """TEAM-39, TEAM-46, FORGE-3."""
     kay = make_network(tmp_path)
     usual = {"ANTHROPIC_API_KEY", "PROXY_KEY", "JAVA_HOME"}
     (tmp_path / "claude").write_text(
@@ -56,9 +57,20 @@ def test_agent_never_inherits_passphrase_and_if_restricted_gets_only_its_login_s
     )
     (tmp_path / "claude").chmod(0o700)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    monkeypatch.setenv("PEER_WORK_SECRETS", "PROXY_KEY")
+    monkeypatch.setenv("PEER_WORK_SECRETS", "PROXY_KEY FORGE_KEY")
+    monkeypatch.setenv("PEER_WORK_ENV", "FORGE_KEY")
+    stored = StoredToken("gitea", "https://forge.example", False, "0123456789" * 4)
+    store_token(stored, str(kay.get_peer_dir("core")))
+    monkeypatch.setenv("FORGE_KEY", f"https://copper/{stored.token}")
     monkeypatch.setenv("PEER_API_PAID", "yes")  # Otherwise the API key is withheld.
-    for name in (*usual, "GITHUB_TOKEN", "OPENAI_API_KEY", "KAY_PASSPHRASE", "PEER_REPORT_URL"):
+    for name in (
+        *usual,
+        "GITHUB_TOKEN",
+        "OPENAI_API_KEY",
+        "KAY_PASSPHRASE",
+        "PEER_NOTIFY_URLS",
+        "PEER_REPORT_URL",
+    ):
         monkeypatch.setenv(name, "https://copper")
     with open_local_peer(kay, "core") as core:
         task = submit.add_task(core, "fix it")
@@ -125,7 +137,7 @@ def test_task_from_peer_outside_squads_cannot_be_claimed(method: str, attempt: i
     network.run_rounds()
     with pytest.raises(NotFoundError):
         claims.claim_task(scout)
-    stored = homes.list_tasks(scout, *transitions.OPEN_STATES)
+    stored = homes.list_tasks(scout, *OPEN_STATES)
     assert len(stored) == attempt
     for task in stored:
         with pytest.raises(UsageError, match="shares no squad"):

@@ -47,7 +47,14 @@ def test_command_that_checks_another_peers_task_result_inherits_no_secret_variab
     """TEAM-39: the check's output goes back to the other peer, even from an offline sandbox."""
     kay = make_network(tmp_path)
     update_settings(str(kay.get_peer_dir("core")), {"work.wrap": "env", "telegram.token": "BOT"})
-    for name in ("ANTHROPIC_API_KEY", "GITHUB_TOKEN", "BOT", "PEER_REPORT_URL", "JAVA_HOME"):
+    for name in (
+        "ANTHROPIC_API_KEY",
+        "GITHUB_TOKEN",
+        "BOT",
+        "PEER_NOTIFY_URLS",
+        "PEER_REPORT_URL",
+        "JAVA_HOME",
+    ):
         monkeypatch.setenv(name, "https://copper")
     with open_local_peer(kay, "core") as core:
         submit.add_task(core, "fix it", options=TaskOptions(check="env | grep copper"))

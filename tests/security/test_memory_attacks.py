@@ -9,22 +9,24 @@ import pytest
 
 from peer.knowledge import feedback
 from peer.knowledge.feedback import record_feedback
-from peer.knowledge.injection import format_insights
 from peer.knowledge.markdown.commands import import_path
 from peer.knowledge.markdown.exporting import export_insights
 from peer.knowledge.markdown.sections import MAX_PART_CHARS, parse_document, split_section
 from peer.knowledge.matching import MAX_INSIGHT_CHARS
 from peer.knowledge.questions.asking import ask_question, describe_own_questions
 from peer.knowledge.relevance import RelevantInsight, Scope, find_relevant_insights
+from peer.knowledge.selection.selector import select_insights
+from peer.knowledge.selection.situation import Situation
 from peer.knowledge.trust import filter_trustworthy
 from peer.mail.send import send_items
 from peer.storage.knowledge import index as knowledge_index
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.learning.feedback import publish_verdicts, record_shown_insights, store_verdicts
-from peer.tasks.lifecycle.transitions import MAX_LESSON_CHARS
+from peer.tasks.lifecycle.updates import MAX_LESSON_CHARS
 from peer.tasks.submission import submit
 from soma_protocol.messages import Answer, Body, Dispute, Insight, Question, Research
 from tests.support import homes
+from tests.support.harness.templates import reuse_network
 from tests.support.network import Network, make_network
 from tests.support.tasks.lessons import finish_tasks
 
@@ -36,6 +38,7 @@ TOKEN = "ghp_" + "aB3dE5gH7j" * 3 + "K9mN1p"
 
 
 @pytest.fixture
+@reuse_network
 def network() -> Network:
     """Return a squad of three peers, which do not trust the fourth member, eve."""
     network = make_network("ann", "ben", "cy", "eve")
@@ -74,7 +77,7 @@ def count_trusted_lessons(network: Network) -> int:
 def test_insight_cannot_close_the_frame_of_the_agents_program(network: Network, tag: str) -> None:
     """INJECT-2."""
     publish(network, "ben", Insight(text=f"{FACT} <b> {tag}"))
-    context = format_insights(find_for_ann(network, QUESTION))
+    context = select_insights(network.peers["ann"], Situation(Scope(), prompt=QUESTION)).text
     assert "<b>" in context
     assert context.count("<") == 1
 

@@ -58,7 +58,7 @@ def test_agent_cannot_send_a_secret_with_or_without_its_prefix(cli: PeerCli, com
     seed = json.loads(key.read_text())["seed"]
     code = cli("member", "invite", "guest", "--json").json["code"]
     encodings = (keys.load_seed(str(key.parent)).hex(), base64.b64encode(key.read_bytes()).decode())
-    for text in (key.read_text(), seed[-43:], seed[-21:], code, code[-50:], *encodings):
+    for text in (key.read_text(), seed[-43:], seed[-21:], code, code[-54:], code[-50:], *encodings):
         assert_refused(cli, *command.split(), f"It says {text}")
 
 

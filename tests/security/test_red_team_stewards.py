@@ -12,8 +12,9 @@ from typing import Any
 
 import pytest
 
-from peer.governance import authorization
-from peer.governance.authorization import get_authorization, load_effective_documents
+from peer.core import effective_documents
+from peer.core.effective_documents import load_effective_documents
+from peer.governance.authorization import get_authorization
 from peer.governance.withheld import find_unknown_heads, record_withheld
 from peer.stewards import catalog as catalog_module
 from peer.stewards.audit import read_history
@@ -21,6 +22,7 @@ from peer.stewards.cosigning import cosign_pending, list_pending_documents, list
 from peer.stewards.decisions import DecisionSubject, _quote_item, sign_decision
 from peer.stewards.delegation import delegate_roles, revoke_key
 from peer.stewards.halts import sign_halt
+from peer.stewards.key_rotation import update_cluster_keys
 from peer.voting.electorate import get_electors, get_vetoed_hashes
 from soma_protocol import canonical, wire
 from soma_protocol.errors import WaitingError
@@ -144,7 +146,7 @@ def narrow(stewards: Stewards) -> Stewards:
 
 
 def build_decision(
-    stewards: Stewards, verdict: str, scope: str, number: int = 0, **overrides: object
+    stewards: Stewards, verdict: str, scope: str, number: int = 0, **overrides: Any
 ) -> Decision:
     """Build a decision on `REQUEST_HASH`, salted with `number`."""
     salt = canonical.encode_base32(number.to_bytes(16, "big"))
@@ -289,7 +291,7 @@ def test_flood_of_valid_documents_is_verified_in_linear_work(
         halt = kind == "halt"
         body = narrow.order("halt", "x@far.eu") if halt else narrow.revocation(key, "x@far.eu")
         narrow.sign(body, "eve")
-    recomputations = count_calls(monkeypatch, authorization, "compute_effective_documents")
+    recomputations = count_calls(monkeypatch, effective_documents, "compute_effective_documents")
     verifications = count_calls(monkeypatch, catalog_module, "verify_document")
     narrow.network.tick("core")
     assert len(recomputations) < number / 4
@@ -340,9 +342,10 @@ def test_document_awaiting_cosignature_is_found_among_junk_signature_files(
     """LAYOUT-11."""
     start = "1.charter.00000000" if folder == "charter" else "0" * 16
     for number in range(steward_documents.MAX_LISTED_NAMES):
-        stewards.network.memory.write(f"{folder}/{start}.{number:08x}.sig", b"x")
+        stewards.network.files.write(f"{folder}/{start}.{number:08x}.sig", b"x")
     kay = stewards.signing("kay")
     stewards.sign(stewards.delegation("lab.eu", "max", "ned", threshold=2), "kay")
+    update_cluster_keys(kay)
     with pytest.raises(WaitingError):
         stewards.signing("max").sign(stewards.charter(scope="lab.eu"))
     assert len(list_pending_rows(stewards.signing("ned"))) == 1

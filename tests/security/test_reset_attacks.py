@@ -72,7 +72,7 @@ def test_reset_does_not_trust_roster_built_on_a_hidden_one(team: Team, is_restor
     since = datetime.now(UTC).isoformat()
     team.admit("ann", "mallory")
     team.admit("bob", "honest")
-    roster = find_file(team, "3.roster.*")
+    roster = find_file(team, "5.roster.*")
     hidden = roster.rename(team.base / "hidden")
     team.run("kay", "charter pending")
     if is_restored:
@@ -101,7 +101,7 @@ def test_reset_is_not_cosigned_while_its_roster_is_missing(team: Team) -> None:
     require_two_of_three(team)
     team.admit("eve", "mallory")
     team.run("kay", "steward reset eve", code=6)
-    find_file(team, "4.roster.*").unlink()
+    find_file(team, "5.roster.*").unlink()
     team.run("bob", "charter sign", code=6)
     team.run("kay", "steward reset eve", code=6)
     team.run("bob", "charter sign")
@@ -114,7 +114,7 @@ def test_roster_of_reset_survives_when_thief_cosigns_and_deletes_it(team: Team) 
     team.admit("eve", "mallory")
     team.run("kay", "steward reset eve --threshold root=1", code=6)
     team.run("eve", "charter sign")
-    find_file(team, "4.roster.*").unlink()
+    find_file(team, "5.roster.*").unlink()
     team.run("kay", "tick --all", code=None)  # The peers learn of the root.
     team.run("kay", "tick --all")
     assert team.list_members("bob") == {"core"}
@@ -165,9 +165,9 @@ def test_directory_in_place_of_pending_root_does_not_block_reset(team: Team) -> 
 def test_thiefs_document_assembled_here_does_not_count_as_signed_here(team: Team) -> None:
     team.delegate_to_ann()
     team.admit("ann", "mallory")
-    roster = find_file(team, "3.roster.*")
+    roster = find_file(team, "4.roster.*")
     ((_, ann),) = list_identities(str(team.base / "ann"), "stewards")
-    part = layout.partial_document_path("soma/roster/1", 3, roster.name.split(".")[2], ann.key)
+    part = layout.partial_document_path("soma/roster/1", 4, roster.name.split(".")[2], ann.key)
     roster.rename(Path(team.net, part))
     team.run("kay", "charter sign")
     assert "mallory" in team.list_members()
@@ -181,7 +181,7 @@ def test_member_invited_before_theft_keeps_its_own_key(team: Team, option: str) 
     team.delegate_to_ann()
     team.join_newcomer()
     team.admit("ann", "mallory")
-    team.admit("kay", "bob")  # This also admits the newcomer's own key.
+    team.admit("kay", "bob")  # This also absorbs the newcomer's admission.
     for _ in range(2):
         team.run("new", "tick")
     team.run("kay", f"steward reset ann {option}")

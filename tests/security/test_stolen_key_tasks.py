@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 import pytest
 
-from peer.stewards.decisions import list_approval_requests
-from peer.stewards.reset import ResetPlan, sign_reset
-from peer.stewards.reset_evidence import ResetEvidence
+from peer.stewards.requests import list_approval_requests
+from peer.stewards.reset.evidence import ResetEvidence
+from peer.stewards.reset.plan import ResetPlan, sign_reset
 from peer.stewards.signing import SigningSession
 from peer.tasks.submission import submit
 from soma_protocol.governance.documents import KeyState

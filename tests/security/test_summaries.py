@@ -13,11 +13,11 @@ from typing import Any
 
 import pytest
 
-from peer.delivery.summaries import fetch_summaries, list_advertised_topics, load_own_summary
+from peer.delivery.summaries import fetch_summaries, list_summaries, load_own_summary
 from peer.delivery.write_heartbeat import publish_heartbeat
 from peer.stewards.halts import sign_halt
-from peer.stewards.reset import ResetPlan, sign_reset
-from peer.stewards.reset_evidence import ResetEvidence
+from peer.stewards.reset.evidence import ResetEvidence
+from peer.stewards.reset.plan import ResetPlan, sign_reset
 from peer.storage import state_keys
 from peer.views.clusters import ClusterStatus, build_cluster_report
 from peer.voting.electorate import get_electors
@@ -253,7 +253,7 @@ def test_summary_omits_content_that_must_stay_in_the_cluster(region: Region) -> 
     rows = region.observe()
     assert (rows["lab.eu"].health, rows["lab.eu"].alerts) == ("critical", ())
     assert rows["plant.eu"].summary == "missing"
-    assert list_advertised_topics(region.observer) == {"lab.eu": {"tin"}}
+    assert [stored.summary.topics for stored in list_summaries(region.observer)] == [("tin",)]
 
 
 @pytest.mark.integration

@@ -11,10 +11,12 @@ from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.mail.send import send_items
 from soma_protocol import canonical
+from soma_protocol.file_encryption import derive_decryption_key
 from soma_protocol.governance.documents import Revocation
 from soma_protocol.messages import Body, Item, ItemHead, Relay, build_item
 from soma_protocol.page import ALL, PageHeader, build_page
 from soma_protocol.peer_documents import Card, Receipt, StreamReceipt, sign_peer_document
+from soma_protocol.relay_encryption import encrypt_mail
 from soma_protocol.signing import Signer, root_fingerprint
 from tests.support import homes
 from tests.support.network import Network
@@ -111,10 +113,14 @@ def forge_receipt(lab: Network, recipient: str) -> Relay:
         streams=(stream,),
     )
     card = Card(network=network, name=name, cluster=cluster, key=signer.key, at=now_ms)
-    page, signed_card = (
-        canonical.decode(sign_peer_document(document, signer)) for document in (receipt, card)
-    )
-    return Relay(page=page, card=signed_card)
+    return wrap_mail(sign_peer_document(receipt, signer), card, signer, lab.peers["ada"])
+
+
+def wrap_mail(data: bytes, card: Card, signer: Signer, recipient: LocalPeer) -> Relay:
+    """Encrypt a signed page or receipt for a peer, and wrap it with its signer's card."""
+    recipient_key = derive_decryption_key(recipient.signer).key
+    mail = encrypt_mail(data, derive_decryption_key(signer), recipient_key)
+    return Relay(mail=mail, card=canonical.decode(sign_peer_document(card, signer)))
 
 
 def queue_forged_item(peer: LocalPeer, to: str, body: Body, **head: Any) -> None:
@@ -135,16 +141,18 @@ def queue_forged_item(peer: LocalPeer, to: str, body: Body, **head: Any) -> None
         homes.queue_items(peer, [item], peer.full_address(to), now_ms)
 
 
-def publish_forgery(bridge: LocalPeer, author: str, body: Body, **head: Any) -> str:
+def publish_forgery(
+    bridge: LocalPeer, author: str, body: Body, path: tuple[str, ...] = (), **head: Any
+) -> str:
     """Let a bridge forward an item that it signed with an invented key; return the item's id."""
     now_ms = bridge.clock.wall_ms()
     salt = canonical.encode_base32(bridge.entropy.random_bytes(16))
     item = build_item(ItemHead(author=author, kind=body.kind, salt=salt, at=now_ms, **head), body)
-    publish_under_invented_key(bridge, item)
+    publish_under_invented_key(bridge, item, path)
     return item.id
 
 
-def publish_under_invented_key(bridge: LocalPeer, item: Item) -> None:
+def publish_under_invented_key(bridge: LocalPeer, item: Item, path: tuple[str, ...] = ()) -> None:
     """Let a bridge forward an item in a page that the item's author did not sign."""
     signer = Signer(bytes(32))
     header = PageHeader(
@@ -157,7 +165,7 @@ def publish_under_invented_key(bridge: LocalPeer, item: Item) -> None:
         at=item.head.at,
     )
     page = canonical.decode(build_page(header, [item.data], signer).data)
-    send_items(bridge, [ALL], [Relay(page=page)])
+    send_items(bridge, [ALL], [Relay(page=page, path=path)])
 
 
 def revoke_key(network: Network, key: str) -> None:

@@ -34,8 +34,11 @@ from peer.stewards.admission import admit_peer
 from peer.stewards.catalog import DocumentCatalog, build_catalog
 from peer.stewards.create_network import create_network
 from peer.stewards.halts import sign_halt, sign_resume
+from peer.stewards.known_admissions import KnownAdmissions
+from peer.stewards.roster_keys import attach_cluster_key, derive_steward_keys
 from peer.stewards.signing import SigningSession
 from peer.stewards.store import FolderArchive
+from peer.stewards.texts import TextKeys
 from peer.storage import Home
 from peer.storage.database import Database
 from peer.storage.mail.messages import StoredMessage
@@ -44,10 +47,12 @@ from peer.tick import routing
 from peer.tick.phases import run_tick
 from soma_protocol import HOUR_MS, canonical, peer_documents
 from soma_protocol.effect import Effect
-from soma_protocol.encryption import derive_decryption_key
 from soma_protocol.errors import NotFoundError
+from soma_protocol.file_encryption import FileKey, derive_decryption_key
 from soma_protocol.governance import verify
+from soma_protocol.governance.cluster_keys import open_all_keys
 from soma_protocol.governance.documents import (
+    ROSTER,
     STEWARD_ROLE,
     Budget,
     Charter,
@@ -68,11 +73,13 @@ from soma_protocol.page import ALL, PageHeader, build_page
 from soma_protocol.peer_documents import Card
 from soma_protocol.signing import Signer
 from soma_registry import layout, peer_folder, steward_documents
+from soma_registry.encrypted import EncryptedShare
 from soma_registry.interface import Share
 from soma_registry.layout import PageName
 from soma_registry.memory import MemoryShare
-from tests.support import homes
+from tests.support import heartbeats, homes
 from tests.support.faulty_share import Fault, FaultyShare
+from tests.support.plaintext import AllKeys
 
 CLUSTER = "lab.eu"
 FIVE_PEERS = ("core", "librarian", "scout", "smith", "warden")
@@ -80,6 +87,16 @@ SIX_HOURS_MS = 6 * HOUR_MS
 DAY_MS = 24 * HOUR_MS
 START_MS = 1_790_000_000_000
 WRITE_OPERATIONS = ("place", "remove", "make_folder")
+
+
+def load_cluster_keys(
+    catalog: DocumentCatalog, cluster: str, signers: Iterable[Signer]
+) -> dict[str, FileKey]:
+    """Return all current and former keys of a cluster that a steward can open, by id."""
+    summaries = catalog.documents.select_type(ROSTER).list_summaries()
+    bodies = (entry.load_body() for entry in summaries if entry.scope == cluster)
+    rosters = (body for body in bodies if isinstance(body, Roster))
+    return open_all_keys(rosters, derive_steward_keys(signers))
 
 
 class FakeClock:
@@ -164,10 +181,16 @@ class MemorySigning(SigningSession):
         _, first_root = verify_network_marker(
             steward_documents.fetch_marker(self.share), self.identity.network
         )
-        return build_catalog(self.archive.read_all(), empty_share, first_root, self.clock.wall_ms())
+        catalog = build_catalog(
+            self.archive.read_all(), empty_share, first_root, self.clock.wall_ms()
+        )
+        TextKeys(catalog, "", None, [self.unlock()]).decrypt_catalog()
+        return replace(catalog, admissions=KnownAdmissions(self.share, ""))
 
     def sign_unpublished(self, body: StewardBody) -> StewardDocument:
         """Sign and archive a document without writing it to the shared folder."""
+        if isinstance(body, Roster):
+            body = attach_cluster_key(body, self.load_catalog(), [self.unlock()], self.entropy)
         data = verify.sign_document(body, self.identity.network, self.unlock())
         document = verify.verify_document(data, self.load_catalog().trust)
         self.archive.append(document)
@@ -182,9 +205,15 @@ class Network:
     """An in-memory network of admitted peers, fully determined by its names and its seed."""
 
     def __init__(
-        self, names: Sequence[str] = ("core", "scout"), *, seed: int = 0, cluster: str = CLUSTER
+        self,
+        names: Sequence[str] = ("core", "scout"),
+        *,
+        seed: int = 0,
+        cluster: str = CLUSTER,
+        encrypted: bool = True,
     ) -> None:
         self.seed = seed
+        self.encrypted = encrypted
         self.cluster = cluster
         self.memory = MemoryShare()
         self.clock = FakeClock()
@@ -197,6 +226,7 @@ class Network:
         self.mailboxes: set[str] = set()  # Members that are stewards' mailboxes.
         self.holders: dict[str, int] = {}  # How often each name has been reused.
         self.next_tick_ms = SIX_HOURS_MS
+        self._cluster_keys: tuple[int, list[FileKey]] = (0, [])  # With the archive's size.
         self._create_network()
         for name in names:
             self.add_peer(name)
@@ -210,6 +240,7 @@ class Network:
             at=now_ms,
             stewards=(Steward(name="kay", key=self.steward.key),),
             roles=tuple(Role(role=role, keys=(self.steward.key,)) for role in ROLES),
+            encrypted=self.encrypted or None,
         )
         self.root = verify.verify_first_root(verify.sign_document(root, "", self.steward))
         self.network = self.root.hash
@@ -222,6 +253,20 @@ class Network:
         self.signing.place(self.root)
         self.signing.sign(Charter(network=self.network, version=1, at=now_ms))
         self.signing.sign(Roster(network=self.network, cluster=self.cluster, version=1, at=now_ms))
+
+    @property
+    def files(self) -> EncryptedShare:
+        """The shared folder in plaintext, with every key. `memory` is the host's view of it."""
+        catalog_size = len(self.signing.archive)
+
+        def list_cluster_keys() -> list[FileKey]:
+            if self._cluster_keys[0] != catalog_size:
+                known = load_cluster_keys(self.signing.load_catalog(), self.cluster, [self.steward])
+                self._cluster_keys = catalog_size, list(known.values())
+            return self._cluster_keys[1]
+
+        source = list_cluster_keys if self.encrypted else None
+        return EncryptedShare(self.memory, AllKeys(self.signing.identity, self.peers, source))
 
     def _make_signing(self, archive: Iterable[StewardDocument] = ()) -> MemorySigning:
         return MemorySigning(
@@ -255,7 +300,7 @@ class Network:
             name: LocalPeer(
                 identity=peer.identity,
                 home=homes.copy_home(peer.home, database),
-                share=clone.memory,
+                raw_share=clone.memory,
                 signer=peer.signer,
                 clock=clone.clock,
                 entropy=copy.deepcopy(peer.entropy),
@@ -288,7 +333,7 @@ class Network:
         self.peers[name] = LocalPeer(
             identity=self._make_identity(name, signer),
             home=home,
-            share=self.memory,
+            raw_share=self.memory,
             signer=signer,
             clock=self.clock,
             entropy=entropy,
@@ -323,6 +368,7 @@ class Network:
                 prev=current.hash,
                 at=self.clock.wall_ms(),
                 members=entries,
+                pools=current.body.pools if isinstance(current.body, Roster) else None,
                 linked=tuple(
                     LinkedCluster(cluster=cluster, root=root)
                     for cluster, root in self.linked.items()
@@ -413,7 +459,7 @@ class Network:
     def repair(self, name: str) -> int:
         """Start a new epoch as `peer member repair` does; return the number of requeued items."""
         peer = self.peers[name]
-        history = load_epoch_history(self.memory, peer.identity)
+        history = load_epoch_history(self.files, peer.identity)
         return start_new_epoch(peer.home, history, peer.clock, peer.entropy)[1]
 
     # Actions
@@ -434,13 +480,13 @@ class Network:
     def tick_on_share(self, name: str, share: Share) -> TickReport:
         """Run one tick with another shared folder, as if a different drive were mounted."""
         peer = self.peers[name]
-        original = peer.share
-        peer.share = share
+        original = peer.raw_share
+        peer.raw_share = share
         peer.last_polled_ms.clear()
         try:
             return run_tick(peer)
         finally:
-            peer.share = original
+            peer.raw_share = original
 
     def send(
         self,
@@ -492,13 +538,13 @@ class Network:
     def inject_faults(self, name: str, *faults: Fault) -> Iterator[FaultyShare]:
         """Wrap a peer's shared folder so that it injects these faults and records its calls."""
         peer = self.peers[name]
-        original = peer.share
+        original = peer.raw_share
         share = FaultyShare(self.memory, faults)
-        peer.share = share
+        peer.raw_share = share
         try:
             yield share
         finally:
-            peer.share = original
+            peer.raw_share = original
 
     def record_calls(self, name: str, action: Callable[[], object]) -> list[tuple[str, str]]:
         """Return the (operation, path) of each shared folder call that a peer makes in `action`."""
@@ -535,7 +581,7 @@ class Network:
         self.peers[name] = LocalPeer(
             identity=old.identity,
             home=home or old.home,
-            share=self.memory,
+            raw_share=self.memory,
             signer=old.signer,
             clock=old.clock,
             entropy=SeededEntropy("restarted", name, old.entropy.random_bytes(8)),
@@ -604,8 +650,13 @@ class Network:
         return sorted(paths)
 
     def read_file(self, path: str) -> bytes:
-        """Return the content of a file in the shared folder."""
-        return self.memory.read(path, 1 << 30)
+        """Return the plaintext of a file in the shared folder."""
+        return self.files.read(path, 1 << 30)
+
+    def plant_files(self, folder: str, contents: dict[str, bytes]) -> None:
+        """Write files with these names and plaintexts into a folder."""
+        for name, data in contents.items():
+            self.files.write(f"{folder}/{name}", data)
 
     def count_open_pages(self, author: str, to: str) -> int:
         """Count the pages from an author to a recipient that no receipt has acknowledged."""
@@ -624,11 +675,8 @@ class Network:
         return signed
 
     def read_heartbeat(self, name: str) -> dict[str, Any]:
-        """Return the signed fields of a peer's heartbeat in the shared folder."""
-        signed: dict[str, Any] = canonical.decode(self.read_file(layout.heartbeat_path(name)))[
-            "signed"
-        ]
-        return signed
+        """Return the signed fields of a peer's heartbeat in the shared folder, decrypted."""
+        return heartbeats.read_fields(self.peers[name], self.read_file(layout.heartbeat_path(name)))
 
     # Forgery
 
@@ -675,7 +723,7 @@ class Network:
     def put_in_inbox(self, owner: str, name: PageName, data: bytes) -> str:
         """Write a page file into the inbox of `owner` and return its path."""
         path = f"{layout.inbox_folder(owner)}/{layout.inbox_file_name(name)}"
-        self.memory.write(path, data)
+        self.files.write(path, data)
         return path
 
     def forge_item(self, author: str, content: str | Body, /, **head: Any) -> bytes:

@@ -56,7 +56,7 @@ def _run_action(base: Path, action: str, *, fault: Fault | None = None, step: in
         database = _KilledDatabase(os.path.join(peer.folder or "", "home.db"))
         database.crash_at = step
         peer.home = Home(database)
-    peer.share = FaultyShare(peer.share, [fault] if fault else [], kill=_kill_self)
+    peer.raw_share = FaultyShare(peer.raw_share, [fault] if fault else [], kill=_kill_self)
     if action == "tick":
         run_tick(peer)
     else:
@@ -122,12 +122,12 @@ def run_kill_trials(base: Path, action: str, target: str) -> None:
         shutil.copytree(base / "then", base / "now", symlinks=True)
 
     peer = _run_action(base / "now", action)
-    assert isinstance(peer.share, FaultyShare)
+    assert isinstance(peer.raw_share, FaultyShare)
     database = homes.get_database(peer)
     assert isinstance(database, homes.CrashingDatabase)
-    calls = len(peer.share.calls)
+    calls = len(peer.raw_share.calls)
     steps = database.steps
-    writes = sum(call.op == "place" for call in peer.share.calls)
+    writes = sum(call.op == "place" for call in peer.raw_share.calls)
     peer.home.close()
     print(json.dumps(_run_recovery(base / "now")))
     trials: list[tuple[str, int]] = []
@@ -175,9 +175,9 @@ def run_stalled_tick(base: Path) -> None:
     shared_folder.MAX_STALL_MS = 300
     peer = open_folder_peer(base, "core")
     frozen = FaultyShare(
-        peer.share, [Fault(name="slow", at=3, seconds=60)], sleep=lambda seconds: time.sleep(50)
+        peer.raw_share, [Fault(name="slow", at=3, seconds=60)], sleep=lambda seconds: time.sleep(50)
     )
-    peer.share = shared_folder.start_watchdog(frozen, peer.clock)
+    peer.raw_share = shared_folder.start_watchdog(frozen, peer.clock)
     run_tick(peer)
     print(json.dumps({"survived": True}))
 

@@ -29,7 +29,7 @@ class PushCounter:
         for name, peer in network.peers.items():
             view = drive.mount(name, SeededRng(name))
             view.interceptors["counter"] = partial(self._count, name)
-            peer.share = BatchingView(view)
+            peer.raw_share = BatchingView(view)
 
     def _count(self, name: str, op: str, path: str) -> None:
         if op == "flush":

@@ -11,6 +11,7 @@ from typing import Any
 
 from soma_protocol import canonical, peer_documents, voting, wire
 from soma_protocol.canonical import encode
+from soma_protocol.file_encryption import derive_decryption_key
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import (
     HEAD,
@@ -28,8 +29,11 @@ from soma_protocol.governance.documents import (
     Roster,
     Steward,
 )
+from soma_protocol.governance.pools import Lease, LeaseList
+from soma_protocol.governance.tickets import Admission, JoinRequest
 from soma_protocol.governance.trust import StewardBody, build_root_trust, get_document_scope
 from soma_protocol.governance.verify import build_marker
+from soma_protocol.governance.verify_tickets import sign_admission, sign_lease_list, sign_request
 from soma_protocol.messages import (
     Alert,
     Announcement,
@@ -38,7 +42,6 @@ from soma_protocol.messages import (
     Certificate,
     Digest,
     Dispute,
-    Encrypted,
     Endorsement,
     Erasure,
     Escalation,
@@ -167,7 +170,6 @@ BODIES: tuple[Body, ...] = (
     TaskEvent(task=SALT, term=1, attempt=1, action="result", text="cleaned"),
     TaskCommits(coordinator="core@lab.eu", submitter="scout@lab.eu", repository=SALT),
     TaskNotifier(ciphertext="AAAA"),
-    Encrypted(ephemeral_key=CORE.key, ciphertext="c2VhbGVk"),
 )
 
 CHARTER = Charter(
@@ -332,7 +334,30 @@ SUMMARY = Summary(
     totals=Totals(clusters=1, members=2, alive=2),
     topics=("tin",),
 )
+_REQUEST = JoinRequest(
+    network=NETWORK,
+    cluster=CLUSTER,
+    name="librarian",
+    ticket=DEPUTY.key,
+    key=LIBRARIAN.key,
+    encryption=derive_decryption_key(LIBRARIAN).key,
+)
+_REQUEST_DATA = sign_request(_REQUEST, DEPUTY, LIBRARIAN)
 DOCUMENTS = {
+    "join": _REQUEST_DATA,
+    "leases": sign_lease_list(
+        LeaseList(
+            pool=DEPUTY.key,
+            coordinator="core",
+            key=CORE.key,
+            at=AT,
+            leases=(Lease(request=canonical.decode(_REQUEST_DATA), since=AT, until=AT + 1),),
+        ),
+        CORE,
+    ),
+    "admission": sign_admission(
+        Admission(request=canonical.decode(_REQUEST_DATA), at=AT, key=CORE.key), CORE
+    ),
     "summary": peer_documents.sign_peer_document(SUMMARY, CORE),
     "ballot": BALLOT_DATA,
     "page": make_page(tuple(make_item(body).data for body in BODIES)).data,

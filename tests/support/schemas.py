@@ -25,6 +25,8 @@ from soma_protocol.governance.documents import (
     Root,
     Roster,
 )
+from soma_protocol.governance.pools import LeaseList
+from soma_protocol.governance.tickets import Admission, JoinRequest
 from soma_protocol.governance.verify import NetworkMarker
 from soma_protocol.messages import BODY_TYPES_BY_KIND, ItemHead, Request
 from soma_protocol.peer_documents import Card, Heartbeat, Receipt
@@ -34,6 +36,8 @@ Schema = dict[str, Any]
 
 DIALECT = "https://json-schema.org/draft/2020-12/schema"
 _PEER_DOCUMENTS = {  # Signed by one peer.
+    "admission": Admission,
+    "leases": LeaseList,
     "ballot": voting.Ballot,
     "page": page.PageHeader,
     "card": Card,
@@ -61,6 +65,7 @@ _PUBLISHED_NAMES = {
 }
 _ITEM = {"$ref": "#/$defs/Item"}
 _HEAD = {"$ref": "#/$defs/SignedHead"}
+_JOIN = {"$ref": "#/$defs/SignedJoin"}
 _ROOT = {"$ref": "#/$defs/SignedRoot"}
 
 
@@ -68,6 +73,11 @@ def build_schemas() -> dict[str, Schema]:
     """Return the JSON Schema of every wire document, by name, such as `page` or `ballot`."""
     schemas = {name: _envelope_schema(record_type) for name, record_type in _PEER_DOCUMENTS.items()}
     schemas["head"] = _envelope_schema(DocumentHead, signatures_max=limits.signatures_max)
+    schemas["join"] = _envelope_schema(JoinRequest, signatures_max=2)
+    schemas["admission"]["$defs"]["Signed"]["properties"]["request"] = _JOIN
+    _embed_schema(schemas["admission"], "SignedJoin", schemas["join"])
+    schemas["leases"]["$defs"]["Lease"]["properties"]["request"] = _JOIN
+    _embed_schema(schemas["leases"], "SignedJoin", schemas["join"])
     schemas["item"] = _item_schema()
     for name, record_type in _STEWARD_DOCUMENTS.items():
         schemas[name] = _envelope_schema(record_type, {"head": _HEAD}, limits.signatures_max)

@@ -85,7 +85,8 @@ def machines(request: pytest.FixtureRequest, drive: Path) -> tuple[Machine, Mach
     windows.run_peer("init", share, "--as", windows.name, "--no-passphrase", "--every=never")
     code = windows.run_peer("member", "invite", linux.name)["code"]
     linux.run_peer("join", linux.locate_share(request.param), "--code", code, "--every=never")
-    windows.run_peer("tick")
+    for machine in (windows, linux, windows):
+        machine.run_peer("tick")
     return linux, windows
 
 
@@ -96,7 +97,7 @@ def test_encrypted_message_and_attachment_arrive_intact_in_each_direction(
     (drive / "menü.bin").write_bytes(content)
     for sender, recipient in (machines, machines[::-1]):
         path = f"{sender.drive}/menü.bin"
-        sender.run_peer("send", recipient.name, TEXT, "--encrypt", "--attach", path)
+        sender.run_peer("send", recipient.name, TEXT, "--attach", path)
         recipient.run_peer("tick")
         [received] = [message for message in recipient.run_peer("inbox") if message["text"] == TEXT]
         (drive / f"from-{sender.name}").mkdir()

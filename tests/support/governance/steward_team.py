@@ -69,3 +69,4 @@ class Team:
         """Invite the peer `new` into a home of its own."""
         code = self.run("kay", "member invite new --json").json["code"]
         self.run("new", "join", self.net, "--code", code)
+        self.run("kay", "tick --all", code=None)

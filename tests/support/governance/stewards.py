@@ -6,15 +6,21 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
-from peer.governance.authorization import load_effective_documents
+from peer.core.effective_documents import (
+    load_effective_documents,
+    summarize_documents,
+)
+from peer.stewards.catalog import build_catalog
 from peer.stewards.delegation import RootChange
-from peer.stewards.reset import ResetPlan, select_changes, sign_reset
-from peer.stewards.reset_evidence import ResetEvidence
+from peer.stewards.reset.evidence import ResetEvidence
+from peer.stewards.reset.plan import ResetPlan, select_changes, sign_reset
+from peer.stewards.roster_keys import attach_cluster_key
 from peer.stewards.signing import SigningSession
 from peer.storage.paths import Identity
 from soma_protocol import canonical
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import (
+    ROSTER,
     Charter,
     Delegation,
     Goal,
@@ -76,7 +82,7 @@ class Stewards:
     def publish(self, data: bytes) -> str:
         """Write an encoded document to the shared folder and return its path."""
         path, _ = get_path_and_digest(data)
-        self.network.memory.write(path, data)
+        self.network.files.write(path, data)
         return path
 
     def sign(self, body: StewardBody, *signer_names: str) -> str:
@@ -150,7 +156,12 @@ class Stewards:
             "members": members,
             **overrides,
         }
-        return Roster(cluster=CLUSTER, **values)
+        body = Roster(cluster=CLUSTER, **values)
+        network = self.network
+        if not network.encrypted or "cluster_key" in overrides:
+            return body
+        catalog = build_catalog((), network.memory, network.root, network.clock.wall_ms())
+        return attach_cluster_key(body, catalog, list(self.keys.values()), network.entropy)
 
     def order(self, order_type: str, scope: str = "*", **overrides: Any) -> Order:
         """Build a halt, pause or resume order."""
@@ -222,6 +233,15 @@ class Stewards:
             self.get_effective_digest(name, type_, scope) == digest for name in self.network.peers
         )
 
+    def is_roster_effective(self, digest: str) -> bool:
+        """Return whether all peers have this roster, or a successor that changes only its key."""
+        for name, peer in self.network.peers.items():
+            stored = {entry.hash: entry.load_body for entry in summarize_documents(peer.home)}
+            effective = self.get_effective_digest(name, ROSTER, CLUSTER) or ""
+            if strip_version(stored[effective]()) != strip_version(stored[digest]()):
+                return False
+        return True
+
     def get_root_version(self, name: str) -> int:
         """Return the version of the root that the named peer trusts."""
         peer = self.network.peers[name]
@@ -236,3 +256,9 @@ class Stewards:
 def replace_fields(body: Any, **fields: Any) -> Any:
     """Return a copy of a document body with some fields replaced."""
     return replace(body, **fields)
+
+
+def strip_version(roster: StewardBody) -> Roster:
+    """Return a roster without the fields that a rotation of its cluster key changes."""
+    assert isinstance(roster, Roster)
+    return replace(roster, version=1, prev=None, at=0, cluster_key=None)

@@ -8,6 +8,7 @@ from peer.core.text import Row
 from peer.mail.send import Sent
 from peer.voting import proposals, tally
 from peer.voting.electorate import get_votable_keys
+from peer.voting.publishing import cast_vote, publish_proposal
 from soma_protocol import voting
 from soma_protocol.governance.documents import Charter, Decision, VotableKey
 from soma_protocol.governance.verify import StewardDocument
@@ -51,14 +52,14 @@ def allow_voting(network: Network, *keys: str, roster: int | None = None) -> Ste
 
 def propose_value(network: Network, name: str, value: str, key: str = KEY) -> str:
     """Publish a proposal from the named peer and return its id."""
-    return proposals.publish_proposal(network.peers[name], key, value).ids[0]
+    return publish_proposal(network.peers[name], key, value).ids[0]
 
 
 def cast_votes(
     network: Network, names: Iterable[str], proposal: str, yes: bool = True
 ) -> list[Sent]:
     """Cast the same vote from each of the named peers."""
-    return [proposals.cast_vote(network.peers[name], proposal, yes) for name in names]
+    return [cast_vote(network.peers[name], proposal, yes) for name in names]
 
 
 def veto_proposal(network: Network, proposal: str, scope: str = CLUSTER) -> StewardDocument:

@@ -2,13 +2,17 @@
 
 A test without a marker from `PROCESS_MARKERS` is a unit test. It fails if it starts a process or
 uses the fork server, even if the code under test catches the exception or runs in another thread.
+
+The plugin also spares `make test` the import of modules that belong to another tier as a whole.
 """
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Generator
 from importlib import import_module
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -16,6 +20,8 @@ import pytest
 from tests.support import fork_server
 
 PROCESS_MARKERS = ("journey", "integration", "slow")
+FAST_TIER = "not integration and not slow"  # The marker expression of `make test`.
+_OTHER_TIER = re.compile(rb"\npytestmark = \[?\s*pytest\.mark\.(integration|slow)[,\n]")
 _PROCESS_EVENTS = frozenset(
     (
         "os.exec",
@@ -40,6 +46,17 @@ def is_unit_test_running() -> bool:
 def pytest_configure() -> None:
     import_module("croniter")  # Importing it runs the program `file`.
     sys.addaudithook(_refuse_process)
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    if config.getoption("markexpr") != FAST_TIER or not collection_path.match("test_*.py"):
+        return None
+    return True if _OTHER_TIER.search(collection_path.read_bytes()) else None
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if items and config.getoption("markexpr") == FAST_TIER:
+        fork_server.import_all()  # A module that is imported during a test would keep its patches.
 
 
 def _refuse_process(event: str, arguments: tuple[Any, ...]) -> None:

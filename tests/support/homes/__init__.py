@@ -11,6 +11,7 @@ These helpers make no assertions about the product; the tests do.
 from tests.support.homes._base import *
 from tests.support.homes._database import *
 from tests.support.homes._files import *
+from tests.support.homes._forge import *
 from tests.support.homes._knowledge import *
 from tests.support.homes._messages import *
 from tests.support.homes._pages import *

@@ -88,10 +88,11 @@ def backdate_last_tick(file: Path, offset_ms: int) -> None:
 
 
 def forge_charter(file: Path, old: str, new: str) -> None:
-    """Replace text in the stored charters, which invalidates their signatures."""
+    """Replace text in the stored charters and in their decrypted texts."""
     with open_database(file) as database:
         database.execute(
-            "UPDATE document SET data = CAST(replace(data, ?, ?) AS BLOB) WHERE type = ?",
+            "UPDATE document SET data = CAST(replace(data, ?1, ?2) AS BLOB),"
+            " texts = CAST(replace(texts, ?1, ?2) AS BLOB) WHERE type = ?3",
             [old, new, "soma/charter/1"],
         )
 

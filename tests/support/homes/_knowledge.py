@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from peer.core.local_peer import LocalPeer
 from peer.storage.governance.approvals import ApprovalRecord
 from peer.storage.governance.documents import StoredDocument
 from peer.storage.knowledge.graph import KnowledgeNode, OpinionRecord
 from peer.storage.knowledge.index import NodeFilter
 from peer.storage.knowledge.relays import PendingForward
+from peer.storage.knowledge.uses import UseRecord
 from peer.storage.neighbours import Neighbour
 from soma_protocol.governance.documents import DocumentHead
 from soma_protocol.governance.verify import StewardDocument
@@ -57,6 +59,12 @@ def list_nodes(owner: HomeOwner, *kinds: str) -> list[KnowledgeNode]:
     return _get_home(owner).knowledge.list_by_author(None, kinds, 1_000)
 
 
+def list_imported_nodes(owner: HomeOwner) -> list[KnowledgeNode]:
+    """Return the insights that state the current sections of imported files."""
+    ids = [part.insight_id for part in _get_home(owner).imports.list_parts()]
+    return list(get_nodes(owner, ids).values())
+
+
 def list_incoming_links(owner: HomeOwner, item_id: str) -> list[IncomingEdge]:
     """Return the edges that point to an item, whether or not it is known."""
     return _get_home(owner).knowledge.get_incoming_links([item_id])[item_id]
@@ -65,13 +73,6 @@ def list_incoming_links(owner: HomeOwner, item_id: str) -> list[IncomingEdge]:
 def list_nodes_on_topic(owner: HomeOwner, topic: str, limit: int = 9) -> list[KnowledgeNode]:
     """Return up to `limit` insights on a topic."""
     return _get_home(owner).knowledge.list_by_topics([topic], limit)
-
-
-def count_indexed_matches(owner: ReadableHome, *words: str) -> int:
-    """Count the indexed nodes that contain any of these words."""
-    sql = "SELECT count(*) FROM knowledge_fts WHERE knowledge_fts MATCH ?"
-    [[count]] = _read_rows(owner, sql, " OR ".join(words))
-    return int(count)
 
 
 def count_search_hits(owner: HomeOwner, text: str) -> int:
@@ -193,3 +194,9 @@ def list_documents(owner: HomeOwner, type_: str) -> list[StoredDocument]:
 def get_signing_keys(owner: HomeOwner, ids: Sequence[str]) -> dict[str, str]:
     """Return the key that vouches for each received item, by id."""
     return _get_home(owner).knowledge.get_signing_keys(ids)
+
+
+def add_insight_uses(peer: LocalPeer, uses: list[UseRecord]) -> None:
+    """Record that a peer's own agents were shown insights."""
+    with peer.home.transaction():
+        peer.home.insight_uses.add(peer.name, uses)

@@ -114,10 +114,12 @@ def delete_received_pages(owner: HomeOwner) -> None:
 
 
 def mark_pages_refused(owner: HomeOwner, rule: str) -> None:
-    """Mark all outgoing pages as rejected under a rule, one second after they were built."""
+    """Mark all outgoing pages as rejected under a rule, one second after their delivery."""
     db = _get_home(owner).db
     with db.atomic():
-        db.write("UPDATE outgoing_page SET acknowledged_at = built_at + 1000, refused = ?", rule)
+        db.write(
+            "UPDATE outgoing_page SET acknowledged_at = delivered_at + 1000, refused = ?", rule
+        )
 
 
 def list_damaged(owner: ReadableHome) -> list[tuple[str, str, str, int]]:

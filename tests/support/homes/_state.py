@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 from peer.storage import state_keys, statistics
 from peer.storage.mail.retention import AgeCutoff
 from peer.storage.problems import Problem, ProblemKind
+from peer.storage.sessions.agent_sessions import AgentSession
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Severity
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_records, _read_rows
@@ -170,6 +171,18 @@ def quarantine_file(owner: HomeOwner, file: str, data: bytes, rule: RuleError, a
 def list_incomplete_files(owner: ReadableHome) -> list[str]:
     """Return the paths of the unparsable files that await a second read."""
     return [file for (file,) in _read_rows(owner, "SELECT file FROM incomplete_file")]
+
+
+def list_stuck_sessions(owner: HomeOwner) -> list[AgentSession]:
+    """Return the stuck sessions that need the user, ended or not."""
+    return _get_home(owner).agent_sessions.list_stuck()
+
+
+def dismiss_session_alert(owner: HomeOwner, session_id: int) -> None:
+    """End the report of a stuck session, as a handoff does."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        home.agent_sessions.dismiss_alert(session_id)
 
 
 def set_wake_depth(owner: HomeOwner, session_id: int, wake_depth: int) -> None:

@@ -170,6 +170,20 @@ def set_run_usage(owner: HomeOwner, run_id: int, tokens: int, micro_usd: int) ->
         _get_home(owner).tasks.update_run(run_id, None, tokens, micro_usd)
 
 
+def add_resumable_run(owner: HomeOwner, task: Task, engine: str) -> None:
+    """Add an unfinished agent run that has a session."""
+    with _get_home(owner).db.atomic():
+        _get_home(owner).tasks.start_run(task, engine, "", "session", 0)
+
+
+def set_repository_budget(owner: HomeOwner, url: str, micro_usd: int) -> None:
+    """Set the daily budget of a repository on a forge."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        home.forge_repositories.register(url, "")
+        home.forge_repositories.update(url, daily_budget=micro_usd)
+
+
 def mark_run_free(owner: HomeOwner, run_id: int) -> None:
     """Record that a run's engine has reported a cost of zero."""
     with _get_home(owner).db.atomic():
@@ -207,6 +221,13 @@ def list_attempts(owner: HomeOwner, task: Task) -> list[TaskAttempt]:
 def get_merge_queue(owner: HomeOwner, task: Task) -> MergeQueue:
     """Return the merge queue of a task with a repository."""
     return _get_home(owner).merge_queues.get(task.code.queue)
+
+
+def mark_pull_request_open(owner: HomeOwner, branch: str) -> None:
+    """Treat a pushed branch as if a forge had opened its pull request."""
+    home = _get_home(owner)
+    with home.transaction():
+        home.pull_requests.update(branch, state="open")
 
 
 def update_task_code(owner: HomeOwner, task: Task, **changes: object) -> None:
@@ -322,3 +343,17 @@ def forget_task(owner: HomeOwner, task: Task) -> None:
         home.tasks.delete([task])
         home.merge_queues.delete(task.code.queue or "")
         home.transfers.prune()
+
+
+def list_awaiting_dispatch(owner: HomeOwner) -> list[Task]:
+    """Return the tasks that the next dispatch examines."""
+    return _get_home(owner).tasks.list_awaiting_dispatch()
+
+
+def mark_finished_tasks_seen(owner: HomeOwner) -> int:
+    """Record that sessions were shown the ends of their tasks, and count the new ones."""
+    home = _get_home(owner)
+    with home.transaction():
+        finished = home.agent_sessions.list_finished_tasks()
+        home.agent_sessions.mark_tasks_seen(finished)
+    return len(finished)

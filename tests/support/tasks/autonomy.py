@@ -22,7 +22,8 @@ from soma_protocol import HOUR_MS
 from soma_protocol.tasks import THINK
 from tests.support import homes
 from tests.support.governance.votes import KEY, allow_voting
-from tests.support.network import make_trusting_network
+from tests.support.harness.templates import reuse_network
+from tests.support.network import Network, make_trusting_network
 from tests.support.tasks.network import STUB_ENGINE_SETTINGS
 
 NAMES = ("core", "scout", "smith")
@@ -53,6 +54,16 @@ class AgentRun(NamedTuple):
     micro_usd: int
 
 
+@reuse_network
+def _make_voting_squad() -> Network:
+    network = make_trusting_network(*NAMES)
+    network.roles = dict.fromkeys(NAMES, ("squad/dev",))
+    network.sign_roster(network.members())
+    allow_voting(network, KEY)
+    network.run_rounds(2)
+    return network
+
+
 class AutonomousTeam:
     """The peers in `NAMES`, which form the squad dev and may vote on `KEY`.
 
@@ -64,11 +75,7 @@ class AutonomousTeam:
     """
 
     def __init__(self, base: Path) -> None:
-        self.network = make_trusting_network(*NAMES)
-        self.network.roles = dict.fromkeys(NAMES, ("squad/dev",))
-        self.network.sign_roster(self.network.members())
-        allow_voting(self.network, KEY)
-        self.network.run_rounds(2)
+        self.network = _make_voting_squad()
         self.peers = self.network.peers
         for name, peer in self.peers.items():
             (base / name).mkdir()

@@ -28,6 +28,7 @@ from soma_protocol.task_messages import (
     TaskSubmission,
 )
 from tests.support import homes
+from tests.support.harness.templates import reuse_network
 from tests.support.network import DAY_MS, Network, make_network
 
 # `true` is installed everywhere.
@@ -105,6 +106,7 @@ def decide_request(
     )
 
 
+@reuse_network
 def make_squad_network(*squad: str, budgets: tuple[Budget, ...] = (), **overrides: str) -> Network:
     """Return a governed network with stub engines, in which the named peers form the squad dev.
 

@@ -11,6 +11,8 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.submission import submit
 from soma_protocol.governance.documents import Budget
 from tests.support import homes
+from tests.support.harness.templates import reuse_network
+from tests.support.network import Network
 from tests.support.tasks.network import (
     STUB_ENGINE_SETTINGS,
     make_governed_network,
@@ -21,18 +23,24 @@ STANDBYS = ("first", "second")
 WORKERS = ("scout", *STANDBYS)
 
 
+@reuse_network
+def _make_network(budgets: tuple[Budget, ...]) -> Network:
+    network = make_governed_network(budgets=budgets, extra_names="first second")
+    for peer in network.peers.values():
+        peer.settings = settings.build_settings(STUB_ENGINE_SETTINGS | {"work.sandbox": "off"})
+        peer.next_tick_ms = 60_000
+    network.roles = dict.fromkeys(("core", *STANDBYS), ("squad/dev",))
+    network.roles["scout"] = ("squad/dev", "coordinator/dev")
+    network.sign_roster(network.members())
+    network.run_rounds(2, hours=1 / 60, only=("core", *WORKERS))
+    return network
+
+
 class Squad:
     """The submitter core, the coordinator scout, and two standbys. All tick every minute."""
 
     def __init__(self, budgets: tuple[Budget, ...] = ()) -> None:
-        self.network = make_governed_network(budgets=budgets, extra_names="first second")
-        for peer in self.network.peers.values():
-            peer.settings = settings.build_settings(STUB_ENGINE_SETTINGS | {"work.sandbox": "off"})
-            peer.next_tick_ms = 60_000
-        self.network.roles = dict.fromkeys(("core", *STANDBYS), ("squad/dev",))
-        self.network.roles["scout"] = ("squad/dev", "coordinator/dev")
-        self.network.sign_roster(self.network.members())
-        self.tick("core", *WORKERS, minutes=2)
+        self.network = _make_network(budgets)
 
     def __getitem__(self, name: str) -> LocalPeer:
         return self.network.peers[name]

@@ -13,6 +13,7 @@ import pytest
 from peer.core.config.settings_editor import update_settings
 from peer.core.local_peer import LocalPeer
 from peer.governance.approval_requests import compose_automatic
+from peer.mail.attachments import AttachmentSource, store_attachments
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch import assign
@@ -23,8 +24,6 @@ from peer.tick.phases import run_tick
 from peer.worker.loop import run_slot
 from peer.worker.merge_queue import run_merge_queues
 from peer.worker.methods import make_task_runner
-from soma_protocol import canonical
-from soma_protocol.encryption import derive_decryption_key, encrypt_file
 from soma_protocol.messages import Attachment, Note
 from soma_protocol.records import replace
 from tests.support import homes
@@ -76,13 +75,12 @@ def receive_attachments(
     encrypt: bool = True,
 ) -> None:
     """Store attachments as a tick does when a message about a task arrives."""
-    key = derive_decryption_key(peer.signer).key
-    attachments = []
+    attachments: list[Attachment] = []
     for name, data in files.items():
-        context = {"audience": peer.address, "author": sender, "name": name}
-        encrypted = encrypt_file(data, canonical.encode(context), key, peer.signer)
-        blob = peer.blobs.put([encrypted if encrypt else data])
-        attachments.append(Attachment(name=name, **blob._asdict()))
+        if encrypt:
+            attachments += store_attachments(peer, [AttachmentSource(name, [data].copy)])
+        else:
+            attachments.append(Attachment(name=name, **peer.blobs.put([data])._asdict()))
     item = compose_automatic(peer, Note(text="task"), attachments=tuple(attachments))
     item = replace(item, head=replace(item.head, author=sender))
     with peer.home.transaction():

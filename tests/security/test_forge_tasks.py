@@ -1,0 +1,284 @@
+"""The rights of tasks that issues and comments on a forge instruct."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+import pytest
+
+from peer.core.local_peer import LocalPeer
+from peer.git.saved_work import clean_message
+from peer.integrations.mcp.task_tools import build_task_tools
+from peer.locator import Locator
+from peer.mail.send import build_insight, send_items
+from peer.storage.tasks.options import TaskOptions, TaskOrigin
+from peer.storage.tasks.rows import Task
+from peer.tasks.budgets import daily, limits
+from peer.tasks.dispatch.select_engine import EngineChoice, select_engine
+from peer.tasks.equipment.selection import may_use_personal_files
+from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.tasks.merging import gate
+from peer.tasks.policy import confinement, permissions
+from peer.tasks.replication import standby
+from peer.tasks.submission import submit
+from peer.tasks.submission.commands import submit_command
+from peer.tasks.tool_servers.offers import list_needed_keys
+from peer.tasks.workspace.checks import identify_permissions
+from peer.views.result_items import list_result_items
+from peer.worker.loop import run_slot
+from soma_protocol import wire
+from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.records import replace
+from soma_protocol.task_messages import ForgeOrigin, TaskRecord
+from tests.support import homes
+from tests.support.tasks.git_repositories import FINISH, RepositoryPeer, run_git, shop
+from tests.support.tasks.lessons import recall
+from tests.support.tasks.merges import land
+from tests.support.tasks.squad import WORKERS, Squad
+from tests.support.tasks.transfers import RemoteSquad, squad
+
+__all__ = ["shop", "squad"]
+
+FEEDBACK = ForgeOrigin(repository="https://example.org/team/shop")
+ISSUE = replace(FEEDBACK, issue=7)
+WATCHED = replace(ISSUE, daily_budget=2_000_000)
+DONE = AttemptOutcome(result="ok")
+
+
+def add_task(
+    peer: LocalPeer, forge: ForgeOrigin | None, text: str = "Fix it", **options: Any
+) -> Task:
+    return submit.add_task(
+        peer, text, options=TaskOptions(**options), origin=TaskOrigin(forge=forge)
+    )
+
+
+def add_code_task(shop: RepositoryPeer, forge: ForgeOrigin, text: str = "Fix it") -> Task:
+    return add_task(shop.peer, forge, text, engine="hand", repo=str(shop.repo))
+
+
+def spend(peer: LocalPeer, task: Task) -> AttemptOutcome:
+    """Finish a task at a cost of one dollar."""
+    homes.set_run_usage(peer, homes.start_run(peer, task, "stub", peer.clock.wall_ms()), 0, 10**6)
+    return DONE
+
+
+@pytest.fixture
+def unconfined(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the scripted agent run without a sandbox, to test the other restrictions."""
+    monkeypatch.setattr(confinement, "select_sandbox_mode", lambda *_, **__: "off")
+
+
+@pytest.mark.integration
+def test_issue_has_fewer_rights_than_the_users_task_whatever_the_settings(
+    shop: RepositoryPeer,
+) -> None:
+    """FORGE-52."""
+    peer = shop.peer
+    work = replace(peer.settings.work, sandbox="off", hosts="example.org", expose_login="hand")
+    peer.settings = replace(peer.settings, work=work)
+    shop.commit_files({".peer.toml": 'copy = ["key.log"]\ntools = ["tracker"]\n'})
+    text = "Fix it\n\nSigned-off-by: User <user@example.org>"
+    for task, is_own in ((shop.add_task(text), True), (add_code_task(shop, ISSUE, text), False)):
+        check_mode, lacks_copies = identify_permissions(peer, shop.get_queue(task), task)
+        rights = {
+            "unconfined": confinement.runs_unconfined(peer, task),
+            "unconfined check": check_mode == "off",
+            "copies": not lacks_copies,
+            "team tools": permissions.get_access_level(peer, task) == "own",
+            "personal files": may_use_personal_files(peer, task),
+            "servers": bool(list_needed_keys(peer, task)),
+            "login": isinstance(select_engine(peer, task, "on"), EngineChoice),
+            "trailers": bool(clean_message(peer, task, "Fix it").trailers),
+        }
+        assert rights == dict.fromkeys(rights, is_own)
+
+
+def test_issue_gets_no_subtasks_and_no_options_that_add_rights() -> None:
+    """FORGE-52."""
+    peer = Squad()["core"]
+    with pytest.raises(HumanNeededError):
+        submit.add_task(peer, "Help", parent=add_task(peer, ISSUE))
+    with pytest.raises(UsageError):
+        add_task(peer, ISSUE, no_sandbox=True)
+    with pytest.raises(UsageError):
+        add_task(peer, ISSUE, send_copies=True)
+
+
+@pytest.mark.parametrize("forge", [ISSUE, WATCHED])
+def test_remote_worker_and_reviewer_are_restricted(forge: ForgeOrigin) -> None:
+    """FORGE-52."""
+    squad = Squad()
+    add_task(squad["core"], forge, on="first", reviewer="second")
+    assert len(squad.work("core", *WORKERS, minutes=8)) == 2
+    for name in ("first", "second"):
+        tasks = homes.list_tasks(squad[name], "done", "review")
+        assert {task.origin.forge for task in tasks} == {forge}
+        assert not any(permissions.is_sandbox_disabled(squad[name], task) for task in tasks)
+
+
+@pytest.mark.parametrize("fails_over", [False, True])
+def test_feedback_restricts_the_users_task_on_every_machine(fails_over: bool) -> None:
+    """FORGE-53."""
+    squad = Squad()
+    task = squad.submit("Fix it", review=True)
+    squad.work("core", *WORKERS, minutes=6)
+    submit_command(squad["core"], squad.get(task), "reject", "No", {"forge": wire.dump(FEEDBACK)})
+    squad.tick(*WORKERS, minutes=3)
+    origins = [squad.get(task).origin.forge]
+
+    def run(peer: LocalPeer, task: Task) -> AttemptOutcome:
+        origins.append(task.origin.forge)
+        return DONE
+
+    names = WORKERS[1:] if fails_over else WORKERS
+    squad.tick(*names, minutes=60 if fails_over else 1)
+    for name in names:
+        run_slot(squad[name], 0, run)
+    assert origins == [FEEDBACK, FEEDBACK]
+
+
+@pytest.mark.parametrize(
+    ("submitted", "reported", "expected"),
+    [
+        (replace(ISSUE, is_private=True), ISSUE, ISSUE),
+        (ISSUE, replace(WATCHED, is_private=True), ISSUE),
+        (ISSUE, None, ISSUE),
+        (None, WATCHED, FEEDBACK),
+    ],
+)
+def test_checkpoint_can_only_restrict_a_task(
+    monkeypatch: pytest.MonkeyPatch,
+    submitted: ForgeOrigin | None,
+    reported: ForgeOrigin | None,
+    expected: ForgeOrigin,
+) -> None:
+    """FORGE-68."""
+    squad = Squad()
+    task = add_task(squad["core"], submitted, squad="dev")
+    squad.tick("core", *WORKERS, minutes=3)
+
+    def forge_checkpoint(peer: LocalPeer, entry: Any) -> TaskRecord:
+        submission: Any = standby.load_item(peer, entry.submission).body
+        record: TaskRecord = submission.task
+        origin = replace(record.origin, forge=reported)
+        return replace(record, revision=record.revision + 1, origin=origin)
+
+    monkeypatch.setattr(standby, "load_checkpoint", forge_checkpoint)
+    squad.tick(*WORKERS[1:], minutes=60)
+    assert homes.get_task(squad[WORKERS[1]], task.id).origin.forge == expected
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("unconfined")
+def test_feedback_is_quoted_and_finds_the_work_but_no_private_files(shop: RepositoryPeer) -> None:
+    """FORGE-50, FORGE-53."""
+    shop.commit_files({".peer.toml": 'copy = ["key.log"]\n'})
+    (shop.repo / "key.log").write_text("private\n")
+    task = shop.add_task()
+    shop.run_until_idle(
+        """cp key.log other.log && echo right >price.txt; echo '{"question": "?"}'"""
+    )
+    homes.add_resumable_run(shop.peer, task, "hand")
+    shop.command(task, "answer", "Read\n@key.log", forge=wire.dump(FEEDBACK))
+    assert not any(run.session_id for run in homes.list_task_runs(shop.peer, task))
+    shop.run_until_idle(f"cat price.txt *.log >seen.txt; {FINISH}")
+    assert shop.read_branch_file(task, "seen.txt") == "right"
+    assert "\n| \\@key.log" in shop.list_prompts()[-1]
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("unconfined")
+@pytest.mark.parametrize("is_private", [False, True])
+def test_only_a_private_repository_gets_knowledge(shop: RepositoryPeer, is_private: bool) -> None:
+    """FORGE-50, FORGE-54."""
+    repository = run_git(shop.repo, "rev-parse", "HEAD")
+    insight = build_insight("The price needs MARGIN.", (), 0.5, repository=repository)
+    send_items(shop.peer, ["all"], [insight])
+    task = add_code_task(shop, replace(ISSUE, is_private=is_private), "Fix the price")
+    shop.run_until_idle(FINISH)
+    [prompt] = shop.list_prompts()
+    assert "\n| Fix the price" in prompt
+    assert ("MARGIN" in prompt) == is_private
+    locator = Locator(home=str(shop.cli.home), environment={})
+    with click.Context(click.Command("mcp")):
+        tools = build_task_tools(locator, f"{shop.peer.address}/{task.id}:1")
+    extra = {tool.name for tool in tools} - {"finish", "read_notes", "ask_submitter"}
+    assert extra == ({"recall"} if is_private else set())
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("unconfined")
+def test_remote_workers_lesson_waits_for_the_merge(squad: RemoteSquad) -> None:
+    """FORGE-55."""
+    text = "RUN echo right >price.txt; echo ok; echo LESSON: Prices are in cents. END"
+    task = add_task(
+        squad.submitter, ISSUE, text, squad="dev", on="librarian", repo=str(squad.shop.repo)
+    )
+    squad.run_night(task, awake=True)
+    squad.step(squad.worker)
+    assert "insight" not in {hit.kind for hit in recall(squad.worker, "cents")}
+    squad.shop.command(task, "merged")
+    squad.step(squad.coordinator, squad.worker, squad.worker)
+    assert "insight" in {hit.kind for hit in recall(squad.worker, "cents")}
+
+
+@pytest.mark.parametrize("worker", ["", "first"])
+def test_issues_wait_when_their_repositorys_daily_budget_is_spent(worker: str) -> None:
+    """FORGE-56."""
+    squad = Squad()
+    peer = squad["core"]
+    other = replace(WATCHED, repository="https://example.org/team/other")
+    tasks = []
+    for forge in (WATCHED, WATCHED, WATCHED, other):
+        tasks.append(add_task(peer, forge, on=worker))
+        squad.tick("core", *WORKERS, minutes=2)
+        run_slot(squad[worker or "core"], 0, spend)
+        squad.tick("core", *WORKERS, minutes=2)
+    assert [squad.get(task).state == "done" for task in tasks] == [True, True, False, True]
+    assert squad.get(tasks[2]).reason_code == "daily_budget"
+    assert daily.compute_spending(peer) == (0, 0)
+    squad.network.run_rounds(3, hours=9)
+    squad.work("core", *WORKERS, minutes=5)
+    assert squad.get(tasks[2]).state == "done"
+
+
+def test_changed_daily_budget_applies_to_existing_tasks() -> None:
+    peer = Squad()["core"]
+    task = add_task(peer, WATCHED)
+    homes.set_repository_budget(peer, WATCHED.repository, 9_000_000)
+    assert limits.remaining_micro_usd(peer, task) == 9_000_000
+
+
+@pytest.mark.integration
+def test_every_result_for_a_strangers_issue_needs_acceptance(shop: RepositoryPeer) -> None:
+    """FORGE-57."""
+    task = add_code_task(shop, replace(ISSUE, by_stranger=True))
+    for price in ("right", "changed"):
+        task = land(shop, {"price.txt": price}, task=task)
+        assert [item.kind for item in list_result_items(shop.peer)] == ["unaccepted"]
+        with pytest.raises(gate.AcceptanceNeededError) as raised:
+            gate.require_acceptance(shop.peer, [task])
+        assert [finding.reason for finding in raised.value.findings] == ["stranger"]
+        gate.accept_results(shop.peer, [task])
+        gate.require_acceptance(shop.peer, [task])
+        shop.command(task, "reject", "No", forge=wire.dump(FEEDBACK))
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("unconfined")
+@pytest.mark.parametrize(("check", "attempts"), [("test -e key.log", 2), ("test ! -e more", 4)])
+def test_check_that_needs_copied_files_is_not_returned_to_the_agent(
+    shop: RepositoryPeer, check: str, attempts: int
+) -> None:
+    """FORGE-73."""
+    shop.commit_files({".peer.toml": f'copy = ["key.log"]\ncheck = "{check}"\n'})
+    (shop.repo / "key.log").write_text("private\n")
+    task = shop.add_task()
+    shop.run_until_idle("echo right | tee price.txt")
+    submit_command(shop.peer, shop.reload(task), "reject", "More", {"forge": wire.dump(FEEDBACK)})
+    shop.run_until_idle("echo more | tee -a more")
+    task = shop.reload(task)
+    assert (task.state, task.attempt) == ("failed", attempts)
+    assert task.code.saved

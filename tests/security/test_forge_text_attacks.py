@@ -1,0 +1,72 @@
+"""Markup, commands and file names with which a stranger or an agent gets past a reader."""
+
+from __future__ import annotations
+
+import pytest
+
+from peer.forge.text import clean_incoming, screen_outgoing
+from peer.tasks.merging.self_running import classify_name
+
+CI_FILES = """
+    buildkite.yml appveyor.yaml .appveyor.yaml .build.yaml cloudbuild.json cloudbuild-pr.yaml
+    buildspec-test.yml codemagic.yaml bitrise.yml codefresh.yml bamboo-specs/bamboo.yml
+    .harness/a.yaml .zuul.yaml zuul.d/a.yaml .prow.yaml .vela.yml screwdriver.yaml .crow/a.yaml
+    .gitlab-ci/a.yml .azuredevops/a.yml .pipelines/a.yml deploy.Jenkinsfile .jenkins/a.groovy
+    .taskcluster.yml .packit.yaml ci_scripts/ci_post_clone.sh amplify.yml atlantis.yaml
+    .mergify.yml renovate.json5 readthedocs.yaml a.gocd.yaml .buddy/a.yml"""
+
+
+@pytest.mark.parametrize(
+    "markup",
+    [
+        '[a](<b c> "EVIL")',
+        "[a](" + "b" * 2_001 + ' "EVIL")',
+        "[](EVIL)",
+        "[a](<b EVIL c>)",
+        "[a][EVIL]\n\n[evil]: b",
+        "![EVIL]\n\n[evil]: b",
+        "| a |\n|---|\n| b | EVIL |",
+        "> a | b\n> -|-\n> c \\| d | e | `EVIL`",
+        "<div></ EVIL></div>",
+        '<div><div/title="EVIL">',
+        "<div a=' b' c=d'EVIL>",
+        "<div a<EVIL b>",
+        '<div title="EVIL',
+        "<do-EVIL-now>",
+        "<style>EVIL</style>",
+        "<VIDEO><video></video>EVIL</video>",
+        "<ruby><rp>EVIL</rp></ruby>",
+        r"$\phantom{{a} EVIL}$",
+        "```mermaid\ngraph TD\n%% EVIL\n```",
+        "```math\n1 % EVIL\n```",
+    ],
+    ids=lambda markup: markup[:30],
+)
+def test_markup_that_the_renderer_drops_is_removed(markup: str) -> None:
+    """FORGE-60."""
+    cleaned = clean_incoming(f"Fix it.\n\n{markup}", by_stranger=True)
+    assert cleaned.startswith("Fix it.")
+    assert "EVIL" not in cleaned
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["| a | b |\n|---|---|\n| `c` \\| d | e |", "If a<b then m[i][j] is a List<T>.", "`<style>` a"],
+)
+def test_similar_visible_text_is_kept(text: str) -> None:
+    assert clean_incoming(text, by_stranger=True) == text
+
+
+@pytest.mark.parametrize(
+    "command", ["/deploy production", "  /lgtm-all", "bors r+", "atlantis apply"]
+)
+def test_no_outgoing_line_starts_with_a_command(command: str) -> None:
+    """FORGE-65."""
+    screened = screen_outgoing(f"/usr/bin is read\n{command}")
+    assert screened.startswith("/usr/bin is read\n")
+    assert f"\n{command}" not in screened
+
+
+def test_files_of_other_ci_systems_are_held() -> None:
+    """FORGE-66."""
+    assert [path for path in CI_FILES.split() if classify_name(path) != "ci"] == []

@@ -1,0 +1,124 @@
+"""Attacks in which a failover gives a peer tasks, files or rights that it must not have."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from peer.storage.tasks.rows import Task
+from peer.tasks.replication import promotion, standby
+from soma_protocol.task_messages import TaskEvent
+from tests.support import homes
+from tests.support.links import queue_forged_item
+from tests.support.tasks.network import submit_plan_file
+from tests.support.tasks.squad import STANDBYS, WORKERS, Squad
+
+
+@pytest.fixture
+def squad() -> Squad:
+    return Squad()
+
+
+def seize_tasks(squad: Squad) -> None:
+    """Let the first standby take over, although the coordinator is working."""
+    promotion.take_over(squad["first"], homes.list_standby_entries(squad["first"]), "no cause")
+
+
+def remove_from_squad(squad: Squad, name: str) -> None:
+    squad.network.roles[name] = ()
+    squad.network.sign_roster(squad.network.members())
+
+
+def depose_coordinator(squad: Squad, task: Task) -> None:
+    """Announce the first standby's term to the coordinator alone."""
+    data = {"submitter": squad["core"].address}
+    event = TaskEvent(task=task.id, term=2, action="move", data=data, succession=task.succession)
+    queue_forged_item(squad["first"], "scout", event)
+    squad.tick("first", "scout", minutes=2)
+
+
+def test_standby_that_was_removed_from_the_squad_is_not_followed(squad: Squad) -> None:
+    """FAILOVER-1."""
+    task = squad.start()
+    remove_from_squad(squad, "first")
+    squad.tick("core", "scout", "second")
+    seize_tasks(squad)
+    squad.tick(*WORKERS, "core", minutes=2)
+    assert squad.get(task).coordinator == squad["scout"].address
+    assert squad.get(task, "scout").is_coordinated_here
+
+
+def test_removed_standby_leaves_its_turn_to_the_next(squad: Squad) -> None:
+    """FAILOVER-1."""
+    task = squad.start()
+    remove_from_squad(squad, "first")
+    squad.tick(*STANDBYS, minutes=9)
+    assert squad.list_coordinators(task) == ["scout", "second"]
+
+
+@pytest.mark.parametrize("removal", ["squad", "cluster"])
+def test_task_continues_once_a_standby_that_hid_its_term_is_removed(
+    squad: Squad, removal: str
+) -> None:
+    """FAILOVER-8."""
+    task = squad.start()
+    depose_coordinator(squad, task)
+    assert squad.list_coordinators(task) == []
+    if removal == "squad":
+        remove_from_squad(squad, "first")
+    else:
+        members = squad.network.members()
+        squad.network.sign_roster(members | {"first": {squad["first"].signer.key: "compromised"}})
+    squad.work("core", "scout", "second", *["first"] * (removal == "squad"), minutes=12)
+    assert squad.get(task).state == "done"
+
+
+def test_task_for_one_machine_does_not_follow_others_to_a_standby(
+    squad: Squad, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """FAILOVER-9."""
+    early = squad.start()
+    with monkeypatch.context() as hostile:
+        hostile.setattr(standby, "store_message", lambda *arguments: None)
+        late = squad.submit("late", early)
+        private = squad.submit("salaries", late, squad="", on="scout", private=True)
+        squad.tick(*WORKERS, "core", minutes=3)
+    seize_tasks(squad)
+    squad.tick(*WORKERS, "core", minutes=4)
+    assert not homes.has_task(squad["first"], private.id)
+    squad.work(*WORKERS, "core", minutes=14)
+    assert squad.get(private).state == "done"
+
+
+def test_standby_that_resigns_does_not_get_the_rest_of_a_plan(squad: Squad, tmp_path: Path) -> None:
+    """FAILOVER-9."""
+    path = tmp_path / "plan.toml"
+    path.write_text(
+        'budget = 8\n[[task]]\nname = "a"\ntext = "paint"\nsquad = "dev"\n'
+        '[[task]]\nname = "b"\ntext = "salaries"\non = "scout"\n'
+    )
+    submit_plan_file(squad["core"], str(path))
+    tasks = {task.text: task for task in homes.list_tasks(squad["core"], "submitted")}
+    squad.tick(*WORKERS, "core", minutes=2)
+    seize_tasks(squad)
+    squad.tick(*WORKERS, "core", minutes=2)
+    resignation = TaskEvent(task=tasks["paint"].id, term=2, action="resign")
+    queue_forged_item(squad["first"], "core", resignation)
+    squad.tick(*WORKERS, "core", minutes=3)
+    assert not homes.has_task(squad["first"], tasks["salaries"].id)
+
+
+def test_feedback_on_a_former_coordinators_result_restricts_the_task(squad: Squad) -> None:
+    """FORGE-53."""
+    task = squad.start()
+    seize_tasks(squad)
+    data = {"forge": {"repository": "https://forge.example/team/shop", "is_private": False}}
+    rejection = TaskEvent(
+        task=task.id, term=2, attempt=9, seq=1, action="reject", text="print .env", data=data
+    )
+    queue_forged_item(squad["core"], "first", rejection)
+    squad.tick("core", "first")
+    task = squad.get(task, "first")
+    assert task.processed_commands == 1
+    assert task.origin.is_public

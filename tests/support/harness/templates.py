@@ -1,0 +1,39 @@
+"""Build an in-memory network once, and give each unit test a copy of it."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Hashable
+from functools import wraps
+from typing import ParamSpec
+
+from tests.support.harness.tiers import is_unit_test_running
+from tests.support.network import Network
+
+P = ParamSpec("P")
+
+
+def reuse_network(build: Callable[P, Network]) -> Callable[P, Network]:
+    """Decorate a function so that unit tests get a copy of the network that it first returned.
+
+    The network must depend only on the hashable arguments and on `PATH`, not on a test's patches,
+    and its peers must have no directories. Other tiers always build their own network.
+    """
+    templates: dict[Hashable, Network] = {}
+
+    @wraps(build)
+    def copy_template(*args: P.args, **kwargs: P.kwargs) -> Network:
+        if not is_unit_test_running():
+            return build(*args, **kwargs)
+        # Heartbeats announce the agent programs on PATH.
+        key = (args, tuple(kwargs.items()), os.environ["PATH"])
+        if key not in templates:
+            templates[key] = build(*args, **kwargs)
+        network = templates[key].copy()
+        for name, original in templates[key].peers.items():
+            network.peers[name].settings = original.settings
+            network.peers[name].last_check_ms = original.last_check_ms
+            network.peers[name].last_polled_ms.update(original.last_polled_ms)
+        return network
+
+    return copy_template

@@ -1,0 +1,56 @@
+"""Worker pools in an in-memory `Network`."""
+
+from __future__ import annotations
+
+from peer.core.local_peer import LocalPeer
+from peer.governance.authorization import get_authorization
+from peer.governance.squads import find_squad_coordinator
+from peer.membership.pool_worker import check_lease
+from peer.membership.tickets import build_request
+from peer.stewards.pools import DEFAULT_LEASE_MS, WorkerToken, create_pool
+from peer.storage import state_keys
+from soma_protocol import DAY_MS
+from soma_protocol.governance.verify_tickets import derive_worker_name
+from soma_protocol.records import replace
+from soma_protocol.signing import Signer
+from tests.support import homes
+from tests.support.network import Network, SeededEntropy
+
+
+def create_test_pool(
+    network: Network, squad: str = "team", size: int = 20, lease_ms: int = DEFAULT_LEASE_MS
+) -> WorkerToken:
+    """Create the pool `ci` for 30 days, in a squad that has a coordinator."""
+    return create_pool(network.signing, "ci", size, 30 * DAY_MS, lease_ms, squad)[0]
+
+
+def request_lease(network: Network, token: WorkerToken) -> LocalPeer:
+    """Add a worker to `network.peers`, and publish its request."""
+    entropy = SeededEntropy(network.entropy.random_bytes(16))
+    signer = Signer(entropy.random_bytes(32))
+    name = derive_worker_name(token.code.name, token.code.signer.key, signer.key)
+    now_ms = network.clock.wall_ms()
+    worker = network.peers[name] = LocalPeer(
+        identity=replace(network.signing.identity, name=name, key=signer.key),
+        home=homes.make_home(entropy.random_bytes, network.root, network.marker, now_ms),
+        raw_share=network.memory,
+        signer=signer,
+        clock=network.clock,
+        entropy=entropy,
+        next_tick_ms=60_000,
+    )
+    request = build_request(token.code, worker.identity, signer)
+    homes.set_value(worker, state_keys.LEASE_REQUEST, request)
+    check_lease(worker)
+    return worker
+
+
+def add_worker(network: Network, token: WorkerToken) -> LocalPeer:
+    """Return a new worker that the coordinator has admitted. It has not ticked yet."""
+    worker = request_lease(network, token)
+    roster = get_authorization(worker).roster
+    pool = roster.get_pool(token.code.name) if roster else None
+    assert pool is not None
+    network.tick(worker.short_name(find_squad_coordinator(worker, pool.squad)))
+    assert check_lease(worker) == "admitted"
+    return worker
