@@ -10,11 +10,13 @@ import sys
 BENCHMARKS = (
     "delivery",
     "message",
+    "encryption",
     "receiving",
     "recall",
     "retrieval",
     "shared_index",
     "prompt_hook",
+    "memory",
     "attachments",
     "backlog",
     "daemon",
@@ -26,7 +28,9 @@ BENCHMARKS = (
     "web",
     "tasks",
     "night",
+    "pool",
     "handover",
+    "handoff",
     "overhead",
     "merge_queue",
     "sandbox",
@@ -41,6 +45,8 @@ BENCHMARKS = (
     "pushes",
     "simulation",
     "spread",
+    "routing",
+    "sketches",
 )
 
 

@@ -10,7 +10,7 @@ from peer.core.local_peer import LocalPeer
 from peer.governance.refresh import read_shared_documents
 from soma_protocol import canonical
 from soma_protocol.canonical import decode_base64, sha256_hex
-from soma_protocol.encryption import derive_decryption_key
+from soma_protocol.file_encryption import derive_decryption_key
 from soma_protocol.governance.documents import Member, MemberKey, Role, Root, Roster, Steward
 from soma_protocol.governance.trust import ROLES, StewardBody, Trust, build_root_trust
 from soma_protocol.governance.verify import (

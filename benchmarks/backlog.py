@@ -46,14 +46,14 @@ def run(rounds: int) -> None:
         with temporary_network(("core", "librarian"), parent=tmpfs) as network:
             inbox = os.path.join(network.share, layout.inbox_folder("librarian"))
             write_pages(network.peers["core"], network.peers["librarian"].address, inbox, PAGES)
-            baseline_seconds = measure(partial(read_and_verify, inbox))
+            baseline_seconds = measure(partial(read_and_verify, network.peers["librarian"], inbox))
             result = _tick_in_subprocess(network.home)
         speeds.append(PAGES / result["seconds"])
         peaks.append(result["peak_mib"])
         seconds = result["seconds"]
         print(
             f"  ours {format_seconds(seconds)}, {speeds[-1]:,.0f} messages/s, {peaks[-1]:.0f} MiB;"
-            f"  baseline (list, read, parse, verify) {format_seconds(baseline_seconds)}:"
+            f"  baseline (read, decrypt, parse, verify) {format_seconds(baseline_seconds)}:"
             f" {seconds / baseline_seconds:.2f} ×"
         )
     print()
@@ -89,14 +89,16 @@ def write_pages(author: LocalPeer, recipient: str, inbox: str, count: int) -> No
         prev, data = build_page(header, [item.data], author.signer)
         name = layout.inbox_file_name(PageName(author.name, epoch[:8], seq))
         with open(os.path.join(inbox, name), "wb") as file:
-            file.write(data)
+            path = f"{layout.inbox_folder(author.short_name(recipient))}/{name}"
+            file.write(author.share.encode(path, data))
 
 
-def read_and_verify(inbox: str) -> None:
-    """Read, parse and verify each page without storing it, as a baseline."""
+def read_and_verify(recipient: LocalPeer, inbox: str) -> None:
+    """Read, decrypt, parse and verify each page without storing it, as a baseline."""
     for name in sorted(os.listdir(inbox)):
         with open(os.path.join(inbox, name), "rb") as file:
-            value = orjson.loads(file.read())
+            path = f"{layout.inbox_folder(recipient.name)}/{name}"
+            value = orjson.loads(recipient.share.decode(path, file.read()))
         body = orjson.dumps(value["signed"], option=orjson.OPT_SORT_KEYS)
         [signature] = value["signatures"]
         key = canonical.decode_base64(signature["key"], 32)

@@ -7,11 +7,25 @@ import os
 import subprocess
 import sys
 from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
 
 from benchmarks.measure import Target, Trial, compare, measure, print_verdict
 from benchmarks.network import Network, deliver, make_notes, temporary_network
+from peer.core.config.settings_editor import update_settings
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.sessions.registry import record_activity, register_session
+from peer.storage.tasks.options import TaskOptions
+from peer.storage.tasks.rows import Task
+from peer.tasks.lifecycle import transitions
+from peer.tasks.submission.submit import add_task
 from peer.tick.phases import run_tick
+from peer.worker.loop import run_slot
+from peer.worker.merge_queue import run_merge_queues
+from peer.worker.methods import make_task_runner
+from soma_protocol.messages import Insight, ItemHead, build_item
+from soma_protocol.page import ALL
+from tests.support.tasks.git_repositories import run_git
 
 ROUNDS = 25
 NAMES = ("core", "librarian", "scout", "smith", "warden")
@@ -23,12 +37,28 @@ HOOK = "peer hook PreToolUse"
 EDIT_HOOK = "peer hook PreToolUse, an edit"
 IDLE_TICK = "peer tick, nothing new"
 BUSY_TICK = "peer tick, a message and heartbeats"
-# A tick that reads new files has no bound, because most of its time is the import of pydantic.
-BOUNDS = {HOOK: 3, EDIT_HOOK: 3, HELP: 4, INBOX: 6, SEND: 9, IDLE_TICK: 11}
+TASK_LIST = "peer task list"
+STATUS = "peer status"
+BUSY_STATUS = "peer status, new heartbeats"
+# Commands that read new files have no bound, because they import pydantic to validate them.
+BOUNDS = {
+    HOOK: 3,
+    EDIT_HOOK: 3,
+    HELP: 4,
+    INBOX: 6,
+    SEND: 9,
+    IDLE_TICK: 11,
+    TASK_LIST: 12,
+    STATUS: 12,
+}
+TASKS_PER_STATE = 6
+INSIGHTS = 10_000
+TRIGGER_BOUND = 4
 MAX_MEMORY_MIB = 60
 MAX_UNACKNOWLEDGED = 8
 TARGETS = (
     *(f"{command}: at most {bound} times as long as {BARE}" for command, bound in BOUNDS.items()),
+    f"a tool hook that shows none of {INSIGHTS:,} insights: at most {TRIGGER_BOUND} times {BARE}",
     f"an idle tick uses at most {MAX_MEMORY_MIB} MiB of memory",
 )
 
@@ -56,6 +86,9 @@ def run(rounds: int) -> None:
             SEND: commands.send,
             IDLE_TICK: commands.idle_tick,
             BUSY_TICK: commands.busy_tick,
+            TASK_LIST: lambda: commands.time_command("task", "list", "--as", "scout"),
+            STATUS: commands.status,
+            BUSY_STATUS: commands.busy_status,
         }
         targets = [Target(command, at_most=bound) for command, bound in BOUNDS.items()]
         compare("Commands in a network of five peers", BARE, trials, targets, rounds)
@@ -64,6 +97,77 @@ def run(rounds: int) -> None:
         print_verdict(
             "peak memory of an idle tick", bound, f"{peak:.1f} MiB", peak <= MAX_MEMORY_MIB
         )
+        _compare_tool_hooks(commands, trials[BARE], rounds)
+
+
+def _compare_tool_hooks(commands: _Commands, bare: Trial, rounds: int) -> None:
+    """Time the hooks of tool calls that resemble the triggers of many insights."""
+    commands.add_insights()
+    output = "tests/test_cart.py::test_total PASSED [ 10%]\n" * 200
+    error = f"{output}LookupError: supplier has no gate"
+    check = {"command": "cd src && pytest tests/test_cart.py"}
+    before = partial(commands.tool_hook, "PreToolUse")
+    trials: dict[str, Trial] = {
+        "reading a file": partial(before, "Read", {"file_path": "src/cart/models.py"}),
+        "reading a file whose insight was already evaluated": partial(
+            before, "Read", {"file_path": "src/app7/models.py"}
+        ),
+        "before a command": partial(before, "Bash", check),
+        "after a success": partial(
+            commands.tool_hook, "PostToolUse", "Bash", check, tool_response=output
+        ),
+        "after a failure": partial(
+            commands.tool_hook, "PostToolUseFailure", "Bash", check, error=error
+        ),
+    }
+    targets = [Target(name, at_most=TRIGGER_BOUND) for name in trials]
+    compare(f"Tool hooks with {INSIGHTS:,} insights", BARE, {BARE: bare} | trials, targets, rounds)
+
+
+def _add_results(peer: LocalPeer, repository: Path) -> None:
+    """Let a scripted agent finish tasks in a new repository, and leave them unmerged."""
+    repository.mkdir()
+    (repository / ".peer.toml").write_text('check = "true"\n')
+    run_git(repository, "init", "-q", "-b", "main")
+    run_git(repository, "add", ".")
+    run_git(repository, "commit", "-qm", "start")
+    assert peer.folder is not None
+    settings: dict[str, str | int] = {
+        "engines.script": "sh -c 'echo new | tee file$$'",
+        "work.slots": 1,
+        "work.sandbox": "off",
+    }
+    update_settings(peer.folder, settings)
+    worker = open_peer(peer.folder, peer.identity, home=peer.home)
+    options = TaskOptions(engine="script", repo=str(repository))
+    for number in range(TASKS_PER_STATE):
+        add_task(worker, f"Add file {number}.", method="agent", options=options)
+    run_merge_queues(worker)  # The baseline check comes first.
+    run_slot(worker, 0, make_task_runner(0))
+    run_merge_queues(worker)
+    assert peer.home.tasks.count_by_state() == {"done": TASKS_PER_STATE}
+
+
+def _add_tasks(peer: LocalPeer) -> None:
+    """Add tasks that are done, failed, cancelled, waiting for an answer, and blocked by those."""
+
+    def start(text: str) -> Task:
+        add_task(peer, text, method="noop")
+        with peer.home.transaction():
+            task = peer.home.tasks.claim(0, peer.clock.wall_ms())
+        assert task is not None
+        return task
+
+    for number in range(TASKS_PER_STATE):
+        text = f"Fix the rounding of prices in module {number}."
+        transitions.finish_attempt(peer, start(text), "Prices are now rounded once.")
+        transitions.fail_attempt(peer, start(text), "the check failed", is_permanent=True)
+        cancelled = start(text)
+        with peer.home.transaction():
+            transitions.apply_cancellation(peer, cancelled, "no longer needed")
+        waiting = start(text)
+        transitions.pause_for_answer(peer, waiting, "Round up or to even?")
+        add_task(peer, text, method="noop", after=(waiting.id,))
 
 
 class _Commands:
@@ -87,6 +191,8 @@ class _Commands:
         core = network.peers["core"]
         deliver(network.peers["scout"], core, make_notes(3))
         run_tick(core)  # This gives the inbox something to show.
+        _add_results(network.peers["scout"], Path(network.home).with_name("repository"))
+        _add_tasks(network.peers["scout"])
         self._project = os.path.join(network.home, "shop")
         os.makedirs(os.path.join(self._project, ".git"))
         with open(os.path.join(self._project, ".git", "HEAD"), "w") as file:
@@ -136,6 +242,28 @@ class _Commands:
         command = [*self._program, "hook", "PreToolUse", *options]
         return self.time_process(command, json.dumps(payload))
 
+    def add_insights(self) -> None:
+        """Give one peer many insights, each of which cites a file and quotes an error."""
+        peer = self._peers["warden"]
+        with peer.home.transaction(durable=False):
+            for number in range(INSIGHTS):
+                text = f"On `LookupError: supplier has no gate{number}`, fix app{number}/models.py."
+                head = ItemHead(author=peer.address, kind=Insight.kind, salt=f"{number:022}", at=0)
+                peer.home.knowledge.add(build_item(head, Insight(text=text)), ALL, (), 0)
+
+    def tool_hook(self, event: str, tool: str, arguments: dict[str, str], **fields: str) -> float:
+        run_tick(self._peers["warden"])
+        call = {
+            "session_id": "warden",
+            "cwd": self._project,
+            "tool_name": tool,
+            "tool_input": arguments,
+        }
+        options = ["--home", self._environment["PEER_HOME"], "--as", "warden"]
+        return self.time_process(
+            [*self._program, "hook", event, *options], json.dumps(call | fields)
+        )
+
     def send(self) -> float:
         if self._unacknowledged == MAX_UNACKNOWLEDGED:
             run_tick(self._peers["librarian"])
@@ -153,6 +281,18 @@ class _Commands:
         for name in NAMES[1:]:
             run_tick(self._peers[name])
         return self.time_command("tick", "--as", "core", "--json")
+
+    def status(self) -> float:
+        """Time the status after a tick has read all heartbeats."""
+        run_tick(self._peers["scout"])
+        return self.time_command("status", "--as", "scout")
+
+    def busy_status(self) -> float:
+        """Time the status after every other peer has written a heartbeat."""
+        for name in NAMES:
+            if name != "scout":
+                run_tick(self._peers[name])
+        return self.time_command("status", "--as", "scout")
 
     def measure_peak_memory_mib(self) -> float:
         run_tick(self._peers["warden"])

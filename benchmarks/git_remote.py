@@ -132,8 +132,8 @@ def _converse(
             exchanges[-1].result()  # On a slow machine, late pushes still count for this minute.
             minutes.append(server.reset_traffic())
         wake_times_s = [seconds for exchange in exchanges for seconds in exchange.result()]
-        heartbeat = server.run_git("show", "refs/soma/team:peers/laptop/heartbeat.json")
-        assert b".py" in heartbeat, "no edit was announced"
+        heartbeat = machines["desktop"]("network", "inspect", "peers/laptop/heartbeat.json")
+        assert ".py" in heartbeat.stdout, "no edit was announced"
     return minutes, wake_times_s
 
 

@@ -39,7 +39,7 @@ class Team:
     def __init__(self, root: Path, medium: str) -> None:
         self.root = root
         self._share = str(root / "net")
-        self._environment = {
+        self.environment = {
             "HOME": str(root),
             "PATH": f"{root}{os.pathsep}{os.environ['PATH']}",
             "PEER_RUN_WATCH": "auto" if medium == "folder" else "polling",
@@ -58,7 +58,7 @@ class Team:
         """Run a command on a machine, and return its JSON output."""
         command = [*PEER_COMMAND, *arguments, "--json", "--home", str(self.root / machine)]
         result = subprocess.run(
-            command, env=self._environment, cwd=self.root, capture_output=True, check=False
+            command, env=self.environment, cwd=self.root, capture_output=True, check=False
         )
         if result.returncode:
             raise RuntimeError(result.stderr.decode())
@@ -83,7 +83,7 @@ class Team:
     def wait_for_agent(self) -> int:
         """Wait until the next agent starts, and return its process ID."""
         path = self.root / "pid"
-        _wait_until(path.exists)
+        wait_until(path.exists)
         pid = int(path.read_bytes())
         path.unlink()
         return pid
@@ -125,11 +125,12 @@ def _measure_delays(team: Team) -> dict[str, float]:
 def _measure_stop(team: Team, pid: int, *arguments: str) -> float:
     started_s = time.monotonic()
     team.call("laptop", *arguments)
-    _wait_until(lambda: not is_process_running(pid))
+    wait_until(lambda: not is_process_running(pid))
     return time.monotonic() - started_s
 
 
-def _wait_until(condition: Callable[[], bool]) -> None:
+def wait_until(condition: Callable[[], bool]) -> None:
+    """Poll a condition, and raise TimeoutError after `TIMEOUT_S`."""
     deadline_s = time.monotonic() + TIMEOUT_S
     while not condition():
         if time.monotonic() > deadline_s:

@@ -8,6 +8,7 @@ from hashlib import sha256
 
 from benchmarks.measure import Target, Trial, compare, measure
 from benchmarks.network import Network, temporary_network
+from peer.core.encryption.keyring import get_writing_key
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery.read_heartbeats import read_member_heartbeats
@@ -16,6 +17,11 @@ from peer.health.liveness import update_liveness
 from peer.stewards.signing import load_current_roster
 from peer.tick.phases import run_tick
 from soma_protocol import canonical, limits, peer_documents
+from soma_protocol.encrypted_fields import (
+    build_heartbeat_context,
+    decrypt_fields,
+    encrypt_heartbeat,
+)
 from soma_protocol.governance.documents import Member, MemberKey, Roster
 from soma_protocol.peer_documents import Heartbeat
 from soma_protocol.signing import Signer, parse_envelope
@@ -132,17 +138,21 @@ class _FakeNeighbours:
                 lifecycle="idle",
                 heads=heads,
             )
+            heartbeat = encrypt_heartbeat(heartbeat, get_writing_key(self.core))
             path = os.path.join(self.folder, name, "heartbeat.json")
             with open(path + ".new", "wb") as file:
                 file.write(peer_documents.sign_peer_document(heartbeat, signer))
             os.replace(path + ".new", path)
 
     def verify(self) -> None:
-        """Read and parse each heartbeat and verify its signature, as a baseline."""
+        """Read and parse each heartbeat and verify and decrypt it, as a baseline."""
+        key = get_writing_key(self.core)
+        assert key is not None
         for name, signer in self.signers.items():
             with open(os.path.join(self.folder, name, "heartbeat.json"), "rb") as file:
                 data = file.read(limits.document_bytes_max + 1)
-            if not parse_envelope(
-                data, (peer_documents.HEARTBEAT,), limits.document_bytes_max
-            ).is_signed_by(signer.key):
+            envelope = parse_envelope(data, (peer_documents.HEARTBEAT,), limits.document_bytes_max)
+            if not envelope.is_signed_by(signer.key):
                 raise RuntimeError(f"the heartbeat of {name} does not verify")
+            context = build_heartbeat_context(self.core.identity.network, envelope.signed["author"])
+            decrypt_fields(key, context, envelope.signed["encrypted"])

@@ -29,14 +29,29 @@ class Network:
     """A home that holds all peers and the steward, and their shared folder."""
 
     def __init__(
-        self, folder: str, names: Sequence[str], cluster: str = "lab", share: str | None = None
+        self,
+        folder: str,
+        names: Sequence[str],
+        cluster: str = "lab",
+        share: str | None = None,
+        *,
+        encrypted: bool = True,
     ) -> None:
         """Create the network in `folder`; `share` overrides the shared folder's location."""
         self.home = os.path.join(folder, "home")
         self.share = share or os.path.join(folder, "share")
         self.clock = SystemClock()
         self.entropy = SystemEntropy()
-        create_network(self.home, self.share, cluster, "kay", None, self.clock, self.entropy)
+        create_network(
+            self.home,
+            self.share,
+            cluster,
+            "kay",
+            None,
+            self.clock,
+            self.entropy,
+            encrypted=encrypted,
+        )
         steward_folder, identity = select_identity(self.home, "stewards", None, None)
         steward_share = open_share(self.share, identity.name)
         self.signing = SigningSession(

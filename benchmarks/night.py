@@ -179,6 +179,7 @@ class Team:
         for name in workers:
             code = self.call("laptop", "member", "invite", name, "--squad", "dev")["code"]
             self.call(name, "join", location, "--code", code, "--every", "never")
+            self.call("laptop", "tick")
             self.call(name, "config", "set", "engines.script", "sh agent.sh")
             self.call(name, "config", "set", "work.normal", "script")
         for name in [*workers, "laptop"] * 2:

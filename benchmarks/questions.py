@@ -87,6 +87,17 @@ def load_debian_faq() -> list[Pair]:
     )
 
 
+def load_manual_paragraphs() -> list[str]:
+    """Return the distinct paragraphs of prose in the Python library reference and Perl's manual."""
+    sections = (
+        *_iter_sections("usr/share/doc/python3.11*/html/_sources/library/*.txt", r"(\n\n)"),
+        *_iter_sections("usr/share/perl/*.*.*/pod/perl[!ft]*.pod", r"(\n\n)"),
+    )
+    texts = (" ".join(re.sub(r":\w+:(?=`)|`|\b[A-Z]<|>", "", body).split()) for _, body in sections)
+    prose = (text for text in texts if len(text) > MIN_INSIGHT_CHARS and text[0].isupper())
+    return list(dict.fromkeys(text[:MAX_INSIGHT_CHARS] for text in prose))
+
+
 # The title, Debian package and loader of each FAQ.
 FAQS: tuple[tuple[str, str, Callable[[], list[Pair]]], ...] = (
     ("Python FAQ", "python3.11-doc", load_python_faq),

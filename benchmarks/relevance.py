@@ -63,7 +63,7 @@ def print_scores() -> None:
         print(f"\n20 team insights, {title}\n")
         for size in (1, 5, 20):
             _evaluate_team_insights(half, size, modes)
-    with _open_reader([STUFFED_INSIGHT]) as reader:
+    with open_reader([STUFFED_INSIGHT]) as reader:
         fired = _measure_fired(reader, semantic=False)
     print(f"\nA list of 36 frequent keywords is injected into {fired:.1%} of the coding prompts.")
 
@@ -77,10 +77,12 @@ def _evaluate_faq(pairs: Sequence[Pair], modes: Sequence[bool], *, has_targets: 
         else:
             print(f"  {label}: {value:.1%}")
 
-    with _open_reader([pair.insight for pair in pairs]) as reader:
+    with open_reader([pair.insight for pair in pairs]) as reader:
         for semantic in modes:
             method = METHODS[semantic]
-            rankings = [(_recall(reader, pair.question, semantic), pair.insight) for pair in pairs]
+            rankings = [
+                (search_texts(reader, pair.question, semantic), pair.insight) for pair in pairs
+            ]
             first = mean(texts[:1] == [insight] for texts, insight in rankings)
             report(f"{method}, recall@1", first, MIN_RECALL_AT_1[semantic])
             print(f"  {method}, recall@10: {mean(text in texts for texts, text in rankings):.1%}")
@@ -91,10 +93,10 @@ def _evaluate_faq(pairs: Sequence[Pair], modes: Sequence[bool], *, has_targets: 
         pair.question: pair.insight if number in shared else None
         for number, pair in enumerate(pairs)
     }
-    with _open_reader([pairs[number].insight for number in shared]) as reader:
+    with open_reader([pairs[number].insight for number in shared]) as reader:
         for semantic in modes:
             method = METHODS[semantic]
-            answers = {question: _answer(reader, question, semantic) for question in expected}
+            answers = {question: find_answer(reader, question, semantic) for question in expected}
             right, found, false = _score_answers(answers, expected)
             report(f"{method}, answers that are right", right, MIN_RIGHT[semantic])
             report(f"{method}, answerable and found", found, MIN_FOUND[semantic])
@@ -112,13 +114,17 @@ def _evaluate_team_insights(
     misanswered = dict.fromkeys(modes, 0)
     for start in range(0, len(insights), size):
         stored = insights[start : start + size]
-        with _open_reader([insight.text for insight in stored]) as reader:
+        with open_reader([insight.text for insight in stored]) as reader:
             for semantic, insight in (
                 (semantic, insight) for semantic in modes for insight in stored
             ):
                 injected[semantic] += insight.text in _inject(reader, insight.prompt, semantic)
-                answered[semantic] += _answer(reader, insight.question, semantic) == insight.text
-                misanswered[semantic] += bool(_answer(reader, insight.similar_question, semantic))
+                answered[semantic] += (
+                    find_answer(reader, insight.question, semantic) == insight.text
+                )
+                misanswered[semantic] += bool(
+                    find_answer(reader, insight.similar_question, semantic)
+                )
     for semantic in modes:
         print(
             f"  {METHODS[semantic]:9} {size:2} per home: {injected[semantic]:2} injected, "
@@ -141,13 +147,13 @@ def _measure_fired(reader: LocalPeer, semantic: bool) -> float:
     return mean(bool(_inject(reader, prompt, semantic)) for prompt in prompts)
 
 
-def _recall(reader: LocalPeer, question: str, semantic: bool) -> list[str]:
+def search_texts(reader: LocalPeer, question: str, semantic: bool) -> list[str]:
     search = KnowledgeSearch(reader.home, reader.address, reader.clock.wall_ms())
-    query = Query(text=question, limit=10, semantic=semantic)
+    query = Query(text=question, kinds=(Insight.kind,), limit=10, semantic=semantic)
     return [hit.text for hit in search.run(query, ignore_progress, lambda result: 0).hits]
 
 
-def _answer(reader: LocalPeer, question: str, semantic: bool) -> str | None:
+def find_answer(reader: LocalPeer, question: str, semantic: bool) -> str | None:
     insights = find_relevant_insights(reader, question, Scope(), as_answer=True, semantic=semantic)
     return insights[0].text if insights else None
 
@@ -158,7 +164,7 @@ def _inject(reader: LocalPeer, prompt: str, semantic: bool) -> list[str]:
 
 
 @contextmanager
-def _open_reader(texts: Sequence[str]) -> Iterator[LocalPeer]:
+def open_reader(texts: Sequence[str]) -> Iterator[LocalPeer]:
     """Yield a peer that has received the texts as insights of its three teammates."""
     with temporary_network((*AUTHORS, "reader"), parent=find_tmpfs()) as network:
         for number, text in enumerate(texts):

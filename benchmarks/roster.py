@@ -22,7 +22,7 @@ from peer.governance.refresh import read_shared_documents
 from peer.stewards.admission import admit_peer, apply_card, sign_member_changes
 from peer.stewards.describe import format_key_fingerprint
 from peer.stewards.signing import get_roster_and_draft
-from soma_protocol.encryption import derive_decryption_key
+from soma_protocol.file_encryption import derive_decryption_key
 from soma_protocol.peer_documents import Card, sign_peer_document
 from soma_protocol.signing import Signer
 from soma_registry import layout, peer_folder
