@@ -39,8 +39,8 @@ unexport PYTHONDONTWRITEBYTECODE
 .NOTPARALLEL:
 .PHONY: help venv demo test test-integration test-slow test-latest coverage coverage-all model static \
         lint format format-check types layers sample \
-        sample-is-current schemas reference bench sim years floods git-load bugs fuzz soak drives crash \
-        networks sandbox postgres behaviours acceptance agents windows check constraints clean
+        sample-is-current schemas reference docs bench sim years floods git-load bugs fuzz soak drives crash \
+        networks sandbox postgres gitea github-api behaviours acceptance agents windows check constraints clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
@@ -108,6 +108,10 @@ schemas: $(RUNTIME)  ## Regenerate the JSON schemas after changing a wire type
 reference: $(DEV)  ## Regenerate docs/reference/ and the command output in the docs
 	$(BIN)/python -m tests.docs --write
 
+docs: $(DEV)  ## Build the searchable site in build/site, and check its links
+	NO_MKDOCS_2_WARNING=1 $(BIN)/python -m mkdocs build
+	@echo 'to read and search it, run `$(BIN)/mkdocs serve`'
+
 sample-is-current: $(RUNTIME)  ## Check that sample_network/ is up to date
 	@fresh=$$(mktemp -d) && trap 'rm -rf "$$fresh"' EXIT && \
 	  $(BIN)/python -m peer.demo.sample "$$fresh/sample_network" >/dev/null && \
@@ -160,10 +164,18 @@ postgres:  ## Install PostgreSQL with pgvector for the shared index's tests (nee
 	test -x build/postgres/bin/postgres || micromamba create --quiet --yes \
 	  --prefix $(abspath build/postgres) --channel conda-forge postgresql pgvector
 
+gitea:  ## Install Gitea for the tests of issues and pull requests (needs micromamba)
+	test -x build/gitea/bin/gitea || micromamba create --quiet --yes \
+	  --prefix $(abspath build/gitea) --channel conda-forge gitea=1.25
+
+github-api:  ## Install GitHub's API description for the tests of its adapter (needs npm)
+	npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/github \
+	  @octokit/openapi@24.0.0 @octokit/graphql-schema@16.0.0
+
 behaviours: $(DEV) sandbox  ## Run careless, dishonest and honest agents on real packages (needs npm)
 	REQUIRE_SANDBOX=1 $(PYTEST) -n $(WORKERS) tests/behaviours
 
-acceptance: $(DEV)  ## Follow the README as three Unix users with real agents, cron and SSH (as root)
+acceptance: $(DEV) gitea  ## Follow the README as three Unix users with real agents, cron and SSH (as root)
 	@for program in npm tmux bwrap socat rg pipx cron sshd chromedriver cmake go rustup; do command -v $$program >/dev/null || { echo >&2 \
 	  "$$program is missing (Debian: apt-get install npm tmux bubblewrap socat ripgrep pipx cron openssh-server chromium-driver cmake golang-go; rustup.rs)"; \
 	  exit 1; }; done
@@ -188,7 +200,7 @@ windows: $(DEV)  ## Test on Windows Python under Wine (needs Debian 12 and micro
 	  $(LAB) run python -m pytest -n $(WORKERS) --dist worksteal -m 'not posix' $(WINDOWS_TESTS) </dev/null && \
 	  WINDOWS_LAB=$${WINDOWS_LAB:-build/windows} $(BIN)/python -m pytest -n $(WORKERS) tests/windows/test_mixed_cluster.py
 
-static: format-check lint types layers sample-is-current  ## Run the checks that are not tests
+static: format-check lint types layers sample-is-current docs  ## Run the checks that are not tests
 
 check: static test test-integration  ## Run every check that a change must pass
 
