@@ -225,12 +225,11 @@ def test_new_goal_is_visible_to_the_planning_agent_before_the_next_tick(peer: Pe
 
 
 @pytest.mark.integration
-def test_sync_and_ask_suggest_next_command_and_doctor_ends_with_warning_summary(
-    peer: PeerCli,
-) -> None:
+def test_sync_ask_and_doctor_suggest_the_next_command(peer: PeerCli) -> None:
     assert "`peer tick`" in peer("sync", code=2).stderr
     assert "`peer inbox --as core`" in peer("knowledge", "ask", "what conducts?", *CORE).stderr
-    assert peer("doctor", *CORE).stdout.endswith("warnings\n"), "the steward key is unencrypted"
+    assert peer("doctor", *CORE).stdout.endswith("`peer setup --as core`\n")
+    assert not peer("doctor", *CORE, "--json").json["set_up"]
 
 
 @pytest.mark.integration

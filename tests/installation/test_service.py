@@ -107,6 +107,7 @@ def test_doctor_finds_and_repairs_the_commands_of_a_removed_installation(
     assert failed == {"kay: schedule", "kay: service", "connect claude"}
     peer(*(("setup", "--yes") if has_interpreter else ("doctor", "--fix")))
     assert peer("doctor", "--json").json["set_up"]
+    assert "warning" in peer("doctor").stdout.splitlines()[-1], "the steward key is unencrypted"
 
 
 def test_uninstall_finds_the_job_and_the_agents_of_a_lost_home(
