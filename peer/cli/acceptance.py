@@ -22,9 +22,9 @@ from peer.git.path_text import format_paths
 from peer.platform.shell import quote_argument
 from peer.platform.terminal import is_terminal
 from peer.tasks.lifecycle.evidence import list_changed_tests
-from peer.tasks.merging.gate import list_findings
+from peer.tasks.merging.gate import encode_path, list_findings
 from peer.tasks.merging.merge import list_mergeable_tasks, list_unaffected_tasks
-from peer.tasks.policy.acceptance import Finding, encode_path, record_shown
+from peer.tasks.policy.acceptance import Finding, record_shown
 from peer.tasks.pull_requests.selection import select_pull_requests
 from soma_protocol.errors import SomaError
 

@@ -11,7 +11,8 @@ from peer.formatting.hints import complete_hints
 from peer.formatting.messages import format_quoted_text
 from peer.platform.shell import quote_argument
 from peer.tasks.lifecycle.evidence import describe_evidence
-from peer.tasks.policy.acceptance import Finding, encode_path
+from peer.tasks.merging.gate import encode_path
+from peer.tasks.policy.acceptance import Finding
 
 if TYPE_CHECKING:
     from peer.tasks.merging.diff import FileDiff, TaskDiff

@@ -208,7 +208,7 @@ def _find_processes(home: str) -> list[int]:
             case (
                 ["work", "--home", path, *_]
                 | ["tick", "--spread", "--home", path, *_]
-                | ["run", service.SERVICE_OPTION, "--home", path, *_]
+                | ["run", "--service", "--home", path, *_]
             ) if paths.is_same_path(path, home):
                 pids.append(pid)
     return pids

@@ -19,6 +19,7 @@ from soma_protocol.records import record
 
 UNIT_PREFIX = "soma-peer-"
 SERVICE_SUFFIX = "-run"
+SERVICE_OPTION = "--service"
 
 
 def build_unit_name(address: str, network: str) -> str:

@@ -19,6 +19,7 @@ from peer.scheduling import log
 from peer.scheduling.crontab import Crontab
 from peer.scheduling.host import Host
 from peer.scheduling.plan import (
+    SERVICE_OPTION,
     Installation,
     InstallStep,
     SchedulePlan,
@@ -26,7 +27,6 @@ from peer.scheduling.plan import (
     SchedulerError,
     build_unit_name,
 )
-from peer.scheduling.service import SERVICE_OPTION
 from peer.scheduling.systemd import Systemd
 from peer.storage.paths import Identity
 from soma_protocol.errors import UsageError

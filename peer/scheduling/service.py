@@ -27,6 +27,7 @@ from peer.core.clock import SystemClock, sleep_ms
 from peer.platform.process_trees import start_background_process
 from peer.platform.processes import INTERRUPT, KILL, read_command_line, signal_process
 from peer.scheduling.host import Host
+from peer.scheduling.plan import SERVICE_OPTION
 from peer.storage.paths import write_private
 from soma_protocol.errors import SomaError
 
@@ -34,7 +35,6 @@ CONFIG_FILE = "service.json"
 ON_DEMAND_FILE = "service-on-demand.json"
 _NEEDED_FILE = "service.needed"
 STATUS_FILE = "service.status"
-SERVICE_OPTION = "--service"
 MAX_SILENCE_MS = 30_000
 START_TIMEOUT_MS = 60_000
 _WAKE_UP_GRACE_MS = 15_000  # After the machine has slept, a healthy service has been silent too.

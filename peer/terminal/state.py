@@ -6,7 +6,7 @@ while a process holds `ATTACH_LOCK`, so a killed process leaves no state behind.
 
 from __future__ import annotations
 
-from pathlib import Path
+import os
 
 from peer.catalog import get_program
 from peer.core.local_peer import LocalPeer
@@ -39,10 +39,11 @@ def take_pending_prompt(task_folder: str) -> str:
     The agent fetches it with a tool. On a command line, other users could read it, and as
     keystrokes, another peer's text could run a command.
     """
-    path = Path(task_folder, PENDING_PROMPT)
+    path = os.path.join(task_folder, PENDING_PROMPT)
     try:
-        prompt = path.read_text(encoding="utf-8")
-        path.unlink()
+        with open(path, encoding="utf-8") as file:
+            prompt = file.read()
+        os.unlink(path)
     except FileNotFoundError:
         return ""
     return prompt

@@ -13,9 +13,9 @@ from peer.core.text import Row
 from peer.formatting.diff import escape_path, format_task_command
 from peer.tasks.lifecycle.merge_records import get_target
 from peer.tasks.merging.commit_message import edit_commit_message, list_commit_messages
-from peer.tasks.merging.gate import list_findings
+from peer.tasks.merging.gate import encode_path, list_findings
 from peer.tasks.merging.unmerged import describe_target
-from peer.tasks.policy.acceptance import Finding, encode_path
+from peer.tasks.policy.acceptance import Finding
 from peer.tasks.policy.user_review import list_shown_commits
 from peer.views.models import TaskSummary
 from peer.web.models import Form, FormResult

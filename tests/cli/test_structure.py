@@ -176,6 +176,7 @@ def test_frequent_commands_do_not_import_unneeded_packages(
 
 
 NEVER_FOR_VIEWS = {
+    "peer.delivery.spending",
     "pydantic",
     "tomlkit",
     "peer.forge.connection",

@@ -8,9 +8,9 @@ from urllib.parse import unquote
 import pytest
 
 from peer.git.patches import FilePatch
+from peer.tasks.merging.gate import encode_path
 from peer.tasks.merging.hidden_content import classify_content, list_colliding_paths
 from peer.tasks.merging.self_running import Triggers, classify_name, read_install_steps
-from peer.tasks.policy.acceptance import encode_path
 
 
 def add_file(path: str, text: str = "text") -> FilePatch:

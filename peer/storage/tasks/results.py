@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from peer.storage.database import Store
 from peer.storage.key_value import KeyValueStore
-from soma_protocol.knowledge import extract_keywords
 from soma_protocol.tasks import BUILTIN_METHODS, THINK, Outcome
 
 if TYPE_CHECKING:
@@ -121,6 +120,8 @@ class TaskResultStore(Store):
 
 def extract_task_keywords(text: str) -> frozenset[str]:
     """Return the keywords by which a task without labels is compared with earlier tasks."""
+    from soma_protocol.knowledge import extract_keywords
+
     return extract_keywords(text[:MAX_DESCRIPTION_CHARS])
 
 

@@ -14,7 +14,6 @@ from typing import Final
 
 from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel, format_exact_duration
-from peer.delivery import spending
 from peer.governance.authorization import get_authorization
 from soma_protocol.governance.documents import CLUSTER_RESOURCES, Budget
 from soma_protocol.records import record
@@ -55,6 +54,8 @@ class ClusterBudget(JsonModel):
 
 
 def _evaluate_budget(peer: LocalPeer, budget: Budget) -> ClusterBudget:
+    from peer.delivery import spending
+
     resource = CLUSTER_RESOURCES[budget.resource]
     totals = {
         name: sum(usage.micro_usd if resource == "money" else usage.tokens for usage in entries)

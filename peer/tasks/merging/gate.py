@@ -15,9 +15,11 @@ commit removes is still in the history. An error of git ends the command, so not
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from hashlib import file_digest
+from urllib.parse import quote
 
 from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
@@ -35,7 +37,7 @@ from peer.tasks.merging.ranges import Range, list_ranges
 from peer.tasks.merging.self_running import Triggers, classify_attachment
 from peer.tasks.merging.unmerged import TaskCommit, read_commit
 from peer.tasks.policy import acceptance
-from peer.tasks.policy.acceptance import FileReason, Finding, compute_digest, encode_path
+from peer.tasks.policy.acceptance import FileReason, Finding, compute_digest
 from peer.tasks.policy.user_review import list_shown_commits
 from peer.tasks.submission.commands import stage_command
 from peer.tasks.transfer.artifacts import unpack_received
@@ -77,6 +79,13 @@ class AcceptanceNeededError(HumanNeededError):
         command = f"peer task diff {ids[0]}" if len(ids) == 1 else "peer task diff"
         super().__init__(f"{subject} your acceptance", f"see `{command}`")
         self.findings = tuple(findings)
+
+
+def encode_path(path: str) -> str:
+    """Return a name for `--path` that can be printed and pasted, percent-encoded if necessary."""
+    # Shells disagree about quotes and backslashes, even within single quotes.
+    is_plain = path.isprintable() and re.fullmatch(r"[\w ./@+,=:()\[\]-]*", path)
+    return path if is_plain else quote(path)
 
 
 def require_acceptance(

@@ -12,7 +12,6 @@ import re
 from collections.abc import Iterable, Sequence
 from hashlib import sha256
 from typing import Any, Literal, NamedTuple
-from urllib.parse import quote
 
 from peer.core.caller import get_agent_name, require_user
 from peer.core.local_peer import LocalPeer
@@ -100,13 +99,6 @@ class _Record(NamedTuple):
     accepted: Sequence[str] = ()
     shown: Sequence[str] | None = None
     check: dict[str, Any] | None = None
-
-
-def encode_path(path: str) -> str:
-    """Return a name for `--path` that can be printed and pasted, percent-encoded if necessary."""
-    # Shells disagree about quotes and backslashes, even within single quotes.
-    is_plain = path.isprintable() and re.fullmatch(r"[\w ./@+,=:()\[\]-]*", path)
-    return path if is_plain else quote(path)
 
 
 def compute_digest(*values: object) -> str:
