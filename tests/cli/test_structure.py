@@ -176,7 +176,6 @@ def test_frequent_commands_do_not_import_unneeded_packages(
 
 
 NEVER_FOR_VIEWS = {
-    "peer.delivery.spending",
     "pydantic",
     "tomlkit",
     "peer.forge.connection",
@@ -202,7 +201,7 @@ def test_status_and_task_list_do_not_import_the_code_that_runs_tasks(tmp_path: P
     shop.cli("task", "list", "--as", "core")
     assert not list_imports(shop.cli, "status", "--as", "core") & NEVER_FOR_VIEWS
     loaded = list_imports(shop.cli, "task", "list", "--as", "core")
-    assert not loaded & {*NEVER_FOR_VIEWS, "peer.delivery.receive"}
+    assert not loaded & {*NEVER_FOR_VIEWS, "peer.delivery.receive", "peer.delivery.spending"}
 
 
 @pytest.mark.integration
