@@ -14,7 +14,7 @@ from peer.delivery import verify_pages
 from peer.governance import approval_requests
 from peer.mail.send import Sent
 from peer.storage.mail.received import ReceivedStore
-from peer.tick import phases
+from peer.tick import receiving
 from tests.crash import world
 from tests.crash.__main__ import main
 
@@ -49,7 +49,7 @@ def plant_false_send_success() -> None:
 
 def plant_early_inbox_removal() -> None:
     """Remove messages from the inbox before the home has stored them."""
-    receive = vars(phases)["receive_pages"]
+    receive = vars(receiving)["receive_pages"]
 
     def remove_then_receive(peer: Any, *args: Any) -> Any:
         for name in peer.share.list_names(f"peers/{peer.name}/inbox", 100):
@@ -57,7 +57,7 @@ def plant_early_inbox_removal() -> None:
             peer.share.remove(path)
         return receive(peer, *args)
 
-    vars(phases)["receive_pages"] = remove_then_receive
+    vars(receiving)["receive_pages"] = remove_then_receive
 
 
 def plant_separate_approval_request() -> None:
