@@ -43,8 +43,9 @@ class InboxApi(PeerBase):
         """Return direct and broadcast messages, oldest first, without marking them as read.
 
         New messages are received first, for at most two seconds, unless a tick is already receiving
-        them. If the shared folder is unavailable, `self.warning` is set and the stored messages are
-        returned. If `caller` is an agent, the messages of other sessions are left out.
+        them. If that times out or the shared folder is unavailable, `self.warning` is set and the
+        stored messages are returned. If `caller` is an agent, the messages of other sessions are
+        left out.
 
         Args:
             unread: Return only unread messages.
@@ -157,12 +158,17 @@ class InboxApi(PeerBase):
         self.warning = poll.warning
         if not poll.changes:
             return
+        # On a busy machine, the import alone could use up the time.
+        remaining_ms = RECEIVE_TIMEOUT_MS - (SystemClock().monotonic_ms() - started_ms)
         from peer.tick.receiving import receive_only
 
         try:
-            if receive_only(self.local.with_deadline(started_ms + RECEIVE_TIMEOUT_MS)):
+            peer = self.local.with_deadline(self.local.clock.monotonic_ms() + remaining_ms)
+            if receive_only(peer):
                 with self.home.transaction(durable=False):
                     self.home.state.put(state_keys.RECEIVED_CHANGES, poll.changes)
+            elif not peer.should_continue():
+                self.warning = "receiving timed out, so messages may be missing; run `peer tick`"
         except HomeError as error:  # Messages received earlier can still be read.
             self.warning = str(error)
 

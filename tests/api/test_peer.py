@@ -355,6 +355,18 @@ def test_error_type_distinguishes_unknown_name_halt_and_outage(
     assert str(cli.share) in core.warning
 
 
+def test_inbox_warns_if_receiving_times_out(
+    peers: PeersByName, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """TICK-8."""
+    scout = peers["scout"]
+    peers["core"].send("scout", "hello")
+    monkeypatch.setattr("peer.api.inbox.RECEIVE_TIMEOUT_MS", 0)
+    assert (scout.inbox(), bool(scout.warning)) == ([], True)
+    monkeypatch.setattr("peer.api.inbox.RECEIVE_TIMEOUT_MS", 60_000)
+    assert (len(scout.inbox()), scout.warning) == (1, None)
+
+
 def test_custom_handlers_run_in_tick_alongside_builtin_handler(peers: PeersByName) -> None:
     core = peers["core"]
     scout = peers["scout"]
