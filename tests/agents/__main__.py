@@ -6,6 +6,7 @@ users. When started as root, this creates a temporary user and deletes it afterw
 
 from __future__ import annotations
 
+import compileall
 import os
 import stat
 import subprocess
@@ -24,6 +25,9 @@ def main() -> int:
     pytest = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", *arguments]
     if os.geteuid() != 0:
         return subprocess.run(pytest).returncode
+    # The temporary user cannot write bytecode, so each of its processes would compile the code.
+    for package in ("peer", "protocol", "registry"):
+        compileall.compile_dir(ROOT / package, quiet=1)
     user = f"peer-test-{os.getpid()}"
     with tempfile.TemporaryDirectory(prefix="peer-test-", dir="/var/tmp") as home:
         useradd = [require_program("useradd"), "--system", "--user-group", "--shell", "/bin/bash"]
