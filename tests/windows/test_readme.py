@@ -22,7 +22,10 @@ pytestmark = [pytest.mark.integration, pytest.mark.windows]
 _CLAUDE_SCRIPT = """
 const fs = require("node:fs");
 process.stdin.once("data", () => {
-  if (fs.existsSync("price.txt")) fs.writeFileSync("price.txt", "12\\r\\n");
+  if (fs.existsSync("price.txt")) {
+    const isFixed = fs.readFileSync("price.txt", "utf8").startsWith("12");
+    fs.writeFileSync(isFixed ? "NEWS" : "price.txt", "12\\r\\n");
+  }
   console.log(JSON.stringify({ type: "result", result: %s }));
 });
 """
@@ -124,7 +127,7 @@ def test_readme_works_in_cmd_from_the_setup_to_the_merge(prompt: CommandPrompt, 
             prompt.run_fixture(machine)
             prompt.run_command(f"peer tick --as {name}")
         tasks = json.loads(prompt.run_command("peer task list --all --json 2>nul"))
-        if all(task["state"] in ("done", "failed") for task in tasks):
+        if all(task["state"] in ("done", "failed", "needs_input") for task in tasks):
             break
     assert [task["state"] for task in tasks] == ["done"] * 3, tasks
     for command in (
@@ -138,3 +141,4 @@ def test_readme_works_in_cmd_from_the_setup_to_the_merge(prompt: CommandPrompt, 
     ):
         prompt.run_command(f"peer {command}")
     assert (prompt.directory / "price.txt").read_text() == "12\n"
+    assert (prompt.directory / "NEWS").exists()
