@@ -32,6 +32,16 @@ class GitRules:
     info_attributes: str = ""
     settings: tuple[tuple[str, str], ...] = ()
 
+    @property
+    def portable_attributes(self) -> str:
+        """The global attributes for other peers, which get no settings.
+
+        They normalize line endings if `core.autocrlf` does. Checkouts keep LF, which shell scripts
+        on a Linux worker need.
+        """
+        normalizes = dict(self.settings).get("core.autocrlf") in ("true", "input")
+        return ("* text=auto eol=lf\n" if normalizes else "") + self.global_attributes
+
 
 def read_rules(git: Git, git_directory: str, working_tree: str) -> GitRules:
     """Read the uncommitted ignore, attribute and line ending rules of the user's repository.

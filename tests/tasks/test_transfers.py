@@ -214,6 +214,19 @@ def test_shared_folder_holds_no_commits_files_or_attributes_in_plain_text(
         assert b"git bundle" not in content
 
 
+@pytest.mark.parametrize(("autocrlf", "size"), [("true", "2"), ("input", "2"), ("false", "3")])
+def test_worker_commits_the_line_endings_that_the_submitter_would(
+    squad: RemoteSquad, autocrlf: str, size: str
+) -> None:
+    repo = squad.shop.repo
+    squad.shop.commit_files({".gitattributes": "raw -text\n", "lf": "a\n", "crlf": "a\r\n"})
+    run_git(repo, "config", "core.autocrlf", autocrlf)
+    squad.run_night(squad.submit("printf 'b\\r\\n' | tee new raw >> crlf; wc -c < lf > length"))
+    assert merge_and_read(squad, "length").strip() == "2"
+    sizes = [run_git(repo, "cat-file", "-s", f"HEAD:{name}") for name in ("new", "raw", "crlf")]
+    assert sizes == [size, "3", "6"]
+
+
 def test_copied_files_are_neither_submitted_nor_passed_on_in_an_unencrypted_network(
     squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -315,7 +315,7 @@ def _pack_copies(peer: LocalPeer, task: Task, queue: MergeQueue) -> list[Attachm
 def _pack_attributes(peer: LocalPeer, queue: MergeQueue) -> AttachmentSource:
     # A worker must know every filter, or it would commit and send a secret in plain text.
     rules = open_mirror(peer, queue).read_rules()
-    attributes = {"global": rules.global_attributes, "info": rules.info_attributes}
+    attributes = {"global": rules.portable_attributes, "info": rules.info_attributes}
     return _make_source(_ATTRIBUTES, json.dumps(attributes).encode())
 
 
