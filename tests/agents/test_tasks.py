@@ -104,12 +104,12 @@ def test_task_result_sent_back_by_reviewer_is_revised_in_the_same_agent_session(
     account: AgentAccount, agent: str
 ) -> None:
     def script(request: ModelRequest) -> ModelResponse:
-        return "Two pages." if "returned: too long" not in request.user else "One page."
+        return "Two pages." if "shorten the essay" not in request.user else "One page."
 
     with open_core_peer(account, script) as peer:
         task = run_task(peer, "Write it up.", engine=agent, review=True)
         assert (task.state, task.result) == ("review", "Two pages.")
-        task = peer.wait_for(peer.reject_task(task.id, "too long"), HANG_TIMEOUT_S)
+        task = peer.wait_for(peer.reject_task(task.id, "shorten the essay"), HANG_TIMEOUT_S)
         assert (task.state, task.result) == ("review", "One page.")
         assert peer.accept_task(task.id).state == "done"
         first, second = peer.task(task.id).details["attempts"]
@@ -243,7 +243,7 @@ def test_codex_can_write_only_in_its_task_directory(account: AgentAccount) -> No
     account("connect", "codex", "--as", "core")
     target = account.base / "goal"
     target.mkdir()
-    places = (target, account.get_peer_dir("codex"), account.get_peer_dir("core"), account.share)
+    places = (target, account.home, account.get_peer_dir("core"), account.share)
 
     def script(request: ModelRequest) -> ModelResponse:
         match len(request.tool_results):
