@@ -458,6 +458,8 @@ class TasksApi(RuntimeApi):
             # This completes the task's folder. Its record can be shown in any case.
             with suppress(OSError, SomaError):
                 row = unpack_pending(self.local, row)
+        if row.code.landed and row.code.queue in self.home.merge_queues.list_changed():
+            self.refresh_merges()  # The worker has not yet published the branch that is shown.
         details = get_task_details(self.local, row)
         if row.method == PLAN and row.is_own and row.result is not None:
             from peer.tasks.submission.drafts import load_draft

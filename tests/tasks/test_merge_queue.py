@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from peer import Peer
 from peer.core.task_paths import get_task_dir
 from peer.storage.tasks.rows import NO_METADATA, Task
 from peer.tasks.lifecycle import merge_state
@@ -441,6 +442,22 @@ def test_task_lands_once_if_the_worker_dies_before_or_after_recording_it(
     shop.run_merge_queues()
     assert list_branch_tasks(shop) == [task.id]
     assert shop.read_branch_file(task, "a") == "1"
+
+
+def test_shown_commit_and_branch_exist_before_the_worker_has_published_them(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def die(*arguments: object) -> None:
+        raise KeyboardInterrupt
+
+    task = shop.add_task("echo 1 >> a")
+    shop.run_agents(OBEY)
+    monkeypatch.setattr("peer.worker.merge_queue.update_user_branch", die)
+    with pytest.raises(KeyboardInterrupt):
+        shop.run_merge_queues()
+    assert shop.peer.folder is not None
+    shown = Peer(shop.peer.folder, shop.peer.identity, local=shop.peer).task(task.id)
+    assert run_git(shop.repo, "rev-parse", BRANCH) == shown.commit
 
 
 def test_result_lands_while_the_only_slot_is_busy(shop: RepositoryPeer) -> None:
