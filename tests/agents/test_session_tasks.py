@@ -152,6 +152,9 @@ def test_claude_is_reminded_of_its_task_after_compaction_clear_and_restart(team:
         assert_reminded(agent, "after compaction")
         agent.terminal.submit("/clear")
         assert_reminded(agent, "after clearing")
-    with open_agent("claude", desktop, project) as agent:
-        assert_reminded(agent, "after the restart")
+        # Leaving this block would also kill the detached worker, which quitting must not do.
+        agent.terminal.submit("/exit")
+        wait_for_sessions(agent.terminal, desktop)
+        with open_agent("claude", desktop, project) as successor:
+            assert_reminded(successor, "after the restart")
     desktop("task", "cancel", task_id)

@@ -156,7 +156,9 @@ def test_remote_shell_task_names_its_needs_but_not_the_workers_settings(
 
 def test_remote_baseline_passes_once_its_path_and_program_are_provided(account: PeerCli) -> None:
     join_squad(account)
-    shop = create_shop(account, check=f"cat {create_data(account, 'prices.csv')} | frob")
+    # In one pipeline, the two error messages would be interleaved in about 1 % of the runs.
+    check = f"prices=$(cat {create_data(account, 'prices.csv')}); echo $prices | frob"
+    shop = create_shop(account, check=check)
     task_id = account("do", "--json", "--on", "scout", "--repo", str(shop), "Work.").json["id"]
     hints = wait_for_task(account, task_id, "needs_input")["hints"]
     assert len(hints) == 2
