@@ -43,9 +43,8 @@ class InboxApi(PeerBase):
         """Return direct and broadcast messages, oldest first, without marking them as read.
 
         New messages are received first, for at most two seconds, unless a tick is already receiving
-        them. If that times out or the shared folder is unavailable, `self.warning` is set and the
-        stored messages are returned. If `caller` is an agent, the messages of other sessions are
-        left out.
+        them. If that fails or times out, `self.warning` is set and the stored messages are
+        returned. If `caller` is an agent, the messages of other sessions are left out.
 
         Args:
             unread: Return only unread messages.
@@ -169,8 +168,8 @@ class InboxApi(PeerBase):
                     self.home.state.put(state_keys.RECEIVED_CHANGES, poll.changes)
             elif not peer.should_continue():
                 self.warning = "receiving timed out, so messages may be missing; run `peer tick`"
-        except HomeError as error:  # Messages received earlier can still be read.
-            self.warning = str(error)
+        except (HomeError, HumanNeededError, ShareError) as error:
+            self.warning = str(error)  # Messages received earlier can still be read.
 
     def message(self, id: str) -> Message:
         """Return the message or published item whose id starts with `id`.

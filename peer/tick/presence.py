@@ -51,7 +51,10 @@ class PresenceSync:
         if is_due:
             publish_presence(peer)
         if is_busy:
-            with get_batching(peer.share).snapshot(allow_cached=True):
+            with (
+                get_batching(peer.share).snapshot(allow_cached=True),
+                suppress(HumanNeededError, ShareError),  # The next tick reports the error.
+            ):
                 receive_only(peer.with_deadline(peer.clock.monotonic_ms() + SHARE_TIMEOUT_MS))
         finished_ms = peer.clock.monotonic_ms()
         wait_ms = min(_WAIT_PER_EXCHANGE_MS * (finished_ms - started_ms), REFRESH_INTERVAL_MS // 2)

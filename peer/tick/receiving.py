@@ -30,30 +30,30 @@ def receive_only(peer: LocalPeer) -> bool:
     Processing is left to the next tick, which may belong to a program with its own handlers.
 
     Returns:
-        Whether everything was received. False if a tick is running, the peer is paused, the shared
-        folder failed or a stop was requested.
+        Whether everything was received. False if a tick is running or a stop was requested.
+
+    Raises:
+        HumanNeededError: The peer is paused.
+        ShareError: The shared folder failed.
     """
     with lock.try_acquire_briefly(peer.folder) as acquired:
-        return acquired and receive_while_locked(peer)
+        return acquired and _receive_while_locked(peer)
 
 
-def receive_while_locked(peer: LocalPeer) -> bool:
+def _receive_while_locked(peer: LocalPeer) -> bool:
     """Do the work of `receive_only` while the caller holds the tick lock."""
-    try:
-        key_state.require_not_paused(peer)
-        refresh.refresh_documents(peer)
-        key_state.reload_signing_key(peer)
-        # Under its old key the peer is no longer a member and could not receive.
-        if key_state.is_rotation_due(peer):
-            key_state.rotate_key(peer)
-        cache_roster_digest(peer)
-        cache_halt_status(peer)
-        if get_authorization(peer).member is not None:
-            authorization, _ = receive_items(peer, TickReport(peer.name))
-            if authorization.may_act:
-                read_awaited_receipts(peer)
-    except (HumanNeededError, ShareError):
-        return False  # The next tick reports the error.
+    key_state.require_not_paused(peer)
+    refresh.refresh_documents(peer)
+    key_state.reload_signing_key(peer)
+    # Under its old key the peer is no longer a member and could not receive.
+    if key_state.is_rotation_due(peer):
+        key_state.rotate_key(peer)
+    cache_roster_digest(peer)
+    cache_halt_status(peer)
+    if get_authorization(peer).member is not None:
+        authorization, _ = receive_items(peer, TickReport(peer.name))
+        if authorization.may_act:
+            read_awaited_receipts(peer)
     return peer.should_continue()
 
 
@@ -84,4 +84,7 @@ def fetch_presence(peer: LocalPeer) -> bool:
 
     Waiting messages are received too, because a heartbeat may announce them.
     """
-    return run_with_tick_lock(peer, receive_while_locked)
+    try:
+        return run_with_tick_lock(peer, _receive_while_locked)
+    except (HumanNeededError, ShareError):
+        return False  # The next tick reports the error.

@@ -367,6 +367,21 @@ def test_inbox_warns_if_receiving_times_out(
     assert (len(scout.inbox()), scout.warning) == (1, None)
 
 
+@pytest.mark.parametrize("error", [ShareError("unmounted"), HumanNeededError("paused")])
+def test_inbox_warns_if_receiving_fails(
+    peers: PeersByName, monkeypatch: pytest.MonkeyPatch, error: Exception
+) -> None:
+    """TICK-8."""
+
+    def fail(peer: object) -> None:
+        raise error
+
+    scout = peers["scout"]
+    peers["core"].send("scout", "hello")
+    monkeypatch.setattr("peer.governance.refresh.refresh_documents", fail)
+    assert (scout.inbox(), scout.warning) == ([], str(error))
+
+
 def test_custom_handlers_run_in_tick_alongside_builtin_handler(peers: PeersByName) -> None:
     core = peers["core"]
     scout = peers["scout"]
