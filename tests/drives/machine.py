@@ -50,7 +50,7 @@ def run_in_vm(base: Path, drive: str, *, disk: Path | None = None, **variables: 
     if BOOT_MESSAGE not in output:
         pytest.skip(f"User-Mode Linux failed to start: {output[-300:].strip()}")
     if "NOT MOUNTED" in output:
-        pytest.skip(f"the VM cannot mount {drive}: {' / '.join(output.splitlines()[-6:])}")
+        pytest.skip(f"the VM cannot mount {drive}: {' / '.join(output.splitlines()[-20:])}")
     lines = [line for line in output.splitlines() if line.startswith(RESULT_PREFIX)]
     assert len(lines) == 1, output
     result = json.loads(lines[0].removeprefix(RESULT_PREFIX))
@@ -63,6 +63,7 @@ def start_vm(
     """Boot the machine with its console on `stdout`, or skip the test if that is impossible."""
     require_root()
     kernel = require_program("linux.uml", "user-mode-linux")
+    require_program("modprobe", "kmod")
     if not MODULES.is_dir():
         pytest.skip(f"needs {MODULES}: apt install user-mode-linux")
     variables = {"DRIVE": drive, "CHECKOUT": ROOT, "PYTHON": sys.executable, **extra_variables}
