@@ -150,7 +150,6 @@ def test_search_for_very_common_word_scans_only_the_newest_matches(
     indexed_home: Home, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(knowledge_index, "MAX_SCANNED_MATCHES", 20)
-    indexed_home.knowledge_index._cached_terms = None, ([], 0)
     assert len(search_index(indexed_home, "conducts")) == 20
     assert min(search_index(indexed_home, "conducts")) > 150, "the newest matches are returned"
     assert search_index(indexed_home, "conducts best") == search_index(indexed_home, "best"), (

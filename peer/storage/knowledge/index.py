@@ -179,7 +179,6 @@ class KnowledgeIndex(Store):
     def __init__(self, db: Database) -> None:
         super().__init__(db)
         # Each search needs its terms twice, so the last selection is cached.
-        self._cached_terms: tuple[object, tuple[list[str], int]] = None, ([], 0)
 
     def search(
         self, words: Sequence[str], node_filter: NodeFilter, max_hits: int
@@ -526,31 +525,26 @@ class KnowledgeIndex(Store):
             The quoted terms, and a row id above which to search. It is 0 unless even the rarest
             term has too many matches.
         """
-        cache_key = (tuple(words), self._db.get_change_stamp("knowledge_fts"))
-        if self._cached_terms[0] == cache_key:
-            return self._cached_terms[1]
-        counts = {}
+        counts: dict[str, int] = {}
         for word in dict.fromkeys(words):
-            row = self._db.read_one(
+            # Common words take longest to count, and recur in a series of searches.
+            [(counts[word],)] = self._db.read_cached(
                 "SELECT count(*) FROM (SELECT 1 FROM knowledge_fts WHERE knowledge_fts"
                 " MATCH ? LIMIT ?)",
                 _quote_term(word),
                 MAX_SCANNED_MATCHES,
             )
-            assert row is not None
-            counts[word] = int(row[0])
         rarest = _select_rarest_words(counts)
         terms = list(map(_quote_term, rarest))
-        row = None
+        rows = []
         if sum(counts[word] for word in rarest) >= MAX_SCANNED_MATCHES:
-            row = self._db.read_one(
+            rows = self._db.read_cached(
                 "SELECT rowid FROM knowledge_fts WHERE knowledge_fts MATCH ?"
                 " ORDER BY rowid DESC LIMIT 1 OFFSET ?",
                 " OR ".join(terms),
                 MAX_SCANNED_MATCHES,
             )
-        self._cached_terms = cache_key, (terms, 0 if row is None else int(row[0]))
-        return self._cached_terms[1]
+        return terms, int(rows[0][0]) if rows else 0
 
     def _get_authors(self, row_ids: Sequence[int], node_filter: NodeFilter) -> dict[int, str]:
         """Return the authors of those nodes that pass a filter, by row id."""
