@@ -351,11 +351,11 @@ class TasksApi(RuntimeApi):
 
         If that fails, `self.warning` says that the tasks may be out of date.
         """
-        from peer.mail.mailbox import poll_for_changes
-
         self.warning = None
         if not self.home.tasks.has_delegated():
             return
+        from peer.mail.mailbox import poll_for_changes
+
         try:
             poll = poll_for_changes(self.home, self.identity)
             self.warning = poll.warning

@@ -27,8 +27,6 @@ from peer.storage.tasks.rows import Task
 from peer.storage.tasks.standby import StandbyEntry
 from peer.storage.tasks.transfers import name_queue_subject
 from peer.tasks.budgets.cluster import find_exhausted_reason
-from peer.tasks.budgets.funding import lacks_allowance
-from peer.tasks.budgets.limits import find_exhausted_budget, is_held
 from peer.tasks.lifecycle import baselines, faults, leases
 from peer.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.tasks.lifecycle.methods import uses_agent
@@ -284,6 +282,9 @@ def _find_recorded_obstacle(peer: LocalPeer, task: Task) -> Progress | None:
 def _find_budget_obstacle(peer: LocalPeer, task: Task) -> Progress | None:
     if task.state not in ("waiting", "open") or not uses_agent(peer, task.method):
         return None
+    from peer.tasks.budgets.funding import lacks_allowance
+    from peer.tasks.budgets.limits import find_exhausted_budget, is_held
+
     stall = Progress("stalled", "budget", "", "a budget is used up", "see `peer status spend`")
     if reason := find_exhausted_reason(peer):
         return replace(stall, code="cluster_budget", detail=reason)
