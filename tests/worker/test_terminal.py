@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import psutil
@@ -56,6 +56,13 @@ def start_terminal_task(cli: PeerCli) -> RunningTask:
     task = RunningTask(cli, *CLAUDE, "--terminal", "Paint\nsecond-line")
     task.wait_until(lambda: "second-line" in task.read_log())
     return task
+
+
+def kill_workers(cli: PeerCli) -> None:
+    for process in psutil.process_iter(["cmdline"]):
+        if {"work", str(cli.home)} <= set(process.info["cmdline"] or ()):
+            with suppress(psutil.NoSuchProcess):
+                process.kill()
 
 
 def enter(terminal: Terminal, line: str) -> None:
@@ -231,11 +238,18 @@ def test_killed_terminal_task_is_stopped_and_leaves_no_session(cli: PeerCli, kil
     task.wait_until(lambda: not task.tmux.is_running())
 
 
+def test_attach_skips_the_backoff_of_a_task_whose_worker_died_twice(cli: PeerCli) -> None:
+    task = start_terminal_task(cli)
+    for _ in range(2):
+        kill_workers(cli)
+        task.wait_until(lambda: not task.tmux.is_running())
+        with task.attach() as terminal:
+            terminal.wait_for_text("interface of")
+
+
 def test_terminal_task_resumes_in_a_new_session_after_its_worker_is_killed(cli: PeerCli) -> None:
     task = start_terminal_task(cli)
-    for process in psutil.process_iter(["cmdline"]):
-        if {"work", str(cli.home)} <= set(process.info["cmdline"] or ()):
-            process.kill()
+    kill_workers(cli)
     task.wait_until(lambda: not task.tmux.is_running())
     with task.attach() as terminal:
         terminal.wait_for_text(f"interface of {task.run('show')['attempts'][0]['session_id']}")

@@ -214,7 +214,11 @@ def _wait_for_worker(
     started_ms = None
     last_state = ""
     while not tmux.is_running():
+        interruptions = task.interruptions
         task = peer.home.tasks.get_by_row_id(task.row_id)
+        if task.state == "waiting" and task.interruptions > interruptions:
+            _make_ready(peer, task)  # The new worker has requeued the attempt of a dead one.
+            continue
         is_in_baseline = task.state == "waiting" and task.code.needs_baseline and not task.reason
         if task.state not in ("open", "running") and not is_in_baseline:
             raise SomaError(
