@@ -120,7 +120,7 @@ def run_case(seed: int, stats: FuzzStats) -> None:
         # An exception that escapes a tick is a finding, so record it with its seed.
         stats.failures.append((seed, traceback.format_exc()))
     stats.cases += 1
-    stats.ticks += case.world.tick_count
+    stats.ticks += case.world.tick_counts.total()
 
 
 class _Case:

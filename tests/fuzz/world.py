@@ -6,7 +6,7 @@ campaign knows which peer saw which mutated file.
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -45,13 +45,16 @@ class RecordingShare:
         self._world = world
         self._name = name
 
+    def _record_read(self, path: str, digest: str) -> None:
+        self._world.reads[path, digest].add((self._name, self._world.tick_counts[self._name]))
+
     def read(self, path: str, bytes_max: int) -> bytes:
         try:
             data = self._memory.read(path, bytes_max)
         except (OversizedError, SpecialFileError):
-            self._world.reads[path, UNREADABLE].add((self._name, self._world.tick_count))
+            self._record_read(path, UNREADABLE)
             raise
-        self._world.reads[path, sha256(data).hexdigest()].add((self._name, self._world.tick_count))
+        self._record_read(path, sha256(data).hexdigest())
         return data
 
     def read_many(
@@ -73,9 +76,7 @@ class RecordingShare:
         data = self._memory.read_range(path, offset, bytes_max)
         content = self._world.get_node(path)
         if isinstance(content, bytes):
-            self._world.reads[path, sha256(content).hexdigest()].add(
-                (self._name, self._world.tick_count)
-            )
+            self._record_read(path, sha256(content).hexdigest())
         return data
 
     def write_chunks(self, path: str, parts: Iterable[bytes]) -> None:
@@ -115,7 +116,7 @@ class World:
     Attributes:
         other_network: An unrelated network with the same peer names.
         genuine: Every genuine version of each path, as the host sees it.
-        reads: For each (path, content digest), the (peer, tick) pairs that read it.
+        reads: For each (path, content digest), the readers with their own tick counts.
         expected: The messages that each peer must process.
         parts: The digests of genuine documents that await more signatures.
     """
@@ -131,7 +132,7 @@ class World:
     handled: dict[str, CountingHandlers] = field(default_factory=dict)
     expected: dict[str, list[str]] = field(default_factory=lambda: defaultdict(list))
     parts: set[str] = field(default_factory=set)
-    tick_count: int = 0
+    tick_counts: Counter[str] = field(default_factory=Counter)
 
     def install_recorders(self) -> None:
         """Record the shared-folder calls and handled items of every peer."""
@@ -142,7 +143,7 @@ class World:
 
     def tick(self, name: str) -> TickReport:
         """Advance the clock by a minute and tick one peer."""
-        self.tick_count += 1
+        self.tick_counts[name] += 1
         self.network.clock.advance(60_000)
         report = self.network.tick_on_current_share(name)
         self.problems += [(name, problem) for problem in report.problems]
