@@ -2,12 +2,22 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
+import random
+from pathlib import Path
 
 import pytest
 
+from peer.git.bundles import build_bundle
 from peer.git.clone.capture import remove_credentials
-from peer.git.clone.manifest import parse_manifest
+from peer.git.clone.manifest import (
+    CloneManifest,
+    RepositoryManifest,
+    parse_manifest,
+    store_manifest,
+)
+from peer.git.mirror import TaskMirror
 from soma_protocol.errors import SomaError
 
 _HASH = "a" * 40
@@ -55,3 +65,30 @@ def test_manifest_with_an_unsafe_value_is_refused(fields: dict[str, object]) -> 
     assert parse_manifest(json.dumps({"": {"commit": _HASH}}).encode()).top.commit == _HASH
     with pytest.raises(SomaError):
         parse_manifest(json.dumps({"": {"commit": _HASH} | fields}).encode())
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("max_separate", [1, 100])
+def test_large_blob_is_not_sent_again_with_new_blobs_of_a_similar_hash(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, max_separate: int
+) -> None:
+    monkeypatch.setattr("peer.git.clone.manifest._MAX_SEPARATE_BLOBS", max_separate)
+    mirror = TaskMirror(str(tmp_path), "shop")
+    mirror.create("sha1")
+
+    def hash_prefix(data: bytes) -> str:
+        return hashlib.sha1(b"blob %d\0%b" % (len(data), data)).hexdigest()[:2]
+
+    def store(*contents: bytes) -> str:
+        blobs = [mirror.git.run("hash-object", "-w", "--stdin", stdin=data) for data in contents]
+        entry = RepositoryManifest(_HASH, packs=tuple(blobs))
+        commit = store_manifest(mirror, CloneManifest({"": entry}))
+        assert set(blobs) <= set(mirror.git.run("rev-list", "--objects", commit).split())
+        return commit
+
+    large = random.Random(0).randbytes(100_000)
+    prefix = hash_prefix(large)
+    similar = [data for size in range(1_000) if hash_prefix(data := bytes(size)) == prefix]
+    assert len(similar) > 1
+    bundle = build_bundle(mirror.git, [store(large, *similar)], [store(large)])
+    assert len(bundle.pack) < len(large) / 10

@@ -4,9 +4,9 @@ Those parts are tags, base branches, submodules and Git LFS content. Their data 
 mirror as plain blobs, which a *manifest* names. The objects of a submodule are packs inside such
 blobs, so they can be shallow or use another hash function, and no result can refer to them.
 
-The manifest is the only file of a commit whose parents hold the blobs, grouped by the first digits
-of their hashes. All of these commits depend only on their content. An ordinary bundle therefore
-delivers a manifest, and leaves out the groups that its recipient has.
+The manifest is the only file of a commit whose parents each hold a group of blobs. All of these
+commits depend only on their content. An ordinary bundle therefore delivers a manifest, and leaves
+out the groups that its recipient has.
 
 A manifest may come from another peer. Its types admit only values that are safe in git's files.
 """
@@ -33,6 +33,7 @@ REF_PATTERN = r"(?:/(?!\.)[^\x00-\x20\x7f/\\:~^?*\[]+)+"
 URL_PATTERN = r"(?:https?://|git://|ssh://(?:git@)?|git@)?\w[\w.-]*(?::\d+)?[:/][\w.~%+/-]+"
 
 _FILE_NAME = "manifest.json"
+_MAX_SEPARATE_BLOBS = 512  # Each can take one of the 4,096 lines of a bundle's header.
 _BRANCH_PATTERN = f"refs/(?:heads|remotes){REF_PATTERN}"
 # Git walks the newest commits first, so with this date it finds known groups without a search.
 _COMMIT = "commit refs/manifest\nmark :{}\ncommitter peer <peer> 2147483647 +0000\ndata 0\n"
@@ -99,7 +100,8 @@ class CloneManifest(NamedTuple):
 
 def store_manifest(mirror: TaskMirror, manifest: CloneManifest) -> str:
     """Write the commit of a manifest whose blobs the mirror has, and return its hash."""
-    return mirror.git.run("fast-import", "--quiet", stdin="".join(_format_commits(manifest)))
+    commands = _format_commits(manifest, _group_blobs(mirror.git, manifest))
+    return mirror.git.run("fast-import", "--quiet", stdin="".join(commands))
 
 
 def load_manifest(mirror: TaskMirror, commit: str | None) -> CloneManifest:
@@ -163,17 +165,32 @@ def _parse_repository(fields: Any) -> RepositoryManifest:
     return entry._replace(packs=tuple(entry.packs), shallow=tuple(entry.shallow))
 
 
-def _format_commits(manifest: CloneManifest) -> Iterator[str]:
+def _group_blobs(git: Git, manifest: CloneManifest) -> list[list[str]]:
+    """Return a group for each of the largest blobs, and groups of the others by hash prefix.
+
+    A group is sent again in full when it gains or loses a blob.
+    """
+    blobs = sorted(
+        {blob for entry in manifest.repositories.values() for blob in entry.list_blobs()}
+    )
+    if len(blobs) > _MAX_SEPARATE_BLOBS:
+        lines = git.run("cat-file", "--batch-check", stdin="\n".join(blobs)).splitlines()
+        sizes = {
+            fields[0]: int(fields[2]) for fields in map(str.split, lines) if fields[1] == "blob"
+        }
+        blobs.sort(key=lambda blob: -sizes.get(blob, 0))
+    others = groupby(sorted(blobs[_MAX_SEPARATE_BLOBS:]), key=lambda blob: blob[:2])
+    return [[blob] for blob in blobs[:_MAX_SEPARATE_BLOBS]] + [list(group) for _, group in others]
+
+
+def _format_commits(manifest: CloneManifest, groups: list[list[str]]) -> Iterator[str]:
     """Yield the commands with which `git fast-import` writes a manifest and prints its commit."""
-    repositories = manifest.repositories
-    blobs = sorted({blob for entry in repositories.values() for blob in entry.list_blobs()})
-    groups = [list(group) for _, group in groupby(blobs, key=lambda blob: blob[:2])]
     marks = range(2, len(groups) + 2)
     for mark, group in zip(marks, groups, strict=True):
         yield _COMMIT.format(mark)
         yield from (f"M 100644 {blob} {blob}\n" for blob in group)
         yield _RESET
-    fields = {path: entry._asdict() for path, entry in repositories.items()}
+    fields = {path: entry._asdict() for path, entry in manifest.repositories.items()}
     text = json.dumps(fields, sort_keys=True)
     yield _COMMIT.format(1)
     yield from (f"merge :{mark}\n" for mark in marks)
