@@ -10,10 +10,12 @@ from peer.agents.base.accounts import use_user_environment
 from peer.cli.invocation import Invocation
 from peer.cli.options import PeerCommand
 from peer.core.departure import begin_process_departure
-from peer.core.local_peer import LocalPeer, open_peer
+from peer.core.local_peer import LocalPeer, open_peer, stat_identity_files
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.storage.tasks.rows import Task
+from peer.tasks.dispatch.idle_workers import wait_for_reuse
+from peer.tasks.dispatch.launcher import start_worker
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.worker.crash_log import log_crash
 from peer.worker.loop import TaskRunner, run_worker
@@ -23,22 +25,35 @@ from soma_protocol.tasks import BUILTIN_METHODS
 
 @click.command(cls=PeerCommand, examples=["peer work", "peer work --as core"])
 @click.option("--attached", default="", hidden=True)
-def command(invocation: Invocation, attached: str) -> None:
+@click.option("--idle-marker", default="", hidden=True)
+def command(invocation: Invocation, attached: str, idle_marker: str) -> None:
     """Run pending tasks until none is left.
 
     You rarely need this command: `peer do` and every tick start a worker automatically.
     It also stays to keep the machine awake while tasks are delayed or on other peers.
     """
-    peer = open_peer(*invocation.identity())
+    folder, identity = invocation.identity()
+    identity_files = stat_identity_files(folder)
+    peer = open_peer(folder, identity)
     previous_handler = signal.signal(signal.SIGTERM, lambda *_: begin_process_departure())
     click.get_current_context().call_on_close(
         lambda: signal.signal(signal.SIGTERM, previous_handler)
     )
-    with log_crash(peer, "worker"), use_user_environment(peer, None):
-        task_count = run_worker(peer, _make_account_runner, attached)
+    with log_crash(peer, "worker"):
+        task_count = _run_tasks(peer, attached)
+        while idle_marker and wait_for_reuse(folder, idle_marker):
+            if stat_identity_files(folder) != identity_files:
+                start_worker(peer)  # The successor reads the new settings and keys.
+                break
+            task_count += _run_tasks(peer)
     output.print_result(
         invocation, {"done": task_count}, lambda: [f"ran {format_count(task_count, 'task')}"]
     )
+
+
+def _run_tasks(peer: LocalPeer, attached_task_id: str = "") -> int:
+    with use_user_environment(peer, None):
+        return run_worker(peer, _make_account_runner, attached_task_id)
 
 
 def _make_account_runner(slot: int) -> TaskRunner:

@@ -1,7 +1,7 @@
 """Start a worker as a detached process that outlives its parent.
 
 This is attempted whenever a task is added and at the end of every tick, but only if there is work.
-A worker that finds no free slot or no task exits at once.
+A worker that finds no free slot or no task exits, unless its daemon reuses it (`idle_workers`).
 
 Workers also keep the machine from sleeping on idle. While all tasks are on other peers or delayed,
 one stays alive only for that, because a sleeping machine would not assign, check or retry anything.
@@ -40,6 +40,7 @@ from peer.scheduling.service import is_service_on_demand, set_service_demand
 from peer.storage import state_keys
 from peer.storage.paths import get_home_root, write_private
 from peer.storage.statistics import is_watching, list_task_roles
+from peer.tasks.dispatch.idle_workers import remove_marker
 from peer.tasks.dispatch.shell_logins import is_login_needed
 from peer.tasks.lifecycle import faults
 from peer.tasks.lifecycle.merge_state import list_ready_tasks
@@ -50,8 +51,8 @@ from soma_protocol.tasks import BUILTIN_METHODS
 
 MAX_IDLE_WAIT_MS = HOUR_MS  # A later tick starts a worker for tasks that are due after this.
 _WORKER_REQUEST = "worker.request"  # In the identity's directory.
-# A daemon may run for weeks, so it must reap its children.
-_started_workers: list[subprocess.Popen[bytes]] = []
+# A daemon may run for weeks, so it must reap its children. Each has its marker's path, or "".
+_started_workers: list[tuple[subprocess.Popen[bytes], str]] = []
 # The last worker that was started for a free slot, and the time, by the peer's directory and slot.
 _workers_by_slot: dict[tuple[str | None, int], tuple[subprocess.Popen[bytes], int]] = {}
 _MAX_START_MS = 5_000
@@ -78,6 +79,15 @@ def start_worker(peer: LocalPeer, attached_task_id: str = "") -> bool:
         with suppress(OSError):
             write_private(os.path.join(peer.folder, _WORKER_REQUEST), b"")
         return False
+    _reap_workers()
+    options = ["--attached", attached_task_id] if attached_task_id else []
+    marker = ""
+    if peer.is_resident and not attached_task_id:
+        prefix = os.path.join(peer.folder, "idle-worker-")
+        if any(path.startswith(prefix) and remove_marker(path) for _, path in _started_workers):
+            return True
+        marker = prefix + peer.entropy.random_bytes(8).hex()
+        options = ["--idle-marker", marker]
     home = get_home_root(peer.folder)
     environment = dict(effective_environment(os.environ))
     if is_called_by_agent():
@@ -85,8 +95,6 @@ def start_worker(peer: LocalPeer, attached_task_id: str = "") -> bool:
     # A worker belongs to the user, even if an agent's `peer do` starts it.
     for name in AGENT_MARKERS:
         environment.pop(name, None)
-    # Polling reaps the workers that have exited.
-    _started_workers[:] = [worker for worker in _started_workers if worker.poll() is None]
     command = [
         *PEER_COMMAND,
         "work",
@@ -96,14 +104,24 @@ def start_worker(peer: LocalPeer, attached_task_id: str = "") -> bool:
         peer.address,
         "--network",
         peer.identity.share,
-        *(["--attached", attached_task_id] if attached_task_id else []),
+        *options,
     ]
     try:
         process = start_background_process(command, peer.folder, environment)
     except OSError:
         return False  # The next tick tries again.
-    _started_workers.append(process)
+    _started_workers.append((process, marker))
     return True
+
+
+def _reap_workers() -> None:
+    running = []
+    for worker, marker in _started_workers:
+        if worker.poll() is None:
+            running.append((worker, marker))
+        elif marker:
+            remove_marker(marker)  # The worker may have been killed while idle.
+    _started_workers[:] = running
 
 
 def update_service_demand(peer: LocalPeer) -> None:
@@ -137,7 +155,7 @@ def start_parallel_worker(peer: LocalPeer) -> None:
         worker, started_ms = _workers_by_slot.get((peer.folder, slot), (None, 0))
         is_starting = worker and worker.poll() is None and now_ms - started_ms < _MAX_START_MS
         if not is_starting and start_worker(peer):
-            _workers_by_slot[peer.folder, slot] = _started_workers[-1], now_ms
+            _workers_by_slot[peer.folder, slot] = _started_workers[-1][0], now_ms
         return
 
 
