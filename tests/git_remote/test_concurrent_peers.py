@@ -12,6 +12,7 @@ import sys
 import threading
 import time
 from collections import Counter
+from collections.abc import Iterator
 from contextlib import closing, suppress
 from itertools import cycle, islice, permutations
 from pathlib import Path
@@ -21,6 +22,7 @@ import pytest
 
 from tests.support.git_team import create_scheduled_team
 from tests.support.servers.git_servers import HttpsGitServer
+from tests.support.tasks.cli import open_local_peer
 
 MESSAGE_COUNT = int(os.environ.get("GIT_MESSAGES", "60"))
 NAMES = ("kay", "core", "librarian", "scout", "smith")
@@ -82,10 +84,19 @@ class FaultyExchange:
         """Return the number of the first update of the ref that contained each text."""
         first_updates: dict[str, int] = {}
         for number, line in enumerate(self._reflog.read_text().splitlines(), 1):
-            patch = self.server.run_git("diff-tree", "--patch", "--text", *line.split()[:2])
-            for text in re.findall(rb"message#\d+", patch):
-                first_updates.setdefault(text.decode(), number)
+            for page in self._read_new_pages(*line.split()[:2]):
+                for text in re.findall(rb"message#\d+", page):
+                    first_updates.setdefault(text.decode(), number)
         return first_updates
+
+    def _read_new_pages(self, old_commit: str, new_commit: str) -> Iterator[bytes]:
+        """Yield the inbox files that an update wrote, as their recipients decrypt them."""
+        options = ("-r", "--name-only", "--diff-filter=AM", old_commit, new_commit)
+        paths = self.server.run_git("diff-tree", *options).decode()
+        for path, name in re.findall(r"(peers/(\w+)/inbox/\S+\.page)", paths):
+            data = self.server.run_git("cat-file", "blob", f"{new_commit}:{path}")
+            with open_local_peer(self.machines[name], name) as recipient:
+                yield recipient.share.decode(path, data)
 
     def _is_sending(self) -> bool:
         with self._lock:
