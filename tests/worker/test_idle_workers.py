@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -11,8 +12,10 @@ import pytest
 from peer.core import lock
 from peer.core.config.settings_editor import update_settings
 from peer.core.local_peer import LocalPeer
+from peer.core.task_environment import list_worker_slots, slot_lock_name
 from peer.tasks.dispatch import idle_workers, launcher
 from peer.tasks.submission import submit
+from peer.worker.methods import reload_settings
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import open_local_peer
@@ -46,7 +49,7 @@ def _submit(peer: LocalPeer) -> None:
 
 @pytest.mark.parametrize(
     ("event", "is_reused"),
-    [("none", True), ("timeout", True), ("settings", False), ("command", False)],
+    [("none", True), ("timeout", True), ("settings", True), ("command", False)],
 )
 def test_task_goes_to_the_idle_worker_or_to_a_new_one(
     cli: PeerCli,
@@ -59,7 +62,10 @@ def test_task_goes_to_the_idle_worker_or_to_a_new_one(
     def submit_while_idle(_: int) -> None:
         monkeypatch.setattr(idle_workers, "sleep_ms", lambda _: None)
         if event == "settings":
-            update_settings(str(daemon.folder), {"work.slots": 1})
+            update_settings(str(daemon.folder), {"work.slots": 5})
+            for slot in list_worker_slots(daemon):  # Only the added slots are free.
+                locks.enter_context(lock.try_acquire(daemon.folder, slot_lock_name(slot)))
+            reload_settings(daemon)
         daemon.is_resident = event != "command"
         _submit(daemon)
 
@@ -68,7 +74,8 @@ def test_task_goes_to_the_idle_worker_or_to_a_new_one(
     monkeypatch.setattr(idle_workers, "sleep_ms", submit_while_idle)
     _submit(daemon)
     option, marker = start.call_args.args[0][-2:]
-    cli("work", "--as", "core", option, marker)
+    with ExitStack() as locks:
+        cli("work", "--as", "core", option, marker)
     done = len(homes.list_tasks(daemon, "done"))
     assert (done, start.call_count) == ((2, 1) if is_reused else (1, 2))
     assert not Path(marker).exists()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+from contextlib import closing
 
 import click
 
@@ -10,12 +11,12 @@ from peer.agents.base.accounts import use_user_environment
 from peer.cli.invocation import Invocation
 from peer.cli.options import PeerCommand
 from peer.core.departure import begin_process_departure
-from peer.core.local_peer import LocalPeer, open_peer, stat_identity_files
+from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.text import format_count
 from peer.formatting import output
+from peer.storage.paths import Identity, read_identity
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.idle_workers import wait_for_reuse
-from peer.tasks.dispatch.launcher import start_worker
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.worker.crash_log import log_crash
 from peer.worker.loop import TaskRunner, run_worker
@@ -33,26 +34,22 @@ def command(invocation: Invocation, attached: str, idle_marker: str) -> None:
     It also stays to keep the machine awake while tasks are delayed or on other peers.
     """
     folder, identity = invocation.identity()
-    identity_files = stat_identity_files(folder)
-    peer = open_peer(folder, identity)
     previous_handler = signal.signal(signal.SIGTERM, lambda *_: begin_process_departure())
     click.get_current_context().call_on_close(
         lambda: signal.signal(signal.SIGTERM, previous_handler)
     )
-    with log_crash(peer, "worker"):
-        task_count = _run_tasks(peer, attached)
-        while idle_marker and wait_for_reuse(folder, idle_marker):
-            if stat_identity_files(folder) != identity_files:
-                start_worker(peer)  # The successor reads the new settings and keys.
-                break
-            task_count += _run_tasks(peer)
+    task_count = _run_tasks(folder, identity, attached)
+    while idle_marker and wait_for_reuse(folder, idle_marker):
+        task_count += _run_tasks(folder, read_identity(folder))
     output.print_result(
         invocation, {"done": task_count}, lambda: [f"ran {format_count(task_count, 'task')}"]
     )
 
 
-def _run_tasks(peer: LocalPeer, attached_task_id: str = "") -> int:
-    with use_user_environment(peer, None):
+def _run_tasks(folder: str, identity: Identity, attached_task_id: str = "") -> int:
+    """Open the peer with its current settings and keys, and run tasks until none is left."""
+    peer = open_peer(folder, identity)
+    with closing(peer.home), log_crash(peer, "worker"), use_user_environment(peer, None):
         return run_worker(peer, _make_account_runner, attached_task_id)
 
 

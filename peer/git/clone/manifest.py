@@ -33,7 +33,8 @@ REF_PATTERN = r"(?:/(?!\.)[^\x00-\x20\x7f/\\:~^?*\[]+)+"
 URL_PATTERN = r"(?:https?://|git://|ssh://(?:git@)?|git@)?\w[\w.-]*(?::\d+)?[:/][\w.~%+/-]+"
 
 _FILE_NAME = "manifest.json"
-_MAX_SEPARATE_BLOBS = 512  # Each can take one of the 4,096 lines of a bundle's header.
+# These groups and the 256 prefix groups must fit into the 4,096 lines of a bundle's header.
+_MAX_SEPARATE_BLOBS = 512
 _BRANCH_PATTERN = f"refs/(?:heads|remotes){REF_PATTERN}"
 # Git walks the newest commits first, so with this date it finds known groups without a search.
 _COMMIT = "commit refs/manifest\nmark :{}\ncommitter peer <peer> 2147483647 +0000\ndata 0\n"

@@ -1,8 +1,8 @@
 """Let a daemon reuse its idle workers, because a new process needs most of a second to load.
 
-An idle worker creates a marker file whose name only it and its daemon know. The daemon deletes the
-file to wake the worker, and the worker deletes it to exit. Only one deletion can succeed, so no
-wake-up is lost. Other processes have other variables and secrets, and start their own workers.
+An idle worker creates a marker file that its daemon has named. The daemon deletes the file to wake
+the worker, and the worker deletes it to exit. Only one deletion can succeed, so both agree on the
+outcome. Commands start their own workers, because their environment may differ from the daemon's.
 """
 
 from __future__ import annotations
@@ -35,7 +35,10 @@ def wait_for_reuse(folder: str, marker: str) -> bool:
         if not os.path.exists(marker):
             return True
         sleep_ms(_POLL_INTERVAL_MS)
-    return not remove_marker(marker) and not os.path.exists(marker) and os.path.isdir(folder)
+    if remove_marker(marker):
+        return False
+    # The daemon was faster, unless the disk is read-only or the whole home has been deleted.
+    return not os.path.exists(marker) and os.path.isdir(folder)
 
 
 def remove_marker(marker: str) -> bool:

@@ -62,6 +62,8 @@ _RETRY_INTERVAL_MS = HOUR_MS
 def start_worker(peer: LocalPeer, attached_task_id: str = "") -> bool:
     """Start a worker if a task can start soon or needs the machine awake, or to notify the user.
 
+    A daemon wakes one of its idle workers instead, if it has any.
+
     Args:
         peer: The local peer.
         attached_task_id: A task that the worker starts first, even if all slots are busy.
@@ -84,7 +86,7 @@ def start_worker(peer: LocalPeer, attached_task_id: str = "") -> bool:
     marker = ""
     if peer.is_resident and not attached_task_id:
         prefix = os.path.join(peer.folder, "idle-worker-")
-        if any(path.startswith(prefix) and remove_marker(path) for _, path in _started_workers):
+        if _wake_idle_worker(prefix):
             return True
         marker = prefix + peer.entropy.random_bytes(8).hex()
         options = ["--idle-marker", marker]
@@ -112,6 +114,12 @@ def start_worker(peer: LocalPeer, attached_task_id: str = "") -> bool:
         return False  # The next tick tries again.
     _started_workers.append((process, marker))
     return True
+
+
+def _wake_idle_worker(marker_prefix: str) -> bool:
+    """Wake the oldest idle worker, so that surplus ones exit. Return False if none is idle."""
+    markers = [marker for _, marker in _started_workers if marker.startswith(marker_prefix)]
+    return any(remove_marker(marker) for marker in markers)
 
 
 def _reap_workers() -> None:
