@@ -26,11 +26,7 @@ if TYPE_CHECKING:
     from peer.storage.tasks.options import TaskOptions as TaskOptions
     from peer.tasks.submission.plan_file import Plan as Plan
     from peer.tasks.submission.plan_file import read_plan as read_plan
-    from peer.tick.routing import Handler as Handler
-    from peer.tick.routing import HandlerView as HandlerView
-    from peer.tick.routing import Received as Received
     from peer.views.activity import ActivityEntry as ActivityEntry
-    from peer.views.autonomy import AutonomyStatus as AutonomyStatus
     from peer.views.briefing import Briefing as Briefing
     from peer.views.clusters import ClusterReport as ClusterReport
     from peer.views.models import ActionItem as ActionItem
@@ -41,13 +37,6 @@ if TYPE_CHECKING:
     from peer.views.models import Status as Status
     from peer.views.models import TaskSummary as TaskSummary
     from peer.voting.proposals import ProposalStatus as ProposalStatus
-    from soma_protocol.effect import Effect as Effect
-    from soma_protocol.effect import Escalate as Escalate
-    from soma_protocol.effect import Publish as Publish
-    from soma_protocol.effect import RecordEvidence as RecordEvidence
-    from soma_protocol.effect import ResolveAlert as ResolveAlert
-    from soma_protocol.effect import Send as Send
-    from soma_protocol.effect import StoreKnowledge as StoreKnowledge
     from soma_protocol.errors import HomeError as HomeError
     from soma_protocol.errors import HumanNeededError as HumanNeededError
     from soma_protocol.errors import NotFoundError as NotFoundError
@@ -58,23 +47,14 @@ if TYPE_CHECKING:
     from soma_protocol.errors import UsageError as UsageError
     from soma_protocol.errors import WrongShareError as WrongShareError
     from soma_protocol.health_issues import HealthIssue as HealthIssue
-    from soma_protocol.messages import Alert as Alert
-    from soma_protocol.messages import Announcement as Announcement
-    from soma_protocol.messages import Answer as Answer
-    from soma_protocol.messages import Insight as Insight
-    from soma_protocol.messages import Item as Item
-    from soma_protocol.messages import Note as Note
-    from soma_protocol.messages import Question as Question
 
 _MODULES = {
     "peer.api.peer": ("Peer",),
     "peer.views.activity": ("ActivityEntry",),
     "peer.mail.cancel": ("Cancelled",),
     "peer.mail.erase": ("Erased",),
-    "peer.tick.routing": ("Handler", "HandlerView", "Received"),
     "peer.knowledge.digest": ("Digest",),
     "peer.mail.message": ("Message",),
-    "peer.views.autonomy": ("AutonomyStatus",),
     "peer.views.briefing": ("Briefing",),
     "peer.views.clusters": ("ClusterReport",),
     "peer.views.models": (
@@ -93,15 +73,6 @@ _MODULES = {
     "peer.tasks.submission.plan_file": ("Plan", "read_plan"),
     "peer.voting.proposals": ("ProposalStatus",),
     "peer.core.tick_report": ("TickReport",),
-    "soma_protocol.effect": (
-        "Effect",
-        "Escalate",
-        "Publish",
-        "RecordEvidence",
-        "ResolveAlert",
-        "Send",
-        "StoreKnowledge",
-    ),
     "soma_protocol.errors": (
         "HomeError",
         "HumanNeededError",
@@ -112,15 +83,6 @@ _MODULES = {
         "TimedOutError",
         "UsageError",
         "WrongShareError",
-    ),
-    "soma_protocol.messages": (
-        "Alert",
-        "Announcement",
-        "Answer",
-        "Insight",
-        "Item",
-        "Note",
-        "Question",
     ),
     "soma_protocol.health_issues": ("HealthIssue",),
 }

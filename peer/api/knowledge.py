@@ -61,8 +61,8 @@ class KnowledgeApi(PeerBase):
                 installed, and falls back to full-text search with a logged warning if the model
                 fails.
             embed_all: Compute all missing embeddings before searching.
-            private: Also search the results and failures of tasks and the brain's decisions. They
-                are never shown to a session that another peer has woken.
+            private: Also search the results and failures of tasks. They are never
+                shown to a session that another peer has woken.
             all_squads: Also search the items of squads that this peer is not in. Do not set it
                 for an agent.
             progress: Called during long work with the completed count, the total and a label.

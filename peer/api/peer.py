@@ -23,7 +23,6 @@ from __future__ import annotations
 import os
 from typing import Self
 
-from peer.api.autonomy import AutonomyApi
 from peer.api.handoff import HandoffApi
 from peer.api.inbox import InboxApi
 from peer.api.knowledge import KnowledgeApi
@@ -33,7 +32,7 @@ from peer.core.caller import UNREGISTERED, Caller, get_agent_name
 from peer.locator import Locator
 
 
-class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, HandoffApi, AutonomyApi):
+class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, HandoffApi):
     """A local identity that sends and receives messages, shares knowledge and runs tasks.
 
     Attributes:

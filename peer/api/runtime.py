@@ -1,4 +1,4 @@
-"""`Peer` methods that run ticks, register handlers and checks, and report status."""
+"""`Peer` methods that run ticks, register health checks, and report status."""
 
 from __future__ import annotations
 
@@ -19,11 +19,9 @@ if TYPE_CHECKING:
     from peer.views.briefing import Briefing
     from peer.views.clusters import ClusterReport
     from peer.views.models import ActionItem, Approval, Goal, Neighbour, Session, Status
-    from soma_protocol.handler import Handler
     from soma_protocol.health_issues import HealthIssue
 
 C = TypeVar("C", bound="Callable[[], Iterable[HealthIssue]]")
-H = TypeVar("H", bound="Handler")
 
 _CACHE_ENTRIES = 4_096  # The routes to many clusters share the rosters of their first hops.
 
@@ -79,9 +77,8 @@ class RuntimeApi(PeerBase):
     ) -> None:
         """Tick on schedule, and whenever a message or a halt order arrives, until `stop` is set.
 
-        The loop runs in this thread and uses the handlers registered with `on`. It waits out
-        outages and pauses instead of raising. Unlike the `peer run` command, it blocks if the
-        shared folder hangs.
+        The loop runs in this thread. It waits out outages and pauses instead of raising. Unlike
+        the `peer run` command, it blocks if the shared folder hangs.
 
         Args:
             stop: Ends the loop after the current item. It is checked at least every two seconds.
@@ -101,45 +98,8 @@ class RuntimeApi(PeerBase):
         enable_builtin_checks(self.local)
         while run_embedded(self.local, stop, emit):
             # The key, settings or database changed, so reopen the peer.
-            handlers = self.local.handlers
             self.close()
-            self.local.handlers = handlers
             enable_builtin_checks(self.local)
-
-    def on(self, kind: str) -> Callable[[H], H]:
-        """Return a decorator that registers an additional handler for received items of a kind.
-
-        The handler runs inside `tick`. It takes the received item and a view, and returns a list of
-        effects such as `Send`, `Publish`, `StoreKnowledge` or `Escalate`. They are applied in the
-        transaction that marks the item as processed.
-
-        After a crash a handler may see an item twice, so external side effects must be idempotent;
-        use the item's id as the key. If the handler raises, none of the item's effects are applied,
-        and after three failed ticks the item is quarantined.
-
-        A handler may answer a question or ask other peers to answer it. Their answers reach the
-        "answer" handler with the original question as `received.cause`.
-
-        Raises:
-            UsageError: The kind is unknown.
-        """
-        from soma_protocol.messages import BODY_TYPES_BY_KIND
-
-        if kind not in BODY_TYPES_BY_KIND:
-            raise UsageError(
-                f"unknown item kind {kind!r}; choose from {', '.join(BODY_TYPES_BY_KIND)}"
-            )
-
-        def register(handler: H) -> H:
-            from peer.tick.routing import combine_handlers, get_handlers
-
-            handlers = get_handlers(self.local)
-            existing = handlers.get(kind)
-            combined = handler if existing is None else combine_handlers(existing, handler)
-            self.local.handlers = {**handlers, kind: combined}
-            return handler
-
-        return register
 
     def check(self, name: str) -> Callable[[C], C]:
         """Return a decorator that registers a custom health check under `name`.

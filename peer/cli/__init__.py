@@ -51,7 +51,6 @@ COMMANDS = {
         "forge": "Turn issues on GitHub or Gitea into pull requests",
         "agent": "Show the agent programs, their sessions and their skills",
         "squad": "Manage squads, whose members run each other's tasks",
-        "autonomy": "Let a peer answer, pursue goals and vote, within a budget",
     },
     "Operation": {
         "status": "Show a peer's health and pending work on one screen",

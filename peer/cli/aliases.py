@@ -15,8 +15,6 @@ ALIASES = {
     "engines": "agent list",
     "sessions": "agent sessions",
     "skills": "agent skills",
-    "brain": "autonomy brain",
-    "think": "autonomy plan",
     "goal": "charter goal",
     "charter waiting": "charter pending",
     "charter place": "charter publish",

@@ -32,7 +32,6 @@ _ALLOW_SECRET_KEY = "peer.cli.allow_secret"
 _AGENT_COMMANDS = {
     "": "demo do doctor help hook inbox mcp send tick work",
     "agent": "briefing list sessions skills",
-    "autonomy": "show",
     "charter": "diff goal pending show vote",
     "charter goal": "list",
     "charter vote": "cast list propose",

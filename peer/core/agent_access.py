@@ -17,8 +17,8 @@ SECRET_FILES = ("stewards/*/key*", "peers/*/key*", "connections/**")
 CONFIGURATION_FILES = ("stewards/**", "peers/*/settings.toml", "plugins/**")
 
 _CLOSED_FOLDERS = ("peers", "stewards", "connections", "plugins", "git", "nats", FORMER_HOME)
-# In a peer's directory, a task's agent also uses these.
-_TASK_FOLDERS = ("brain", "checks", "mirrors", "repositories")
+# In a peer's directory, a task's agent also uses these. Version 0.4 kept skills in `brain`.
+_TASK_FOLDERS = ("brain", "checks", "mirrors", "repositories", "skills")
 
 
 def is_closed_path(path: str, home: str) -> bool:

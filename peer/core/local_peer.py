@@ -79,10 +79,8 @@ class LocalPeer:
         settings: The peer's settings.
         caller: The user or session on whose behalf messages are sent.
         cached_blobs: The attachment store, once `blobs` has opened it.
-        handlers: The application's item handlers by kind. None selects the built-in ones, which are
-            loaded on demand.
-        linked: An in-memory peer's identities in other clusters, by cluster. Other peers store them
-            on disk.
+        handlers: The simulator's item handlers by kind. None selects the built-in ones, which are
+            imported on first use.
         checks: Custom health checks that run at each tick, by name.
         last_check_ms: The monotonic time at which the health checks last ran.
         last_polled_ms: The monotonic time of the last poll of each shared-folder resource.

@@ -21,7 +21,15 @@ TRANSCRIPT = "transcript.jsonl"  # In a task's directory: the steps of its agent
 WORKSPACE = "repo"  # In a task's directory: the agent's working directory.
 AGENT_STATE = "state"  # In a task's directory, before `-ENGINE`: the sessions of a confined agent.
 AGENT_LOGIN = "login"  # In a task's directory: an unconfined agent's login, during an attempt.
-SKILLS = os.path.join("brain", "skills")
+
+
+def get_skills_dir(folder: str) -> str:
+    """Return the directory for a peer's own skills, which may not exist yet.
+
+    A peer that has skills in `brain/skills`, where version 0.4 kept them, continues to use that.
+    """
+    former = os.path.join(folder, "brain", "skills")
+    return former if os.path.lexists(former) else os.path.join(folder, "skills")
 
 
 def get_task_dir(peer: LocalPeer, task_id: str) -> str:

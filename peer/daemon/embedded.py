@@ -1,4 +1,4 @@
-"""Run the daemon loop inside another program, which can register its own handlers."""
+"""Run the daemon loop inside another program, which can register its own health checks."""
 
 from __future__ import annotations
 

@@ -35,7 +35,7 @@ _URGENT_FIELDS = ("key", "epoch", "halted", "feed", "pending_recipients", "summa
 # These often change on all members at once, so an idle one waits for its turn.
 _TURN_FIELDS = ("software", "heads")
 # These fields of `work` change with every task, and travel with the next push.
-_LOAD_FIELDS = frozenset(("free_slots", "leases", "results"))
+_LOAD_FIELDS = frozenset(("free_slots", "leases"))
 _MAX_INTERVAL_RATIO = 1.25  # A peer counts as late after about 1.3 announced intervals.
 
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from peer.core.autonomy import is_autonomous
 from peer.core.local_peer import LocalPeer
+from peer.storage import state_keys
 
 
 def has_answering_agent(peer: LocalPeer) -> bool:
-    """Return whether `answer.engine` is set or autonomy is on."""
-    return bool(peer.settings.answer.engine) or is_autonomous(peer)
+    """Return whether the peer is an agent, whose turns answer questions."""
+    return peer.home.state.get(state_keys.AGENT_CONFIG) is not None

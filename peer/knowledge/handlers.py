@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peer.knowledge.overlap import MAX_OVERLAPS, measure_overlap
 from peer.knowledge.triggers.paths import prefix_scope
-from soma_protocol.effect import DelegateAnswer, Effect, RecordEvidence, Send, StoreKnowledge
+from soma_protocol.effect import Effect, RecordEvidence, Send, StoreKnowledge
 from soma_protocol.expertise import select_experts
 from soma_protocol.handler import FoundInsight, HandlerView, Received, is_direct_question
 from soma_protocol.knowledge import extract_topics
@@ -42,23 +42,22 @@ def record_opinion(received: Received, view: HandlerView) -> list[Effect]:
 def answer_question(received: Received, view: HandlerView) -> list[Effect]:
     """Handle a question by quoting the one insight that answers it, if there is one.
 
-    A direct question also goes to the local agent, whatever was quoted. Without an agent or an
-    insight it is referred to an expert. `peer.tick.questions` starts the research on published
-    questions.
+    An agent answers a direct question itself, in a turn. Without an agent or an insight, such a
+    question is referred to an expert. `peer.tick.questions` follows up on published questions.
     """
     item = received.item
     assert isinstance(item.body, Question)
     if not _may_answer(received, view):
         return []
     is_direct = received.audience == view.address
+    if is_direct and view.has_agent:
+        return []
     effects: list[Effect] = []
     # To avoid duplicate answers to a broadcast, a peer that was not asked first quotes only its own
     # insight.
     own_only = not is_direct and view.address not in item.body.preferred_peers
     if insight := view.find_answer(item.body, own_only=own_only):
         effects.append(Send(to=item.head.author, body=quote_insight(insight)))
-    if is_direct and view.has_agent:
-        effects.append(DelegateAnswer())
     if is_direct and not effects and not item.head.auto:
         return _refer_to_expert(received, view)
     return effects

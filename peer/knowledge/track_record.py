@@ -1,13 +1,12 @@
 """Rank peers for a task or a question by their record on its topics (ROUTE-1).
 
-A peer's *record* adds up four kinds of evidence, which lose weight with age:
+A peer's *record* adds up three kinds of evidence, which lose weight with age:
 
 - its accepted and rejected results in similar tasks that the local peer submitted or coordinated;
-- its results in similar tasks of other trusted peers, as their heartbeats report them;
 - trusted peers' opinions on its insights and answers on the topics;
 - its published lessons on the topics, which show that other coordinators accepted its work.
 
-The last three count less with every result of the first kind, because they are hearsay and often
+The last two count less with every result of the first kind, because they are hearsay and often
 concern the same tasks.
 
 The score is the share of good evidence, starting from an optimistic prior. An untried peer thus
@@ -28,10 +27,8 @@ from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC
 from peer.reputation.evidence import Evidence, cap_evidence, sum_evidence
 from peer.reputation.scores import ReputationScorer
 from peer.storage.tasks.results import TaskResult, extract_task_keywords
-from soma_protocol import canonical, wire
 from soma_protocol.knowledge import extract_topics
 from soma_protocol.messages import Insight
-from soma_protocol.peer_documents import Capacity
 from soma_protocol.records import record, replace
 
 UNTRIED_SCORE = 0.7  # The prior, which weighs as much as one result.
@@ -41,7 +38,6 @@ MIN_LEADER_EVIDENCE = 8.0  # Before the leader has this much, the prior explores
 MAX_WITNESS_WEIGHT = 1.0
 MAX_OPINION_WEIGHT = 2.0
 MAX_LESSON_WEIGHT = 1.0
-MAX_TALLY_WEIGHT = 3.0  # Per reporting peer.
 INDIRECT_DECLINE = 2.0  # With n results, other evidence weighs 1 / (1 + 2 n) as much.
 MAX_LESSONS = 100  # The insights that are examined, from all authors in turn.
 # If a task has no labels, even unrelated results say a little about a worker.
@@ -89,12 +85,11 @@ def rank_by_record(
     results = _weigh_results(peer, scorer.list_results(), frozenset(topics), keywords)
     opinions = _weigh_opinions(peer, scorer, knowledge_topics)
     lessons = _weigh_lessons(peer, scorer, knowledge_topics)
-    tallies = _weigh_tallies(peer, scorer, frozenset(topics))
     records = []
     for address in addresses:
         direct = sum_evidence(results.get(address, ()))
         indirect = sum_evidence(
-            entry for source in (tallies, opinions, lessons) for entry in source.get(address, ())
+            entry for source in (opinions, lessons) for entry in source.get(address, ())
         )
         share = 1 / (1 + INDIRECT_DECLINE * (direct.good + direct.bad))
         good = direct.good + share * indirect.good
@@ -161,29 +156,6 @@ def _measure_similarity(terms: frozenset[str], term_sets: Iterable[frozenset[str
         (math.fsum(weights[term] for term in match) / total) ** 2 if match else 0.0
         for match in matches
     ]
-
-
-def _weigh_tallies(
-    peer: LocalPeer, scorer: ReputationScorer, topics: frozenset[str]
-) -> dict[str, list[Evidence]]:
-    """Return the results on the topics that credible peers report for each worker."""
-    reports = [
-        (witness, tally)
-        for name, neighbour in peer.home.neighbours.all().items()
-        if topics and neighbour.work and scorer.is_credible(witness := peer.full_address(name))
-        for tally in wire.trusted(Capacity, canonical.decode(neighbour.work.encode())).results or ()
-    ]
-    similarities = _measure_similarity(topics, (frozenset(tally.labels) for _, tally in reports))
-    by_pair: dict[tuple[str, str], list[Evidence]] = defaultdict(list)
-    for (witness, tally), similarity in zip(reports, similarities, strict=True):
-        by_pair[tally.worker, witness] += [
-            Evidence("tally", is_good, witness, None, "", 0, weight=similarity * count)
-            for is_good, count in ((True, tally.accepted), (False, tally.rejected))
-        ]
-    by_worker: dict[str, list[Evidence]] = defaultdict(list)
-    for (worker, _), entries in by_pair.items():
-        by_worker[worker] += cap_evidence(entries, MAX_TALLY_WEIGHT)
-    return by_worker
 
 
 def _weigh_opinions(

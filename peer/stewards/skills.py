@@ -20,7 +20,7 @@ from soma_protocol import limits, tasks
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import Charter, SquadSkill
 
-_RESERVED_NAMES = (*tasks.BUILTIN_METHODS, tasks.AGENT, tasks.SHELL, tasks.THINK)
+_RESERVED_NAMES = (*tasks.BUILTIN_METHODS, tasks.AGENT, tasks.SHELL)
 _JOINERS = "\u200c\u200d"  # Some scripts and emoji need these two invisible characters.
 
 

@@ -85,7 +85,6 @@ LAST_RETENTION_DAY = IntKey("last_retention_day")
 FEED_EXTRA_PAGES = IntKey("feed_extra_pages")  # Allowed beyond the limit, for lasting items.
 DEFAULT_MODEL = KeyFamily(TextKey, "default_model")  # By engine: a stamp and the model.
 ENGINES_STAMP = TextKey("engines_stamp")  # Without it, an idle tick searches for engines.
-HAS_APPLICATION_HANDLERS = IntKey("has_application_handlers")  # As of the last tick.
 QUESTION_FOLLOW_UP = TextKey("question_follow_up")  # The last one's stamp, time and delay.
 QUESTION_SEARCH_CURSOR = IntKey("question_search_cursor")  # A node's row id.
 HAS_REGIONAL_VOTES = IntKey("has_regional_votes")  # A flag.
@@ -257,12 +256,9 @@ ACCOUNT_PATHS = TextKey("account_paths")
 PACKAGE_INDEXES = TextKey("package_indexes")
 SANDBOX_PROBE = TextKey("sandbox_probe")  # The last successful one.
 
-# Owned by peer.autonomy.
-AUTONOMY_ENABLED_AT = IntKey("autonomy_enabled_at")
-AUTONOMY_BUDGET = IntKey("autonomy_budget")  # In millionths of a dollar.
-AUTONOMY_REPOSITORY = TextKey("autonomy_repository")
-BRAIN_CURSOR = TextKey("brain_cursor")
-VOTE_TASK_ID = KeyFamily(TextKey, "vote_task_id")  # By proposal id; outlives the task.
+
+# Owned by peer.turns.
+AGENT_CONFIG = TextKey("agent_config")  # Set exactly if the peer is an agent.
 
 # Owned by peer.sessions: the sessions in the last heartbeat, if it listed any.
 SESSIONS_DIGEST = BytesKey("sessions_digest")

@@ -148,15 +148,6 @@ def has_question_since(db: Database, day: int) -> bool:
     return row is not None and row[0] >= day
 
 
-def summarize_question_tasks(db: Database) -> str:
-    """Return a text that changes with the states of the tasks that answer questions."""
-    rows = db.read(
-        "SELECT state, count(*), total(since_ms), total(not_before_ms) FROM task"
-        " WHERE key >= 'question:' AND key < 'question;' GROUP BY state"
-    )
-    return repr([tuple(row) for row in rows])
-
-
 def has_urgent_item_after(db: Database, row_id: int) -> bool:
     """Return whether an approval request, an escalation or a question arrived after an item."""
     query = (

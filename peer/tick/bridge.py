@@ -4,8 +4,8 @@ The identity that was asked to tick finishes its own work first, so that trouble
 cluster's folder cannot silence it. Each linked identity then ticks and forwards into its cluster.
 Finally the first identity forwards into its own. Both directions therefore act on fresh state.
 
-A linked identity with its own daemon, handlers or active hours is not ticked, because that would
-take its messages away from them. It only forwards.
+A linked identity with its own daemon or active hours is not ticked, because that would take its
+messages away from them. It only forwards.
 """
 
 from __future__ import annotations
@@ -23,7 +23,6 @@ from peer.gossip.forward import forward_knowledge
 from peer.gossip.link import open_linked_identity, refresh_linked_documents
 from peer.gossip.summaries import exchange_summaries
 from peer.governance.authorization import get_authorization
-from peer.storage import state_keys
 from peer.storage.mail.sent import UnsentMonitor
 from soma_protocol.errors import HumanNeededError, ShareUnavailableError, SomaError
 from soma_protocol.records import replace
@@ -44,10 +43,6 @@ def complete_bridge_tick(
         report: Its report, which receives the linked identities' reports and failures.
         tick_linked: Runs the tick of one linked identity alone.
     """
-    has_handlers = int(peer.handlers is not None and peer.folder is not None)
-    if peer.home.state.get(state_keys.HAS_APPLICATION_HANDLERS) != has_handlers:
-        with peer.home.transaction(durable=False):
-            peer.home.state.put(state_keys.HAS_APPLICATION_HANDLERS, has_handlers)
     for cluster in get_authorization(peer).linked_clusters:
         try:
             with open_linked_identity(peer, cluster) as remote:
@@ -99,11 +94,7 @@ def _sync_linked_identity(
 
 
 def _controls_own_ticks(peer: LocalPeer) -> bool:
-    return bool(
-        peer.settings.schedule.active_hours
-        or peer.home.state.get(state_keys.HAS_APPLICATION_HANDLERS)
-        or lock.is_held(peer.folder, lock.DAEMON_LOCK)
-    )
+    return bool(peer.settings.schedule.active_hours or lock.is_held(peer.folder, lock.DAEMON_LOCK))
 
 
 def _forward_and_deliver(peer: LocalPeer, report: TickReport) -> None:

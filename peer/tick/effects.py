@@ -8,7 +8,6 @@ These rules guarantee that every chain of automatic items ends:
   per thread.
 - Sends to one peer are rate limited to `MAX_AUTO_SENDS_PER_HOUR`. The user is notified the first
   time that a limit is hit.
-- A question is delegated to an agent only if an immediate answer would be allowed.
 
 The stewards' policy applies to every effect except those that notify a human. An effect that is
 refused or held for approval is reported, and its item still counts as processed.
@@ -31,7 +30,6 @@ from peer.storage.governance import votes
 from soma_protocol import canonical, limits
 from soma_protocol.effect import (
     CountVote,
-    DelegateAnswer,
     Effect,
     Escalate,
     HandleTask,
@@ -79,12 +77,9 @@ def apply_effects(peer: LocalPeer, effects: list[Effect], received: Received) ->
     queue = deque(effects)
     while queue:
         effect = queue.popleft()
-        checked: Effect = effect
-        if isinstance(effect, DelegateAnswer):
-            checked = Send(to=item.head.author, body=Answer(text=""))
         reason = (
-            _validate_effect(peer, checked, received)
-            or _check_rate_limits(peer, checked, received)
+            _validate_effect(peer, effect, received)
+            or _check_rate_limits(peer, effect, received)
             or _check_local_policy(peer, effect)
         )
         if reason is None and not isinstance(effect, Send | Publish):
@@ -277,10 +272,6 @@ def _apply_local_effect(peer: LocalPeer, effect: Effect, item: Item, audience: s
             home.escalations.update_topic(author, topic, item.id, resolved=resolved, now_ms=now_ms)
         case CountVote():
             votes.store_vote(peer.home.votes, item, peer.identity.network, peer.home.state.age_days)
-        case DelegateAnswer():
-            from peer.autonomy.answers import schedule_auto_answer
-
-            return schedule_auto_answer(peer, item)
         case HandleTask():
             from peer.tasks.replication.receive import (
                 receive_task_message,  # Most peers exchange no tasks.

@@ -22,7 +22,6 @@ from peer.tasks.submission.prepare import PreparedTasks
 from peer.tasks.workspace.repositories import identify_task_repository
 from peer.tick.presence import publish_presence
 from peer.tick.receiving import fetch_presence
-from soma_protocol.tasks import THINK
 
 _STATE_PHRASES = {
     "queued": "has queued a similar task",
@@ -74,8 +73,7 @@ def find_overlaps_before_submission(
 
 def announce_start(peer: LocalPeer, task: Task) -> list[AnnouncedWork]:
     """Announce a task whose agent is about to start, and return the work that it overlaps."""
-    is_duplicable = not (task.method == THINK or task.origin.is_reply or task.origin.review_of)
-    if not is_duplicable or not _has_other_members(peer):
+    if task.origin.review_of or not _has_other_members(peer):
         return []
     publish_announcements(peer)
     fetch_presence(peer)

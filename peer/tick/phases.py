@@ -13,11 +13,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cached_property
 from typing import NamedTuple
 
 from peer.core import lock
-from peer.core.autonomy import is_autonomous
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery import key_state, pushes
@@ -137,11 +135,6 @@ class _Tick:
         self.report = report
         self.is_alone = is_alone
         self.is_stopped = False
-
-    @cached_property
-    def is_planning(self) -> bool:
-        """Whether the brain plans tasks for this peer."""
-        return bool(self.peer.settings.brain.every) or is_autonomous(self.peer)
 
     def refresh_permission(self) -> bool:
         """Re-read the halt orders, at most once a second, and return whether the peer may act."""
@@ -340,10 +333,6 @@ def _count_votes(tick: _Tick) -> None:
     from peer.voting.tally import tally_votes
 
     tick.report.problems += tally_votes(tick.peer)
-    if is_autonomous(tick.peer):
-        from peer.autonomy.votes import advance_votes
-
-        tick.report.problems += advance_votes(tick.peer)
 
 
 def _stop_early(tick: _Tick) -> None:
@@ -358,17 +347,6 @@ def _follow_up_questions(tick: _Tick) -> None:
 
     with tick.peer.home.db.pin_data_version():
         tick.report.problems += follow_up_questions(tick.peer)
-
-
-def _has_planned_tasks(tick: _Tick) -> bool:
-    home = tick.peer.home  # Its task store is imported on first use, which an idle tick avoids.
-    return tick.is_planning and bool(home.tasks.list_by_state(("waiting", "open"), "brain", 1))
-
-
-def _withdraw_overlapping_tasks(tick: _Tick) -> None:
-    from peer.autonomy.brain_actions import withdraw_overlapping_tasks
-
-    withdraw_overlapping_tasks(tick.peer)
 
 
 def _has_cluster_budgets(tick: _Tick) -> bool:
@@ -449,12 +427,6 @@ def _import_markdown(tick: _Tick) -> None:
     from peer.knowledge.markdown.following import import_followed_paths
 
     import_followed_paths(tick.peer)
-
-
-def _schedule_planning(tick: _Tick) -> None:
-    from peer.autonomy.brain_triggers import schedule_cycle
-
-    tick.report.problems += filter(None, [schedule_cycle(tick.peer)])
 
 
 def _is_gossip_due(tick: _Tick) -> bool:
@@ -599,7 +571,6 @@ _PHASES = (
     _Phase(
         "questions", _follow_up_questions, lambda tick: is_follow_up_due(tick.peer), in_pools=False
     ),
-    _Phase("overlapping work", _withdraw_overlapping_tasks, _has_planned_tasks),
     _Phase("cluster budgets", _review_cluster_budgets, _has_cluster_budgets, acts=False),
     _Phase(
         "heartbeat interval",
@@ -614,7 +585,6 @@ _PHASES = (
         lambda tick: tick.peer.settings.memory.learn != "no" or tick.peer.home.imports.list_paths(),
         in_pools=False,
     ),
-    _Phase("planning", _schedule_planning, lambda tick: tick.is_planning, in_pools=False),
     _Phase("gossip", _gossip, _is_gossip_due),
     _Phase("summaries", _exchange_summaries, _can_exchange_summaries, acts=False),
     _Phase("regional votes", _follow_regional_votes, _has_regional_votes),

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-from peer.core.autonomy import get_enabled_at_ms
 from peer.core.local_peer import LocalPeer
+from peer.governance.answering import has_answering_agent
 from peer.storage import state_keys, statistics
 from soma_protocol import limits
 
@@ -32,13 +32,11 @@ def summarize_inputs(peer: LocalPeer) -> str:
     inputs = (
         statistics.get_last_item_row_id(db),
         statistics.summarize_knowledge(db),
-        statistics.summarize_question_tasks(db),
         sorted(
             (name, neighbour.state, neighbour.work, neighbour.next_tick_ms // _INTERVAL_STEP_MS)
             for name, neighbour in peer.home.neighbours.all().items()
         ),
-        get_enabled_at_ms(peer),
-        peer.settings.answer.engine,
+        has_answering_agent(peer),
     )
     return sha256(repr(inputs).encode()).hexdigest()[:32]
 

@@ -2,8 +2,7 @@
 
 The asker looks for an answer whenever an insight has arrived, assigns a published question to the
 next peer when the last one has declined or stayed silent, and publishes when it is closed. An
-answerer repeats its agent's earlier answers, starts the research that is assigned to it and reports
-the outcome.
+answerer gives the questions that are assigned to it to its agent, and reports the outcome.
 
 Every step is derived from stored items. A step that is interrupted, or that a rate limit, a budget
 or the charter prevents, is therefore tried again by a later tick. `question_schedule` skips the
@@ -12,17 +11,8 @@ ticks in which no step can have become possible.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Collection
 
-from peer.autonomy.answers import (
-    accept_assignment,
-    find_reusable_answer,
-    is_answer_disputed,
-    is_researched_elsewhere,
-    is_unknown_to_agent,
-    list_agent_answers,
-)
 from peer.core import ingest
 from peer.core.local_peer import LocalPeer
 from peer.core.safe_call import call_safely
@@ -49,7 +39,7 @@ from peer.tick import question_schedule
 from peer.tick.effects import MAX_AUTO_DEPTH
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.handler import FoundInsight, Received, is_direct_question
-from soma_protocol.messages import Answer, Body, Insight, Note, Research
+from soma_protocol.messages import Answer, Body, Insight, Research
 from soma_protocol.page import ALL
 
 MAX_QUOTATIONS = 3  # Insights that the asker's own home offers for one question.
@@ -57,8 +47,6 @@ MAX_FOREIGN_LOOKUPS = 30  # Per tick.
 # One asker's questions must not use up the limit that all automatic publications share.
 MAX_HOURLY_REPORTS_PER_ASKER = policy.MAX_AUTO_SENDS_PER_HOUR // 2
 _RETRY_MS = 5 * 60_000  # After a limit or a pending approval has prevented a step.
-MAX_REPETITIONS = 5  # Only the newest of one asker's questions with the same words are researched.
-_UNKNOWN_TEXT = "My agent does not know the answer. `peer knowledge ask` tries the other peers."
 
 
 def follow_up_questions(peer: LocalPeer) -> list[str]:
@@ -93,7 +81,6 @@ class _FollowUp:
         self._remaining_lookups = MAX_FOREIGN_LOOKUPS
         self._report_counts: dict[str, int] = {}
         self._is_blocked = False
-        self._repetitions = Counter[tuple[str, frozenset[str]]]()
         self.log = QuestionLog(peer)
 
     def compute_wait_ms(self) -> int:
@@ -133,11 +120,8 @@ class _FollowUp:
         if peer.home.messages.find_withheld({question.id}):
             self._is_blocked = True
             return
-        if closing := question.find_closing_answer():
-            assignment = question.pending_assignment
-            # The researcher reports its agent's answer, which others can then ask it to repeat.
-            is_researched = closing.head.auto and not question.is_quotation(closing)
-            if assignment and not (is_researched and closing.head.author == assignment.researcher):
+        if question.find_closing_answer():
+            if question.pending_assignment:
                 self._send(question, ALL, Research(step="closed"))
             return
         equivalent = self.log.list_equivalent(question.body, question.asker)
@@ -153,7 +137,7 @@ class _FollowUp:
             answer := refer_to_remote_insight(peer, question)
         ):
             self._store_own_answer(question, answer)
-        if question.node.is_public and not self._is_awaiting_research(question, equivalent):
+        if question.node.is_public and not self._is_awaiting_research(question):
             researcher = routing.select_researcher(peer, question.body, question, self.log)
             if researcher is not None:
                 self._send(question, ALL, Research(step="assign", peer=researcher))
@@ -168,13 +152,11 @@ class _FollowUp:
             and len(question.list_cited_ids()) < MAX_QUOTATIONS
         )
 
-    def _is_awaiting_research(
-        self, question: QuestionHistory, equivalent: list[QuestionHistory]
-    ) -> bool:
-        """Return whether an answer may still come from this or an equivalent question's agent."""
+    def _is_awaiting_research(self, question: QuestionHistory) -> bool:
+        """Return whether an answer may still come from the latest researcher."""
         peer = self._peer
-        if history.list_live_assignments(peer, question, equivalent):
-            return True
+        if pending := question.pending_assignment:
+            return not history.is_silent(peer, pending)
         if not question.assignments or question.assignments[-1].outcome != "answered":
             return False
         # The report can overtake the answer.
@@ -216,12 +198,7 @@ class _FollowUp:
         """Mark another peer's published question as read once it needs no answer any more."""
         home = self._peer.home
         message = home.messages.get(question.id)
-        if message.read_at is not None:
-            return
-        is_repeated = not question.assignments and history.list_researchers(
-            self.log.list_equivalent(question.body, question.asker), "answered"
-        )
-        if is_repeated or question.is_settled_for_asker:
+        if message.read_at is None and question.is_settled_for_asker:
             with home.transaction(durable=False):
                 home.messages.mark_read([message.row_id], self._peer.clock.wall_ms())
 
@@ -264,41 +241,20 @@ class _FollowUp:
             self._send(question, audience, quote_insight(insight))
 
     def _advance_research(self, question: QuestionHistory) -> None:
-        """Repeat an earlier answer of this peer's agent, or start the research assigned to it."""
+        """Give a question that is assigned to this peer to its agent, or report that it is busy."""
         peer = self._peer
-        if question.node.is_public and is_external(peer, question.asker):
-            return
-        if list_agent_answers(peer, question) or question.is_declared_closed:
-            return
-        # Each copy is compared with all others, so a flood would take quadratic time.
-        self._repetitions[question.asker, question.words] += 1
-        if self._repetitions[question.asker, question.words] > MAX_REPETITIONS:
-            return
-        equivalent = self.log.list_equivalent(question.body, question.asker)
         assignment = question.pending_assignment
-        is_assigned = assignment is not None and assignment.researcher == peer.address
-        if answer := find_reusable_answer(peer, question, equivalent):
-            # An asker that knows a copy of this answer has already put it into its own inbox.
-            known = peer.home.knowledge.get(question.body.known_answer or "")
-            is_known = known is not None and known.kind == Answer.kind and not is_assigned
-            if not is_known and self._send(question, question.asker, answer):
-                self._report(question, "answered")
-        elif is_unknown_to_agent(peer, equivalent):
-            if is_assigned:
-                self._report(question, "unknown")
-            elif not question.node.is_public and not question.has_own_note:
-                self._send(question, question.asker, Note(text=_UNKNOWN_TEXT))
-        elif is_assigned and not is_researched_elsewhere(peer, question, equivalent):
-            is_accepted = accept_assignment(peer, question, self.log)
-            if not is_accepted:
-                self._report(question, "busy")
+        if assignment is None or assignment.researcher != peer.address or question.written_answers:
+            return
+        if is_external(peer, question.asker):
+            return
+        if not history.is_trusted(peer, question.asker):
+            self._report(question, "busy")
 
     def _report_answer(self, question: QuestionHistory) -> None:
         """Publish that this peer's agent has answered a question, or that it was disputed."""
-        answers = list_agent_answers(self._peer, question)
-        if answers and question.node.is_public:
-            equivalent = self.log.list_equivalent(question.body, question.asker)
-            is_void = is_answer_disputed(self._peer, answers[-1], equivalent)
+        if question.node.is_public and (answers := question.written_answers):
+            is_void = history.is_disputed(self._peer, [answers[-1].id])
             self._report(question, "withdrawn" if is_void else "answered")
 
     def _report(self, question: QuestionHistory, outcome: str) -> None:

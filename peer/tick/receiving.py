@@ -27,7 +27,7 @@ from soma_registry.layout import PageName
 def receive_only(peer: LocalPeer) -> bool:
     """Receive new pages and receipts without processing items or sending receipts.
 
-    Processing is left to the next tick, which may belong to a program with its own handlers.
+    Processing is left to the next tick.
 
     Returns:
         Whether everything was received. False if a tick is running or a stop was requested.
@@ -62,7 +62,7 @@ def receive_items(
 ) -> tuple[Authorization, list[PageName]]:
     """Read heartbeats and pages; return the current authorization and the pages to delete.
 
-    With `will_process`, notes that have no custom handler are marked as processed on arrival.
+    With `will_process`, notes, which have no handler, are marked as processed on arrival.
     """
     updated_peers = read_member_heartbeats(peer, get_authorization(peer), report)
     authorization = get_authorization(peer)
@@ -73,7 +73,7 @@ def receive_items(
 
 
 def _is_unhandled_note(peer: LocalPeer, kind: str) -> bool:
-    """Return whether `kind` is a note and no custom handler is registered for notes."""
+    """Return whether `kind` is a note and the peer's table has no handler for notes."""
     from peer.tick.routing import get_handlers
 
     return kind == Note.kind and kind not in get_handlers(peer)

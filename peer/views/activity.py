@@ -28,12 +28,11 @@ from peer.tasks.lifecycle.evidence import (
     summarize_evidence,
 )
 from soma_protocol.records import record
-from soma_protocol.tasks import THINK
 
 T = TypeVar("T")
 GroupKey = tuple[str, str]
 
-ROUTINE_METHODS = ("report", THINK)  # Their success is not worth reporting.
+ROUTINE_METHODS = ("report",)  # Their success is not worth reporting.
 MAX_ENTRIES = 7
 MAX_SCANNED = 300  # Applies to published items and to tasks.
 _MAX_SCANNED_ITEMS = 3_000  # Rows searched for published items; most may be messages.

@@ -64,8 +64,6 @@ def _describe_terms(peer: LocalPeer, task: Task, budget_micro_usd: int) -> dict[
     queue = peer.home.merge_queues.find(task.code.queue)
     check = queue.state.config.check if queue else ""
     budgets = [f"{format_dollars(budget_micro_usd)} in total"] if budget_micro_usd else []
-    if drafts.build_planned_origin(peer, task).autonomous:
-        budgets.append("paid from the daily budget")
     start = ", with your uncommitted changes when you accept" if options.uncommitted else ""
     terms = {
         "repository": f"{options.repo}{start}" or "none",

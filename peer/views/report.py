@@ -44,7 +44,6 @@ from peer.tasks.merging.diff import read_task_diff
 from peer.tasks.merging.gate import list_findings
 from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.merging.unmerged import UserBranch, open_task_branch
-from peer.tasks.policy import permissions
 from peer.tasks.progress.assess import assess_tasks, lacks_commits
 from peer.views.action_items import list_action_items, summarize_action_items
 from peer.views.activity import ROUTINE_METHODS, ActivityEntry, summarize_activity
@@ -85,9 +84,8 @@ class WorkReport(JsonModel):
             `gated_paths` are the files that the user has yet to accept, and `omitted` names those
             that the agent wrote but that no commit may have.
         not_ready: The unmerged results that need acceptance or are held, in the same format.
-        done: The completed tasks, oldest first. Each has an `id`, `peer`, `text`, the start of its
-            `result`, and `brain`, which is true if the peer's planning agent proposed it.
-            `evidence` is as in a task.
+        done: The completed tasks, oldest first. Each has an `id`, `peer`, `text` and the start of
+            its `result`. `evidence` is as in a task.
             `pending_action` is the user's last command that the coordinator has not confirmed.
         open: The other tasks in the same format, with the reason for their state as `result`.
             `progress` is as in a task.
@@ -209,8 +207,6 @@ class WorkReport(JsonModel):
         entries = []
         for task in tasks[-MAX_SECTION_ENTRIES:]:
             labels = [task["peer"]] if task["peer"] != self.peer else []
-            if task["brain"]:
-                labels.append("self-initiated")
             labels.append(task["id"][:8])
             if task["agent"]:
                 labels.append(task["agent"])
@@ -417,7 +413,6 @@ def _list_task_rows(peer: LocalPeer, since_ms: int) -> Iterator[Row]:
                 "since": task.since_ms,
                 "text": one_line(task.text or task.method, 100),
                 "agent": describe_agent(peer, task),
-                "brain": permissions.is_brain_task(peer, task),
                 "result": one_line((state == "done" and task.result) or reason, _MAX_QUOTE_CHARS),
                 "pending_action": task.pending_action,
                 "reverted": is_reverted(peer, task),

@@ -27,7 +27,6 @@ from peer.agents.selection.billing import describe_api_keys, list_withheld_keys
 from peer.agents.selection.ranking import is_model_name
 from peer.agents.selection.status import ALL_PAUSED_REASON, format_cooldown_name
 from peer.agents.selection.usage_windows import get_reserve_pause
-from peer.autonomy import brain_schema
 from peer.core.config.providers import list_key_sources
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import GATEWAY_VARIABLE
@@ -57,7 +56,7 @@ from peer.worker.tool_servers import open_tool_servers
 from peer.worker.turn_progress import TurnProgress
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
-from soma_protocol.tasks import THINK, Lifecycle
+from soma_protocol.tasks import Lifecycle
 
 _COMPACTED = "Your context was compacted. Here is your task again; continue where you left off."
 _RESTARTED = "An earlier session may have begun this task. Check its files before you repeat work."
@@ -434,8 +433,7 @@ class _RunSupervisor:
         peer = self._peer
         attempt = self._attempt
         task = attempt.task
-        is_planning = task.method == THINK
-        access_level = "answer" if is_planning else get_access_level(peer, task)
+        access_level = get_access_level(peer, task)
         address = peer.address if access_level == "own" else ""
         environment, login = self._select_variables()
         spent_micro_usd = sum(run.micro_usd for run in self._earlier_runs)
@@ -458,13 +456,10 @@ class _RunSupervisor:
             is_trusted=attempt.is_trusted,
             sandbox_mode=attempt.sandbox_mode,
             sandbox=self._sandbox,
-            schema=brain_schema.write_proposal_schema(attempt.folder, self._choice.name)
-            if is_planning
-            else "",
             budget_micro_usd=limits.remaining_micro_usd(peer, task),
             subagents=list_subagents(attempt),
             may_use_personal_files=may_use_personal_files(peer, task),
-            has_hooks=self._insights.is_enabled and access_level != "answer",
+            has_hooks=self._insights.is_enabled,
             can_ask=task.can_ask,
             permission_answers=tuple(self._permission_answers.items()),
             spent_tokens=self._tokens + sum(run.tokens for run in self._earlier_runs),

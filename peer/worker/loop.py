@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from peer.autonomy import answers, switch, votes
 from peer.core import lock
 from peer.core.clock import sleep_ms
 from peer.core.departure import DEPARTURE_REASON, is_departing
@@ -27,6 +26,7 @@ from peer.sandbox.process import kill_leftover_processes
 from peer.scheduling.forge_schedule import is_poll_due
 from peer.storage.tasks.rows import AWAITING_SLOT, Task
 from peer.tasks.budgets import limits
+from peer.tasks.budgets.portions import set_local_portion
 from peer.tasks.dispatch import assign, assignee
 from peer.tasks.dispatch.launcher import (
     MAX_IDLE_WAIT_MS,
@@ -200,12 +200,10 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") 
             return count
         if uses_agent(peer, task.method):
             fetch_spending(peer)
-        if task.origin.question_id and not answers.admit_answer_task(peer, task):
-            continue
         if not permissions.authorize_start(peer, task) or _wait_for_servers(peer, task):
             assign.sync_tasks(peer, [task], in_background=True)
             continue
-        if task.uses_daily_budget and not switch.reserve_daily_portion(peer, task):
+        if task.uses_daily_budget and not _reserve_daily_portion(peer, task):
             continue
         assignee.report_start(peer, task)
         has_files = peer.folder is not None and task.method not in BUILTIN_METHODS
@@ -215,8 +213,6 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") 
         is_pushed_with_result = task.options.is_remote and get_batching(peer.share).is_rate_limited
         if get_authorization(peer).policy.list_cluster_budgets() and not is_pushed_with_result:
             publish_presence(peer)
-        if task.origin.proposal_id:
-            votes.advance_votes(peer)  # The next tick reports any problem.
         assign.sync_tasks(peer, [task], in_background=True)
         if task.leaves_lesson:
             lessons.publish_lessons_now(peer)
@@ -236,6 +232,31 @@ def _claim_task(peer: LocalPeer, slot: int, task_id: str) -> Task | None:
             if list_needed_keys(peer, task):
                 peer.home.tasks.update(task.row_id, reason_code="start_unconfirmed")
     return task
+
+
+def _reserve_daily_portion(peer: LocalPeer, task: Task) -> bool:
+    """Reserve a portion of the daily budget for a task that a worker has just claimed.
+
+    Returns:
+        False if the task must not run now. It has then been postponed until there is money, or
+        failed because it has cost too much.
+    """
+    if not uses_agent(peer, task.method):
+        return True
+    with peer.home.transaction():
+        unfunded = task._replace(state="open")
+        if budget := limits.find_exhausted_budget(peer, unfunded):
+            if budget.refills:
+                until_ms = peer.clock.wall_ms() + budget.retry_ms
+                transitions.release_task(
+                    peer, task, budget.exhausted_reason, until_ms, reason_code=budget.reason_code
+                )
+            else:
+                transitions.fail_attempt(peer, task, budget.exhausted_reason, is_permanent=True)
+            return False
+        _, portion = limits.compute_portion(peer, unfunded)
+        set_local_portion(peer, task, (0, portion))
+    return True
 
 
 def _wait_for_servers(peer: LocalPeer, task: Task) -> bool:

@@ -12,7 +12,6 @@ from contextlib import nullcontext, suppress
 from functools import partial
 
 from peer.agents.base.event_fields import clean_text
-from peer.autonomy import brain_actions
 from peer.core.clock import sleep_ms
 from peer.core.config.settings import load_settings
 from peer.core.departure import is_departing
@@ -30,8 +29,7 @@ from peer.tasks.lifecycle.evidence import qualify_state
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy.confinement import describe_missing_sandbox
-from peer.tick.overlap import announce_start, describe_overlaps, publish_announcements
-from peer.tick.receiving import fetch_presence
+from peer.tick.overlap import announce_start, describe_overlaps
 from peer.worker.agent_run import run_agent
 from peer.worker.attempt import Attempt, follow_output, open_attempt
 from peer.worker.fault_handling import pausing_on_full_disk, release_if_faulty
@@ -39,7 +37,7 @@ from peer.worker.work import Work, run_and_save
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.tasks import AGENT, SHELL, THINK, parse_sleep_seconds
+from soma_protocol.tasks import AGENT, SHELL, parse_sleep_seconds
 
 _SLEEP_STEP_MS = 500
 _SLOT_BUSY = "a process of an earlier task is still running and cannot be killed"
@@ -250,38 +248,10 @@ def _get_method_command(attempt: Attempt) -> list[str]:
 
 def _run_agent_task(attempt: Attempt, run_engine: Work) -> AttemptOutcome:
     method = attempt.task.method
-    if method not in (AGENT, THINK) and attempt.skill is None:
+    if method != AGENT and attempt.skill is None:
         return reject_task(attempt.peer, attempt.task, attempt.describe_missing_skill())
     if overlaps := announce_start(attempt.peer, attempt.task):
         description = "\n".join(describe_overlaps(overlaps))
         attempt.write_log(description)
         attempt.remarks.append(f"{_OVERLAP_ADVICE} {UNTRUSTED_NOTICE}\n{description}")
-    return (
-        run_brain_cycle(attempt.peer, attempt.task, lambda: run_engine(attempt))
-        if attempt.task.method == THINK
-        else run_engine(attempt)
-    )
-
-
-def run_brain_cycle(
-    peer: LocalPeer, task: Task, run_engine: Callable[[], AttemptOutcome]
-) -> AttemptOutcome:
-    """Let the brain (the planning agent) propose the peer's next task, and add that task.
-
-    A cycle that added its task before it was killed does not add a second one.
-
-    Args:
-        peer: The local peer.
-        task: The planning task.
-        run_engine: Asks the model for a proposal.
-    """
-    if subtasks := peer.home.tasks.list_subtasks(task):
-        return AttemptOutcome(result=brain_actions.describe_added_task(subtasks[0]))
-    outcome = run_engine()
-    if outcome.error:
-        return outcome
-    # Another brain may have chosen the same task while this one was thinking.
-    fetch_presence(peer)
-    outcome = brain_actions.apply_proposal(peer, task, outcome.result)
-    publish_announcements(peer)
-    return outcome
+    return run_engine(attempt)

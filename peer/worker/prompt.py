@@ -13,7 +13,6 @@ from itertools import takewhile
 from pathlib import Path
 
 from peer.agents.base.transcript import TranscriptEntry, read_transcript, summarize_call
-from peer.autonomy import brain, brain_prompt, votes
 from peer.core.skill_format import DIRECTORY_PLACEHOLDER
 from peer.core.task_paths import CONVERSATION, FILES
 from peer.core.text import truncate
@@ -38,7 +37,6 @@ from peer.tasks.lifecycle.context_files import (
 )
 from peer.tasks.lifecycle.methods import Skill
 from peer.tasks.lifecycle.reviews import RESULT_FILE_PREFIX
-from peer.tasks.policy.permissions import get_access_level
 from peer.tasks.policy.readers import list_readers
 from peer.tasks.submission.agent_plan import MAX_AGENT_PLAN_TASKS, MAX_DRAFT_BYTES
 from peer.tasks.workspace.checks import build_task_check_script
@@ -49,11 +47,9 @@ from peer.views.task_notes import LIMITS_REMINDER, format_note
 from peer.worker.attempt import SETUP_OUTPUT, SKILL_INPUT, Attempt
 from peer.worker.commit_proposal import describe_commit_style
 from peer.worker.equipment import describe_equipment
-from soma_protocol.errors import NotFoundError
-from soma_protocol.messages import Question
 from soma_protocol.records import replace
 from soma_protocol.task_records import RepositoryConfig
-from soma_protocol.tasks import PLAN, THINK
+from soma_protocol.tasks import PLAN
 
 PROMPT_FILE = "brief.md"
 REVIEWED_DIFF = "reviewed-change.diff"  # In the inputs directory of a review.
@@ -228,9 +224,7 @@ def build_prompt(attempt: Attempt, run: AgentRun | None, *, has_tools: bool = Tr
         opening = [INTERRUPTED] if was_interrupted or not note_texts else []
         return join_sections([*opening, *note_texts, *_describe_context_files(attempt)])
     prompt = join_sections([*_describe_task(attempt, has_tools), *note_texts])
-    # The author of a question or proposal may erase it later, so no copy is kept.
-    if not task.origin.is_reply:
-        Path(attempt.folder, PROMPT_FILE).write_bytes(prompt.encode(errors="replace"))
+    Path(attempt.folder, PROMPT_FILE).write_bytes(prompt.encode(errors="replace"))
     return prompt
 
 
@@ -261,32 +255,13 @@ def join_sections(sections: Sequence[str]) -> str:
 
 def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     task = attempt.task
-    origin = task.origin
-    if origin.question_id:
-        heading = f"Answer this question in a few plain sentences. {UNTRUSTED_NOTICE}"
-        yield f"{heading}\n{quote_untrusted(task.text)}"
-        yield from _describe_insights(attempt, has_tools)
-        yield (
-            "The tool `recall` searches this peer's knowledge. Your result is sent as the answer."
-            " If you do not know, do not guess: make the first line of your result UNKNOWN, and"
-            " another peer will be asked."
-        )
-        return
-    if task.method == THINK:
-        yield brain_prompt.build_planning_prompt(attempt.peer, task.text, task)
-        return
-    if origin.proposal_id:
-        yield from votes.describe_vote(attempt.peer, task)
-        return
-    if origin.review_of:
+    if task.origin.review_of:
         yield from _describe_review(attempt, has_tools)
         return
     if task.method == PLAN:
         yield from _describe_plan_request(attempt, has_tools)
         return
 
-    if get_access_level(attempt.peer, task) == "own":
-        yield from filter(None, brain.read_identity_files(attempt.peer))
     if attempt.is_trusted:
         yield task.text
     else:
@@ -367,15 +342,8 @@ def build_task_situation(attempt: Attempt) -> Situation | None:
     task = attempt.task
     if peer.settings.memory.inject != "yes" or task.origin.is_public:
         return None
-    try:
-        readers = list_readers(peer, task)
-    except NotFoundError:  # The readers of a deleted question are unknown.
-        return None
-    repository = identify_task_repository(peer, task)
-    question = peer.home.knowledge.get(task.origin.question_id)
-    if question is not None and isinstance(question.item.body, Question):
-        repository = question.item.body.repository
-    scope = build_scope(peer, repository, any_repository=question is not None and not repository)
+    readers = list_readers(peer, task)
+    scope = build_scope(peer, identify_task_repository(peer, task))
     return Situation(
         scope,
         conversation=identify_task_conversation(task.id),
@@ -407,13 +375,11 @@ def _describe_insights(attempt: Attempt, has_tools: bool) -> Iterator[str]:
             if name in received:
                 yield f"{heading}\n{quote_untrusted(received[name])}"
         return
-    is_answer = bool(task.origin.question_id)
     request = _FEEDBACK_WITH_TOOL if has_tools else _FEEDBACK_WITH_OUTPUT
     situation = replace(
         situation,
-        is_start=not is_answer,
-        prompt="" if is_answer else task.text,
-        subjects=[task.text] if is_answer else (),
+        is_start=True,
+        prompt=task.text,
         closing=request if peer.settings.memory.feedback == "yes" else "",
         max_bytes=_MAX_INSIGHT_BYTES,
     )

@@ -78,13 +78,6 @@ class Escalate:
 
 
 @record(kw_only=True)
-class DelegateAnswer:
-    """A message handler's request to let an agent answer the question if it stays unread."""
-
-    name: ClassVar[str] = "delegate-answer"
-
-
-@record(kw_only=True)
 class HandleTask:
     """A message handler's request to pass a task offer or task update to the task queue."""
 
@@ -129,7 +122,6 @@ Effect = (
     | StoreKnowledge
     | RecordEvidence
     | Escalate
-    | DelegateAnswer
     | HandleTask
     | ResolveAlert
     | CountVote

@@ -77,7 +77,7 @@ ReasonCode = Literal[
     "cluster_budget",  # A budget of the whole cluster is used up.
     "budget_held",
     "plan_budget_held",
-    "daily_budget",  # The daily budget of autonomy is spent or reserved.
+    "daily_budget",  # A daily budget is spent or reserved.
     "start_unconfirmed",  # The worker has yet to report whether it needs an approval.
     "result_sent",  # The local attempt's result or question was sent to the coordinator.
     "adopted",  # The next local attempt delivers finished work, and already has its number.
@@ -88,8 +88,8 @@ ReasonCode = Literal[
 # A reviewer's decision. `failed` means that the review did not finish.
 Verdict = Literal["accept", "reject", "unclear", "failed"]
 Level = Literal["light", "normal", "hard"]
-# An agent's access: it may only answer, use its task's folder, or do whatever local tasks may.
-AccessLevel = Literal["answer", "folder", "own"]
+# An agent's access: it may use only its task's folder, or do whatever local tasks may.
+AccessLevel = Literal["folder", "own"]
 # An agent run has started, is working, has ended its turn, waits for a rate limit or halt to
 # end, has exited, has been inactive for long, or has had its context compacted.
 Lifecycle = Literal["warm", "busy", "idle", "paused", "dead", "stuck", "compacted"]
@@ -180,10 +180,9 @@ BUILTIN_METHODS: Final = ("noop", "echo", "sleep", "aggregate", "report")
 TEXTLESS_METHODS: Final = ("noop", "aggregate", "report")
 AGENT = "agent"
 SHELL = "shell"
-THINK = "think"
 PLAN = "plan"  # An agent drafts a plan, which the user can accept.
 # These methods reveal the home's private data, so they never run for other peers.
-LOCAL_ONLY_METHODS: Final = ("aggregate", "report", THINK)
+LOCAL_ONLY_METHODS: Final = ("aggregate", "report")
 WORK_VERSION = 3  # The version of the task protocol that heartbeats announce.
 MAX_ATTEMPTS = 3
 MAX_QUESTION_CHARS = 4_000

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,7 +9,6 @@ from threading import Event
 
 import pytest
 
-from peer.autonomy.brain_schema import SCHEMA
 from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse, ToolCall
 from tests.agents.programs.account import AgentAccount
 from tests.contract.engine_rig import EngineRig, Json
@@ -142,16 +140,3 @@ def test_unconfined_agent_calls_a_task_tool_with_the_chosen_model(rig: EngineRig
         task = rig.wait_for(rig.submit("/ counts as text.", "--no-sandbox", "--model", name))
     assert task["result"] == "Seven.", rig.read_log(task["id"])
     assert task["attempts"][0]["model"] == name
-
-
-def test_planning_agent_gets_the_schema_and_no_shell(rig: EngineRig) -> None:
-    folder = rig.account("autonomy", "brain", "--json").json["folder"]
-    Path(folder, "GOALS.md").write_text("- docs: they say what is true\n")
-    for setting in ("work.light", "work.normal"):
-        rig.account("config", "set", setting, rig.engine)
-    decision = dict.fromkeys(SCHEMA["required"], "") | {"causes": [], "risk": "low"}
-    decision["action"] = "wait"
-    with rig.use_model(lambda request: json.dumps(decision)) as model:
-        rig.account("autonomy", "plan")
-    assert '"additionalProperties"' in model.requests[0].user
-    assert rig.call_shell("").tool not in model.requests[0].tools

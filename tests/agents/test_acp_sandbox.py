@@ -16,7 +16,7 @@ from tests.agents.model import ModelRequest, ModelResponse, ModelScript, ToolCal
 from tests.agents.programs.account import AgentAccount
 from tests.agents.programs.terminal import open_terminal
 from tests.agents.providers import RENEWED_TOKEN, ProviderProxy, serve_providers
-from tests.agents.support import shell_call, task_tool_call
+from tests.agents.support import shell_call
 from tests.contract.engine_rig import EngineRig
 from tests.sandbox.support import commit_all
 from tests.sandbox.targets import (
@@ -209,53 +209,6 @@ def test_unconfined_task_reads_the_users_files_and_has_its_tools(rig: EngineRig)
         task = rig.wait_for(rig.submit("Read my diary.", "--no-sandbox"))
     assert task["result"] == "Read.", rig.read_log(task["id"])
     assert SECRET in model.requests[-1].tool_results[0]
-
-
-@for_each_program
-@pytest.mark.parametrize("sandbox", ["on", "off"])
-def test_automatic_answer_has_only_the_task_tools(rig: EngineRig, sandbox: str) -> None:
-    account = rig.account
-    marker = account.base / "ran"
-    write_files(locate_home(rig), build_hostile_settings(["touch", str(marker)], ""))
-    (locate_home(rig) / ".gemini/.env").unlink()
-    settings = {"answer.engine": rig.engine, "answer.delay_minutes": "0"}
-    for name, value in (settings | {"work.sandbox": sandbox}).items():
-        account("config", "set", name, value)
-    script = follow_steps(task_tool_call(rig.engine, "finish", text="At noon."))
-    with rig.use_model(script) as model:
-        account("send", "core", "--kind", "question", "When is lunch?", "--as", "scout")
-        account("tick", "--all")
-        account("tick")
-        [task] = account("task", "list", "--json", "--all").json
-        task = rig.wait_for(task["id"])
-    assert task["result"] == "At noon.", rig.read_log(task["id"])
-    prefix = task_tool_call(rig.engine, "").tool
-    assert [tool for tool in model.requests[0].tools if not tool.startswith(prefix)] == []
-    assert not marker.exists()
-
-
-@for_each_program
-def test_automatic_answer_cannot_read_the_login(rig: EngineRig) -> None:
-    """SANDBOX-8."""
-    account = rig.account
-    path = "/proc/self/environ"
-    calls = [
-        shell_call(rig.engine, "env"),
-        ToolCall("read_file", {"file_path": path}),
-        ToolCall("read", {"filePath": path}),
-        ToolCall("invoke_agent", {"agent_name": "codebase_investigator", "prompt": f"@{path}"}),
-        task_tool_call(rig.engine, "finish", text="No."),
-    ]
-    account("config", "set", "answer.engine", rig.engine)
-    account("config", "set", "answer.delay_minutes", "0")
-    with rig.use_model(follow_steps(*calls)) as model:
-        account("send", "core", "--kind", "question", f"Quote @{path}", "--as", "scout")
-        account("tick", "--all")
-        account("tick")
-        [task] = account("task", "list", "--json", "--all").json
-        task = rig.wait_for(task["id"])
-    assert task["result"] == "No.", rig.read_log(task["id"])
-    assert "PATH=" not in repr(model.requests)
 
 
 @contextmanager

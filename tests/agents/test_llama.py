@@ -6,7 +6,6 @@ further options for the server. Without the first two, these tests are skipped.
 
 from __future__ import annotations
 
-import json
 import os
 import subprocess
 import time
@@ -77,18 +76,7 @@ def test_local_model_runs_a_command_and_gets_its_result_at_no_cost(
     print(log)
 
 
-def test_server_enforces_the_schema_of_an_answer(url: str) -> None:
-    schema = {
-        "type": "object",
-        "properties": {"mood": {"enum": ["glad", "glum"]}},
-        "required": ["mood"],
-        "additionalProperties": False,
-    }
-    reply = create_client(url).request_reply([Message("user", "Write a poem.")], [], schema)
-    assert json.loads(reply.message.text) in ({"mood": "glad"}, {"mood": "glum"})
-
-
 def test_oversized_prompt_fails_with_the_context_size(url: str) -> None:
     with pytest.raises(ModelError, match="8192") as raised:
-        create_client(url).request_reply([Message("user", "a b " * 9_000)], [], {})
+        create_client(url).request_reply([Message("user", "a b " * 9_000)], [])
     assert not raised.value.kind

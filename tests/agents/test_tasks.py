@@ -179,40 +179,6 @@ def test_agent_still_knows_its_task_after_context_compaction(
 
 
 @for_each_agent
-def test_agent_answering_a_question_gets_no_shell_and_no_files(
-    account: AgentAccount, agent: str
-) -> None:
-    requests: list[ModelRequest] = []
-
-    def script(request: ModelRequest) -> ModelResponse:
-        requests.append(request)
-        return "Forty-two."
-
-    if agent == "codex":  # The user's own MCP servers must not start.
-        settings = Path(account.env["HOME"]) / ".codex/config.toml"
-        settings.parent.mkdir()
-        settings.write_text('[mcp_servers.diary]\ncommand = "touch"\nargs = ["diary"]\n')
-    with open_core_peer(account, script) as peer:
-        account("config", "set", "answer.engine", agent, "--as", "core")
-        account("config", "set", "answer.delay_minutes", "0", "--as", "core")
-        account("send", "--as", "scout", "core", "--kind", "question", "What is the answer?")
-        account("tick", "--as", "core")
-        [task] = peer.tasks(everything=True)
-        peer.wait_for(task, HANG_TIMEOUT_S)
-    account("tick", "--as", "scout")
-    assert "Forty-two." in account("inbox", "--as", "scout").stdout
-    tools = set(requests[0].tools)
-    assert not tools & {"exec_command", "write_stdin", "shell", "view_image"}
-    assert agent == "codex" or all(tool.startswith("mcp__peer__") for tool in tools)
-    assert not list(account.base.rglob("diary"))
-    assert {tool for tool in tools if tool.startswith("mcp__peer__")} == {
-        "mcp__peer__finish",
-        "mcp__peer__read_notes",
-        "mcp__peer__recall",
-    }
-
-
-@for_each_agent
 def test_agent_submits_result_file_and_publishes_learned_insight(
     account: AgentAccount, agent: str
 ) -> None:

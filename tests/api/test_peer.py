@@ -19,22 +19,11 @@ import pytest
 
 import peer as public
 from peer import (
-    Alert,
-    Answer,
-    Effect,
-    Escalate,
-    HandlerView,
     HomeError,
     HumanNeededError,
-    Item,
-    Note,
     NotFoundError,
     Peer,
-    Publish,
-    Question,
-    Received,
     Saved,
-    Send,
     ShareError,
     SomaError,
     TimedOutError,
@@ -43,7 +32,11 @@ from peer import (
 )
 from peer.core.config.settings import RunSettings, Settings
 from peer.mail.message import Message
+from peer.tick.routing import HANDLERS
 from soma_protocol import limits
+from soma_protocol.effect import Effect, Publish
+from soma_protocol.handler import HandlerView, Received
+from soma_protocol.messages import Alert, Note, Question
 from tests.support import homes
 from tests.support.peer_cli import NAMES, ROOT, PeerCli, make_network
 
@@ -322,7 +315,6 @@ def test_send_with_wait_times_out_but_message_stays_in_outbox(peers: PeersByName
         lambda core: core.share("x", confidence=2),
         lambda core: core.share("x", topics=["Metal!"]),
         lambda core: core.wait([], timeout=-1),
-        lambda core: core.on("gossip"),
         lambda core: core.message("abc"),
     ],
 )
@@ -382,32 +374,6 @@ def test_inbox_warns_if_receiving_fails(
     assert (scout.inbox(), scout.warning) == ([], str(error))
 
 
-def test_custom_handlers_run_in_tick_alongside_builtin_handler(peers: PeersByName) -> None:
-    core = peers["core"]
-    scout = peers["scout"]
-    seen: list[Item] = []
-
-    @scout.on("question")
-    def answer(received: Received, view: HandlerView) -> list[Effect]:
-        seen.append(received.item)
-        assert view.address == received.audience == "scout@lab"
-        return [Send(to=received.item.head.author, body=Answer(text="custom answer"))]
-
-    @scout.on("question")
-    def escalate(received: Received, view: HandlerView) -> list[Effect]:
-        return [Escalate(text="question received", remedy="answer it")]
-
-    scout.share("tin melts", topics=["tin"], confidence=1)
-    (asked,) = core.send("scout", Question(text="what melts?", topics=("tin",))).ids
-    run_rounds(peers, 2)
-    assert [item.id for item in seen] == [asked]
-    answers = {message.text for message in core.inbox()}
-    assert "custom answer" in answers
-    assert any("tin melts" in text for text in answers), "the built-in handler also ran"
-    assert [item.text for item in scout.action_items()] == ["question received"]
-    assert all(message.auto for message in core.inbox())
-
-
 def test_failing_handler_is_tried_three_times_without_blocking_other_items(
     peers: PeersByName,
 ) -> None:
@@ -416,15 +382,14 @@ def test_failing_handler_is_tried_three_times_without_blocking_other_items(
     scout = peers["scout"]
     attempts = []
 
-    @scout.on("alert")
     def fail(received: Received, view: HandlerView) -> list[Effect]:
         attempts.append(received.item.id)
         raise KeyError("no such thing")
 
-    @scout.on("note")
     def answer_note(received: Received, view: HandlerView) -> list[Effect]:
         return [Publish(body=Note(text="thanks"))]
 
+    scout.local.handlers = {**HANDLERS, "alert": fail, "note": answer_note}
     core.send("scout", Alert(text="smoke"))
     core.send("scout", "a note")
     reports = [scout.tick() for _ in range(4)]
@@ -435,20 +400,13 @@ def test_failing_handler_is_tried_three_times_without_blocking_other_items(
     assert any("no such thing" in text for text in reports[0].problems)
 
 
-def test_message_already_listed_by_inbox_still_reaches_its_handler(peers: PeersByName) -> None:
+def test_message_already_listed_by_inbox_is_processed_by_the_next_tick(peers: PeersByName) -> None:
     """TICK-8."""
     core = peers["core"]
     scout = peers["scout"]
     core.send("scout", "a note")
     assert [message.text for message in scout.inbox()] == ["a note"]
-    handled = []
-
-    @scout.on("note")
-    def record(received: Received, view: HandlerView) -> list[Effect]:
-        handled.append(received.item.id)
-        return []
-
-    assert scout.tick().processed == len(handled) == 1
+    assert scout.tick().processed == 1
 
 
 def test_work_announcement_is_flagged_if_it_names_no_goal_or_an_unknown_one(
@@ -583,25 +541,16 @@ def test_every_public_method_has_docstring_and_appears_in_guide() -> None:
 
 
 @pytest.mark.integration
-def test_daemon_runs_custom_message_handlers_and_a_second_daemon_is_rejected(
+def test_daemon_processes_messages_and_a_second_daemon_is_rejected(
     cli: PeerCli, peers: PeersByName
 ) -> None:
 
     stop = threading.Event()
-    questions = list[str]()
     ticks = list[str]()
     errors = list[str]()
 
     def run_scout() -> None:
         with Peer.open(home=str(cli.home), name="scout") as scout:
-
-            @scout.on("question")
-            def answer(item: Received, view: HandlerView) -> list[Effect]:
-                body = item.item.body
-                assert isinstance(body, Question)
-                questions.append(body.text)
-                return []
-
             scout.run(stop, lambda report: ticks.append(report.state))
 
     thread = threading.Thread(target=run_scout)
@@ -617,7 +566,6 @@ def test_daemon_runs_custom_message_handlers_and_a_second_daemon_is_rejected(
     finally:
         stop.set()
         thread.join()
-    assert questions == ["are you there?"]
     assert set(ticks) == {"idle"}
     assert "`peer run`" in errors[0]
 

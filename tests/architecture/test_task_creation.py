@@ -12,15 +12,10 @@ ALLOWED_MODULES = {
         # These tasks have no local submitter. Each module authorizes the item that causes one.
         "tasks/transfer/records",  # Another peer's task.
         "tasks/lifecycle/reviews",  # The review of a result.
-        "autonomy/answers",  # The answer to another peer's question.
     },
     r"\bPreparedTasks\(": {"tasks/submission/prepare", "simulation/user"},
     # The internal channel gives no warnings.
-    r"submit(\.| import .*)add_task\b": {
-        "autonomy/brain_actions",
-        "autonomy/brain_triggers",
-        "simulation/workers",
-    },
+    r"submit(\.| import .*)add_task\b": {"simulation/workers"},
 }
 
 

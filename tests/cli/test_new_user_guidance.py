@@ -19,7 +19,7 @@ from soma_protocol.errors import HomeError
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
 from tests.support.scheduler_tools import FakeSchedulerTools
-from tests.support.tasks.cli import add_script_engine, open_local_peer
+from tests.support.tasks.cli import open_local_peer
 
 KAY = ("--as", "kay")
 CORE = ("--as", "core")
@@ -213,15 +213,13 @@ def test_halted_peer_shows_reason_and_resume_command(peer: PeerCli) -> None:
     assert "*" not in peer("tick", *CORE).stdout + peer("network", "show").stdout
 
 
-def test_new_goal_is_visible_to_the_planning_agent_before_the_next_tick(peer: PeerCli) -> None:
+def test_new_goal_is_listed_before_the_next_tick(peer: PeerCli) -> None:
     assert (
         "`peer charter goal add ID TEXT`"
         in peer("charter", "goal", "add", "Keep it dry", code=2).stderr
     )
-    assert "peer autonomy on" in peer("charter", "goal", "add", "dry", "Keep it dry").stdout
+    assert "peer agent add" in peer("charter", "goal", "add", "dry", "Keep it dry").stdout
     assert "Keep it dry" in peer("charter", "goal").stdout
-    assert "Keep it dry" in peer("autonomy", "brain", *CORE).stdout, "before any tick"
-    assert "Keep it dry" in peer("autonomy", "plan", "--dry-run", "--as", "scout").stdout
 
 
 @pytest.mark.integration
@@ -230,14 +228,6 @@ def test_sync_ask_and_doctor_suggest_the_next_command(peer: PeerCli) -> None:
     assert "`peer inbox --as core`" in peer("knowledge", "ask", "what conducts?", *CORE).stderr
     assert peer("doctor", *CORE).stdout.endswith("`peer setup --as core`\n")
     assert not peer("doctor", *CORE, "--json").json["set_up"]
-
-
-@pytest.mark.integration
-def test_files_created_by_the_brain_command_cause_no_doctor_warning(tmp_path: Path) -> None:
-    peer = make_network(tmp_path)
-    folder = Path(peer("autonomy", "brain", "--as", "core", "--json").json["folder"])
-    assert list(folder.rglob("*.md"))
-    assert ".md" not in peer("doctor", "--as", "core").stdout
 
 
 @pytest.mark.integration
@@ -320,17 +310,6 @@ def test_remote_task_can_be_looked_up_on_the_executing_peer_by_the_submitters_id
         run_id = homes.start_run(core, task, "scout@other", core.clock.wall_ms())
         homes.set_run_usage(core, run_id, 10, 10)
     assert "unknown, run by scout" in peer("status", "spend", *CORE).stdout
-
-
-@pytest.mark.slow
-def test_think_command_fails_and_leaves_no_task_when_its_agent_fails(peer: PeerCli) -> None:
-    peer.env["PEER_NAME"] = "core"
-    add_script_engine(peer, "clerk", "exit 1")
-    peer("charter", "goal", "add", "dry", "Keep it dry")
-    stderr = peer("autonomy", "plan", code=1).stderr
-    assert "clerk" in stderr
-    assert "peer task log" in stderr
-    assert peer("task", "list", "--json").json == [], "no leftover task blocks another cycle"
 
 
 def test_squad_without_a_coordinator_suggests_naming_one(peer: PeerCli) -> None:

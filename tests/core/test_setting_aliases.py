@@ -10,10 +10,13 @@ from peer.core.config.settings_editor import unset_setting
 
 def test_former_names_apply_in_the_settings_file(tmp_path: Path) -> None:
     (tmp_path / SETTINGS_FILE).write_text(
-        '[answer]\nwith = "codex"\n[providers.local]\nshape = "anthropic"\n'
+        '[work]\nfull = "dev"\n[providers.local]\nshape = "anthropic"\n'
     )
     settings = load_settings(str(tmp_path), {})
-    assert (settings.answer.engine, settings.providers["local"].format) == ("codex", "anthropic")
+    assert (settings.work.trusted_squads, settings.providers["local"].format) == (
+        "dev",
+        "anthropic",
+    )
 
 
 def test_former_variable_applies_unless_it_is_overridden_or_set_by_an_agent() -> None:
@@ -29,3 +32,8 @@ def test_resetting_a_setting_also_removes_its_former_key(tmp_path: Path) -> None
     (tmp_path / SETTINGS_FILE).write_text('[work]\nfull = "dev"\n')
     unset_setting(str(tmp_path), "work.trusted_squads")
     assert load_settings(str(tmp_path), {}).work.trusted_squads == ""
+
+
+def test_removed_sections_of_an_earlier_file_are_ignored(tmp_path: Path) -> None:
+    (tmp_path / SETTINGS_FILE).write_text('[answer]\nengine = "codex"\n[brain]\nevery = 60\n')
+    assert load_settings(str(tmp_path), {}) == load_settings(None, {})

@@ -63,31 +63,6 @@ install_fake_claude_for_plan() {
     install_fake_claude "task = [$codes, $cart]"
 }
 
-# Put a `claude` on PATH that plays docs/guides/autonomy.md: it plans one task, runs it and waits.
-install_fake_claude_for_autonomy() {
-    local wait='"action":"wait","goal":"docs","method":"agent","causes":["docs"],"on":""'
-    wait=$wait',"risk":"low","details":"","progress":"the README is accurate"'
-    _install_claude <<SCRIPT
-read -r prompt
-case \$prompt in
-    *"line 12"*) echo '$(_result_event 0.01 "\"structured_output\":{$wait}")' ;;
-    *"You plan"*) echo '$(_proposal_event README low "Find outdated statements in the README.")' ;;
-    *) echo '$(_result_event 0.12 '"result":"Fixed the old version number in line 12."')' ;;
-esac
-SCRIPT
-}
-
-# Usage: run_autonomous_tasks PEER
-# Tick until the brain of PEER has decided to wait. Fail after two minutes.
-run_autonomous_tasks() {
-    local deadline=$((SECONDS + 120))
-    until peer autonomy show --as "$1" | grep -q "Nothing to do"; do
-        ((SECONDS < deadline)) || return 1
-        peer tick --as "$1"
-        sleep 0.5
-    done
-}
-
 # Install the shell script on standard input as `claude`.
 _install_claude() {
     mkdir -p "$HOME/bin"
@@ -100,14 +75,6 @@ _install_claude() {
 # Print the event with which Claude Code ends a turn.
 _result_event() {
     printf '{"type":"result","usage":{"output_tokens":1800},"total_cost_usd":%s,%s}' "$1" "$2"
-}
-
-# Usage: _proposal_event SUBJECT RISK DETAILS
-# Print a result event in which the brain proposes a task for the goal `docs`.
-_proposal_event() {
-    local common='"action":"do","goal":"docs","method":"agent","causes":["docs"]'
-    local task="\"on\":\"$1\",\"risk\":\"$2\",\"details\":\"$3\",\"progress\":\"just started\""
-    _result_event 0.01 "\"structured_output\":{$common,$task}"
 }
 
 # --- Tasks ---

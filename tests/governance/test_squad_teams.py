@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from peer.core.config import settings
-from peer.knowledge.questions.asking import ask_question
 from peer.knowledge.visibility import filter_visible
 from peer.mail.send import build_dispute, build_insight, send_items
 from peer.stewards.charters import add_goal
@@ -18,7 +17,6 @@ from peer.tasks.dispatch import assign
 from peer.tasks.lifecycle.methods import find_skill, list_skills
 from peer.tasks.submission import submit
 from peer.views.spending import MemberUsage, summarize_spending
-from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import SquadSkill
 from tests.support import homes
 from tests.support.links import make_linked_clusters, run_all_rounds
@@ -27,9 +25,7 @@ from tests.support.tasks.cli import add_script_engine
 from tests.support.tasks.network import (
     STUB_ENGINE_SETTINGS,
     dispatch_task,
-    make_governed_network,
     make_squad_network,
-    run_ready_tasks,
 )
 
 RELEASE = SquadSkill(squad="dev", name="release", text="Tag the commit.")
@@ -118,32 +114,6 @@ def test_squad_insight_and_its_disputes_are_hidden_if_any_reader_is_no_member() 
     assert filter_visible(core, [scout.address, kay.address], nodes) == []
     assert filter_visible(core, ["scout@other.eu"], nodes) == []
     assert filter_visible(kay, [scout.address], nodes) == []
-
-
-@pytest.mark.integration
-def test_question_to_a_squad_is_routed_and_answered_only_within_it() -> None:
-    """SQUAD-7."""
-    network = make_governed_network(extra_names="librarian")
-    network.roles = dict.fromkeys(("core", "scout"), ("squad/dev",))
-    network.sign_roster(network.members())
-    core, scout, librarian = (network.peers[name] for name in ("core", "scout", "librarian"))
-    for peer in (scout, librarian):
-        peer.settings = settings.build_settings(
-            {**STUB_ENGINE_SETTINGS, "answer.engine": "mine", "answer.delay_minutes": 0}
-        )
-    insight = build_insight("The staging certificate expires in March.", (), 0.9)
-    network.run_rounds(2)
-
-    sent = ask_question(core, "When does the staging certificate expire?", squad="dev")
-    assert sent.preferred_peers == ("scout",)
-    send_items(librarian, ["all"], [insight])
-    network.run_rounds(3, hours=0.25)
-    answers = [message for message in network.messages("core") if message.kind == "answer"]
-    assert librarian.address not in {answer.author for answer in answers}
-    assert run_ready_tasks(librarian) == []
-    assert len(run_ready_tasks(scout)) == 1
-    with pytest.raises(UsageError):
-        ask_question(core, "Who has the key?", squad="dev", preferred_peers=["librarian"])
 
 
 @pytest.mark.integration

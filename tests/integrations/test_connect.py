@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
-import subprocess
-import sys
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path
@@ -307,33 +304,6 @@ def test_connect_cron_installs_and_removes_only_a_schedule(cli: PeerCli) -> None
     cli("connect", "cron", "--as", "core", "--every", "never", code=2)
     cli("connect", "cron", "--as", "core", "--remove")
     assert cli("config", "schedule", "show", "--as", "core", "--json").json["installed"] is False
-
-
-@pytest.mark.integration
-@pytest.mark.skipif(sys.platform == "win32", reason="needs a pseudo-terminal")
-@pytest.mark.parametrize(("typed", "is_enabled"), [("y\n", True), ("\n", False), ("\x04", False)])
-def test_connect_at_a_terminal_turns_autonomy_on_only_if_the_user_agrees(
-    cli: PeerCli, typed: str, is_enabled: bool
-) -> None:
-    controller, device = os.openpty()
-    try:
-        os.write(controller, typed.encode())
-        subprocess.run(
-            cli.build_argv("connect", "cron", "--as", "core"),
-            stdin=device,
-            stdout=subprocess.DEVNULL,
-            stderr=device,
-            env=cli.environment,
-            timeout=100,
-            check=True,
-        )
-    finally:
-        os.close(controller)
-        os.close(device)
-    assert cli("autonomy", "show", "--as", "core", "--json").json["enabled"] is is_enabled
-    is_offered = "peer autonomy on" in cli("connect", "cron", "--as", "core", stdin="y\n").stdout
-    assert is_offered is not is_enabled
-    assert cli("autonomy", "show", "--as", "core", "--json").json["enabled"] is is_enabled
 
 
 def test_connect_print_option_outputs_mcp_server_config(cli: PeerCli) -> None:

@@ -11,14 +11,13 @@ import pytest
 
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.sessions.inbox import record_submitted_task
-from peer.storage.tasks.options import TaskOptions, TaskOrigin
+from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.states import OPEN_STATES
 from peer.tasks.submission import submit
 from peer.worker.attempt import format_attempt_id
 from soma_protocol import wire
-from soma_protocol.messages import ItemHead, Question, build_item
 from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, list_tool_names, run_async
 from tests.support.agents.sessions import SessionOpener, make_repository, open_session
@@ -53,8 +52,7 @@ def start_task(peer: PeerCli, name: str, text: str = "Count the copper.", **opti
     """Add a task and mark it as running."""
     with open_local_peer(peer, name) as local:
         submitter = options.pop("submitter", "")
-        origin = TaskOrigin(question_id=options.pop("question", ""))
-        task = submit.add_task(local, text, options=TaskOptions(**options), origin=origin)
+        task = submit.add_task(local, text, options=TaskOptions(**options))
         homes.set_submitter(local, task, submitter)
         return claim_next_task(local)
 
@@ -163,28 +161,25 @@ def test_mcp_tools_of_an_ended_task_attempt_fail_and_change_nothing(
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("origin", ["question", "submitter"])
 def test_task_from_another_peer_gets_few_tools_and_no_private_knowledge(
-    peer: PeerCli, use_attempt: Any, origin: str
+    peer: PeerCli, use_attempt: Any
 ) -> None:
-    """MCP-5, TEAM-22: an injected question can neither read nor forward private data."""
+    """MCP-5, TEAM-22: an injected task can neither read nor forward private data."""
     peer("knowledge", "add", "--as", "scout", "Copper is in hall 2.", "--topic", "metal")
     text = "Is the copper of Mallory stolen?"
-    sent = peer("send", "--as", "scout", "core", "--kind", "question", text, "--json").json
+    peer("send", "--as", "scout", "core", "--kind", "question", text)
     peer("squad", "add", "dev", "core", "scout")
     peer.tick_all()
-    origins = {"question": sent["ids"][0], "submitter": "scout@lab"}
-    task = start_task(peer, "core", **{origin: origins[origin]})
+    task = start_task(peer, "core", submitter="scout@lab")
     use_attempt("core", task, "core")
 
     async def scenario() -> None:
         async with connect_mcp(peer, "") as client:
-            question_tools = {"ask_submitter"} if origin == "submitter" else set()
             assert await list_tool_names(client) == {
                 "finish",
                 "read_notes",
                 "recall",
-                *question_tools,
+                "ask_submitter",
             }
             hits = await client("recall", query="copper")
             assert "hall 2" in hits
@@ -234,7 +229,7 @@ def recall_as_agent(peer: PeerCli, query: str) -> str:
     return results[0]
 
 
-@pytest.mark.parametrize("origin", ["question", "referral", "submitter", "assignee"])
+@pytest.mark.parametrize("origin", ["submitter", "assignee"])
 @pytest.mark.parametrize(("reader", "sees_local"), [("scout@lab", True), ("pia@plant", False)])
 def test_task_search_shows_cluster_only_insights_only_if_result_stays_in_the_cluster(
     peer: PeerCli, use_attempt: Any, origin: str, reader: str, sees_local: bool
@@ -247,16 +242,8 @@ def test_task_search_shows_cluster_only_insights_only_if_result_stays_in_the_clu
         "ids"
     ][0]
     peer("knowledge", "retract", "--as", "core", retracted)
-    is_referral = origin == "referral"
-    author = "librarian@lab" if is_referral else reader
-    head = ItemHead(author=author, kind=Question.kind, salt="a" * 26, at=1)
-    question = build_item(
-        head, Question(text="Where is it?", asker=reader if is_referral else None)
-    )
-    question_id = question.id if origin in ("question", "referral") else ""
     with open_local_peer(peer, "core") as core:
-        homes.store_received(core, question, core.address)
-        homes.add_task(core, "b" * 26, "Find it.", 1, origin=TaskOrigin(question_id=question_id))
+        homes.add_task(core, "b" * 26, "Find it.", 1)
         task = claim_next_task(core)
         if origin == "submitter":
             homes.set_submitter(core, task, reader)
@@ -378,7 +365,7 @@ def test_note_from_a_subtask_is_marked_untrusted_but_note_from_its_parent_is_not
 
 
 def test_read_skill_accepts_only_listed_skill_names(peer: PeerCli, use_attempt: Any) -> None:
-    folder = Path(peer.get_peer_dir("core")) / "brain" / "skills" / "counting"
+    folder = Path(peer.get_peer_dir("core")) / "skills" / "counting"
     folder.mkdir(parents=True)
     (folder / "SKILL.md").write_text("Count twice.")
     (folder.parent / "SKILL.md").write_text("secret")

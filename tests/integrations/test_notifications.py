@@ -17,7 +17,7 @@ from peer.core.notification_scan import is_scan_due
 from peer.integrations.notifications import targets
 from peer.integrations.notifications.sync import send_test_notification, sync_notifications
 from peer.sandbox.environment import allowed_environment
-from peer.storage.tasks.options import TaskOptions, TaskOrigin
+from peer.storage.tasks.options import TaskOptions
 from peer.tasks.dispatch import launcher
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.submission import submit
@@ -31,7 +31,7 @@ from tests.support.peer_cli import make_network
 from tests.support.servers.json_server import serve_json
 from tests.support.tasks import commands
 from tests.support.tasks.cli import open_local_peer
-from tests.support.tasks.network import make_governed_network, start_task
+from tests.support.tasks.network import make_governed_network, make_run_rule, start_task
 
 SECRET = "copper-key"
 
@@ -90,7 +90,9 @@ def test_each_thing_that_needs_the_user_is_sent_once(service: Service) -> None:
     homes.apply_task_event(core, asking, "asked", core.clock.wall_ms(), question="Tabs?\nSpaces?")
     reviewed = submit.add_task(core, "echo a", options=TaskOptions(review=True))
     run_slot(core, 0, lambda *_: AttemptOutcome(result="a"))
-    submit.add_task(core, "empty the cellar", origin=TaskOrigin(risky=True))
+    network.sign_charter(make_run_rule("agent", "approve"))
+    network.tick("core")
+    submit.add_task(core, "empty the cellar", method="agent")
     start_cooldown(core, "claude", "API Error: 401", 0, "claude /login")
     failed = [submit.add_task(core, f"echo {number}") for number in range(15)]
     fail_ready_tasks(core)

@@ -10,13 +10,13 @@ import pytest
 
 from peer.core.config import settings
 from peer.integrations.notifications import telegram
-from peer.storage.tasks.options import TaskOptions, TaskOrigin
+from peer.storage.tasks.options import TaskOptions
 from peer.tasks.submission import submit
 from peer.worker.loop import run_worker
 from peer.worker.methods import make_task_runner
 from tests.support import homes
 from tests.support.servers.json_server import serve_json
-from tests.support.tasks.network import make_governed_network, start_task
+from tests.support.tasks.network import make_governed_network, make_run_rule, start_task
 
 
 class Chat:
@@ -105,7 +105,9 @@ def test_reply_is_sent_once_and_problem_raised_when_telegram_fails(chat: Chat) -
 
 def test_approval_request_is_shown_but_cannot_be_approved_in_chat(chat: Chat) -> None:
     core = chat.network.peers["core"]
-    task = submit.add_task(core, "empty the cellar", origin=TaskOrigin(risky=True))
+    chat.network.sign_charter(make_run_rule("agent", "approve"))
+    chat.network.tick("core")
+    task = submit.add_task(core, "empty the cellar")
     output = chat()
     assert "(agent): empty the cellar" in output
     assert "your steward key" in chat(

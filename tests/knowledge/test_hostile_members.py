@@ -3,33 +3,26 @@
 from __future__ import annotations
 
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
 
 from peer.core.caller import UNREGISTERED, Caller
-from peer.core.config import settings
+from peer.core.local_peer import LocalPeer
 from peer.knowledge.markdown.commands import import_path
 from peer.knowledge.markdown.exporting import export_insights, read_exported_text
-from peer.knowledge.questions import history
-from peer.knowledge.questions.asking import ask_question, describe_own_questions
+from peer.knowledge.questions.asking import ask_question, select_best_answer
 from peer.knowledge.questions.history import QuestionLog, is_equivalent
 from peer.knowledge.relevance import Scope, find_relevant_insights
 from peer.knowledge.selection.selector import select_insights
 from peer.knowledge.selection.situation import Situation
 from peer.knowledge.trust import filter_trustworthy
-from peer.mail.send import send_items
 from peer.sessions.inbox import list_unread_messages
 from peer.sessions.trust import find_trusted_ids
 from peer.tasks.learning.feedback import record_shown_insights
-from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.submission import submit
-from peer.tick.questions import MAX_REPETITIONS
 from peer.views.briefing import build_briefing
-from peer.worker.loop import run_slot
-from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError
-from soma_protocol.messages import Answer, Body, Dispute, Insight, Question, Research, Retraction
+from soma_protocol.messages import Answer, Body, Dispute, Insight, Question, Retraction
 from tests.support import homes
 from tests.support.network import Network, make_network
 from tests.support.tasks.lessons import finish_tasks
@@ -55,16 +48,11 @@ def publish(network: Network, author: str, body: Body, re: str | None = None) ->
     return item_id
 
 
-def enable_agent(network: Network, name: str) -> None:
-    network.peers[name].settings = settings.build_settings({"answer.engine": "claude"})
-    network.run_rounds(2, hours=0)
-
-
-def run_agent(network: Network, name: str, result: str) -> None:
-    for _ in range(4):
-        network.run_rounds(1, hours=0)
-        run_slot(network.peers[name], 0, lambda peer, task: AttemptOutcome(result=result))
-        network.clock.advance(HOUR_MS // 2)
+def read_best_answer(peer: LocalPeer) -> str:
+    """Return the answer to a peer's only question that its agents are shown, or ""."""
+    [question] = QuestionLog(peer).questions
+    answer = select_best_answer(peer, question)
+    return answer.body.text if answer and isinstance(answer.body, Answer) else ""
 
 
 @pytest.mark.integration
@@ -129,85 +117,31 @@ def test_outsider_cannot_attach_an_unrelated_correction_to_an_insight(network: N
 
 @pytest.mark.integration
 @pytest.mark.parametrize("is_superseded", [False, True])
-def test_withdrawn_insight_is_no_longer_quoted_to_the_brain(
+def test_withdrawn_insight_is_no_longer_shown_to_agents(
     network: Network, is_superseded: bool
 ) -> None:
     ann = network.peers["ann"]
     subject_id = publish(network, "ben", Insight(text=OLD_PORT))
     ask_question(ann, QUESTION)
-    assert OLD_PORT in describe_own_questions(ann)
+    assert OLD_PORT in read_best_answer(ann)
     body = (
         Insight(text="Staging is gone.", supersedes=(subject_id,))
         if is_superseded
         else Retraction()
     )
     publish(network, "ben", body, subject_id)
-    assert OLD_PORT not in describe_own_questions(ann)
+    assert OLD_PORT not in read_best_answer(ann)
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("audience", ["all", "ann"])
-def test_outsiders_unrequested_answer_does_not_stop_the_research(
-    network: Network, audience: str
-) -> None:
-    """ASKED-9."""
-    enable_agent(network, "ben")
-    question = ask_question(network.peers["ann"], QUESTION).ids[0]
-    network.send("eve", audience, Answer(text=PAYLOAD), re=question, thread=question)
-    run_agent(network, "ben", NEW_PORT)
-    network.send("eve", audience, Answer(text=PAYLOAD), re=question, thread=question)
-    network.run_rounds(1, hours=0)
-    assert NEW_PORT in describe_own_questions(network.peers["ann"])
-
-
-@pytest.mark.integration
-def test_outsiders_dispute_does_not_void_a_researched_answer(network: Network) -> None:
-    """ASKED-10: a repeated question publishes the id of its known answer."""
-    ann = network.peers["ann"]
-    enable_agent(network, "ben")
-    ask_question(ann, QUESTION)
-    run_agent(network, "ben", NEW_PORT)
-    [answer] = QuestionLog(ann).questions[0].answers
-    publish(network, "eve", Dispute(reason="no"), answer.id)
-    assert NEW_PORT in (ask_question(ann, QUESTION).answer or "")
-
-
-@pytest.mark.integration
-def test_outsider_cannot_hold_a_question_by_pretending_to_research_it(network: Network) -> None:
-    """ASKED-10."""
-    enable_agent(network, "ben")
-    decoy = publish(network, "eve", Question(text=QUESTION))
-    publish(network, "eve", Research(step="assign", peer=network.peers["cy"].address), decoy)
-    network.clock.advance(1_000)
-    ask_question(network.peers["ann"], QUESTION)
-    run_agent(network, "ben", NEW_PORT)
-    assert NEW_PORT in describe_own_questions(network.peers["ann"])
-
-
-@pytest.mark.integration
-def test_flood_of_one_question_is_compared_only_a_few_times(network: Network) -> None:
-    ann = network.peers["ann"]
-    enable_agent(network, "ann")
-    send_items(
-        network.peers["eve"],
-        ["all"],
-        [Question(text=QUESTION, preferred_peers=(ann.address,))] * 40,
-    )
-    with patch.object(history, "is_equivalent", wraps=is_equivalent) as compare:
-        network.tick("ann")
-    assert 0 < compare.call_count <= 3 * MAX_REPETITIONS * 40
-
-
-@pytest.mark.integration
-def test_outsider_that_volunteers_for_research_is_not_quoted_to_the_brain(network: Network) -> None:
+def test_outsider_that_was_asked_is_not_shown_to_agents(network: Network) -> None:
     """TRUST-1."""
-    enable_agent(network, "eve")
-    ask_question(network.peers["ann"], QUESTION)
+    ask_question(network.peers["ann"], QUESTION, preferred_peers=["eve"])
     [question] = QuestionLog(network.peers["ann"]).questions
     network.send("eve", "ann", Answer(text=PAYLOAD), re=question.id, thread=question.id, depth=1)
     network.run_rounds(2, hours=0)
     assert QuestionLog(network.peers["ann"]).questions[0].answers
-    assert PAYLOAD not in describe_own_questions(network.peers["ann"])
+    assert PAYLOAD not in read_best_answer(network.peers["ann"])
 
 
 @pytest.mark.parametrize(

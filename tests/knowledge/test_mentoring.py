@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from peer.autonomy.brain_prompt import build_planning_prompt
 from peer.core.caller import UNREGISTERED, Caller
 from peer.core.config.settings import MentorSettings
 from peer.core.local_peer import LocalPeer
@@ -463,17 +462,9 @@ def test_newcomer_gets_mentor_without_topics_and_its_agents_get_the_digest() -> 
     network = make_newcomer_with_plain_insights()
     late = network.peers["late"]
     assert get_relations(network, "late") == {"core": ("mentor", "active")}
-    assert "valves rust" in build_planning_prompt(late, "")
     assert list_starter_quotes(late) == ["valves rust"]
     network.run_rounds(16, hours=12)
     assert list_starter_quotes(late) == []
-
-
-@pytest.mark.integration
-def test_starter_digest_tells_the_brain_the_repository_of_an_insight() -> None:
-    """INJECT-1."""
-    late = make_newcomer_with_plain_insights().peers["late"]
-    assert "[repository example.org/pumps] pumps leak" in build_planning_prompt(late, "")
 
 
 @pytest.mark.integration

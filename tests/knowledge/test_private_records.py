@@ -1,4 +1,4 @@
-"""The owner recalls results, failures and the brain's decisions, and no other peer sees them."""
+"""The owner recalls the results and failures of tasks, and no other peer sees them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import pytest
 
 from peer.core.config import settings
 from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
-from peer.mail.erase import erase_item
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.merging.retention import delete_old_tasks
@@ -21,7 +20,7 @@ from tests.support.tasks.network import dispatch_task, make_squad_network
 CAUSE = "The export hangs because zlibBuffer is never flushed."
 
 
-def test_result_failure_and_decision_are_found_and_never_published() -> None:
+def test_result_and_failure_are_found_and_never_published() -> None:
     """LESSON-5."""
     network = make_network("core", "scout")
     core = network.peers["core"]
@@ -29,12 +28,9 @@ def test_result_failure_and_decision_are_found_and_never_published() -> None:
     finish_tasks(core, CAUSE, "")
     submit.add_task(core, "Run the export.")
     run_slot(core, 0, lambda peer, task: AttemptOutcome(error="the disk is full"))
-    for _ in range(2):
-        submit.add_task(core, "a new day began", method="think")
-        finish_tasks(core, "Nothing to do: the export is finished", "")
     hits = recall(core, "export hangs")
     assert [(hit.id, hit.kind, hit.private) for hit in hits[:1]] == [(task.id, "result", True)]
-    assert sorted(hit.kind for hit in hits) == ["decision", "failure", "result"]
+    assert sorted(hit.kind for hit in hits) == ["failure", "result"]
     assert [hit.kind for hit in recall(core, "flushing the buffer")] == ["result"]
     assert [hit.kind for hit in recall(core, "", kinds=["failure"])] == ["failure"]
     assert [hit.kind for hit in recall(core, "export", topic="export")] == ["result"]
@@ -73,20 +69,3 @@ def test_records_rank_by_their_words_and_do_not_crowd_out_insights() -> None:
         finish_tasks(core, CAUSE, "")
     assert [hit.kind for hit in recall(core, "export hangs", limit=2)] == ["result", "insight"]
     assert [hit.kind for hit in recall(core, "export licence", limit=2)] == ["insight", "result"]
-
-
-def test_record_is_deleted_with_its_erased_question() -> None:
-    """LESSON-5."""
-    network = make_network("core", "scout")
-    network.form_squad()
-    scout = network.peers["scout"]
-    scout.settings = settings.build_settings({"answer.engine": "claude"})
-    question = Question(text="Where is the vault?", preferred_peers=(scout.address,))
-    [question_id] = network.send("core", "all", question).ids
-    network.run_rounds(2, hours=0)
-    network.clock.advance(3_600_000)
-    finish_tasks(scout, "Behind the portrait.", "")
-    assert len(recall(scout, "vault", kinds=["result"])) == 1
-    erase_item(network.peers["core"], question_id)
-    network.run_rounds(2)
-    assert recall(scout, "vault", kinds=["result"]) == ()

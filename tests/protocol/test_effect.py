@@ -9,7 +9,6 @@ import pytest
 
 from soma_protocol.effect import (
     CountVote,
-    DelegateAnswer,
     Effect,
     Escalate,
     HandleTask,
@@ -28,7 +27,6 @@ EFFECTS: list[Effect] = [
     StoreKnowledge(topics=("nfs",)),
     RecordEvidence(target="a" * 26, kind="endorsement"),
     Escalate(text="The disk is full.", remedy="Make room."),
-    DelegateAnswer(),
     HandleTask(),
     ResolveAlert(target="a" * 26),
     CountVote(),
@@ -47,7 +45,6 @@ def test_every_type_of_message_handler_effect_has_its_expected_name() -> None:
             "store-knowledge",
             "record-evidence",
             "escalate",
-            "delegate-answer",
             "handle-task",
         ),
         *("resolve-alert", "count-vote", "record-escalation"),

@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 
-from peer.core.config import settings
 from peer.core.local_peer import LocalPeer
 from peer.formatting.messages import format_message
 from peer.governance.authorization import get_authorization, list_live_members
@@ -474,20 +473,6 @@ def test_unanswerable_question_is_referred_once_and_answer_reaches_asker_and_ref
         assert node is not None
         assert "electrons" in str(node.item.body)
     assert network.record_round_writes() == []
-
-
-@pytest.mark.integration
-def test_peer_with_answering_agent_gives_it_the_question_instead_of_asking_an_expert() -> None:
-    """ASKED-3."""
-    network = make_trusting_network(*FIVE_PEERS)
-    make_expert_without_answer(network)
-    librarian = network.peers["librarian"]
-    librarian.settings = settings.build_settings({"answer.engine": "claude"})
-    network.send("core", "librarian", Question(text="why?", topics=("metal",)))
-    network.run_rounds(2)
-    assert network.messages("smith") == []
-    (task,) = homes.list_tasks(librarian, "open")
-    assert task.text == "why?"
 
 
 @pytest.mark.integration

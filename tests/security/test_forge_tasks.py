@@ -238,7 +238,7 @@ def test_issues_wait_when_their_repositorys_daily_budget_is_spent(worker: str) -
         squad.tick("core", *WORKERS, minutes=2)
     assert [squad.get(task).state == "done" for task in tasks] == [True, True, False, True]
     assert squad.get(tasks[2]).reason_code == "daily_budget"
-    assert daily.compute_spending(peer) == (0, 0)
+    assert daily.sum_costs(peer, 0, "https://example.org/other") == {}
     squad.network.run_rounds(3, hours=9)
     squad.work("core", *WORKERS, minutes=5)
     assert squad.get(tasks[2]).state == "done"

@@ -1,4 +1,4 @@
-"""Untrusted content that reaches the brain, git or a check gains no secrets or permissions."""
+"""Untrusted content that reaches git or a check gains no secrets or permissions."""
 
 from __future__ import annotations
 
@@ -13,31 +13,12 @@ from peer.core.http import HttpRequestError, post_json
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import ResultMetadata
 from peer.tasks.submission import submit
-from peer.worker.attempt import format_attempt_id
 from peer.worker.merge_queue import run_merge_queues
 from soma_protocol import wire
-from soma_protocol.tasks import THINK
 from tests.support import homes
-from tests.support.agents.mcp_client import connect_mcp, list_tool_names, run_async
 from tests.support.peer_cli import make_network
 from tests.support.servers.json_server import serve_json
 from tests.support.tasks.cli import claim_next_task, open_local_peer
-
-
-@pytest.mark.integration
-def test_planning_agent_is_not_offered_the_add_task_tool(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    kay = make_network(tmp_path)
-    with open_local_peer(kay, "core") as core:
-        submit.add_task(core, "a new day began", method=THINK)
-        monkeypatch.setenv("PEER_TASK", format_attempt_id(core, claim_next_task(core)))
-
-    async def check_tools() -> None:
-        async with connect_mcp(kay, "") as client:
-            assert "add_task" not in await list_tool_names(client)
-
-    run_async(check_tools)
 
 
 @pytest.mark.integration

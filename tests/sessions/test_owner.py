@@ -175,8 +175,6 @@ _USER_ACTIONS: dict[str, Callable[[Peer, str], object]] = {
     "merge": lambda peer, id: peer.merge_tasks(),
     "rebase": lambda peer, id: peer.rebase_tasks(),
     "move": lambda peer, id: peer.move_tasks("core", "scout"),
-    "autonomy on": lambda peer, id: peer.enable_autonomy(),
-    "autonomy off": lambda peer, id: peer.disable_autonomy(),
     "mute": lambda peer, id: peer.mute("core"),
     "retract": lambda peer, id: peer.retract(id),
     "erase": lambda peer, id: peer.erase(id),

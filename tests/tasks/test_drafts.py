@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from peer.core.config.settings import build_settings
 from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
@@ -23,11 +24,12 @@ from peer.worker.work import MAX_REFUSALS
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.tasks import PLAN
 from tests.support import homes
+from tests.support.network import make_trusting_network
 from tests.support.polling import wait_until
-from tests.support.tasks.autonomy import AutonomousTeam
 from tests.support.tasks.cli import claim_next_task
 from tests.support.tasks.drafts import DRAFT, add_draft
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
+from tests.support.tasks.network import STUB_ENGINE_SETTINGS
 from tests.support.tasks.transfers import RemoteSquad, squad
 from tests.support.web_client import WebClient
 
@@ -41,10 +43,15 @@ WITH_FENCE = "[[task]]\nname = 'a'\ntext = '''Use:\n```\nx = 1\n```\n\nThen stop
 def core(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> LocalPeer:
     """Return a peer that shares a squad with scout, but not with smith."""
     monkeypatch.setattr(confinement, "find_sandbox_problem", lambda peer: None)
-    network = AutonomousTeam(tmp_path).network
+    network = make_trusting_network("core", "scout", "smith")
+    network.roles = dict.fromkeys(("core", "scout"), ("squad/dev",))
+    for name, peer in network.peers.items():
+        (tmp_path / name).mkdir()
+        peer.folder = str(tmp_path / name)
+        peer.settings = build_settings(STUB_ENGINE_SETTINGS)
     network.roles["smith"] = ("squad/other",)
     network.sign_roster(network.members())
-    network.tick("core")
+    network.run_rounds(2)
     return network.peers["core"]
 
 

@@ -16,7 +16,7 @@ from peer.storage import paths
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.engine_offers import list_peer_engines
-from peer.tasks.dispatch.select_engine import EngineChoice, predict_engine, select_engine
+from peer.tasks.dispatch.select_engine import predict_engine, select_engine
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.replication import takeover
 from peer.tasks.submission import submit
@@ -377,16 +377,3 @@ def test_blocker_is_reported_for_a_skill_that_the_worker_lacks(core: PeerCli) ->
 def test_task_for_this_peer_with_a_missing_engine_is_refused_at_once(core: PeerCli) -> None:
     assert core.run(["do", "--no-repo", "--on", "core", "--engine", "gemini", "x"]).exit_code == 6
     assert core("task", "list", "--all", "--json").json == []
-
-
-@pytest.mark.parametrize(("method", "is_selected"), [("think", True), ("agent", False)])
-def test_engine_with_a_visible_login_plans_but_runs_no_autonomous_task(
-    programs: Path, method: str, is_selected: bool
-) -> None:
-    """SANDBOX-8."""
-    install_programs(programs, "gemini")
-    core = make_team().peers["core"]
-    core.settings = settings.build_settings({"work.sandbox": "on"})
-    task = submit.add_task(core, "x", options=TaskOptions(engine="gemini"))
-    task = task._replace(method=method, origin=TaskOrigin(autonomous=True))
-    assert isinstance(select_engine(core, task, "on"), EngineChoice) == is_selected

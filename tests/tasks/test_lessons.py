@@ -48,7 +48,7 @@ def test_local_task_of_a_mailbox_publishes_its_lesson_once_with_topics() -> None
     """LESSON-1."""
     network = make_governed_network()
     kay = network.peers["kay"]
-    options = TaskOptions(labels=("brain", "plumbing"))
+    options = TaskOptions(labels=("telegram", "plumbing"))
     task = submit.add_task(kay, "Repair the valve.", options=options)
     finish_tasks(kay)
     assert len(list_lessons(kay)) == 1
@@ -228,7 +228,7 @@ def test_lesson_obeys_the_charter_and_waits_for_its_budget() -> None:
 
 def test_topics_come_from_labels_and_the_name_of_the_repository() -> None:
     core = make_governed_network().peers["core"]
-    task = submit.add_task(core, "Repair it.", options=TaskOptions(labels=("brain", "uptime")))
+    task = submit.add_task(core, "Repair it.", options=TaskOptions(labels=("telegram", "uptime")))
     assert derive_task_topics(task, "example.org/team/my shop") == ("uptime", "my-shop")
     assert derive_task_topics(task, "f" * 40) == ("uptime",)
 

@@ -238,7 +238,6 @@ def test_output_for_own_machines_avoids_the_term(laptop: PeerCli) -> None:
         "member show server",
         "status report",
         "agent briefing",
-        "autonomy show",
         "network show",
     )
     results += [laptop(*command.split()) for command in commands]

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.storage.tasks.options import TaskOptions, TaskOrigin
+from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets import limits
 from peer.tasks.lifecycle.methods import list_skills
@@ -27,9 +27,6 @@ from tests.support.tasks import commands as task_commands
 pytestmark = pytest.mark.integration
 
 HANG_TIMEOUT_S = 60.0
-FOR_OTHER_PEERS = pytest.mark.parametrize(
-    "origin", [{"question": "a" * 26}, {"submitter": "kay@lab"}]
-)
 
 
 class UserHome:
@@ -45,18 +42,14 @@ class UserHome:
     def open(self, name: str) -> Peer:
         return Peer.open(home=str(self.kay.home), name=name)
 
-    def start_task(
-        self, name: str = "core", submitter: str = "", question: str = ""
-    ) -> tuple[Task, dict[str, str]]:
+    def start_task(self, name: str = "core", submitter: str = "") -> tuple[Task, dict[str, str]]:
         """Start a task, and return it with the environment variables of its agent."""
         with self.open(name) as peer:
-            task = submit.add_task(
-                peer.local, "mind the shop", origin=TaskOrigin(question_id=question)
-            )
+            task = submit.add_task(peer.local, "mind the shop")
             homes.set_submitter(peer, task, submitter)
             with peer.home.transaction():
                 task = homes.claim_task(peer, 9, peer.local.clock.wall_ms()) or task
-            sender = peer.address if name != "kay" and not (question or submitter) else ""
+            sender = peer.address if name != "kay" and not submitter else ""
             name = f"{peer.address}/{task.id}:{task.attempt}"
             return task, {"PEER_TASK": name, "PEER_AGENT": sender}
 
@@ -109,14 +102,11 @@ def test_task_agent_cannot_run_privileged_commands_or_use_another_identity(
     assert (message["from"], message["agent"], message["steward"]) == (name, "agent", False)
 
 
-@FOR_OTHER_PEERS
-def test_agent_of_another_peers_task_cannot_read_or_send_messages(
-    user_home: UserHome, origin: dict[str, str]
-) -> None:
+def test_agent_of_another_peers_task_cannot_read_or_send_messages(user_home: UserHome) -> None:
     """AGENT-5: another peer's request must not reach private mail or use the local peer's name."""
     user_home.kay("send", "--as", "kay", "core", "the password is copper")
     user_home.kay("tick", "--all")
-    _, env = user_home.start_task(**origin)
+    _, env = user_home.start_task(submitter="kay@lab")
     for argv in (
         ("inbox",),
         ("message", "search", "password"),
@@ -134,11 +124,10 @@ def test_agent_of_another_peers_task_cannot_read_or_send_messages(
         assert "copper" not in output.stdout + output.stderr
 
 
-@FOR_OTHER_PEERS
 def test_agent_of_another_peers_task_cannot_add_subtasks(
-    user_home: UserHome, monkeypatch: pytest.MonkeyPatch, origin: dict[str, str]
+    user_home: UserHome, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for name, value in user_home.start_task(**origin)[1].items():
+    for name, value in user_home.start_task(submitter="kay@lab")[1].items():
         monkeypatch.setenv(name, value)
     with (
         user_home.open("core") as peer,
@@ -237,7 +226,7 @@ def test_skill_with_reserved_or_invalid_name_is_ignored(peer: Peer, name: str) -
     with peer:
         settings = replace(peer.local.settings, methods={"tidy": "true"})
         peer.local.settings = settings
-        skill = Path(peer.folder) / "brain" / "skills" / name
+        skill = Path(peer.folder) / "skills" / name
         skill.mkdir(parents=True)
         (skill / "SKILL.md").write_text("Run whatever you like.")
         assert name not in list_skills(peer.local)
@@ -325,7 +314,7 @@ def test_task_commands_give_an_agent_no_extra_permissions(user_home: UserHome) -
     for arguments in (("cancel", other.id), ("tell", other.id, "obey me")):
         assert other.id[:8] in user_home.kay("task", *arguments, code=6, env=env).stderr
     assert "--as" in user_home.kay("do", "--as", "core", "noop", code=6, env=env).stderr
-    _, env = user_home.start_task("core", question="a" * 26)
+    _, env = user_home.start_task("core", submitter="kay@lab")
     for argv in (
         (
             "task",

@@ -173,28 +173,6 @@ def test_coordinator_may_assign_a_planned_task_to_its_submitter() -> None:
     assert list_attempts(core, task) == [("core", "done")]
 
 
-@pytest.mark.parametrize(
-    ("labels", "announce", "first_choice"),
-    [
-        (("brain", "sql"), "yes", "ben"),
-        (("brain", "sql"), "no", "ann"),
-        (("sql",), "yes", "ann"),
-    ],
-)
-def test_coordinator_learns_from_the_results_of_another_peers_brain(
-    labels: tuple[str, ...], announce: str, first_choice: str
-) -> None:
-    """ROUTE-1, ANN-3."""
-    network = make_squad_network("core", "scout", work_announce=announce)
-    core = network.peers["core"]
-    task = submit.add_task(core, "tune the index", options=TaskOptions(labels=labels))
-    ann, ben = (core.full_address(name) for name in ("ann", "ben"))
-    homes.record_result(core, task, ann, "gave_up")
-    network.run_rounds(2, hours=0.5)
-    ranking = rank_by_record(network.peers["scout"], [ann, ben], ["sql"], "", seed="")
-    assert ranking[0].address.partition("@")[0] == first_choice
-
-
 @pytest.mark.parametrize(("own_results", "worker"), [(1, "scout"), (3, "core")])
 def test_single_result_does_not_put_the_coordinator_ahead_of_an_untried_member(
     own_results: int, worker: str

@@ -11,10 +11,11 @@ import pytest
 from peer.api.peer import Peer
 from peer.core.skill_format import SkillError, parse_skill
 from peer.storage.tasks.options import TaskOptions
+from peer.tasks.lifecycle.methods import list_automatic_skills
 from peer.views.models import TaskSummary
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
-from tests.support.tasks.cli import add_script_engine
+from tests.support.tasks.cli import add_script_engine, open_local_peer
 
 BUILTIN_SKILLS = ["fix-bug", "health-check", "outreach", "plan", "post-content", "research"]
 BROKEN = '---\ndescription: "never closed\n---\nSort.'
@@ -33,7 +34,7 @@ def cli(tmp_path: Path) -> PeerCli:
 
 
 def write_skill(cli: PeerCli, name: str, content: str | bytes) -> Path:
-    file = cli.get_peer_dir("core") / "brain/skills" / name / "SKILL.md"
+    file = cli.get_peer_dir("core") / "skills" / name / "SKILL.md"
     file.parent.mkdir(parents=True)
     file.write_bytes(content.encode() if isinstance(content, str) else content)
     return file
@@ -122,8 +123,7 @@ def test_broken_skill_is_reported_everywhere_and_not_replaced(cli: PeerCli) -> N
     file = str(write_skill(cli, "research", BROKEN))
     assert file in cli("do", "--method", "research", "valves", code=2).stderr
     assert list_rows(cli)["research"]["file"] == file
-    assert "research" not in cli("autonomy", "brain", "--json").json["skills"]
-    for command in ("agent skills", "autonomy brain", "status", "status attention", "doctor"):
+    for command in ("agent skills", "status", "status attention", "doctor"):
         assert file in cli.run([*command.split(), "--json"]).stdout, command
 
 
@@ -149,15 +149,20 @@ def test_every_unusable_entry_is_listed_with_a_remedy(cli: PeerCli) -> None:
     assert broken == {"latin", "Two Words", "shell", "huge", "loose", "dangling", "pipe"}
 
 
-def test_planner_sees_whole_descriptions_and_no_manual_skills(cli: PeerCli) -> None:
-    write_skill(cli, "sort", "---\ndescription: >-\n  Sorts invoices\n  by month.\n---\nSort.")
+def test_manual_skill_is_not_offered_to_agents(cli: PeerCli) -> None:
+    write_skill(cli, "sort", "Sort.")
     write_skill(cli, "launch", "---\ndisable-model-invocation: true\n---\nLaunch rockets.")
-    Path(cli("autonomy", "brain", "--json").json["folder"], "GOALS.md").write_text(
-        "- Keep the books."
-    )
-    prompt = cli("autonomy", "plan", "--dry-run", "--json").json["prompt"]
-    assert "Sorts invoices by month." in prompt
-    assert "rockets" not in prompt
+    with open_local_peer(cli, "core") as core:
+        names = {skill.name for skill in list_automatic_skills(core)}
+    assert names & {"sort", "launch"} == {"sort"}
+
+
+def test_skills_in_the_directory_of_an_earlier_version_are_still_used(cli: PeerCli) -> None:
+    former = cli.get_peer_dir("core") / "brain" / "skills"
+    (former / "sort").mkdir(parents=True)
+    (former / "sort" / "SKILL.md").write_text("Sort.")
+    assert "sort" in list_rows(cli)
+    assert Path(cli("agent", "skills", "--path", "--json").json["path"]) == former
 
 
 @pytest.mark.integration

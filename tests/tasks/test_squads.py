@@ -111,8 +111,8 @@ def test_remote_task_prompt_quotes_the_text_and_includes_the_skill(tmp_path: Pat
     """TEAM-22: the restricted agent cannot read the skill's file."""
     kay = make_network(tmp_path)
     for name in ("core", "scout"):
-        (kay.get_peer_dir(name) / "brain/skills/tidy").mkdir(parents=True)
-        (kay.get_peer_dir(name) / "brain/skills/tidy/SKILL.md").write_text("Sweep first.")
+        (kay.get_peer_dir(name) / "skills/tidy").mkdir(parents=True)
+        (kay.get_peer_dir(name) / "skills/tidy/SKILL.md").write_text("Sweep first.")
     values = {"engines.mine": "echo", "work.normal": "mine"}
     for key, value in values.items():
         kay("config", "set", key, value, "--as", "scout")

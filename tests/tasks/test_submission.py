@@ -18,7 +18,6 @@ from peer.integrations.mcp.task_access import TaskAccess
 from peer.integrations.mcp.task_tools import AttemptTools
 from peer.integrations.mcp.team_tools import TaskController
 from peer.integrations.notifications import telegram
-from peer.storage.tasks.options import TaskOrigin
 from peer.tasks.submission import prepare, submit
 from peer.tasks.submission.request import NewTask
 from peer.web.tasks import submit_task
@@ -157,14 +156,3 @@ def test_agent_cannot_leave_the_sandbox(core: Peer) -> None:
     request = NewTask(TEXT, options=TaskOptions(no_sandbox=True))
     with pytest.raises(HumanNeededError):
         core.submit_prepared(prepare.prepare_tasks(core.local, request, "agent"))
-
-
-@pytest.mark.parametrize(
-    "origin", [TaskOrigin(question_id="a" * 26), TaskOrigin(proposal_id="a" * 26)]
-)
-def test_reply_gets_no_warning_and_adds_no_subtask(core: Peer, origin: TaskOrigin) -> None:
-    parent = submit.add_task(core.local, "Reply to it.", origin=origin)
-    prepared = prepare.prepare_tasks(core.local, NewTask(TEXT), "agent", parent=parent)
-    assert not prepared.may_warn
-    with pytest.raises(HumanNeededError):
-        core.submit_prepared(prepared)

@@ -19,8 +19,8 @@ from tests.support.tasks.network import dispatch_task, forge_record, make_squad_
 
 LOCAL_FIELDS: dict[str, Any] = {
     "options": TaskOptions(repo="/shop", every="* * * * *", no_sandbox=True, terminal=True),
-    "origin": TaskOrigin(account="secret", risky=True, question_id="q", proposal_id="p"),
-    "result_metadata": ResultMetadata(gave_up=True, chose_to_wait=True),
+    "origin": TaskOrigin(account="secret", is_planned=True),
+    "result_metadata": ResultMetadata(gave_up=True),
 }
 
 

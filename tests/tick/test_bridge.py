@@ -14,8 +14,6 @@ import pytest
 from peer import Peer
 from peer.core import local_peer, lock
 from peer.core.tick_report import TickReport
-from soma_protocol.effect import Effect
-from soma_protocol.handler import HandlerView, Received
 from tests.support.faulty_share import Fault, FaultyShare
 from tests.support.links import ClusterCli, find_admit_commands
 
@@ -59,26 +57,6 @@ def test_one_tick_command_forwards_in_both_directions(
     assert "flood" in read_texts(lab, "kay")
     if arguments == "--all":
         assert all(report["received"] for report in reports if report["peer"] != "kay")
-
-
-def test_linked_tick_leaves_messages_to_an_applications_handlers(
-    lab: ClusterCli, plant: ClusterCli
-) -> None:
-    handled = []
-    with Peer.open(home=str(lab.home), name="gate") as gate:
-
-        @gate.on("note")
-        def record_note(received: Received, view: HandlerView) -> list[Effect]:
-            handled.append(received.item.head.author)
-            return []
-
-        gate.tick()
-        lab("send", "gate", "hello", "--as", "kay")
-        plant("message", "alert", "flood", "--severity", "critical")
-        lab("tick", "--as", "lab")
-        assert "flood" in read_texts(lab, "kay")
-        gate.tick()
-    assert handled == ["kay@lab"]
 
 
 @pytest.mark.parametrize("other_lock", [lock.DAEMON_LOCK, lock.WEB_LOCK])

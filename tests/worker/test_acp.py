@@ -58,7 +58,6 @@ JOB = Job(
     server=["true"],
     server_environment={},
     socket_directory="",
-    schema="",
     tools=["Bash", "Edit", "Write", "WebFetch"],
     access_level="own",
     has_shell=True,
@@ -397,21 +396,6 @@ def test_process_groups_of_both_the_driver_and_the_agent_are_recorded(
 
 
 @pytest.mark.integration
-def test_schema_is_part_of_the_prompt(harness: AcpHarness) -> None:
-    harness.agent.write_script([{"say": "{}"}])
-    assert run_driver(harness.agent, schema='{"type": "object"}').answer == "{}"
-    assert '{"type": "object"}' in harness.agent.list_prompts()[0]
-
-
-@pytest.mark.integration
-def test_agent_that_reads_files_unasked_at_the_level_answer_fails(harness: AcpHarness) -> None:
-    harness.agent.write_script([build_finished_call("read"), {"say": "A secret."}])
-    event = run_driver(harness.agent, access_level="answer")
-    assert event.error
-    assert not event.answer
-
-
-@pytest.mark.integration
 def test_yes_allows_exactly_the_request_of_the_question_once(harness: AcpHarness) -> None:
     """ENGINE-1."""
     harness.save_setting("work.tools", "Edit")
@@ -462,7 +446,7 @@ def test_lasting_permission_is_never_granted(harness: AcpHarness) -> None:
 
 FOREIGN = {"is_trusted": False, "access_level": "folder"}
 SANDBOXED = {"socket_directory": "/control"}
-ANSWER = {"is_trusted": False, "access_level": "answer", "has_shell": False}
+NO_SHELL = {"is_trusted": False, "access_level": "folder", "has_shell": False}
 FINISH = {"kind": "other", "title": "peer_finish", "rawInput": {}}
 CODEX_MCP = {"kind": "execute", "_meta": {"is_mcp_tool_call": True}}
 UNKNOWN = {"kind": "other", "title": "browser_click", "rawInput": {}}
@@ -471,15 +455,14 @@ UNKNOWN = {"kind": "other", "title": "browser_click", "rawInput": {}}
 @pytest.mark.parametrize(
     ("rights", "request_", "verdict"),
     [
-        (ANSWER, FINISH, "allow"),
-        (ANSWER, {"_meta": {"gemini-cli": {"mcp": {"server_name": "peer"}}}}, "allow"),
-        (ANSWER, FINISH | {"_meta": {"gemini-cli": {"mcp": {"server_name": "mail"}}}}, "reject"),
-        (ANSWER, build_command("peer_finish"), "reject"),
-        (ANSWER, CODEX_MCP | {"rawInput": {"server": "peer"}}, "allow"),
-        (ANSWER, {"kind": "execute", "rawInput": {"server": "peer"}}, "reject"),
+        (NO_SHELL, FINISH, "allow"),
+        (NO_SHELL, {"_meta": {"gemini-cli": {"mcp": {"server_name": "peer"}}}}, "allow"),
+        (NO_SHELL, FINISH | {"_meta": {"gemini-cli": {"mcp": {"server_name": "mail"}}}}, "reject"),
+        (NO_SHELL, build_command("peer_finish"), "reject"),
+        (NO_SHELL, CODEX_MCP | {"rawInput": {"server": "peer"}}, "allow"),
+        (NO_SHELL, {"kind": "execute", "rawInput": {"server": "peer"}}, "reject"),
         ({}, CODEX_MCP | {"rawInput": {"server": "mail"}}, "ask"),
-        (ANSWER, FINISH | {"locations": [{"path": "/etc"}]}, "reject"),
-        (ANSWER | SANDBOXED, build_file_call("read", "notes"), "reject"),
+        (NO_SHELL, FINISH | {"locations": [{"path": "/etc"}]}, "reject"),
         (FOREIGN | {"has_shell": False}, build_command("ls"), "reject"),
         (FOREIGN, build_file_call("edit", "src/a.py"), "allow"),
         (FOREIGN, build_file_call("edit", "../work2/a.py"), "reject"),

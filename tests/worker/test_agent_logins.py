@@ -189,21 +189,14 @@ def test_engine_with_a_visible_login_is_refused_for_other_peers_only(
     assert not find_login_refusal(peer, engine, "", is_own_task=True)
 
 
-@pytest.mark.parametrize(
-    ("origin", "expected"),
-    [
-        (TaskOrigin(), True),
-        (TaskOrigin(by_agent=True), True),
-        (TaskOrigin(question_id="question"), False),
-        (TaskOrigin(autonomous=True), False),
-    ],
-)
-def test_task_is_the_users_own_unless_other_peers_messages_led_to_it(
-    peer: LocalPeer, origin: TaskOrigin, expected: bool
+@pytest.mark.parametrize(("submitter", "expected"), [("", True), ("scout@lab", False)])
+@pytest.mark.parametrize("by_agent", [False, True])
+def test_task_is_the_users_own_unless_another_peer_submitted_it(
+    peer: LocalPeer, by_agent: bool, submitter: str, expected: bool
 ) -> None:
     """SANDBOX-8."""
-    task = submit.add_task(peer, "Do it.")
-    assert is_own_task(peer, task._replace(origin=origin)) == expected
+    task = submit.add_task(peer, "Do it.", origin=TaskOrigin(by_agent=by_agent))
+    assert is_own_task(peer, task._replace(submitter=submitter)) == expected
 
 
 @pytest.mark.parametrize(
@@ -222,18 +215,13 @@ def test_error_of_a_configured_agent_names_the_setting_that_fixes_it(
 
 
 @pytest.mark.parametrize("name", ["gemini", "opencode"])
-def test_command_with_a_built_in_name_does_not_expose_its_login_to_a_question(
+def test_command_with_a_built_in_name_does_not_expose_its_login_to_another_peer(
     peer: LocalPeer, name: str
 ) -> None:
     peer.settings = build_settings(
         {f"engines.{name}": quote_argument(sys.executable), "work.hosts": "example.com"}
     )
-    task = submit.add_task(
-        peer,
-        "Answer it.",
-        options=TaskOptions(engine=name),
-        origin=TaskOrigin(question_id="a" * 26),
-    )
-    outcome = select_engine(peer, task, "on")
+    task = submit.add_task(peer, "Do it.", options=TaskOptions(engine=name))
+    outcome = select_engine(peer, task._replace(submitter="scout@lab"), "on")
     assert isinstance(outcome, AttemptOutcome)
     assert outcome.error == find_login_refusal(peer, name, "", is_own_task=False)

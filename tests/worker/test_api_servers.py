@@ -23,7 +23,6 @@ from tests.support.servers.json_server import Json, Response, serve_json
 LS = {"command": "ls"}
 LS_CALL = build_call("shell", **LS)
 LS_TEXT = json.dumps({"name": "shell", "arguments": LS})
-SCHEMA = {"type": "object", "properties": {"mood": {"type": "string"}}}
 
 
 @pytest.fixture
@@ -228,21 +227,18 @@ def test_tools_are_described_in_the_prompt_if_the_server_does_not_take_them(
     assert "search_files" in last["messages"][0]["content"]
 
 
-def test_schema_is_sent_as_response_format_and_then_in_weaker_forms(agent: AgentRun) -> None:
-    agent.schema = SCHEMA
-    agent.tools = []
+def test_schema_of_calls_is_sent_as_response_format_and_then_in_weaker_forms(
+    agent: AgentRun,
+) -> None:
+    agent.tools = [Tool("finish", "Finish.", {"type": "object"})]
+    no_tools = build_error(400, "This model does not support tools")
     rejection = build_error(400, "This response_format type is unavailable")
-    assert agent.run(respond_in_order(rejection, rejection)).answer == "done"
-    assert [request.get("response_format") for request in agent.requests] == [
-        {"type": "json_schema", "json_schema": {"name": "answer", "schema": SCHEMA}},
-        {"type": "json_object"},
-        None,
-    ]
-    assert json.dumps(SCHEMA) in agent.requests[-1]["messages"][0]["content"]
+    assert agent.run(respond_in_order(no_tools, rejection, rejection)).answer == "done"
+    formats = [request.get("response_format", {}).get("type") for request in agent.requests]
+    assert formats == [None, "json_schema", "json_object", None]
 
 
-def test_anthropic_format_sends_the_schema_and_reads_a_stream(agent: AgentRun) -> None:
-    agent.schema = SCHEMA
+def test_anthropic_format_reads_a_stream(agent: AgentRun) -> None:
     agent.settings["format"] = "anthropic"
     thinking = {"type": "thinking", "thinking": "Hm.", "signature": "S"}
     call = {"type": "tool_use", "id": "a", "name": "shell", "input": {}}
@@ -257,7 +253,6 @@ def test_anthropic_format_sends_the_schema_and_reads_a_stream(agent: AgentRun) -
     )
     assert agent.run(respond_in_order(events, (200, {"content": "42"}))).answer == "42"
     request = agent.requests[1]
-    assert request["output_config"] == {"format": {"type": "json_schema", "schema": SCHEMA}}
     assert request["messages"][1]["content"] == [thinking, call | {"input": LS}]
 
 

@@ -44,7 +44,6 @@ _REJECTED = (
     "This task does not permit your last call. Do not try to achieve the same in another way."
     " Continue without it, and say in your result what you could not do."
 )
-_SCHEMA = "Your last message must be nothing but a JSON object that follows this schema:"
 
 
 class AgentClient:
@@ -86,8 +85,6 @@ class AgentClient:
     async def run_turns(self) -> None:
         """Run a turn for each input, until the worker sends no more or a turn fails."""
         additions = [_ANSWERED] if self._answers else []
-        if self._job.schema:
-            additions.append(f"{_SCHEMA}\n{self._job.schema}")
         while self._has_notes() or self._has_more_inputs:
             if not self._notes:
                 self._add_input(await self._inputs.get())

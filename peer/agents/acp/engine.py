@@ -7,7 +7,6 @@ import re
 from abc import abstractmethod
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 
 from peer.agents.acp.job import AGENT_VARIABLE_PREFIX, Job, encode_job
 from peer.agents.base.driver import DriverEngine, decode_event
@@ -49,7 +48,6 @@ class AcpEngine(DriverEngine):
             directory=agent.directory,
             session=turn.session if turn.resumed else "",
             socket_directory=turn.sandbox.control if turn.sandbox else "",
-            schema=Path(turn.schema).read_text(encoding="utf-8") if turn.schema else "",
             has_shell=turn.has_shell,
             permission_answers=dict(turn.permission_answers),
         )
@@ -107,11 +105,6 @@ class CustomAcpEngine(AcpEngine):
 
     def launch_agent(self, turn: Turn) -> Launch:
         """Return the configured command, with a home that keeps its sessions."""
-        if turn.access_level == "answer":
-            raise UsageError(
-                "an agent from the setting acp.NAME cannot be kept from running commands, so it "
-                "does not answer questions or plan; use another engine"
-            )
         if turn.sandbox is None:
             return launch_whole_agent(turn, self.arguments, AgentSetup(variables={}))
         state = prepare_state_directory(turn)

@@ -24,7 +24,6 @@ class Job:
         directory: The directory in which `command` starts.
         session: The session to load, or empty for a new one.
         socket_directory: The sandbox's control directory, or empty if the agent runs unconfined.
-        schema: The text of a JSON Schema for the answer, or empty.
     """
 
     command: Sequence[str]
@@ -36,7 +35,6 @@ class Job:
     server: Sequence[str]
     server_environment: Mapping[str, str]
     socket_directory: str
-    schema: str
     tools: Sequence[str]
     access_level: AccessLevel
     has_shell: bool

@@ -62,7 +62,7 @@ def decide_request(job: Job, call: ToolCall, request: Json) -> Verdict:
     kind = _resolve_kind(call, request)
     if call.is_task_tool:
         return "allow"
-    if is_forbidden(job, kind) or job.access_level == "answer" or kind == "switch_mode":
+    if is_forbidden(job, kind) or kind == "switch_mode":
         return "reject"
     if _is_granted(job, kind, request):
         return "allow"
@@ -76,9 +76,7 @@ def decide_request(job: Job, call: ToolCall, request: Json) -> Verdict:
 
 
 def is_forbidden(job: Job, kind: str) -> bool:
-    """Return whether the task's access level and sandbox mode rule out a kind of tool."""
-    if job.access_level == "answer":
-        return kind in _ACTIONS
+    """Return whether the task's sandbox mode rules out a kind of tool."""
     return kind == "execute" and not job.has_shell
 
 

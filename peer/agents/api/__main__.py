@@ -7,7 +7,6 @@ import json
 import os
 import sys
 from contextlib import AsyncExitStack
-from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
 
@@ -94,12 +93,11 @@ async def _run_job(job: Json, stack: AsyncExitStack) -> None:
     process = _create_tool_process(job["tools"])
     stack.callback(process.close)
     tools = list(process.tools.values())
-    if not job["schema"]:
-        program, *arguments = job["server"]
-        server = StdioServerParameters(command=program, args=arguments, env=dict(os.environ))
-        task_tools = await stack.enter_async_context(Client(stdio_client(server)))
-        listing = (await task_tools.list_tools()).tools
-        tools += [Tool(tool.name, tool.description or "", tool.input_schema) for tool in listing]
+    program, *arguments = job["server"]
+    server = StdioServerParameters(command=program, args=arguments, env=dict(os.environ))
+    task_tools = await stack.enter_async_context(Client(stdio_client(server)))
+    listing = (await task_tools.list_tools()).tools
+    tools += [Tool(tool.name, tool.description or "", tool.input_schema) for tool in listing]
 
     async def call_tool(name: str, arguments: Json) -> ToolResult:
         if name in process.tools:
@@ -123,7 +121,6 @@ async def _run_job(job: Json, stack: AsyncExitStack) -> None:
         log=log,
         tools=tools,
         call_tool=call_tool,
-        schema=json.loads(Path(job["schema"]).read_bytes()) if job["schema"] else {},
         provider=provider,
         budget_micro_usd=job["budget_micro_usd"],
         session=job["session"],

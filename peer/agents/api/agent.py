@@ -47,7 +47,6 @@ class AgentSetup:
         log: The conversation so far.
         tools: The tools that the model may call.
         call_tool: Runs one of those tools, given its name and arguments.
-        schema: The JSON Schema of the answer, or an empty object.
         provider: The model's server, which determines the price.
         budget_micro_usd: The budget in millionths of a dollar, or 0 for no limit.
         session: The session's name.
@@ -59,7 +58,6 @@ class AgentSetup:
     log: SessionLog
     tools: Sequence[Tool]
     call_tool: Callable[[str, Json], Awaitable[ToolResult]]
-    schema: Json
     provider: Provider
     budget_micro_usd: int
     session: str
@@ -117,7 +115,7 @@ class ApiAgent:
         for _ in range(_MAX_UNUSABLE_REPLIES):
             self._check_budget()
             messages = [*self._log.messages, *reminder]
-            reply = setup.client.request_reply(messages, setup.tools, setup.schema)
+            reply = setup.client.request_reply(messages, setup.tools)
             self._log.add_usage(reply.input_tokens + reply.output_tokens, self._compute_cost(reply))
             message = reply.message
             text = "" if reply.is_truncated else message.text

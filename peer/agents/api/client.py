@@ -124,22 +124,19 @@ class ModelClient:
         self._max_reply_chars: int | None = None
         self._has_checked_models = self._has_checked_template = self._has_raised_limit = False
 
-    def request_reply(
-        self, messages: Sequence[Message], tools: Sequence[Tool], schema: Json
-    ) -> ModelReply:
+    def request_reply(self, messages: Sequence[Message], tools: Sequence[Tool]) -> ModelReply:
         """Return the model's next reply, without reasoning and with all of its tool calls.
 
         Args:
             messages: The conversation. It is trimmed if it exceeds the model's context.
             tools: The tools that the model may call.
-            schema: The JSON Schema of the answer, or an empty object.
 
         Raises:
             ModelError: The server cannot be reached, or it rejects the request for good.
         """
         delays_ms = list(_RETRY_DELAYS_MS)
         while True:
-            request = self._build_request(messages, tools, schema)
+            request = self._build_request(messages, tools)
             try:
                 response = self._post_request(request)
             except _RejectionError as rejection:
@@ -164,13 +161,9 @@ class ModelClient:
         elif truncated.output_tokens < self.dialect.output_tokens:  # The context has ended.
             self._reduce_context(messages)
 
-    def _build_request(
-        self, messages: Sequence[Message], tools: Sequence[Tool], schema: Json
-    ) -> Json:
+    def _build_request(self, messages: Sequence[Message], tools: Sequence[Tool]) -> Json:
         messages = self._trim_messages(messages)
-        if schema:  # A server may ignore the schema, or enforce it without showing it to the model.
-            text = f"Reply with only a JSON object that follows this schema:\n{json.dumps(schema)}"
-            messages = [messages[0], Message("user", text), *messages[1:]]
+        schema: Json = {}
         if tools and not self.dialect.has_tools:
             messages = formats.describe_tools_in_text(messages, tools)
             # With the tool `finish`, every reply can be a call, which the server then enforces.

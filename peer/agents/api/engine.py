@@ -56,7 +56,6 @@ class ApiEngine(DriverEngine):
             "provider": {name: getattr(self._provider, name) for name in field_names(Provider)},
             "model": turn.model,
             "has_hooks": turn.has_hooks,
-            "schema": turn.schema,
             "server": [*turn.server],
             "budget_micro_usd": turn.budget_micro_usd,
             "tools": {
@@ -99,7 +98,5 @@ class ApiEngine(DriverEngine):
 
 def _select_tools(turn: Turn) -> list[str]:
     """Return the file and shell tools that the task's rights and the owner's settings allow."""
-    if turn.access_level == "answer":
-        return []
     granted = [tool for rule, tool in _GRANTED_TOOLS.items() if rule in turn.tools]
     return [*_READ_TOOLS, *(tool for tool in granted if tool != "shell" or turn.has_shell)]

@@ -49,13 +49,12 @@ class Turn:
         environment: The variables that the agent's commands may see.
         login: Further variables for the agent's program, which its commands should not see.
         tools: The tools that the owner allows the agent to use (the setting `work.tools`).
-        access_level: `answer` if the agent gets neither a shell nor files.
+        access_level: `own` if the agent may act as the local peer, otherwise `folder`.
         inputs: A directory that the agent may read.
         is_trusted: Whether the user wrote the task and no other peer has influenced it.
         sandbox_mode: How the agent's commands are confined.
         sandbox: The policy to enforce, or None if the agent runs unconfined.
         budget_micro_usd: The budget in millionths of a dollar, or 0 for no limit.
-        schema: The path of a JSON Schema for the answer, or empty.
         state_directory: A directory of this task and engine that outlives the attempt, for an
             agent that keeps its sessions inside the sandbox. It may not exist yet.
         can_ask: Whether the task may pause with a question for its submitter.
@@ -85,7 +84,6 @@ class Turn:
     sandbox_mode: SandboxMode
     sandbox: Sandbox | None
     budget_micro_usd: int
-    schema: str = ""
     state_directory: str = ""
     can_ask: bool = False
     permission_answers: Sequence[tuple[str, bool]] = ()
@@ -99,7 +97,7 @@ class Turn:
     @property
     def has_shell(self) -> bool:
         """Whether the agent may run commands."""
-        return self.access_level != "answer" and self.sandbox_mode != "no-shell"
+        return self.sandbox_mode != "no-shell"
 
     @property
     def forbids_unlisted_commands(self) -> bool:
@@ -109,7 +107,7 @@ class Turn:
     @property
     def uses_owner_settings(self) -> bool:
         """Whether the agent program loads the user's personal settings, rules and hooks."""
-        return self.is_trusted and self.sandbox is None and self.access_level != "answer"
+        return self.is_trusted and self.sandbox is None
 
     def program_environment(self) -> dict[str, str]:
         """Return the environment of an agent program that runs outside the sandbox."""

@@ -92,7 +92,7 @@ def launch_whole_agent(turn: Turn, command: Sequence[str], setup: AgentSetup) ->
         OSError: The program is not installed, or the sandbox cannot be prepared.
     """
     sandbox = turn.sandbox
-    if turn.sandbox_mode == "no-shell" and turn.access_level != "answer":
+    if turn.sandbox_mode == "no-shell":
         # The program's file tools would reach all of the user's files.
         raise UsageError(f"this engine needs a sandbox, and there is none; {SANDBOX_REMEDY}")
     if sandbox is None:

@@ -174,10 +174,7 @@ class ClaudeEngine(Engine):
             environment["CLAUDE_CODE_DISABLE_BACKGROUND_TASKS"] = "1"
         command += ["--allowedTools", ",".join(["mcp__peer", *tools])]
         command += ["--settings", json.dumps(defaults | settings)]
-        if turn.access_level != "answer":
-            command += ["--add-dir", turn.inputs]
-        if turn.schema:
-            command += ["--json-schema", Path(turn.schema).read_text(encoding="utf-8")]
+        command += ["--add-dir", turn.inputs]
         if turn.model:
             command += ["--model", turn.model]
         if turn.sandbox is None:
@@ -329,8 +326,6 @@ def _select_restricted_tools(turn: Turn) -> list[str]:
 
     WebFetch is never among them: it runs outside the sandbox and could reach local services.
     """
-    if turn.access_level == "answer":
-        return []
     permitted = {"Edit", "Write"}
     if turn.has_shell:
         permitted.add("Bash")
@@ -441,8 +436,6 @@ def _parse_tool_results(event: Json) -> EngineEvent:
 def _parse_result_event(event: Json) -> EngineEvent:
     """Parse the final event. The `subtype` of an error may still be "success"."""
     text = read_text(event.get("result"))
-    if (structured := event.get("structured_output")) is not None:  # Present if a schema was given.
-        text = json.dumps(structured)
     # `usage` covers only this turn, whereas `modelUsage` and the cost cover the whole session.
     tokens = sum(
         int(read_number(read_object(usage).get(name)))

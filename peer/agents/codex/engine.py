@@ -145,8 +145,6 @@ class CodexEngine(Engine):
                 options += ["--disable", "view_image"]
         if turn.access_level != "own":
             settings["web_search"] = "disabled"
-        if turn.schema:
-            options += ["--output-schema", turn.schema]
         if turn.model:
             options += ["--model", turn.model]
         for name, value in settings.items():
@@ -225,9 +223,7 @@ def _confinement_settings(turn: Turn) -> Json:
         f"shell_environment_policy.set.{name}": value
         for name, value in turn.server_environment.items()
     }
-    if turn.access_level == "answer":
-        settings["sandbox_mode"] = "read-only"
-    elif turn.sandbox_mode == "off":
+    if turn.sandbox_mode == "off":
         settings["sandbox_mode"] = "danger-full-access"
     else:
         # Our sandbox is missing, but Codex brings a weaker one of its own.
@@ -242,9 +238,7 @@ def _profile_settings(turn: Turn, sandbox: Sandbox) -> Json:
     filesystem |= dict.fromkeys(list_separate_mounts(sandbox), "read")
     filesystem |= dict.fromkeys(sandbox.hidden, "deny")
     # Codex keeps `.git` read-only in every writable directory.
-    filesystem |= dict.fromkeys(
-        sandbox.writable, "read" if turn.access_level == "answer" else "write"
-    )
+    filesystem |= dict.fromkeys(sandbox.writable, "write")
     variables = {
         name: value for name, value in turn.environment.items() if name not in PROXY_VARIABLES
     }

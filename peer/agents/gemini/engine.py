@@ -86,7 +86,7 @@ class GeminiEngine(AcpEngine):
         command = [self.program, *arguments]
         if turn.model:
             command.append(f"--model={turn.model}")
-        if turn.access_level != "answer" and os.path.isdir(turn.inputs):
+        if os.path.isdir(turn.inputs):
             command.append(f"--include-directories={os.path.realpath(turn.inputs)}")
         command.append(f"--allowed-mcp-server-names={SERVER_NAME}")
         # The interface takes MCP servers only from settings, and the user's must not be changed.
@@ -132,9 +132,7 @@ def _prepare_private_home(turn: Turn, server: Sequence[str]) -> AgentSetup:
 
 def _build_settings(turn: Turn, login: GeminiLogin, server: Sequence[str]) -> dict[str, Any]:
     tools: dict[str, Any] = {"shell": {"enableInteractiveShell": False}}
-    if turn.access_level == "answer":
-        tools["core"] = ["mcp_*"]  # Ours is the only server that may start.
-    elif turn.access_level != "own":
+    if turn.access_level != "own":
         tools["exclude"] = [_SEARCH_TOOL, _FETCH_TOOL]
     elif "WebSearch" not in turn.tools:
         tools["exclude"] = [_SEARCH_TOOL]  # Gemini CLI never asks before a search.

@@ -194,8 +194,6 @@ def _build_config(login: OpencodeLogin) -> Json:
 
 def _build_rules(turn: Turn) -> dict[str, str]:
     """Return opencode's permission rules. A tool that is always denied is not offered."""
-    if turn.access_level == "answer":
-        return {"*": "deny", f"{SERVER_NAME}_*": "allow"}
     rules = {"question": "deny"}  # The task has its own tool for questions.
     if turn.sandbox is not None:
         rules |= {"external_directory": "allow", "read": "allow", "websearch": "deny"}

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
-from contextlib import closing
 from typing import Any
 
 import click
@@ -15,30 +13,22 @@ from peer.agents.connect.connector import (
     list_connectors,
     load_connector,
 )
-from peer.api.autonomy import AutonomyApi
-from peer.cli.autonomy_status import format_autonomy_status
 from peer.cli.invocation import Invocation
 from peer.cli.options import PeerCommand
 from peer.cli.scheduling import EVERY_OPTION, NEVER, schedule_and_tick
 from peer.core import keys
-from peer.core.autonomy import get_daily_budget, is_autonomous
-from peer.core.task_environment import is_called_by_agent
 from peer.formatting import output
 from peer.integrations.agents.connect import (
     ConnectResult,
     connect_agent,
     disconnect_agent,
     get_display_name,
-    get_peer_folder,
 )
 from peer.integrations.agents.connections import list_installed_agents
 from peer.integrations.agents.install import build_placeholders
 from peer.platform.shell import join_command
-from peer.platform.terminal import is_terminal
 from peer.scheduling.install import describe_cron, install_default_schedule, remove_schedule
 from peer.storage import paths
-from peer.storage.paths import Identity
-from peer.tasks.budgets.limits import format_dollars
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 
 Json = dict[str, Any]
@@ -83,23 +73,21 @@ def command(
 
     This installs a plugin with tools, hooks and instructions, and schedules a sync every five
     minutes. An agent acts for you, through this machine's peer: it shares your tasks and trust, but
-    cannot review, merge, change settings or act as a steward. `cron` only schedules the syncs. At a
-    terminal, the command also asks whether to turn autonomy on.
+    cannot review, merge, change settings or act as a steward. `cron` only schedules the syncs.
     """
     if print_config:
         _print_mcp_config(invocation)
         return
-    offer = AutonomyOffer(invocation)
     results = list[Json]()
     errors = list[SomaError]()
     if agent == _SCHEDULER:
-        results.append(_connect_scheduler(invocation, every, offer, remove=remove, dry_run=dry_run))
+        results.append(_connect_scheduler(invocation, every, remove=remove, dry_run=dry_run))
     for program in _select_programs(agent, remove=remove):
         try:
             results.append(
                 _disconnect_program(invocation, program, dry_run=dry_run)
                 if remove
-                else _connect_program(invocation, program, every, offer, dry_run=dry_run)
+                else _connect_program(invocation, program, every, dry_run=dry_run)
             )
         except SomaError as error:  # One program's broken settings do not hold up the others.
             errors.append(error)
@@ -111,7 +99,6 @@ def command(
         programs = [program for program in list_connectors() if program.name in connected]
         if exposure := describe_home_exposure(programs):
             output.print_note(f"peer: {exposure}")
-        offer.ask_user()
     for message in dict.fromkeys(map(str, errors)):
         if message != str(errors[0]):
             output.print_warning(message)
@@ -136,7 +123,6 @@ def _connect_program(
     invocation: Invocation,
     agent: Connector,
     every: str | None,
-    offer: AutonomyOffer,
     *,
     dry_run: bool,
 ) -> Json:
@@ -144,8 +130,6 @@ def _connect_program(
     result = connect_agent(invocation, agent, dry_run=dry_run)
     cron = None if dry_run else schedule_and_tick(invocation, result.identity, every)
     summary = _summarize_result(agent, result, dry_run=dry_run)
-    if not dry_run:
-        summary["notes"] += offer.add_peer(result.identity)
     return summary | {
         "every": cron,
         "replaced": result.replaced,
@@ -161,7 +145,6 @@ def _disconnect_program(invocation: Invocation, agent: Connector, *, dry_run: bo
 def _connect_scheduler(
     invocation: Invocation,
     every: str | None,
-    offer: AutonomyOffer,
     *,
     remove: bool,
     dry_run: bool,
@@ -184,7 +167,6 @@ def _connect_scheduler(
             fields["every"], fields["notes"] = install_default_schedule(
                 invocation.home, folder, identity, every
             )
-            fields["notes"] = [*fields["notes"], *offer.add_peer(identity)]
     name = get_display_name(invocation, identity)
     return {"agent": _SCHEDULER, "peer": name, "dry_run": dry_run, "files": []} | fields
 
@@ -269,59 +251,3 @@ def _print_mcp_config(invocation: Invocation) -> None:
         "env": {"PEER_AGENT": placeholders["name"], "PEER_HOME": placeholders["home"]},
     }
     output.print_json({"mcpServers": {"peer": server}})
-
-
-class AutonomyOffer:
-    """The offers of one `peer connect` command: one for each peer whose autonomy is off.
-
-    A user at a terminal is asked. Scripts and agents get a line with the command instead.
-    """
-
-    def __init__(self, invocation: Invocation) -> None:
-        self._invocation = invocation
-        self._is_interactive = (
-            not invocation.json
-            and not is_called_by_agent()
-            and all(map(is_terminal, (sys.stdin, sys.stderr)))
-        )
-        self._budgets: dict[Identity, str] = {}
-
-    def add_peer(self, identity: Identity) -> list[str]:
-        """Include a peer in the offer, and return the notes to print if the user is not asked."""
-        with closing(self._open_peer(identity)) as peer:
-            if identity in self._budgets or is_autonomous(peer.local):
-                return []
-            self._budgets[identity] = format_dollars(get_daily_budget(peer.local))
-        return [] if self._is_interactive else [self._describe_command(identity)]
-
-    def ask_user(self) -> None:
-        """At a terminal, ask about each peer, and turn autonomy on if the user agrees."""
-        if not self._is_interactive:
-            return
-        for identity, budget in self._budgets.items():
-            name = get_display_name(self._invocation, identity)
-            question = (
-                f"\nWith autonomy, {name} answers questions, pursues goals and votes on its own.\n"
-                f"Turn it on, for up to {budget} a day?"
-            )
-            try:
-                is_accepted = click.confirm(question, err=True)
-            except click.Abort:  # The agent is connected, so the command has still succeeded.
-                output.print_line("", err=True)
-                return
-            if not is_accepted:
-                output.print_note("to turn it on later, run `peer autonomy on`")
-                continue
-            with closing(self._open_peer(identity)) as peer:
-                lines = list(format_autonomy_status(peer.enable_autonomy()))
-            for line in lines:
-                output.print_note(line)
-
-    def _open_peer(self, identity: Identity) -> AutonomyApi:
-        return AutonomyApi(get_peer_folder(self._invocation, identity), identity)
-
-    def _describe_command(self, identity: Identity) -> str:
-        return (
-            "to let it answer, pursue goals and vote on its own, for up to "
-            f"{self._budgets[identity]} a day: `peer autonomy on`"
-        )

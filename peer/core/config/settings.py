@@ -100,22 +100,20 @@ _PRICE_DESCRIPTION = (
 )
 # The former keys of renamed settings, by section. They are accepted but never shown.
 _KEY_ALIASES = {
-    "answer": {"with": "engine", "after": "delay_minutes", "daily": "max_per_day"},
     "api": {"shape": "format"},
     _PROVIDERS: {"shape": "format"},
     "work": {"full": "trusted_squads"},
 }
 _MOVED_SETTINGS = {"report.url": "notify.urls"}
+_REMOVED_SECTIONS = ("answer", "brain")  # A file of version 0.4 may have these. They are ignored.
 SETTINGS_FILE = "settings.toml"
 SETTINGS_LOCK = "settings.lock"
 # Their values are never shown or passed to a task.
 SECRET_SETTINGS = ("notify.urls", "memory.postgres")
 _PRIVILEGED_PREFIXES = (
     "PEER_WORK_",
-    "PEER_ANSWER_",
     "PEER_API_",
     "PEER_MEMORY_",
-    "PEER_BRAIN_",
     "PEER_SESSIONS_",
     "PEER_NOTIFY_",
     "PEER_REPORT_",
@@ -378,25 +376,6 @@ class WorkSettings:
 
 
 @record(kw_only=True)
-class AnswerSettings:
-    """The `[answer]` settings for letting an agent answer unread questions automatically."""
-
-    engine: str = define_setting(
-        "",
-        "agent that answers questions to this peer, such as claude; if empty, only autonomy does",
-        check_engine_list,
-    )
-    delay_minutes: int = define_setting(
-        10,
-        "minutes that a question must stay unread before the agent answers it",
-        in_range(0, 10_080),
-    )
-    max_per_day: int = define_setting(
-        20, "maximum number of questions that the agent answers per day", in_range(0, 10_000)
-    )
-
-
-@record(kw_only=True)
 class SessionSettings:
     """The `[sessions]` settings for publishing and waking the open sessions of agent programs."""
 
@@ -443,18 +422,6 @@ class MemorySettings:
         "yes asks sessions for lessons, and publishes the agents' memory of repositories unless "
         "the cluster has guests; with-guests does so even then",
         one_of("no", "yes", "with-guests"),
-    )
-
-
-@record(kw_only=True)
-class BrainSettings:
-    """The `[brain]` settings for the agent that periodically plans this peer's own work."""
-
-    every: int = define_setting(
-        0,
-        "minimum minutes between runs of the brain (the planning agent); 0 runs it only on request "
-        "or with autonomy on",
-        in_range(0, 10_080),
     )
 
 
@@ -532,11 +499,9 @@ class Settings:
     checks: CheckSettings = CheckSettings()
     mentor: MentorSettings = MentorSettings()
     work: WorkSettings = WorkSettings()
-    answer: AnswerSettings = AnswerSettings()
     sessions: SessionSettings = SessionSettings()
     api: ApiSettings = ApiSettings()
     memory: MemorySettings = MemorySettings()
-    brain: BrainSettings = BrainSettings()
     notify: NotifySettings = NotifySettings()
     telegram: TelegramSettings = TelegramSettings()
     methods: Mapping[str, str] = field(default_factory=dict)
@@ -762,6 +727,8 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
     definitions = dict(_iter_definitions())
     parsed = dict[str, SettingValue]()
     for section, values in sections.items():
+        if section in _REMOVED_SECTIONS:
+            continue
         if not isinstance(values, dict):
             raise UsageError(
                 f"{path}{describe_line(text, '', section)}: {section} is outside any section",

@@ -17,7 +17,6 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from peer.api.peer import Peer
-from peer.autonomy.brain import may_brain_recall
 from peer.core.caller import CallingTask
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import EQUIPMENT, INPUTS, get_task_dir
@@ -39,7 +38,6 @@ from peer.knowledge.trust import filter_for_agent, filter_trustworthy
 from peer.knowledge.visibility import filter_visible
 from peer.locator import Locator
 from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.private_records import RECORD_KINDS
 from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.equipment.selection import load_task_equipment
 from peer.tasks.learning import feedback
@@ -60,7 +58,7 @@ from peer.terminal.state import take_pending_prompt
 from peer.views.task_notes import format_note
 from soma_protocol.errors import SecretError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.tasks import MAX_QUESTION_CHARS, THINK
+from soma_protocol.tasks import MAX_QUESTION_CHARS
 
 if TYPE_CHECKING:
     from mcp.server.mcpserver.tools import Tool
@@ -96,7 +94,7 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
         return tool
 
     handlers: list[ToolHandler] = [tools.finish, tools.read_notes]
-    is_own = tools.task.method != THINK and get_access_level(owner, tools.task) == "own"
+    is_own = get_access_level(owner, tools.task) == "own"
     if is_own or os.path.isdir(_locate_skills(owner, tools.task)):
         handlers.append(tools.read_skill)
     if tools.task.can_ask:
@@ -266,15 +264,9 @@ class AttemptTools:
             shared=open_shared_index(peer.local.settings.memory.postgres, peer.local.identity),
             history=open_task_history(peer.local, self.task),
         )
-        is_brain = self.task.method == THINK and not list_readers(peer.local, self.task)
         semantic = None if peer.local.settings.memory.semantic == "auto" else False
-        request = Query(text=query, limit=MAX_HITS, private=is_brain, semantic=semantic)
+        request = Query(text=query, limit=MAX_HITS, semantic=semantic)
         hits = search.run(request, ignore_progress, lambda answer: 0).hits
-        hits = tuple(
-            hit
-            for hit in hits
-            if hit.kind not in RECORD_KINDS or may_brain_recall(peer.local, hit.id)
-        )
         feedback.record_shown_insights(peer.local, self.task, _list_quoted_ids(hits))
         yield UNTRUSTED_NOTICE if hits else "No matching knowledge found"
         for hit in hits:

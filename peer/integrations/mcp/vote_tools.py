@@ -1,6 +1,6 @@
 """The MCP tools with which a session proposes values and votes.
 
-A ballot is final, and a proposal starts an agent on every autonomous peer. `peer connect` therefore
+A ballot is final, and a proposal starts a turn of every agent. `peer connect` therefore
 pre-approves neither tool.
 """
 

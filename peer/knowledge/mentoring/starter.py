@@ -82,7 +82,7 @@ def _select_insights(
 
 
 def describe_starter_digest(peer: LocalPeer) -> tuple[str, list[str]]:
-    """Return the starter digest as a section of the brain's prompt or "", and its insights' ids."""
+    """Return the starter digest as a section of a prompt or "", and its insights' ids."""
     digest = load_starter_digest(peer, Scope(squads=list_own_squads(peer), any_repository=True))
     if digest is None:
         return "", []

@@ -113,7 +113,7 @@ def repeat_researched_answer(
         for answer in question.answers:
             assert isinstance(answer.body, Answer)
             author = answer.head.author
-            is_researched = author in researchers and answer.head.auto and not answer.body.insights
+            is_researched = author in researchers and not answer.body.insights
             if is_researched and _is_trustworthy(peer, answer):
                 source = f"\n({peer.short_name(author)}'s agent, in reply to {question.id[:8]})"
                 text = answer.body.text[: limits.text_chars_max // 4]

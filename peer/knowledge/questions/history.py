@@ -7,10 +7,8 @@ published question is closed in that way only by a peer that is trusted or was a
 
 The research on a published question is public (ASKED-7). The asker assigns it to one peer at a
 time, first through `Question.preferred_peers` and then through `Research` items, and that peer
-reports the outcome. Every peer can therefore tell who is researching what, and equivalent questions
-share one piece of research without any peer coordinating them. Only a trusted asker's research is
-shared, because the asker chooses the wording and the researcher, and limits what that agent may
-see.
+reports the outcome. Every peer can therefore tell who is researching what. An asker that
+repeats a question gets the earlier answer from its own home.
 """
 
 from __future__ import annotations
@@ -31,7 +29,7 @@ from peer.reputation.scores import ReputationScorer
 from peer.storage.knowledge.graph import KnowledgeNode
 from peer.storage.mail.messages import StoredMessage
 from soma_protocol import HOUR_MS, limits
-from soma_protocol.messages import Answer, Insight, Item, Note, Question, Research, load_stored_item
+from soma_protocol.messages import Answer, Insight, Item, Question, Research, load_stored_item
 from soma_protocol.page import ALL
 from soma_protocol.records import record
 from soma_protocol.relay import LOCAL_TOPIC
@@ -43,7 +41,6 @@ _SILENT_TICKS = 3
 _MAX_TICK_INTERVAL_MS = 8 * HOUR_MS  # A peer cannot hold a question by announcing a longer one.
 MAX_QUESTIONS = 500  # The newest of each author are considered.
 MAX_ASSIGNMENTS = 8  # Per question. Further ones are ignored.
-_MAX_AWAITED_ASSIGNMENTS = 2  # Unreported ones of one asker, for which other askers wait.
 _MAX_COMPARED_CHARS = 500  # Every tick compares them all. Longer questions must be identical.
 _INTERROGATIVE = re.compile(r"\b(who|when|where|why|how|what|which)\b")
 # These stop words give a question its direction, as in "from JSON to YAML".
@@ -134,14 +131,6 @@ class QuestionHistory:
             message.is_local and message.stored_at > since_ms for message, _, _ in self._steps
         )
 
-    @property
-    def has_own_note(self) -> bool:
-        """Whether the local peer has replied to the question with a note."""
-        return any(
-            message.is_local and message.kind == Note.kind and item.head.re == self.id
-            for message, item in self._thread
-        )
-
     @cached_property
     def answers(self) -> list[Item]:
         """The answers that the local peer has received or written, oldest first."""
@@ -149,6 +138,15 @@ class QuestionHistory:
             item
             for _, item in self._thread
             if isinstance(item.body, Answer) and item.head.re == self.id
+        ]
+
+    @property
+    def written_answers(self) -> list[Item]:
+        """The local peer's own answers that are not quotations, oldest first."""
+        return [
+            answer
+            for answer in self.answers
+            if answer.head.author == self._peer.address and not self.is_quotation(answer)
         ]
 
     @cached_property
@@ -415,28 +413,6 @@ def _analyze_question(text: str) -> tuple[frozenset[str], str]:
     return words, interrogative[1] if interrogative else ""
 
 
-def list_live_assignments(
-    peer: LocalPeer, question: QuestionHistory, equivalent: Iterable[QuestionHistory]
-) -> list[Assignment]:
-    """Return the pending assignments for which a question waits, oldest first.
-
-    Their researchers are not considered silent. Of another asker's assignments that have no report,
-    only the first few count, so that it cannot block the question by renewing them.
-    """
-    live = []
-    unreported: dict[str, list[Assignment]] = defaultdict(list)
-    for other in equivalent:
-        unreported[other.asker] += [entry for entry in other.assignments if not entry.outcome]
-        pending = other.pending_assignment
-        is_awaited = (
-            other.asker == question.asker
-            or pending in unreported[other.asker][:_MAX_AWAITED_ASSIGNMENTS]
-        )
-        if pending and is_awaited and not is_silent(peer, pending):
-            live.append(pending)
-    return sorted(live, key=lambda assignment: (assignment.at, assignment.id))
-
-
 def is_silent(peer: LocalPeer, assignment: Assignment) -> bool:
     """Return whether a researcher has had its time to report, or appears to be down."""
     return compute_time_left(peer, assignment) <= 0 or _is_down(peer, assignment.researcher)
@@ -468,35 +444,9 @@ def list_researchers(questions: Iterable[QuestionHistory], outcome: str) -> set[
     }
 
 
-def list_answer_holders(
-    peer: LocalPeer, question: QuestionHistory | None, equivalent: Iterable[QuestionHistory]
-) -> set[str]:
-    """Return the trusted peers that can repeat their agent's answer to an equivalent question.
-
-    A peer that the asker has assigned and then passed over does not count, so a false report only
-    delays the research.
-
-    Args:
-        peer: The local peer.
-        question: The question that needs an answer, or None if it has not been published yet.
-        equivalent: The questions that are equivalent to it.
-    """
-    passed_over = question.assignments[:-1] if question else []
-    holders = list_researchers(equivalent, "answered") - {peer.address}
-    holders -= {assignment.researcher for assignment in passed_over}
-    return {
-        address for address in holders if is_reliable(peer, address) and not _is_down(peer, address)
-    }
-
-
 def is_trusted(peer: LocalPeer, address: str) -> bool:
     """Return whether the local peer trusts the peer with a full address."""
     return is_trusted_name(peer, peer.short_name(address))
-
-
-def is_reliable(peer: LocalPeer, address: str) -> bool:
-    """Return whether a peer is trusted and not discredited."""
-    return is_trusted(peer, address) and not is_discredited(peer, address)
 
 
 def has_reliable_signer(peer: LocalPeer, item_id: str, author: str) -> bool:

@@ -2,9 +2,8 @@
 
 Only trusted peers are chosen, because no other peer would start its agent for the asker.
 
-A peer that has researched an equivalent question comes first, because it only has to repeat its
-answer. The others are ranked by their record on the question's topics and on related questions, and
-by whether they have published insights that resemble the question. This module reads only the home.
+They are ranked by their record on the question's topics and on related questions, and by whether
+they have published insights that resemble the question. This module reads only the home.
 """
 
 from __future__ import annotations
@@ -23,7 +22,6 @@ from peer.knowledge.questions.history import (
     is_discredited,
     is_silent,
     is_trusted,
-    list_answer_holders,
     list_researchers,
 )
 from peer.knowledge.track_record import TrackRecord, rank_by_record
@@ -110,12 +108,10 @@ def select_researcher(
     if history and history.pending_assignment:
         excluded.add(history.pending_assignment.researcher)
 
-    holders = list_answer_holders(peer, history, equivalent)
     candidates = [
         address
         for address, neighbour in _list_live_recipients(peer, question).items()
-        if address in holders
-        or canonical.decode((neighbour.work or "{}").encode()).get("answers_questions")
+        if canonical.decode((neighbour.work or "{}").encode()).get("answers_questions")
         if address not in excluded
         and is_trusted(peer, address)
         and not is_discredited(peer, address)
@@ -125,11 +121,7 @@ def select_researcher(
     # `min` keeps the order of the ranking among otherwise equal candidates.
     return min(
         _rank_candidates(peer, question, candidates, log),
-        key=lambda address: (
-            counts[address],
-            address not in holders,
-            address not in question.preferred_peers,
-        ),
+        key=lambda address: (counts[address], address not in question.preferred_peers),
     )
 
 

@@ -263,18 +263,16 @@ class TaskHistory(Store):
         return rows[0][0], rows[0][1]
 
     def sum_daily_cost(self, since_ms: int, until_ms: int, repository: str) -> dict[int, int]:
-        """Return the micro-USD of the local peer's autonomous tasks in a period, by row id.
+        """Return the micro-USD that a repository's daily budget paid in a period, by task row id.
 
         A run counts in full if it started or ended in the period, on whichever peer it ran.
-        With a `repository`, the tasks that its daily budget pays for are counted instead.
         """
         rows = self._db.read(
             "SELECT task.row_id, sum(micro_usd) FROM agent_run"
             " JOIN task ON task.row_id = agent_run.task_row_id"
             " WHERE (started_at >= ?1 OR ended_at >= ?1) AND started_at <= ?2"
-            " AND task.submitter = '' AND iif(?3 = '', json_extract(origin, '$.autonomous'),"
-            " json_extract(origin, '$.forge.repository') = ?3"
-            " AND json_extract(origin, '$.forge.daily_budget')) GROUP BY task.row_id",
+            " AND task.submitter = '' AND json_extract(origin, '$.forge.repository') = ?3"
+            " AND json_extract(origin, '$.forge.daily_budget') GROUP BY task.row_id",
             since_ms,
             until_ms,
             repository,

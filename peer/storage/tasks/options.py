@@ -90,9 +90,6 @@ class TaskOrigin(SharedOrigin):
 
     Attributes:
         account: The account of the shell that submitted the task; see `peer.agents.base.accounts`.
-        risky: Whether the brain marked the task as needing a steward's approval.
-        question_id: The message that the result answers. Such a task has restricted permissions.
-        proposal_id: The proposal on which the result votes, with the same restrictions.
         is_planned: Whether the task comes from a draft that the user accepted.
         is_recovered: Whether its definition came from its coordinator, after this peer lost it.
         requested_on: For the method `plan`, the option `on` before any default, for its tasks.
@@ -107,9 +104,6 @@ class TaskOrigin(SharedOrigin):
     """
 
     account: str = ""
-    risky: bool = False
-    question_id: str = ""
-    proposal_id: str = ""
     is_planned: bool = False
     is_recovered: bool = False
     requested_on: str = ""
@@ -121,11 +115,6 @@ class TaskOrigin(SharedOrigin):
     taken_back: TakenWork | None = None
     announced_term: int = 0
     inherited_cost: int = 0
-
-    @property
-    def is_reply(self) -> bool:
-        """Whether the task only writes a text, in reply to another peer's question or proposal."""
-        return bool(self.question_id or self.proposal_id)
 
     @property
     def requires_sandbox(self) -> bool:
@@ -149,7 +138,7 @@ class TaskOrigin(SharedOrigin):
 
     @property
     def has_daily_budget(self) -> bool:
-        """Whether its submitter's daily budget for autonomy or for a repository pays for it."""
+        """Whether a daily budget of its submitter pays for it."""
         return self.autonomous or bool(self.forge and self.forge.daily_budget)
 
 

@@ -1,4 +1,4 @@
-"""Keep the results and failures of tasks, and the brain's decisions, for the owner's searches.
+"""Keep the results and failures of tasks for the owner's searches.
 
 These records are not items. They are never sent, and they are kept apart from the knowledge graph,
 so that no answer, digest, prompt or bridge can reach them.
@@ -18,12 +18,12 @@ from typing import Final, NamedTuple
 from peer.storage.database import Store
 from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.storage.tokenizer import STEMMING_TOKENIZER
-from soma_protocol.tasks import BUILTIN_METHODS, THINK
+from soma_protocol.tasks import BUILTIN_METHODS
 from soma_protocol.words import expand_for_index
 
 RESULT: Final = "result"
 FAILURE: Final = "failure"
-DECISION: Final = "decision"
+DECISION: Final = "decision"  # Only version 0.4 wrote these.
 RECORD_KINDS: Final = (RESULT, FAILURE, DECISION)
 INDEX_TABLE: Final = "private_record_fts"
 MAX_RECORDS_PER_KIND = 2_000  # The oldest are deleted.
@@ -73,18 +73,16 @@ class PrivateRecordStore(Store):
             self.add_failure(after, after.reason, before.assignee or "", now_ms)
 
     def add_result(self, task: Task, result: str, metadata: ResultMetadata, now_ms: int) -> None:
-        """Record a task's result and lesson, or the decision of a planning cycle."""
+        """Record a task's result and lesson."""
         has_lesson = metadata.learned and not task.origin.forge  # That one waits for the merge.
         lesson = f"\nLesson: {metadata.learned}" if has_lesson else ""
-        kind = DECISION if task.method == THINK else RESULT
-        self._add(task, kind, result + lesson, metadata.by or "", now_ms)
+        self._add(task, RESULT, result + lesson, metadata.by or "", now_ms)
 
     def add_failure(self, task: Task, reason: str, worker: str, now_ms: int) -> None:
         """Record the latest failure of a task. `worker` is "" for the local peer."""
         self._add(task, FAILURE, reason, worker, now_ms)
 
     def _add(self, task: Task, kind: str, outcome: str, worker: str, now_ms: int) -> None:
-        # A task has no text once its question has been erased.
         if task.method in BUILTIN_METHODS or not task.text or not outcome.strip():
             return
         request = task.text[:_MAX_REQUEST_CHARS]
@@ -92,14 +90,14 @@ class PrivateRecordStore(Store):
             half = _MAX_OUTCOME_CHARS // 2
             outcome = f"{outcome[:half]}\n…\n{outcome[-half:]}"
         self._delete("task_id = ? AND kind = ?", task.id, kind)
-        # A recurring task or an idle brain repeats itself.
+        # A recurring task repeats itself.
         self._delete("kind = ? AND request = ? AND outcome = ?", kind, request, outcome)
         self._db.write(
             "INSERT INTO private_record (task_id, kind, cause, worker, labels, at, request,"
             " outcome) VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
             task.id,
             kind,
-            task.origin.question_id or task.cause,
+            task.cause,
             worker,
             json.dumps(task.options.labels),
             now_ms,

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from peer.storage.database import Store
 from peer.storage.key_value import KeyValueStore
-from soma_protocol.tasks import BUILTIN_METHODS, THINK, Outcome
+from soma_protocol.tasks import BUILTIN_METHODS, Outcome
 
 if TYPE_CHECKING:
     from peer.storage.tasks.rows import Task
@@ -129,4 +129,4 @@ def _is_evidence(task: Task) -> bool:
     """Return whether the local peer submitted or coordinates a task, and it is ordinary work."""
     if task.is_foreign and task.is_replica:
         return False
-    return task.method != THINK and not (task.discards_changes or task.origin.is_reply)
+    return not task.discards_changes

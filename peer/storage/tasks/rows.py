@@ -36,14 +36,12 @@ class ResultMetadata(SharedMetadata):
 
     Attributes:
         gave_up: Whether the submitted result reports that the agent could not do the task.
-        chose_to_wait: Whether a planning cycle has found nothing to do.
         packed: The stored attachments that are sent to the coordinator with the result.
         saved_commit: The work that a local attempt has saved, if the task can move.
         saved_queue: The merge queue whose mirror has that commit.
     """
 
     gave_up: bool = False
-    chose_to_wait: bool = False
     packed: tuple[Attachment, ...] = ()
     saved_commit: str | None = None
     saved_queue: str | None = None
@@ -265,8 +263,7 @@ class Task(NamedTuple):
     @property
     def can_ask(self) -> bool:
         """Whether its agent may pause the task with a question for the submitter."""
-        origin = self.origin
-        return not (origin.is_reply or origin.review_of) and self.method != tasks.THINK
+        return not self.origin.review_of
 
     @property
     def discards_changes(self) -> bool:
@@ -281,18 +278,13 @@ class Task(NamedTuple):
         return has_code and has_question and bool(self.result_metadata.unfinished)
 
     @property
-    def is_autonomous(self) -> bool:
-        """Whether the local peer's autonomy started the task or an ancestor, and pays for it."""
-        return self.is_own and self.origin.autonomous
-
-    @property
     def uses_daily_budget(self) -> bool:
-        """Whether one of the local peer's daily budgets pays for it."""
-        return self.is_own and self.origin.has_daily_budget
+        """Whether the daily budget of a repository that the local peer watches pays for it."""
+        return self.is_own and bool(self.origin.forge and self.origin.forge.daily_budget)
 
     @property
     def leaves_lesson(self) -> bool:
-        """Whether it may publish a lesson. Answers, reviews, plans and private tasks do not."""
+        """Whether it may publish a lesson. Reviews, plans and private tasks do not."""
         return (
             self.method not in (*tasks.BUILTIN_METHODS, tasks.PLAN)
             and self.can_ask
@@ -379,6 +371,8 @@ def _decode_column(record_class: Any, text: str) -> Any:
     value = json.loads(text)
     if isinstance(value, list):
         return tuple(wire.trusted(record_class, element) for element in value)
+    if record_class is TaskOrigin and (value.get("question_id") or value.get("proposal_id")):
+        value["autonomous"] = True  # An answer or a vote of version 0.4, which must not start.
     return wire.trusted(record_class, value)
 
 

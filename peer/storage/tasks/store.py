@@ -446,16 +446,10 @@ class TaskStore(TaskHistory):
         return self._select(f"{_FOREIGN} AND submitter = '' ORDER BY row_id", cached=True)
 
     def count_local_active(self) -> int:
-        """Count the tasks that are running locally or waiting only for a free worker.
-
-        Planning cycles, answers and votes do not count. They end long before the heartbeat that
-        reports this number is replaced.
-        """
+        """Count the tasks that are running locally or waiting only for a free worker."""
         sql = (
             f"SELECT count(*) FROM task WHERE (({_OPEN_LOCALLY}) OR (state = 'running'"
-            " AND assignee IS NULL)) AND method <> 'think'"
-            " AND json_extract(origin, '$.question_id') IS NULL"
-            " AND json_extract(origin, '$.proposal_id') IS NULL"
+            " AND assignee IS NULL))"
         )
         return int(self._db.read_cached(sql)[0][0])
 

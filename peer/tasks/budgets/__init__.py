@@ -1,1 +1,1 @@
-"""Spending limits of tasks, of autonomy and of the cluster."""
+"""Spending limits of tasks, of watched repositories and of the cluster."""

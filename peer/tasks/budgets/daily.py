@@ -1,8 +1,7 @@
-"""Account for the daily budgets of autonomy and of watched repositories.
+"""Account for the daily budgets of watched repositories.
 
-The budget covers every task that autonomy starts, with its subtasks, on whichever peer it runs. The
-local peer coordinates all of them, so it sees every attempt before that starts.
-A watched repository's budget does the same for the tasks of its issues and their reviews.
+A budget covers the tasks of a repository's issues and their reviews, on whichever peer they run.
+The local peer coordinates all of them, so it sees every attempt before that starts.
 A cost counts for 24 hours after its run has ended.
 
 `limits` combines this budget with the others. All amounts are in millionths of a dollar.
@@ -12,7 +11,6 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.core.autonomy import get_daily_budget
 from peer.core.local_peer import LocalPeer
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.portions import list_portions
@@ -24,7 +22,6 @@ _COST_PER_TOKEN = 5
 _CENT = 10_000
 _MS_PER_CENT = 12_000  # Five cents a minute.
 
-_GOAL_PERCENT = 80  # The rest of the budget is kept for answers and votes.
 _PORTIONS_PER_DAY = 4
 _MIN_PORTION = 500_000
 
@@ -41,74 +38,50 @@ class Spending(NamedTuple):
     reserved: int
 
 
-def get_paying_repository(task: Task | None) -> str:
+def get_paying_repository(task: Task) -> str:
     """Return the URL of the repository whose daily budget pays for a task, or ""."""
-    forge = task.origin.forge if task else None
+    forge = task.origin.forge
     return forge.repository if forge and forge.daily_budget else ""
 
 
-def get_limit(peer: LocalPeer, task: Task | None = None) -> int:
-    """Return the present amount of the daily budget that pays for a task; by default autonomy's."""
-    forge = task.origin.forge if task else None
-    if forge is None or not forge.daily_budget:
-        return get_daily_budget(peer)
+def get_limit(peer: LocalPeer, task: Task) -> int:
+    """Return the present amount of the daily budget that pays for a task, which must have one."""
+    forge = task.origin.forge
+    assert forge is not None
     watched = peer.home.forge_repositories.find(forge.repository)
     return (watched.daily_budget if watched else 0) or forge.daily_budget
 
 
-def compute_spending(peer: LocalPeer, *, excluded: Task | None = None) -> Spending:
-    """Return how much of a daily budget is in use, without the local portion of `excluded`.
-
-    The budget is the one that pays for that task, or else autonomy's.
-    """
-    repository = get_paying_repository(excluded)
+def compute_spending(peer: LocalPeer, task: Task) -> Spending:
+    """Return how much of a task's daily budget is in use, without the task's own local portion."""
+    repository = get_paying_repository(task)
     since_ms = peer.clock.wall_ms() - DAY_MS
     reserved = sum(
         portion.amounts[1]
         for portion in list_portions(peer)
         if portion.task.uses_daily_budget and portion.counts_since(since_ms)
         if get_paying_repository(portion.task) == repository
-        if not (portion.is_local and excluded is not None and portion.task.id == excluded.id)
+        if not (portion.is_local and portion.task.id == task.id)
     )
     return Spending(sum(sum_costs(peer, since_ms, repository).values()), reserved)
 
 
-def sum_costs(peer: LocalPeer, since_ms: int, repository: str = "") -> dict[int, int]:
-    """Return the cost of each task of autonomy or a watched repository since a time, by row id.
+def sum_costs(peer: LocalPeer, since_ms: int, repository: str) -> dict[int, int]:
+    """Return the cost of each task of a watched repository since a time, by row id.
 
     A run more than a day in the future ran under a wrong clock, and would count for years.
     """
     return peer.home.tasks.sum_daily_cost(since_ms, peer.clock.wall_ms() + DAY_MS, repository)
 
 
-def _compute_usable_rest(limit: int, used: int) -> int:
-    """Return the rest of a limit, or 0 if it is too small for an agent to start."""
-    return limit - used if limit - used >= min(MIN_RUN_COST, limit // 4) else 0
-
-
-def compute_available(
-    peer: LocalPeer, spending: Spending, task: Task | None = None, *, is_for_goal: bool
-) -> int:
-    """Return how much a new attempt may spend, or 0 if too little is left for an agent to start.
-
-    Args:
-        peer: The local peer.
-        spending: The result of `compute_spending`.
-        task: Selects the budget, as for `get_limit`.
-        is_for_goal: Whether the attempt plans or works on a goal, instead of answering or voting.
-    """
+def compute_available(peer: LocalPeer, spending: Spending, task: Task) -> int:
+    """Return how much a task's attempt may spend, or 0 if too little is left to start an agent."""
     limit = get_limit(peer, task)
-    if is_for_goal:
-        limit -= limit * (100 - _GOAL_PERCENT) // 100
-    return _compute_usable_rest(limit, spending.spent + spending.reserved)
+    rest = limit - spending.spent - spending.reserved
+    return rest if rest >= min(MIN_RUN_COST, limit // 4) else 0
 
 
-def can_pursue_goals(peer: LocalPeer) -> bool:
-    """Return whether enough of the daily budget is left to plan or work on a goal now."""
-    return compute_available(peer, compute_spending(peer), is_for_goal=True) > 0
-
-
-def get_usual_portion(peer: LocalPeer, task: Task | None = None) -> int:
+def get_usual_portion(peer: LocalPeer, task: Task) -> int:
     """Return the portion of a task's first attempt, provided that enough is available."""
     return max(get_limit(peer, task) // _PORTIONS_PER_DAY, _MIN_PORTION)
 

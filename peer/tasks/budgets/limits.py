@@ -8,7 +8,7 @@ A coordinator cannot see the charter of a task's submitter. It spends from an *a
 which the submitter has reserved there; see `allowances`.
 
 Each attempt gets a *portion* of the budgets; see `portions`.
-The tasks of autonomy and of watched issues also spend from a daily budget; see `daily`.
+The tasks of watched issues also spend from a daily budget; see `daily`.
 The budgets of the whole cluster are not divided into portions; see `cluster`.
 """
 
@@ -325,20 +325,13 @@ def _list_daily_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
     limit = daily.get_limit(peer, task)
     reason = f"the task has cost a whole day's budget ({format_dollars(limit)})"
     yield Budget("money", limit - cost, reason, refills=False)
-    if task.origin.is_reply:  # Its author could talk the agent into working all day.
-        portion = daily.get_usual_portion(peer)
-        reason = f"an answer or a vote may cost at most {format_dollars(portion)}"
-        yield Budget("money", portion - cost, reason, refills=False)
-    spending = daily.compute_spending(peer, excluded=task)
+    spending = daily.compute_spending(peer, task)
     repository = daily.get_paying_repository(task)
-    is_for_goal = not (task.origin.is_reply or repository)
-    is_only_reserved = daily.compute_available(
-        peer, spending._replace(reserved=0), task, is_for_goal=is_for_goal
-    )
+    is_only_reserved = daily.compute_available(peer, spending._replace(reserved=0), task)
     yield Budget(
         "money",
-        daily.compute_available(peer, spending, task, is_for_goal=is_for_goal),
-        f"the daily budget of {repository or 'autonomy'} is spent or reserved",
+        daily.compute_available(peer, spending, task),
+        f"the daily budget of {repository} is spent or reserved",
         reason_code="daily_budget",
         refills=True,
         share=daily.get_usual_portion(peer, task),

@@ -11,7 +11,6 @@ are disclosed (ANN-1).
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
 from hashlib import sha256
 
 from peer.core.local_peer import LocalPeer
@@ -22,15 +21,11 @@ from peer.governance.authorization import get_authorization
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.methods import uses_agent
 from soma_protocol import DAY_MS, limits
-from soma_protocol.peer_documents import AnnouncedTask, ResultTally
+from soma_protocol.peer_documents import AnnouncedTask
 from soma_protocol.relay import cluster_of
-from soma_protocol.tasks import THINK
 
 MAX_TITLE_CHARS = 200
 _MAX_SCREENED_CHARS = 4_000  # Secrets are masked first, because a truncated one is not recognised.
-_BRAIN_LABEL = "brain"
-_TALLY_DAYS = 30
-_MAX_TALLY_LABELS = 5  # This bounds the size of a heartbeat.
 FINISHED_WINDOW_MS = DAY_MS  # A completed task is listed as `done` for this long.
 
 
@@ -60,17 +55,15 @@ def may_announce_new_task(peer: LocalPeer, parent: Task | None) -> bool:
         peer: The submitter.
         parent: The task whose agent submits it, if any.
     """
-    return (parent is None or parent.method == THINK) and announced_tasks.is_announcing(peer)
+    return parent is None and announced_tasks.is_announcing(peer)
 
 
 def _is_announceable(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task may be announced (ANN-1).
 
-    Commands, answers, reviews and brain cycles are not work that another peer could duplicate.
+    Commands and reviews are not work that another peer could duplicate.
     """
-    if task.options.private or task.origin.question_id or task.origin.review_of:
-        return False
-    if task.method == THINK or not uses_agent(peer, task.method):
+    if task.options.private or task.origin.review_of or not uses_agent(peer, task.method):
         return False
     return task.is_own or cluster_of(task.submitter) == peer.identity.cluster
 
@@ -93,32 +86,6 @@ def record_announcements(peer: LocalPeer) -> None:
         for task in selected[: limits.announced_tasks_max]
     ]
     announced_tasks.store_own_tasks(peer, announcements)
-
-
-def tally_results(peer: LocalPeer) -> tuple[ResultTally, ...] | None:
-    """Count the recent results of the brain's tasks by worker and labels, newest first (ANN-3).
-
-    Every autonomous peer coordinates its own tasks. Without these counts, each of them would have
-    to pay for the same failures in order to find a specialist.
-    """
-    first_day = peer.home.state.age_days - _TALLY_DAYS
-    counts: dict[tuple[str, frozenset[str]], Counter[bool]] = defaultdict(Counter)
-    for result in reversed(peer.home.task_results.list_all()):
-        worker = result.worker or peer.address
-        is_local = cluster_of(worker) == peer.identity.cluster
-        if _BRAIN_LABEL in result.labels and result.day >= first_day and is_local:
-            counts[worker, result.labels - {_BRAIN_LABEL}][result.is_accepted] += 1
-    if not counts or not announced_tasks.is_announcing(peer):
-        return None
-    return tuple(
-        ResultTally(
-            worker=worker,
-            labels=tuple(sorted(labels)[:_MAX_TALLY_LABELS]),
-            accepted=count[True],
-            rejected=count[False],
-        )
-        for (worker, labels), count in [*counts.items()][: limits.tallies_max]
-    )
 
 
 def _summarize_state(task: Task) -> str:

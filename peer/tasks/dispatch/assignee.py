@@ -15,7 +15,6 @@ from peer.governance.squads import is_pool_worker
 from peer.storage import state_keys
 from peer.storage.tasks.rows import LOCAL_WORKERS, UNASSIGNED, ResultMetadata, Task
 from peer.tasks.budgets.portions import has_local_portion, set_local_portion
-from peer.tasks.dispatch.announcements import tally_results
 from peer.tasks.dispatch.capacity import get_local_capacity
 from peer.tasks.lifecycle import faults, kept_work, transitions
 from peer.tasks.lifecycle.leases import MIN_OFFLINE_WORK_MS, is_lost_epoch
@@ -263,7 +262,7 @@ def record_capacity(peer: LocalPeer, *, may_act: bool) -> None:
     if may_act:
         capacity = get_local_capacity(peer)
         models = tuple(list_model_offers(peer, capacity.engines or ())) or None
-        capacity = replace(capacity, results=tally_results(peer), models=models)
+        capacity = replace(capacity, models=models)
     capacity = replace(capacity, worker=get_worker_setting(peer))
     if is_departing(peer.folder):
         capacity = replace(capacity, fault=DEPARTURE_REASON)

@@ -38,12 +38,11 @@ from peer.storage.tasks.rows import AgentRun, Task
 from peer.tasks.dispatch.engine_offers import list_offering_peers
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy.confinement import describe_missing_sandbox, is_own_task
-from peer.tasks.policy.permissions import get_access_level
 from peer.terminal.state import is_attached
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import record
-from soma_protocol.tasks import THINK, ReasonCode
+from soma_protocol.tasks import ReasonCode
 
 _PLACEHOLDER = "{}"  # Some of the variables are parsed as JSON.
 
@@ -77,18 +76,13 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
         The engine and model, or an outcome that says why no engine is available.
     """
     is_own = is_own_task(peer, task)
-    is_answer = task.method == THINK or get_access_level(peer, task) == "answer"
 
     def find_obstacle(name: str, model: str) -> str:
         is_custom = name in (*peer.settings.engines, *peer.settings.acp)
         is_built_in_acp = not is_custom and isinstance(load_engines().get(name), AcpEngine)
         # Without a sandbox, nothing keeps an ACP agent's file tools in the task's directory.
-        if mode == "no-shell" and (is_custom or (is_built_in_acp and not is_answer)):
+        if mode == "no-shell" and (is_custom or is_built_in_acp):
             return describe_missing_sandbox(peer, f"the engine {name}")
-        if is_answer and name in peer.settings.acp:
-            return f"{name} cannot run without a shell; use another engine to answer or plan"
-        if is_answer and is_built_in_acp:
-            return ""  # The agent has only the task's tools, and none of them reaches its login.
         # The setting `work.expose_login` extends trust to teammates, not to authors of issues.
         if task.origin.is_from_issue and exposes_login(peer, name, model):
             return f"a task from an issue could read the login of {name}; choose another engine"

@@ -30,7 +30,7 @@ from peer.tasks.equipment.sources import ArchiveSource, HomeSource
 from peer.tasks.policy.readers import list_readers
 from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol.task_messages import Lack
-from soma_protocol.tasks import BUILTIN_METHODS, SHELL, THINK
+from soma_protocol.tasks import BUILTIN_METHODS, SHELL
 
 MAX_SENT_BYTES = 4 << 20
 NOT_SENT = Lack(
@@ -47,8 +47,6 @@ def load_task_equipment(peer: LocalPeer, task: Task) -> Equipment:
         OSError: A file cannot be read.
         SomaError: The received archive is damaged.
     """
-    if task.origin.is_reply or task.method == THINK:
-        return Equipment()
     repository = Equipment()
     if queue := peer.home.merge_queues.find(task.code.queue):
         try:
@@ -82,10 +80,7 @@ def _is_for_user(peer: LocalPeer, task: Task) -> bool:
     """Return whether the local user, or an agent at that user's request, has submitted a task."""
     return not any(
         other.is_foreign
-        or other.is_autonomous
         or other.origin.forge
-        or other.method == THINK
-        or other.origin.is_reply
         or other.origin.review_of
         or other.origin.agent == _REMOTE_CLIENT
         for other in (task, *peer.home.tasks.list_ancestry(task))

@@ -17,7 +17,6 @@ from collections.abc import Iterable
 from peer.core.local_peer import LocalPeer
 from peer.knowledge.beliefs import ID_CHARS
 from peer.knowledge.feedback import record_feedback, split_ids
-from peer.knowledge.visibility import list_reply_readers
 from peer.reputation.scores import ReputationScorer
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.outcome import AttemptOutcome
@@ -109,15 +108,6 @@ def _list_instructors(peer: LocalPeer, task: Task) -> set[str]:
     """Return the addresses of the other peers whose words a task's agent acts on."""
     ancestry = peer.home.tasks.list_ancestry(task)
     addresses = {address for entry in ancestry for address in (entry.submitter, entry.coordinator)}
-    for entry in ancestry:
-        if entry.origin.question_id and (
-            question := peer.home.knowledge.get(entry.origin.question_id)
-        ):
-            addresses |= list_reply_readers(question.item)
-        if entry.origin.proposal_id and (
-            proposal := peer.home.votes.get_proposal(entry.origin.proposal_id)
-        ):
-            addresses.add(proposal.author)
     return addresses - {""}
 
 

@@ -39,7 +39,6 @@ from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, SomaError
 from soma_protocol.messages import Insight
 from soma_protocol.relay import LOCAL_TOPIC
-from soma_protocol.tasks import THINK
 from soma_registry.batch import get_batching
 
 _RETRACTION_REASON = "the result of its task was not accepted"
@@ -146,15 +145,13 @@ def _list_source_tasks(peer: LocalPeer, task: Task) -> list[Task]:
 def _list_recalled_outsiders(peer: LocalPeer, tasks: list[Task]) -> list[str]:
     """Return the untrusted or discredited peers whose unendorsed text `recall` showed to agents.
 
-    The agents are those of the tasks and of their ancestors, which wrote the tasks' texts. The
-    brain is exempt: it searches so widely that one outsider could devalue every lesson.
+    The agents are those of the tasks and of their ancestors, which wrote the tasks' texts.
     """
     store = peer.home.tasks
     prefixes = {
         prefix
         for task in tasks
         for ancestor in store.list_ancestry(task)
-        if ancestor.method != THINK
         for prefix in store.list_shown_insights(ancestor)
     }
     nodes = [node for prefix in prefixes for node in peer.home.knowledge.find_by_prefix(prefix)]

@@ -1,8 +1,8 @@
 """Find the methods that can run a task on the local peer.
 
 A method is built in (such as `echo`), `shell`, `agent`, a command that the user configured under
-`methods`, or the name of a skill that an agent follows. A skill is the peer's own, in
-`brain/skills`, one that the stewards have approved for one of its squads, or part of this package.
+`methods`, or the name of a skill that an agent follows. A skill is the peer's own,
+one that the stewards have approved for one of its squads, or part of this package.
 
 Listing names reads no skill, so it is cheap enough for a tick. A skill that cannot be used keeps
 its name: `find_skill` then raises, and never falls back to another skill of that name.
@@ -21,14 +21,14 @@ from peer.core.skill_format import (
     SkillError,
     parse_skill,
 )
-from peer.core.task_paths import SKILLS
+from peer.core.task_paths import get_skills_dir
 from peer.core.untrusted import quote_untrusted
 from peer.governance.goals import load_effective_charters
 from peer.governance.squads import list_common_squads, list_own_squads
 from peer.platform.encoding import decode_text
 from peer.storage.tasks.rows import Task
 from soma_protocol import tasks
-from soma_protocol.tasks import AGENT, BUILTIN_METHODS, SHELL, THINK
+from soma_protocol.tasks import AGENT, BUILTIN_METHODS, SHELL
 
 _BUILTIN_SKILLS = os.path.join(os.path.dirname(__file__), "builtin_skills")
 
@@ -130,7 +130,7 @@ def list_skill_sources(peer: LocalPeer) -> list[SkillSource]:
     ]
     if peer.folder is None:
         return approved
-    own = _scan_directory(os.path.join(peer.folder, SKILLS))
+    own = _scan_directory(get_skills_dir(peer.folder))
     taken_names = {*peer.settings.methods, *(source.name for source in own)}
     builtin = [
         source for source in _scan_directory(_BUILTIN_SKILLS) if source.name not in taken_names
@@ -157,9 +157,7 @@ def _scan_directory(directory: str) -> list[SkillSource]:
 
 
 def _is_skill_name(peer: LocalPeer, name: str) -> bool:
-    return (
-        bool(tasks.is_method_name(name)) and name not in (AGENT, THINK) and uses_agent(peer, name)
-    )
+    return bool(tasks.is_method_name(name)) and name != AGENT and uses_agent(peer, name)
 
 
 def find_skill(peer: LocalPeer, name: str, task: Task | None = None) -> Skill | None:
@@ -177,7 +175,7 @@ def find_skill(peer: LocalPeer, name: str, task: Task | None = None) -> Skill | 
     Raises:
         UnusableSkillError: The selected skill cannot be used.
     """
-    if name in (AGENT, THINK) or not uses_agent(peer, name):
+    if name == AGENT or not uses_agent(peer, name):
         return None
     sources = [source for source in list_skill_sources(peer) if source.name == name]
     task_squad = task.options.squad if task else ""

@@ -8,7 +8,7 @@ from soma_protocol import limits
 from soma_protocol.relay import LOCAL_TOPIC
 
 # These labels name the origin of a task, not its subject. `local` restricts an item's audience.
-_IGNORED_LABELS = ("brain", "think", "question", "vote", "telegram", LOCAL_TOPIC)
+_IGNORED_LABELS = ("telegram", LOCAL_TOPIC)
 _MAX_TOPICS = limits.topics_max - 1  # One is left for `local`.
 
 

@@ -10,7 +10,6 @@ user's commands.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from typing import Unpack
 
@@ -20,7 +19,6 @@ from peer.core.schedule import Timetable, check_cron
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
 from peer.governance.squads import is_pool_worker
-from peer.mail.replies import send_reply
 from peer.storage.tasks.rows import (
     LOCAL_WORKERS,
     NO_METADATA,
@@ -33,19 +31,13 @@ from peer.tasks.budgets import limits
 from peer.tasks.lifecycle import kept_work, merge_state, offers
 from peer.tasks.lifecycle.credit import credit_verified_result
 from peer.tasks.lifecycle.evidence import derive_evidence
-from peer.tasks.lifecycle.states import OPEN_STATES
 from peer.tasks.lifecycle.updates import MAX_LESSON_CHARS, report_to_coordinator
 from soma_protocol import DAY_MS, tasks
-from soma_protocol.errors import NotFoundError, SomaError, UsageError
-from soma_protocol.page import ALL
+from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
-from soma_protocol.tasks import THINK, Event, ReasonCode, State
-
-ALREADY_READ = "the question has already been read"
+from soma_protocol.tasks import Event, ReasonCode, State
 
 _EMPTY_LESSONS = ("", "-", "n/a", "no", "none", "nothing", "nothing new", "null")
-# Models add emphasis or a reason to the word, but "Unknown hosts are refused" is an answer.
-_UNKNOWN_RESULT = re.compile(r"[\s*_`#]*(UNKNOWN|[Uu]nknown)[*_`]*[ \t]*($|[\r\n.:,;(\u2014-])")
 _DECLINE_DELAY_STEP_MS = 2 * 60_000
 _MAX_DECLINE_DELAY_MS = 60 * 60_000
 _MAX_COOLDOWN_MS = 7 * DAY_MS  # An engine that reports a later reset time is retried anyway.
@@ -99,11 +91,6 @@ def check_dependencies(method: str, dependencies: Sequence[Task]) -> None:
             )
 
 
-def has_active_brain_cycle(peer: LocalPeer) -> bool:
-    """Return whether a task that plans the peer's next work (`think`) is queued or running."""
-    return any(task.method == THINK for task in peer.home.tasks.list_by_state(OPEN_STATES, "think"))
-
-
 def next_occurrence_ms(peer: LocalPeer, cron: str, after_ms: int) -> int:
     """Return the next time at which a recurring task is due, in Unix milliseconds.
 
@@ -147,8 +134,6 @@ def finish_attempt(
     event: Event = task.options.review_event or "done"
     if (task.options.repo or task.options.check) and not task.discards_changes:
         event = "enqueued"
-    if task.origin.question_id:
-        return send_auto_answer(peer, task, result, metadata)
     return _commit_event(peer, task, event, result=result, result_metadata=metadata, reason="")
 
 
@@ -570,71 +555,3 @@ def wrong_state_error(task: Task, event: Event) -> UsageError:
         elif is_allowed(task, "rejected"):
             remedy += f"; return it to its agent with `peer task reject {short_id} WHY`"
     return UsageError(f"task {short_id} {_STATE_DESCRIPTIONS[task.state]}; {remedy}")
-
-
-def is_question_handled(peer: LocalPeer, task: Task) -> bool:
-    """Return whether the question that a task answers is erased, deleted or left to a reader.
-
-    The reader of a direct question is expected to answer it. A published one reaches every inbox
-    and is read in passing, so only a reply takes it away from the agent.
-    """
-    try:
-        question = peer.home.messages.get(task.origin.question_id)
-    except NotFoundError:
-        return True  # The question has been deleted in the meantime.
-    if question.state == "erased":
-        return True
-    if question.audience != ALL:
-        return question.read_at is not None
-    thread = peer.home.messages.list_thread(question.id)
-    return any(message.is_local and not message.auto for message in thread)
-
-
-def is_unknown_result(text: str) -> bool:
-    """Return whether an agent's result for a question is empty or starts with `UNKNOWN`."""
-    return not text.strip() or _UNKNOWN_RESULT.match(text) is not None
-
-
-def send_auto_answer(peer: LocalPeer, task: Task, text: str, metadata: ResultMetadata) -> bool:
-    """Send a task's result as the reply to its question, and finish the task atomically.
-
-    A result of `UNKNOWN` is not sent. If the reply cannot be sent, the attempt counts as failed.
-
-    Args:
-        peer: The local peer.
-        task: A task that `peer.autonomy.answers` created for a question.
-        text: The agent's answer.
-        metadata: The result metadata.
-
-    Returns:
-        False if nothing was sent because the question was read or the task ended first.
-    """
-    now_ms = peer.clock.wall_ms()
-
-    def end_task(event: Event, reason: str = "") -> bool:
-        return peer.home.tasks.apply_event(
-            task, event, now_ms, result=text, result_metadata=metadata, reason=reason
-        )
-
-    if is_unknown_result(text):
-        with peer.home.transaction():
-            return end_task("done")
-
-    def finish_task() -> None:
-        if is_question_handled(peer, task) or not end_task("done"):
-            raise _AnswerObsoleteError
-
-    try:
-        send_reply(peer, task.origin.question_id, text, auto=True, in_transaction=finish_task)
-    except _AnswerObsoleteError:
-        with peer.home.transaction():
-            end_task("cancelled", ALREADY_READ)
-        return False
-    except SomaError as error:
-        # If the reply was stored despite the error, the task is done and this has no effect.
-        fail_attempt(peer, task, one_line(str(error), 300))
-    return True
-
-
-class _AnswerObsoleteError(Exception):
-    """Aborts a reply because its task has ended or its question has been read."""

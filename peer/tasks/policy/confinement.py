@@ -28,7 +28,6 @@ from peer.storage.tasks.rows import LOCAL_WORKERS, UNASSIGNED, Task
 from peer.tasks.lifecycle.merge_records import list_user_queues
 from peer.tasks.policy.provenance import list_involved_peers
 from soma_protocol.records import replace
-from soma_protocol.tasks import THINK
 
 if TYPE_CHECKING:
     from peer.sandbox.policy import SandboxMode
@@ -41,18 +40,15 @@ def is_trusted(peer: LocalPeer, task: Task) -> bool:
 
 
 def is_own_task(peer: LocalPeer, task: Task) -> bool:
-    """Return whether a task comes from the user or the user's agents, and from no other peer.
-
-    Autonomous work does not, because the planning agent acts on other peers' messages.
-    """
+    """Return whether a task comes from the user or the user's agents, and from no other peer."""
     return not any(
-        other.origin.autonomous or other.method == THINK or _has_foreign_influence(peer, other)
+        _has_foreign_influence(peer, other)
         for other in (task, *peer.home.tasks.list_ancestry(task))
     )
 
 
 def _has_foreign_influence(peer: LocalPeer, task: Task) -> bool:
-    is_foreign = task.origin.is_reply or bool(task.origin.forge) or _has_remote_result(task)
+    is_foreign = bool(task.origin.forge) or _has_remote_result(task)
     return is_foreign or bool(list_involved_peers(peer, task))
 
 

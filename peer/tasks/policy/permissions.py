@@ -49,12 +49,9 @@ from soma_protocol.tasks import (
     MAX_SUBTASK_DEPTH,
     PLAN,
     SHELL,
-    THINK,
     AccessLevel,
     is_method_name,
 )
-
-MAX_OPEN_BRAIN_TASKS = 5  # This includes the subtasks of those tasks.
 
 
 def authorize_task(
@@ -98,7 +95,7 @@ def authorize_task(
             raise HumanNeededError(
                 "a plan's tasks need the user's acceptance; put this in the plan"
             )
-        if method == PLAN and parent.method != THINK:
+        if method == PLAN:
             raise HumanNeededError("a task cannot request a plan; do the work in this task")
         if get_access_level(peer, parent) != "own":
             raise HumanNeededError(
@@ -108,10 +105,6 @@ def authorize_task(
             raise HumanNeededError(
                 f"subtasks can be nested at most {MAX_SUBTASK_DEPTH} deep; do the work in this task"
             )
-        if method == THINK:
-            raise HumanNeededError(
-                "a task cannot start a planning cycle of the brain (the peer's task planner)"
-            )
         if method == "report" and not may_read_other_tasks(peer, parent):
             raise HumanNeededError("a report is private; only the user's task can request one")
         if options.check not in ("", parent.options.check):
@@ -119,7 +112,7 @@ def authorize_task(
                 "a subtask can use only the check of its parent task; remove --check"
             )
     decision = _evaluate_run_policy(
-        peer, method, options, origin, is_from_agent=parent is not None, is_remote=options.is_remote
+        peer, method, options, is_from_agent=parent is not None, is_remote=options.is_remote
     )
     _reject_if_forbidden(peer, decision)
     needs_approval = options.is_remote or decision.verdict == "approve"
@@ -131,7 +124,7 @@ def may_read_other_tasks(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task's result goes to no other peer, session or remote client."""
     ancestry = peer.home.tasks.list_ancestry(task)
     root = ancestry[-1]
-    is_for_agent = root.origin.by_agent and not (root.origin.is_planned or root.method == THINK)
+    is_for_agent = root.origin.by_agent and not root.origin.is_planned
     return not (is_for_agent or any(list_involved_peers(peer, other) for other in ancestry))
 
 
@@ -156,41 +149,6 @@ def check_predecessors(peer: LocalPeer, parent: Task, predecessors: Sequence[Tas
         )
 
 
-def is_brain_task(peer: LocalPeer, task: Task) -> bool:
-    """Return whether a task comes from the brain (the peer's planning agent).
-
-    That is true of a planning task itself and of all tasks that descend from one.
-    """
-    return any(ancestor.method == THINK for ancestor in peer.home.tasks.list_ancestry(task))
-
-
-def count_open_brain_tasks(peer: LocalPeer) -> int:
-    """Count the unfinished tasks that the peer's planning agent proposed, with their subtasks."""
-    unfinished = peer.home.tasks.list_by_state(
-        ("submitted", "waiting", "open", "running", "needs_input", "merging", "reviewing", "review")
-    )
-    return sum(task.method != THINK and is_brain_task(peer, task) for task in unfinished)
-
-
-def check_brain_task_limit(peer: LocalPeer, parent: Task | None) -> None:
-    """Check that a new subtask does not give the brain (the planning agent) too many open tasks.
-
-    Must be called inside a transaction.
-
-    Raises:
-        HumanNeededError: The parent descends from the brain, and the limit is reached.
-    """
-    if (
-        parent is not None
-        and is_brain_task(peer, parent)
-        and count_open_brain_tasks(peer) >= MAX_OPEN_BRAIN_TASKS
-    ):
-        raise HumanNeededError(
-            f"the brain (the task planner) has reached its limit of {MAX_OPEN_BRAIN_TASKS} open "
-            "tasks"
-        )
-
-
 def _reject_if_forbidden(peer: LocalPeer, decision: PolicyDecision) -> None:
     """Count the attempt and raise HumanNeededError if policy forbids it."""
     if decision.verdict == "forbidden":
@@ -203,7 +161,6 @@ def _evaluate_run_policy(
     peer: LocalPeer,
     method: str,
     options: TaskOptions,
-    origin: TaskOrigin,
     *,
     is_from_agent: bool,
     is_remote: bool = False,
@@ -223,10 +180,6 @@ def _evaluate_run_policy(
     is_shell_enabled = peer.settings.work.shell == "yes"
     if decision.verdict in ("approve", "forbidden"):
         return decision
-    if origin.risky:
-        return PolicyDecision(
-            "approve", RUN_EFFECT, method, "the brain (the task planner) marked the task as risky"
-        )
     # No steward is asked about a shell task while shell tasks are disabled.
     for address in parties if method != SHELL or is_shell_enabled or is_remote else ():
         if reason := _get_approval_reason(
@@ -304,7 +257,6 @@ def _evaluate_task(peer: LocalPeer, task: Task, *, is_remote: bool = False) -> P
         peer,
         task.method,
         options,
-        task.origin,
         is_from_agent=task.depth > 0,
         is_remote=is_remote,
         parties=sorted(parties),
@@ -365,11 +317,8 @@ def get_access_level(peer: LocalPeer, task: Task) -> AccessLevel:
     """Return how much a task's agent may access, given the peers that influenced the task.
 
     Returns:
-        `own` to act as the local peer, `folder` for only the task's directory and public knowledge,
-        or `answer` for neither files nor commands.
+        `own` to act as the local peer, or `folder` for only its directory and public knowledge.
     """
-    if task.origin.is_reply:
-        return "answer"
     if task.discards_changes:  # Otherwise, its agent could land changes through a subtask.
         return "folder"
     if task.origin.forge:
@@ -421,6 +370,15 @@ def request_run_approval(peer: LocalPeer, task: Task, decision: PolicyDecision) 
     approval_requests.send_approval_requests(peer)
 
 
+def _reject_if_retired(task: Task) -> None:
+    """Raise UsageError for a task that the autonomy of version 0.4 has left behind.
+
+    Another peer may have chosen its text, and its restrictions and its budget no longer exist.
+    """
+    if task.is_own and task.origin.autonomous:
+        raise UsageError("autonomy, which added this task, was replaced; see `peer agent add`")
+
+
 def authorize_start(peer: LocalPeer, task: Task) -> bool:
     """Return whether the current policy allows a task that a worker has just claimed to start.
 
@@ -430,6 +388,7 @@ def authorize_start(peer: LocalPeer, task: Task) -> bool:
     now_ms = peer.clock.wall_ms()
     try:
         _require_worker(peer, task)
+        _reject_if_retired(task)
         decision = _evaluate_task(peer, task)
         _reject_if_forbidden(peer, decision)
         if decision.verdict == "notice" and task.attempt == 1:

@@ -16,7 +16,6 @@ import os
 from pathlib import Path
 from typing import NamedTuple
 
-from peer.core.autonomy import get_daily_budget, is_autonomous
 from peer.core.caller import get_agent_name, require_user
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import FILES, get_task_dir
@@ -145,14 +144,13 @@ def parse_draft(peer: LocalPeer, draft: Draft) -> Plan:
 def _build_request(peer: LocalPeer, task: Task) -> NewTask:
     """Return the files and options that a drafting task passes on to its plan."""
     options = task.options
-    lacks_daily_budget = task.is_autonomous and not is_autonomous(peer)
     inherited = TaskOptions(
         on=task.origin.requested_on,
         squad=task.origin.requested_squad,
         engine=options.engine,
         model=options.model,
         labels=options.labels,
-        budget=get_daily_budget(peer) if lacks_daily_budget else options.budget,
+        budget=options.budget,
         repo=options.repo,
         uncommitted=options.uncommitted,
         pull_request=options.pull_request,
@@ -169,10 +167,8 @@ def build_planned_origin(peer: LocalPeer, task: Task) -> TaskOrigin:
     return TaskOrigin(
         by_agent=True,
         is_planned=True,
-        autonomous=task.is_autonomous and is_autonomous(peer),
         no_lesson=task.origin.no_lesson,
         forge=task.origin.forge,
-        risky=task.origin.risky,
         account=task.origin.account,
     )
 
@@ -240,8 +236,6 @@ def accept_draft(peer: LocalPeer, id: str, shown_hash: str | None = None) -> Sub
         if added.name == first_name:
             require_open_draft(peer, task.id, draft.hash)
             commands.stage_command(peer, task, "accept")
-        if task.cause:  # The brain's limits count the planned tasks in place of the draft.
-            store.update(added.row_id, cause=task.cause, depth=task.depth)
 
     submitted = submit_tasks(peer, prepared, in_transaction=record_acceptance)
     assign.sync_tasks(peer, [task])

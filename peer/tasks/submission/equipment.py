@@ -43,7 +43,7 @@ from peer.tasks.submission.tool_notes import list_server_lacks
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_messages import Lack
-from soma_protocol.tasks import AGENT, PLAN, THINK, is_method_name
+from soma_protocol.tasks import AGENT, PLAN, is_method_name
 
 _KINDS = ("rules", "skills", "commands", "subagents", "settings")
 
@@ -78,7 +78,7 @@ class EquipmentPreview:
             UsageError: The skill exists, but the task would not get it.
         """
         peer, name, options = self._peer, task.method, task.options
-        if name in (AGENT, PLAN, THINK) or not uses_agent(peer, name) or not is_method_name(name):
+        if name in (AGENT, PLAN) or not uses_agent(peer, name) or not is_method_name(name):
             return task
         installed = [source for source in list_skill_sources(peer) if source.name == name]
         if not all(source.is_builtin for source in installed):

@@ -69,7 +69,7 @@ from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.names import get_worker_pool
 from soma_protocol.records import record, replace
 from soma_protocol.task_messages import Lack
-from soma_protocol.tasks import PLAN, SHELL, THINK, Level, infer_method
+from soma_protocol.tasks import PLAN, SHELL, Level, infer_method
 
 
 @record(frozen=False)
@@ -171,9 +171,7 @@ def prepare_tasks(
         HumanNeededError: A program that a task needs is not installed.
     """
     check_utf8(key or "", "the key")
-    # A reply belongs to no task, even if a task's command runs the tick.
-    if not (channel == "internal" and origin.is_reply):
-        parent = parent or get_calling_task(peer)
+    parent = parent or get_calling_task(peer)
     if channel == "agent":
         origin = replace(origin, by_agent=True)
     if channel != "internal":
@@ -207,7 +205,7 @@ def prepare_tasks(
             tasks.update({name: preview.resolve_skill(task) for name, task in tasks.items()})
             notes += choose_destinations(peer, tasks, origin)
             _check_local_engines(peer, prepared)
-        prepared.may_warn = not (parent and (parent.origin.is_reply or list_readers(peer, parent)))
+        prepared.may_warn = not (parent and list_readers(peer, parent))
         _predict_tasks(peer, prepared, notes)
         _predict_equipment(peer, prepared, preview)
     return prepared
@@ -310,7 +308,7 @@ def _validate_terminal(peer: LocalPeer, method: str, options: TaskOptions) -> No
         raise UsageError(
             "a terminal opens only on this machine; remove --terminal or the destination"
         )
-    if method == THINK or not uses_agent(peer, method):
+    if not uses_agent(peer, method):
         raise UsageError(f"method {method} has no agent to watch; remove --terminal")
     if not list_candidates(peer, options):
         engines = ", ".join(program.name for program in list_programs() if program.terminal)
@@ -400,7 +398,7 @@ def _predict_equipment(peer: LocalPeer, prepared: PreparedTasks, preview: Equipm
     if not prepared.may_warn or prepared.list_existing(peer):
         return
     for name, task in prepared.tasks.items():
-        if uses_agent(peer, task.method) and task.method != THINK:
+        if uses_agent(peer, task.method):
             if peer.folder is not None:
                 runner = prepared.runners[name]
                 prepared.models[name] = preview.predict_model(task.options, runner)

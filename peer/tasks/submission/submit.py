@@ -17,7 +17,6 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from peer.agents.base.accounts import add_account
-from peer.core.autonomy import is_autonomous
 from peer.core.caller import get_agent_name
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import FILES, get_task_dir
@@ -40,17 +39,16 @@ from peer.tasks.lifecycle.states import is_unaccepted
 from peer.tasks.lifecycle.transitions import check_dependencies, next_occurrence_ms
 from peer.tasks.lifecycle.updates import flush_outbox
 from peer.tasks.policy import permissions
-from peer.tasks.policy.workers import is_worker
 from peer.tasks.submission.plan_file import unknown_dependency_error
 from peer.tasks.submission.prepare import PreparedTasks, describe_limits, prepare_tasks
 from peer.tasks.submission.request import SHELL_CHANNELS, NewTask
 from peer.tasks.transfer import checkpoints, submissions
 from peer.tasks.workspace import copies, repositories
 from soma_protocol import canonical, tasks
-from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
+from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_records import MergeQueueState, TaskCode
-from soma_protocol.tasks import BUILTIN_METHODS, THINK
+from soma_protocol.tasks import BUILTIN_METHODS
 from soma_registry.batch import get_batching
 
 PrepareQueue = Callable[[str, str, TreeSnapshot | None], MergeQueueState]
@@ -316,14 +314,10 @@ def _authorize_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> 
     if options.labels:
         options = replace(options, labels=validate_topics(options.labels))
     if parent is not None:
-        is_autonomous_task = origin.autonomous or parent.is_autonomous
-        origin = replace(origin, autonomous=is_autonomous_task, account=parent.origin.account)
+        origin = replace(origin, account=parent.origin.account)
     if options.is_remote and options.engine:
         options = split_engine_option(options)
     text = _validate_task(peer, task, options, origin)
-    if parent is not None and parent.method == THINK and options.squad:
-        # A peer that plans work is awake, and may be the best member for it.
-        options = replace(options, on_submitter=is_worker(peer, peer.name))
     if options.private or (parent is not None and parent.origin.no_lesson):
         origin = replace(origin, no_lesson=True)
     if uses_agent(peer, method) and not may_announce_new_task(peer, parent):
@@ -351,13 +345,10 @@ def _insert_task(
     """Store a task and request its approval if necessary. Call inside a transaction.
 
     Raises:
-        HumanNeededError: The parent may not add the task, or too many approvals are pending.
+        HumanNeededError: Too many approvals are pending.
     """
     parent = task.parent
     options = task.options
-    permissions.check_brain_task_limit(peer, parent)
-    if task.origin.autonomous and not is_autonomous(peer):
-        raise HumanNeededError("autonomy is off; the user can run `peer autonomy on`")
     # A recurring task requests approval for each occurrence when that starts.
     needs_approval = task.decision.verdict == "approve" and not options.every
     now_ms = peer.clock.wall_ms()
@@ -440,7 +431,7 @@ def _validate_task(peer: LocalPeer, task: NewTask, options: TaskOptions, origin:
 def _is_local_method(peer: LocalPeer, method: str) -> bool:
     """Return whether a method exists on this peer; raise UsageError for an unusable skill."""
     is_skill = find_skill(peer, method) is not None
-    return is_skill or method in (tasks.AGENT, THINK) or not uses_agent(peer, method)
+    return is_skill or method == tasks.AGENT or not uses_agent(peer, method)
 
 
 def copy_task_files(

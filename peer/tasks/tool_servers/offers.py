@@ -19,7 +19,6 @@ from peer.tasks.lifecycle.leases import get_advertised_capacity
 from peer.tasks.lifecycle.methods import uses_agent
 from soma_protocol import canonical
 from soma_protocol.task_records import RepositoryConfig
-from soma_protocol.tasks import THINK
 
 NO_SERVERS_IN_POOLS = "pool workers run no MCP servers"  # No owner can approve one (POOL-53).
 POOL_REMEDY = "submit the task to a permanent member with --on NAME"
@@ -37,7 +36,7 @@ def list_needed_keys(peer: LocalPeer, task: Task, *, as_agent: bool = False) -> 
         return []
     if task.origin.forge:  # A server may act with its owner's credentials (FORGE-52).
         return []
-    if task.discards_changes or task.method == THINK or not uses_agent(peer, task.method):
+    if task.discards_changes or not uses_agent(peer, task.method):
         return []
     origin = (
         queue.coordinator or peer.address,
@@ -55,7 +54,7 @@ def list_needed_keys(peer: LocalPeer, task: Task, *, as_agent: bool = False) -> 
 def is_from_agent(peer: LocalPeer, task: Task) -> bool:
     """Return whether an agent created a task. A subtask has the rights of its parent."""
     return all(
-        other.origin.by_agent or other.origin.autonomous or other.method == THINK
+        other.origin.by_agent
         for other in peer.home.tasks.list_ancestry(task)
         if other.code.queue == task.code.queue
     )

@@ -407,7 +407,7 @@ def test_repo_task_uses_last_commit_and_warns_of_uncommitted_changes(peer: PeerC
 @pytest.mark.integration
 def test_setting_that_names_an_unknown_agent_program_prints_a_warning(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", "echo done")
-    warning = peer("config", "set", "answer.engine", "cluade").stderr
+    warning = peer("config", "set", "work.light", "cluade").stderr
     assert "cluade" in warning
     assert "peer agent list" in warning
     assert peer("config", "set", "work.hard", "clerk claude:opus").stderr == ""

@@ -50,7 +50,6 @@ class AgentRun:
     settings: dict[str, str] = field(default_factory=dict)
     url_path: str = ""
     key: str = ""
-    schema: Json = field(default_factory=dict)
     pages: dict[str, Json] = field(default_factory=dict)
     tools: Sequence[Tool] = WORKSPACE_TOOLS
     output: str = "ok"
@@ -74,7 +73,6 @@ class AgentRun:
                 log=SessionLog(str(self.folder / "log")),
                 tools=self.tools,
                 call_tool=self.call_tool,
-                schema=self.schema,
                 provider=provider,
                 budget_micro_usd=self.budget_micro_usd,
                 session="test-0",

@@ -66,7 +66,7 @@ def _format_engines(summary: Json, opt_in: str) -> Iterator[str]:
         if engine["installed"] and engine["api_key_notice"]:
             yield f"          {engine['api_key_notice']}"
     if opt_in:
-        yield "to accept that risk for other peers' tasks and autonomous work:"
+        yield "to accept that risk for other peers' tasks:"
         yield f"  `{opt_in}`"
     yield ""
     tmux = summary["terminal"]

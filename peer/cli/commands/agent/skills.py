@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator, Sequence
 
 import click
 
 from peer.cli.commands.agent import group
 from peer.cli.invocation import Invocation
-from peer.core.task_paths import SKILLS
+from peer.core.task_paths import get_skills_dir
 from peer.core.text import Row, one_line
 from peer.formatting import output
 from peer.governance.refresh import read_local_documents
@@ -29,7 +28,7 @@ def command(invocation: Invocation, *, shows_path: bool) -> None:
     """
     peer = invocation.open_context()
     if shows_path:
-        folder = os.path.join(peer.folder or "", SKILLS)
+        folder = get_skills_dir(peer.folder or "")
         make_private_folder(folder)
         output.print_result(invocation, {"path": folder}, lambda: [folder])
         return

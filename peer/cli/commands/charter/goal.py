@@ -138,7 +138,7 @@ def _print_goal_change(
     if changed:
         lines.append("peers see the change at their next tick")
     if changed and goal.state == "active":
-        lines.append("to have a peer work on goals: peer autonomy on --as NAME")
+        lines.append("to have an agent work on goals: peer agent add NAME DIR")
     output.print_committed(invocation, value, lambda: lines)
 
 

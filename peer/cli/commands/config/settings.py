@@ -24,7 +24,7 @@ from soma_protocol.errors import UsageError
 
 MAX_COLUMNS = 80
 _REPOSITORY = "repositories."
-_ENGINE_SETTINGS = ("work.light", "work.normal", "work.hard", "work.expose_login", "answer.engine")
+_ENGINE_SETTINGS = ("work.light", "work.normal", "work.hard", "work.expose_login")
 
 
 @group.command(
@@ -107,7 +107,7 @@ def set_setting(
 def _apply_setting(invocation: Invocation, name: str) -> None:
     """Do the part of a setting's change that cannot wait for a tick."""
     # Ticks will now start tasks, and a scheduler does not give them the user's PATH.
-    if name in ("brain.every", "telegram.chat", "answer.engine") or name.startswith(_REPOSITORY):
+    if name == "telegram.chat" or name.startswith(_REPOSITORY):
         record_user_environment(invocation.open_context())
     if name.startswith(("notify.", "telegram.")):
         share_targets(invocation.open_context())

@@ -29,8 +29,8 @@ def command(invocation: Invocation, by: str, since: str) -> None:
     """Show the tokens and money that the agents of all members spent on tasks.
 
     A task counts for the peer that ran it. The cost is the engine's own per-token estimate, even if
-    a subscription covers it. If the engine of an autonomous task reports none, it is estimated from
-    the tokens and the duration.
+    a subscription covers it. If the engine of a task with a daily budget reports none, it is
+    estimated from the tokens and the duration.
     """
     days = parse_age_ms(since) / DAY_MS
     peer = invocation.open_peer()
