@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from peer.api.peer import Peer as Peer
+    from peer.api.turn import Turn as Turn
     from peer.core.tick_report import TickReport as TickReport
     from peer.knowledge.digest import Digest as Digest
     from peer.mail.cancel import Cancelled as Cancelled
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
     from peer.storage.tasks.options import TaskOptions as TaskOptions
     from peer.tasks.submission.plan_file import Plan as Plan
     from peer.tasks.submission.plan_file import read_plan as read_plan
+    from peer.turns.briefing import TurnBriefing as TurnBriefing
+    from peer.turns.briefing import TurnMessage as TurnMessage
     from peer.views.activity import ActivityEntry as ActivityEntry
     from peer.views.briefing import Briefing as Briefing
     from peer.views.clusters import ClusterReport as ClusterReport
@@ -50,6 +53,8 @@ if TYPE_CHECKING:
 
 _MODULES = {
     "peer.api.peer": ("Peer",),
+    "peer.api.turn": ("Turn",),
+    "peer.turns.briefing": ("TurnBriefing", "TurnMessage"),
     "peer.views.activity": ("ActivityEntry",),
     "peer.mail.cancel": ("Cancelled",),
     "peer.mail.erase": ("Erased",),

@@ -3,7 +3,7 @@
 `Locator` selects the identity from an optional home, shared folder and name:
 
 - If only one identity matches, it does not have to be named.
-- Among several peers, the default is that of the steward whose key is in the home.
+- Among several peers, the default is no agent, and that of the steward whose key is in the home.
 - If a name exists in several clusters, `name@cluster` or the shared folder selects one.
 - A steward's key signs for every cluster of its network, and defaults to its own cluster.
 - A shared folder is recognised by its path or, after a move, by the network and cluster in its
@@ -19,6 +19,7 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING
 
+from peer.core.agent_config import find_host_folder
 from peer.storage import paths
 from soma_protocol.errors import HomeError, NotFoundError, ShareError, UsageError, WrongShareError
 from soma_protocol.records import replace
@@ -153,6 +154,9 @@ class Locator:
         matches = candidates = self._find_matches(role, name)
         if role == "peers" and name is None and len(matches) > 1:
             candidates = [entry for entry in matches if not entry[1].for_link] or matches
+            candidates = [
+                entry for entry in candidates if not find_host_folder(entry[0])
+            ] or candidates
             matches = self._filter_steward_peers(candidates) or candidates
         if (
             len(matches) > 1

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 # or group, unless it applies to all, and maps to the current option.
 ALIASES = {
     "recall --for-restart": "agent briefing",
-    "engines": "agent list",
+    "engines": "agent engines",
     "sessions": "agent sessions",
     "skills": "agent skills",
     "goal": "charter goal",

@@ -10,7 +10,7 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
-from peer.core.caller import Caller, get_agent_name
+from peer.core.caller import TURN_VARIABLE, Caller, get_agent_name
 from peer.locator import Locator
 from peer.storage.join_files import ADMITTER_FILE, REQUEST_FILE, list_marked_folders
 from soma_protocol.errors import HomeError, SomaError
@@ -88,7 +88,8 @@ class Invocation(Locator):
         """Tell an opened peer on whose behalf this command runs, and return the peer."""
         directory = None
         with suppress(OSError):  # The working directory may have been deleted.
-            directory = os.getcwd()
+            # A turn's insights are for the whole team, even if its directory is in a repository.
+            directory = None if os.environ.get(TURN_VARIABLE) else os.getcwd()
         session_id = None
         if get_agent_name(peer.caller):
             from peer.integrations.agents.current_session import find_shell_session_id

@@ -31,7 +31,7 @@ _ALLOW_SECRET_KEY = "peer.cli.allow_secret"
 # The commands that an agent may run, by group. Every other command needs the user.
 _AGENT_COMMANDS = {
     "": "demo do doctor help hook inbox mcp send tick work",
-    "agent": "briefing list sessions skills",
+    "agent": "briefing engines list sessions skills",
     "charter": "diff goal pending show vote",
     "charter goal": "list",
     "charter vote": "cast list propose",
@@ -53,7 +53,7 @@ _AGENT_COMMANDS = {
     "task": "announce answer cancel claim diff done drain fail fetch list log plan retry show tell",
 }
 # The flags of those commands that also need the user.
-_USER_FLAGS = {"agent list": "retry", "doctor": "fix"}
+_USER_FLAGS = {"agent engines": "retry", "doctor": "fix"}
 # For these commands, `--as NAME` never means an agent.
 _NAMING_COMMANDS = ("connect", "init", "join", "network create", "setup")
 # These commands do not advance unfinished joins first. They do so themselves, must not be delayed,

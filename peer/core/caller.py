@@ -18,10 +18,13 @@ from soma_protocol.records import record
 UNREGISTERED = 0
 PROGRAM_VARIABLE = "PEER_PROGRAM"  # `peer connect` sets it for the MCP server and the shell.
 UNNAMED_AGENT = "agent"  # The name of an agent whose program is unknown.
+TURN_PROGRAM = "turn"  # The program name under which an agent's own turns write.
+TURN_VARIABLE = "PEER_TURN"  # The path of the data of the turn that a process belongs to.
 # These variables are set in the shells of agents.
 AGENT_MARKERS = (
     "PEER_TASK",
     "PEER_AGENT",
+    TURN_VARIABLE,
     *(program.marker for program in list_programs() if program.marker),
 )
 
@@ -73,6 +76,8 @@ def get_agent_name(caller: Caller) -> str:
     is_agent = caller.program or caller.session_id is not None
     if not (is_agent or any(map(os.environ.get, AGENT_MARKERS))):
         return ""
+    if os.environ.get(TURN_VARIABLE):  # The turn's command may be any agent program.
+        return TURN_PROGRAM
     # A program that sets no variables of ours may have inherited those of an outer program.
     return to_agent_name(
         caller.program or find_marked_program(os.environ) or os.environ.get(PROGRAM_VARIABLE, "")
@@ -86,8 +91,8 @@ def to_agent_name(text: str) -> str:
 
 
 def format_author(peer_name: str, agent: str | None) -> str:
-    """Return `PEER/AGENT`, or only the peer's name or address if no agent acted."""
-    return f"{peer_name}/{agent}" if agent else peer_name
+    """Return `PEER/AGENT`, or only the peer's name or address for a user or a turn."""
+    return f"{peer_name}/{agent}" if agent and agent != TURN_PROGRAM else peer_name
 
 
 def require_user(caller: Caller, action: str) -> None:

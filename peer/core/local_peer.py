@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from peer.core import keys
+from peer.core.agent_config import find_host_folder
 from peer.core.caller import Caller, get_agent_name
 from peer.core.clock import Clock, Entropy, SystemClock, SystemEntropy
 from peer.core.config.settings import SETTINGS_FILE, Settings, load_settings
@@ -272,6 +273,11 @@ def open_peer(
     entropy = entropy or SystemEntropy()
     share = open_share(identity.share, identity.name, entropy, home=get_home_root(folder))
     settings = load_settings(folder, os.environ)
+    if host_folder := find_host_folder(
+        folder
+    ):  # The host's job ticks an agent, and runs all tasks.
+        schedule = load_settings(host_folder, os.environ).schedule
+        settings = replace(settings, schedule=schedule, work=replace(settings.work, worker="no"))
     home = home or open_home_in(folder)
     # During key rotation the key files can lag behind the database, which decides the signing key
     # (see `peer.delivery.key_state`).

@@ -31,7 +31,7 @@ _FRAMING_TAG = (
 )
 
 
-def quote_untrusted(text: str) -> str:
+def quote_untrusted(text: str, margin: str = "|") -> str:
     r"""Return text as a quotation that an agent program does not interpret.
 
     Every line gets the prefix `| `, so no line can start with a slash command or pose as a part of
@@ -41,6 +41,7 @@ def quote_untrusted(text: str) -> str:
 
     Args:
         text: Text that another peer wrote or influenced.
+        margin: The prefix to use instead, for a request that the agent should act on.
 
     Returns:
         One or more quoted lines, without a final newline.
@@ -48,7 +49,7 @@ def quote_untrusted(text: str) -> str:
     escaped = _UNESCAPED_MENTION.sub(r"\\@", text)
     escaped = _SKILL_MENTION.sub(r"${\1}", escaped)
     lines = escaped.splitlines() or [""]
-    quotation = "\n".join(f"| {_CONTROL_CHARACTER.sub(' ', line)}" for line in lines)
+    quotation = "\n".join(f"{margin} {_CONTROL_CHARACTER.sub(' ', line)}" for line in lines)
     return escape_framing_tags(quotation)
 
 

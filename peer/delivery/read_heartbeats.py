@@ -35,7 +35,7 @@ from soma_protocol.failure_detector import classify_liveness, update_mean_interv
 from soma_protocol.governance.documents import ORDER, Member
 from soma_protocol.names import get_worker_pool
 from soma_protocol.page import ALL, Stream
-from soma_protocol.peer_documents import Heartbeat, verify_heartbeat
+from soma_protocol.peer_documents import AgentStatus, Capacity, Heartbeat, verify_heartbeat
 from soma_registry import layout, peer_folder
 from soma_registry.interface import content_digest
 
@@ -288,11 +288,12 @@ def _build_neighbour(
 ) -> Neighbour:
     """Build the neighbour row for a new heartbeat, updating the mean tick interval."""
     heartbeat, missing_key_id = reading
-    work = _encode_capacity(heartbeat)
+    work = _encode_section(heartbeat.work)
+    agent = _encode_section(heartbeat.agent)
     if previous is not None and missing_key_id is not None:
-        work = previous.work
+        work, agent = previous.work, previous.agent
     if previous is not None and _is_same_heartbeat(previous, heartbeat):
-        return previous._replace(work=work, missing_key_id=missing_key_id)
+        return previous._replace(work=work, agent=agent, missing_key_id=missing_key_id)
     mean_ms = 0 if previous is None else previous.mean_interval_ms
     if (
         previous is not None
@@ -323,11 +324,12 @@ def _build_neighbour(
         work,
         *date_heartbeat(peer, heartbeat, previous, now),
         missing_key_id,
+        agent,
     )
 
 
-def _encode_capacity(heartbeat: Heartbeat) -> str:
-    return "" if heartbeat.work is None else canonical.encode(wire.dump(heartbeat.work)).decode()
+def _encode_section(section: Capacity | AgentStatus | None) -> str:
+    return "" if section is None else canonical.encode(wire.dump(section)).decode()
 
 
 def _apply_feed_head(peer: LocalPeer, heartbeat: Heartbeat, data: bytes) -> None:

@@ -22,7 +22,14 @@ from soma_protocol.encrypted_fields import (
     encrypt_heartbeat,
     measure_free_bytes,
 )
-from soma_protocol.peer_documents import AnnouncedSession, BundleHead, Capacity, FeedHead, Heartbeat
+from soma_protocol.peer_documents import (
+    AgentStatus,
+    AnnouncedSession,
+    BundleHead,
+    Capacity,
+    FeedHead,
+    Heartbeat,
+)
 from soma_protocol.records import replace
 from soma_registry import peer_folder
 from soma_registry.batch import get_batching
@@ -59,6 +66,7 @@ def is_heartbeat_due(peer: LocalPeer, *, halted: bool) -> bool:
     if (
         last["lifecycle"] == "left"
         or any(last.get(name) != current.get(name) for name in _URGENT_FIELDS)
+        or _get_agent_needs(last) != _get_agent_needs(current)
         or (work.get("fault") and not last_work.get("fault"))
         or (current.get("resident") and not last.get("resident") and _may_be_admitter(peer))
         or has_urgent_presence(peer)
@@ -75,6 +83,12 @@ def is_heartbeat_due(peer: LocalPeer, *, halted: bool) -> bool:
         or peer_folder.fetch_heartbeats(peer.share, [peer.name], [content_digest(data)]) != [None]
     )
     return is_due and (bool(roles) or not peer.is_resident or pushes.take_turn(peer))
+
+
+def _get_agent_needs(heartbeat: dict[str, Any]) -> list[object]:
+    """Return the fields of an agent's status on which its teammates or its user must act."""
+    status = heartbeat.get("agent") or {}
+    return [status.get(name) for name in ("role", "reason", "failed_causes", "held_causes")]
 
 
 def _may_be_admitter(peer: LocalPeer) -> bool:
@@ -128,6 +142,8 @@ def publish_current_heartbeat(peer: LocalPeer, *, halted: bool) -> int:
     lifecycle = statistics.get_busiest_lifecycle(
         peer.home.db, peer.home.state, peer.clock.wall_ms()
     )
+    if agent := _load_agent_status(peer):
+        lifecycle = agent.state
     return publish_heartbeat(peer, "paused" if halted else lifecycle, halted=halted)
 
 
@@ -252,6 +268,7 @@ def build_heartbeat(peer: LocalPeer, lifecycle: str, seq: int, halted: bool) -> 
         heads=get_heartbeat_heads(peer),
         witnessed_header=_sample_witnessed_page(peer),
         work=_load_capacity(peer),
+        agent=_load_agent_status(peer),
         summaries=load_bundle_head(peer),
     )
 
@@ -263,6 +280,12 @@ def load_bundle_head(peer: LocalPeer) -> BundleHead | None:
         return None
     has_votes = bool(peer.home.state.get(state_keys.BUNDLE_HAS_VOTES[peer.name]))
     return BundleHead(hash=digest, votes=has_votes)
+
+
+def _load_agent_status(peer: LocalPeer) -> AgentStatus | None:
+    """Return the state that `peer.turns.launcher` last recorded, if the peer is an agent."""
+    data = peer.home.state.get(state_keys.AGENT_STATUS)
+    return None if data is None else AgentStatus(**canonical.decode(data))
 
 
 def _load_capacity(peer: LocalPeer) -> Capacity | None:

@@ -10,11 +10,12 @@ import os
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 
+from peer.core.agent_config import find_host_folder
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.governance.authorization import get_authorization
 from peer.storage import Home
 from peer.storage.paths import get_home_root, get_identity_dir, read_identity
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import HomeError, SomaError
 
 
 @contextmanager
@@ -42,6 +43,23 @@ def open_home_peer(peer: LocalPeer, address: str) -> Iterator[LocalPeer | None]:
                 if member.get_key_state(opened.identity.key) == "active":
                     home_peer = opened
         yield home_peer
+
+
+@contextmanager
+def open_host(agent: LocalPeer) -> Iterator[LocalPeer]:
+    """Yield the peer that hosts an agent.
+
+    Raises:
+        HomeError: The host's directory is missing or damaged.
+    """
+    folder = find_host_folder(agent.folder)
+    if folder is None:
+        raise HomeError(f"{agent.name} has no host", f"run `peer agent add {agent.name}` again")
+    host = open_peer(
+        folder, read_identity(folder), clock=agent.clock, entropy=agent.entropy, defer_key=True
+    )
+    with closing(host.home):
+        yield host
 
 
 def is_in_this_home(peer: LocalPeer, address: str) -> bool:

@@ -268,9 +268,10 @@ class Beliefs:
             node.author for node in self.select_visible(knowledge.get_many(endorsed_ids).values())
         }
 
-    def list_active_announcements(self) -> list[KnowledgeNode]:
-        """Return the local peer's recent, unretracted announcements of its work, newest first."""
-        announcements = self.home.knowledge.list_by_author(self.address, (Announcement.kind,), 50)
+    def list_active_announcements(self, author: str = "") -> list[KnowledgeNode]:
+        """Return a peer's recent, unretracted announcements, newest first; by default our own."""
+        address = author or self.address
+        announcements = self.home.knowledge.list_by_author(address, (Announcement.kind,), 50)
         edges_by_id = self.home.knowledge.get_incoming_links([node.id for node in announcements])
         return [
             node

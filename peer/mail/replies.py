@@ -54,6 +54,8 @@ def send_reply(
     sender_only: bool = False,
     to_squad: bool = False,
     auto: bool = False,
+    is_notice: bool = False,
+    priority: int = 2,
     in_transaction: Callable[[], None] | None = None,
 ) -> Sent:
     """Reply to a message in its thread and mark it as read.
@@ -67,12 +69,15 @@ def send_reply(
         sender_only: Whether to answer only the referring peer.
         to_squad: Whether to reply also to the squad to which the message was sent.
         auto: Whether the reply is automatic, in which case the message stays unread.
+        is_notice: Whether it is an automatic note about the message, and never an answer.
+        priority: From 0 (most urgent) to 4.
         in_transaction: See `send_items`.
 
     Raises:
         UsageError: The message is the peer's own, or a publication from another cluster that is not
             a question.
     """
+    auto = auto or is_notice
     message = peer.home.messages.get(prefix)
     if message.is_local:
         short_id = message.id[:8]
@@ -102,7 +107,8 @@ def send_reply(
         validate_text(text)
     if to_squad:
         recipients = [_get_squad_address(peer, message), *recipients]
-    body: Body = Answer(text=text) if message.kind == "question" else Note(text=text)
+    is_answer = message.kind == "question" and not is_notice
+    body: Body = Answer(text=text) if is_answer else Note(text=text)
     read_ms = peer.clock.wall_ms()  # The message was read before it was answered.
     sent = send_items(
         peer,
@@ -110,6 +116,7 @@ def send_reply(
         [body],
         re=target_id,
         thread=message.thread,
+        priority=priority,
         depth=depth,
         in_transaction=in_transaction,
     )

@@ -20,6 +20,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
+from peer.core.caller import TURN_VARIABLE
 from peer.core.clock import sleep_ms
 from peer.core.subprocesses import STDERR, STDOUT, ProcessPipes, wait_for_exit
 from peer.core.task_environment import TASK_VARIABLE
@@ -93,7 +94,8 @@ class TaskProcess:
         Raises:
             OSError: The program cannot be started.
         """
-        self._attempt_id = environment.get(TASK_VARIABLE, "")
+        self._variable = TURN_VARIABLE if TURN_VARIABLE in environment else TASK_VARIABLE
+        self._attempt_id = environment.get(self._variable, "")
         self._peer_folder = peer_folder
         self._process = start_process_tree(
             command,
@@ -149,7 +151,7 @@ class TaskProcess:
             self._send_signal(TERMINATE)
             if not wait_for_exit(self._process, _GRACE_S):
                 self._send_signal(KILL)
-        kill_leftover_processes(self._peer_folder, self._attempt_id)
+        kill_leftover_processes(self._peer_folder, self._attempt_id, self._variable)
         if is_first_call:  # Later, the ID of an empty process group may have been reused.
             signal_process_tree(self._process, KILL)
         self.write("", last=True)
@@ -174,14 +176,22 @@ def locate_group_records(peer_folder: str | None, attempt_id: str) -> str:
     return os.path.join(peer_folder, _GROUP_RECORDS, name)
 
 
-def kill_leftover_processes(peer_folder: str | None, attempt_id: str) -> None:
-    """Kill an attempt's recorded process groups, and all other processes that have its ID."""
+def kill_leftover_processes(
+    peer_folder: str | None, attempt_id: str, variable: str = TASK_VARIABLE
+) -> None:
+    """Kill the recorded process groups of an attempt or turn, and all others that have its ID.
+
+    Args:
+        peer_folder: The directory of the peer that has recorded the groups, if any.
+        attempt_id: The ID.
+        variable: The environment variable that holds it.
+    """
     if not attempt_id:
         return
     records = locate_group_records(peer_folder, attempt_id)
     group_ids: set[int] = set()
     for signal_number in (TERMINATE, KILL):
-        pids = find_processes_by_variable(TASK_VARIABLE, attempt_id)
+        pids = find_processes_by_variable(variable, attempt_id)
         # A group stays listed, because the first signal may end the members that identify it.
         group_ids.update(find_recorded_groups(records, pids))
         group_ids = {group for group in group_ids if signal_process_group(group, signal_number)}
@@ -189,7 +199,7 @@ def kill_leftover_processes(peer_folder: str | None, attempt_id: str) -> None:
             if get_process_group(pid) in group_ids:
                 continue  # A second signal may abort a clean-up.
             # Windows reuses PIDs quickly, and this process may have exited during the search.
-            if read_variable(pid, TASK_VARIABLE) == attempt_id:
+            if read_variable(pid, variable) == attempt_id:
                 signal_process(pid, signal_number)
         for _ in range(_GRACE_S * 1000 // _STEP_MS):
             if not (any(map(is_process_running, pids)) or find_recorded_groups(records)):

@@ -15,6 +15,7 @@ import os
 from collections.abc import Collection, Container, Iterable
 
 from peer.catalog import PROGRAM_NAMES
+from peer.core.agent_config import is_agent_home
 from peer.core.caller import UNREGISTERED, get_agent_name
 from peer.core.local_peer import LocalPeer
 from peer.sessions.registry import find_successor, list_live_sessions
@@ -58,6 +59,9 @@ def list_unread_messages(peer: LocalPeer, session_id: int) -> list[RoutedMessage
     """Route new messages, and return those that a session may read, oldest first."""
     route_messages(peer)
     messages = list_assigned_messages(peer.home, session_id)
+    if is_agent_home(peer.home):
+        trusted_ids = find_trusted_ids(peer, messages)
+        return [message for message in messages if message.id in trusted_ids]
     if session_id == UNREGISTERED and not _is_users_task(peer):
         messages = [message for message in messages if is_for_calling_agent(peer, message)]
     readable_ids = find_readable_ids(peer, messages)
@@ -120,6 +124,8 @@ def may_read(peer: LocalPeer, message: StoredMessage, parent_id: str | None) -> 
     session_id = peer.caller.session_id
     if session_id is None or message.audience == ALL or _is_users_task(peer):
         return True
+    if is_agent_home(peer.home):  # All of its mail is for its turns, except that of guests.
+        return bool(message.is_local or find_trusted_ids(peer, [message]))
     store = peer.home.agent_sessions
     if message.kind in STEWARD_KINDS:
         return False

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.core.caller import get_agent_name
+from peer.core.agent_config import is_agent_home
+from peer.core.caller import TURN_PROGRAM, get_agent_name
 from peer.core.local_peer import LocalPeer
 from peer.sessions.repository import find_repository
 
@@ -19,7 +20,10 @@ class SenderFields(NamedTuple):
 
 
 def describe_sender(peer: LocalPeer, *, is_message: bool) -> SenderFields:
-    """Return the fields of the caller's items. Only a message names more than the agent."""
+    """Return the fields of the caller's items. A turn gives each one its depth in the chain."""
+    if is_agent_home(peer.home) and get_agent_name(peer.caller):
+        turn = peer.home.turns.get_last_turn()
+        return SenderFields(wake_depth=turn.depth if turn else None, agent=TURN_PROGRAM)
     fields = _describe_session(peer) if is_message else SenderFields()
     return fields._replace(agent=get_agent_name(peer.caller) or None)
 

@@ -66,6 +66,7 @@ if TYPE_CHECKING:
     from peer.storage.tasks.store import TaskStore
     from peer.storage.tasks.sync import TaskSyncStore
     from peer.storage.tasks.transfers import TransferStore
+    from peer.storage.turns import TurnStore
 
 
 StoreT = TypeVar("StoreT")
@@ -161,6 +162,7 @@ class Home:
     task_sync: _LazyStore[TaskSyncStore] = _LazyStore("tasks.sync", "TaskSyncStore")
     tasks: _LazyStore[TaskStore] = _LazyStore("tasks.store", "TaskStore")
     transfers: _LazyStore[TransferStore] = _LazyStore("tasks.transfers", "TransferStore")
+    turns: _LazyStore[TurnStore] = _LazyStore("turns", "TurnStore")
     vectors: _LazyStore[VectorStore] = _LazyStore("knowledge.vectors", "VectorStore")
     votes: _LazyStore[VoteStore] = _LazyStore("governance.votes", "VoteStore")
     wakes: _LazyStore[WakeStore] = _LazyStore("sessions.wakes", "WakeStore")

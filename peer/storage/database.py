@@ -16,13 +16,12 @@ from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from functools import lru_cache
 from typing import Any, TypeVar
 
+from peer.storage.migrations import MIGRATIONS
 from peer.storage.paths import OldHomeError, diagnose_unwritable_disk, make_private_file
 from peer.storage.reserve import make_room, release_reserve
 from soma_protocol.errors import DamagedHomeError, HomeError, SomaError
 
 BUSY_TIMEOUT_S = 30.0
-# Each change of `schema.sql` appends the SQL script that converts an existing database (FORMAT-2).
-MIGRATIONS: tuple[str, ...] = ()
 _OLDEST_VERSION = 15  # That of release 0.4.0.
 SCHEMA_VERSION = _OLDEST_VERSION + len(MIGRATIONS)  # Stored as SQLite's `user_version`.
 _SCHEMA_PATH = os.path.join(os.path.dirname(__file__), "schema.sql")

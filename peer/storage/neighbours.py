@@ -35,6 +35,7 @@ class Neighbour(NamedTuple):
         clock_offset_ms: The estimated lead of its clock over the local one.
         missing_key_id: None if the heartbeat's private fields were read. Otherwise the id of their
             key, or b"" if it omitted them.
+        agent: If it is an agent, its `AgentStatus` as JSON, and otherwise "".
     """
 
     name: str
@@ -55,6 +56,7 @@ class Neighbour(NamedTuple):
     delay_ms: int | None = 0
     clock_offset_ms: int = 0
     missing_key_id: bytes | None = None
+    agent: str = ""
 
     @property
     def is_work_unknown(self) -> bool:

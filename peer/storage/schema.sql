@@ -309,7 +309,9 @@ CREATE TABLE neighbour (
     delay_ms          INTEGER,
     clock_offset_ms   INTEGER NOT NULL DEFAULT 0,
     -- NULL if the private fields were read. Otherwise their key's id, or empty if they were omitted.
-    missing_key_id    BLOB
+    missing_key_id    BLOB,
+    -- Its `AgentStatus` as JSON, or ''.
+    agent             TEXT NOT NULL DEFAULT ''
 ) WITHOUT ROWID;
 
 -- Liveness history. `symbols` has one symbol per six hours (see `peer.storage.neighbours`), and
@@ -1191,3 +1193,42 @@ CREATE TABLE agent_edit_warning (
     warned_at INTEGER NOT NULL,
     PRIMARY KEY (reader, editor, file)
 ) WITHOUT ROWID;
+
+
+-- === Agents ======================================================================================
+
+-- An agent's turns and their causes. `peer.storage.turns` describes the columns.
+CREATE TABLE turn (
+    id           INTEGER PRIMARY KEY,
+    started_at   INTEGER NOT NULL,
+    depth        INTEGER NOT NULL,
+    causes       TEXT NOT NULL,
+    after_row_id INTEGER NOT NULL,
+    is_started   INTEGER NOT NULL DEFAULT 0,
+    outcome      TEXT NOT NULL DEFAULT 'running',
+    is_postponed INTEGER NOT NULL DEFAULT 0,
+    ended_at     INTEGER,
+    summary      TEXT NOT NULL DEFAULT '',
+    error        TEXT NOT NULL DEFAULT '',
+    engine       TEXT NOT NULL DEFAULT '',
+    tokens       INTEGER NOT NULL DEFAULT 0,
+    micro_usd    INTEGER NOT NULL DEFAULT 0
+);
+CREATE INDEX turn_started ON turn (started_at);
+
+CREATE TABLE turn_cause (
+    row_id      INTEGER PRIMARY KEY,
+    kind        TEXT NOT NULL,
+    subject     TEXT NOT NULL,
+    state       TEXT NOT NULL,
+    added_at    INTEGER NOT NULL,
+    text        TEXT NOT NULL,
+    depth       INTEGER NOT NULL,
+    due_at      INTEGER NOT NULL,
+    parent_turn INTEGER,
+    turn_id     INTEGER,
+    failures    INTEGER NOT NULL,
+    is_isolated INTEGER NOT NULL,
+    UNIQUE (kind, subject)
+);
+CREATE INDEX turn_cause_unhandled ON turn_cause (row_id) WHERE state <> 'handled';

@@ -288,6 +288,21 @@ TELEGRAM_TAILS = KeyFamily(BytesKey, "telegram_tails")  # By bot: the time of ea
 TELEGRAM_NEXT_UPDATE = IntKey("telegram_next_update")
 A2A_LEDGER = BytesKey("a2a_ledger")
 
+# Owned by peer.turns.
+AGENT_CONFIG = BytesKey("agent_config")  # Present exactly if the peer is an agent.
+AGENT_ADDED_AT = IntKey("agent_added_at")
+AGENT_STATUS = BytesKey("agent_status")  # For the heartbeat.
+AGENT_PAUSED_AT = IntKey("agent_paused_at")  # By its user.
+AGENT_OUTAGE = TextKey("agent_outage")  # Why its runner was last unavailable, until it works again.
+AGENT_RETRY_AT = IntKey("agent_retry_at")
+AGENT_RETRY_DELAY_MS = IntKey("agent_retry_delay_ms")
+NEXT_TURN_AT = IntKey("next_turn_at")  # By the schedule; 0 for never.
+SCHEDULED_AT = IntKey("scheduled_at")  # When that was computed.
+IDLE_TURNS = IntKey("idle_turns")  # The consecutive scheduled turns that did nothing.
+TURN_ITEM_CURSOR = IntKey("turn_item_cursor")  # The row id of the last item scanned for causes.
+TURN_INSIGHT_CURSOR = IntKey("turn_insight_cursor")  # The newest knowledge at the last briefing.
+TURN_CHARTER_DIGEST = TextKey("turn_charter_digest")  # Of the goals and values.
+
 # Owned by peer.views.
 BRIEFING_CURSOR = TextKey("briefing_cursor")
 BRIEFING_PEER_STATES = BytesKey("briefing_peer_states")

@@ -16,6 +16,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from peer.core import lock
+from peer.core.agent_config import is_agent_home
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.delivery import key_state, pushes
@@ -429,6 +430,12 @@ def _import_markdown(tick: _Tick) -> None:
     import_followed_paths(tick.peer)
 
 
+def _update_agent(tick: _Tick) -> None:
+    from peer.turns.launcher import update_agent
+
+    update_agent(tick.peer)
+
+
 def _is_gossip_due(tick: _Tick) -> bool:
     if tick.authorization.linked_clusters:
         return tick.is_alone  # Otherwise the linked identities tick first.
@@ -585,6 +592,7 @@ _PHASES = (
         lambda tick: tick.peer.settings.memory.learn != "no" or tick.peer.home.imports.list_paths(),
         in_pools=False,
     ),
+    _Phase("causes", _update_agent, lambda tick: is_agent_home(tick.peer.home), acts=False),
     _Phase("gossip", _gossip, _is_gossip_due),
     _Phase("summaries", _exchange_summaries, _can_exchange_summaries, acts=False),
     _Phase("regional votes", _follow_regional_votes, _has_regional_votes),

@@ -20,6 +20,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Self
 
 from peer.core import lock
+from peer.core.agent_config import is_agent_home
 from peer.core.clock import Clock
 from peer.core.config.settings import Settings
 from peer.core.config.settings_recovery import load_settings_leniently
@@ -72,6 +73,10 @@ def run_monitored_tick(
             else:
                 report.state = "busy"
                 monitors.log.write("debug", "busy")
+        if report.state != "paused" and is_agent_home(peer.home):
+            from peer.turns.launcher import start_turn
+
+            start_turn(peer)
     finally:
         _start_worker(peer)
         if wait:

@@ -268,6 +268,30 @@ class Capacity:
 
 
 @record(kw_only=True)
+class AgentStatus:
+    """A heartbeat's description of its author as an agent. Costs are in millionths of a dollar.
+
+    Attributes:
+        role: What its user has added it for.
+        state: `idle`, `busy` or `paused`. Newer versions may use other words.
+        reason: Why it is paused.
+        last_turn_at: The start of its latest turn.
+        daily_cost: The cost of its last 24 hours.
+        failed_causes: The number of causes that it has set aside after repeated failures.
+        held_causes: The number of causes that would continue a chain of turns beyond the limit.
+    """
+
+    role: Line = ""
+    state: Word
+    reason: Line | None = None
+    last_turn_at: Millis | None = None
+    last_turn_cost: Count = 0
+    daily_cost: Count = 0
+    failed_causes: Count = 0
+    held_causes: Count = 0
+
+
+@record(kw_only=True)
 class AnnouncedEdit:
     """A heartbeat's statement that a session has recently edited a file.
 
@@ -413,6 +437,7 @@ class Heartbeat:
         witnessed_header: The signed header of another peer's feed page, which others compare with
             their copy to detect equivocation.
         work: The peer's capacity for tasks.
+        agent: The peer's role and state, if it is an agent.
         sessions: The peer's live agent sessions.
         tasks: The peer's current and recently completed tasks.
         spending: The recent usage of the peer's agents.
@@ -441,6 +466,7 @@ class Heartbeat:
     heads: Annotated[tuple[dict[str, Any], ...], AtMost(limits.heads_max)] = ()
     witnessed_header: dict[str, Any] | None = None
     work: Capacity | None = None
+    agent: AgentStatus | None = None
     sessions: Annotated[tuple[AnnouncedSession, ...], AtMost(limits.sessions_max)] | None = None
     tasks: Annotated[tuple[AnnouncedTask, ...], AtMost(limits.announced_tasks_max)] | None = None
     spending: Spending | None = None

@@ -113,7 +113,7 @@ def test_agent_still_has_its_task_after_a_usage_limit(rig: EngineRig) -> None:
         task_id = rig.submit("Count the sheep.")
         rig.wait_for(task_id, lambda task: task["state"] == "waiting")
         is_lifted.set()
-        rig.account("agent", "list", "--retry")
+        rig.account("agent", "engines", "--retry")
         task = rig.wait_for(task_id, has_ended)
     assert (task["result"], task["failed_attempts"]) == ("Seven.", 0), rig.read_log(task_id)
 

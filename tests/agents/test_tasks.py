@@ -140,7 +140,7 @@ def test_agent_with_login_error_is_paused_and_the_next_agent_takes_over(
 
 @for_each_agent
 @pytest.mark.parametrize(
-    ("status", "command"), [(401, " login`"), (429, "`peer agent list --retry")]
+    ("status", "command"), [(401, " login`"), (429, "`peer agent engines --retry")]
 )
 def test_login_error_or_rate_limit_notice_suggests_a_command(
     account: AgentAccount, agent: str, status: int, command: str
@@ -152,7 +152,7 @@ def test_login_error_or_rate_limit_notice_suggests_a_command(
             time.sleep(0.2)
         attention = account("status", "attention", "--as", "core").stdout
         answers.append("Done.")
-        account("agent", "list", "--retry", "--as", "core")
+        account("agent", "engines", "--retry", "--as", "core")
         assert peer.wait_for(task, HANG_TIMEOUT_S).result == "Done."
     assert task.lifecycle == "paused", task
     assert command in attention

@@ -30,7 +30,7 @@ def rig(request: pytest.FixtureRequest, account: AgentAccount) -> Iterator[Engin
 
 
 def describe_engine(rig: EngineRig) -> Json:
-    engines = rig.account("agent", "list", "--json").json["engines"]
+    engines = rig.account("agent", "engines", "--json").json["engines"]
     return next(engine for engine in engines if engine["name"] == rig.engine)
 
 
@@ -47,7 +47,7 @@ def test_limit_pauses_the_engine_until_the_reported_reset(rig: EngineRig) -> Non
         task = wait_for_pause(rig, rig.submit("Count the sheep."))
         assert datetime.fromisoformat(describe_engine(rig)["paused_until"]).timestamp() == RESET_S
         answers.append("Seven.")
-        rig.account("agent", "list", "--retry")
+        rig.account("agent", "engines", "--retry")
         assert rig.wait_for(task["id"])["result"] == "Seven."
     assert "Count the sheep." in model.requests[-1].user
 
@@ -82,7 +82,7 @@ def test_reserve_pauses_a_running_task_which_resumes_when_released(rig: EngineRi
         assert task["tokens"] > 0
         assert describe_engine(rig)["usage_windows"][0]["used_percent"] == 93
         is_released.set()
-        rig.account("agent", "list", "--retry")
+        rig.account("agent", "engines", "--retry")
         assert rig.wait_for(task["id"])["result"] == "Resumed."
 
 
@@ -129,7 +129,7 @@ def test_session_that_the_program_has_lost_starts_anew(rig: EngineRig) -> None:
         for path in (rig.account.base).glob("**/.c*/**/*.jsonl"):
             path.unlink()
         answers.append("Seven.")
-        rig.account("agent", "list", "--retry")
+        rig.account("agent", "engines", "--retry")
         task = rig.wait_for(task["id"])
     assert (task["result"], task["failed_attempts"]) == ("Seven.", 0), rig.read_log(task["id"])
 

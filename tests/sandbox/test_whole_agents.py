@@ -168,7 +168,7 @@ def test_other_peers_task_reaches_an_engine_with_a_secret_only_after_the_opt_in(
     settings |= {"work.normal": "echo"} | ({"work.expose_login": "echo"} if is_accepted else {})
     for name, value in settings.items():
         account("config", "set", name, value, "--as", "scout")
-    engines = account("agent", "list", "--json", "--as", "scout").json["engines"]
+    engines = account("agent", "engines", "--json", "--as", "scout").json["engines"]
     assert {row["name"]: row["own_tasks_only"] for row in engines}["echo"] != is_accepted
     join_squad(account)
     task = run_task(

@@ -91,7 +91,7 @@ def test_peer_without_a_squad_or_any_task_offers_its_engines(
     cli = make_network(tmp_path)
     install_programs(programs, "gemini")
     cli("config", "set", "work.sandbox", "off", "--as", "scout")
-    cli("agent", "list", "--as", "scout")
+    cli("agent", "engines", "--as", "scout")
     cli.tick_all(2)
     with open_local_peer(cli, "core") as core:
         assert list_peer_engines(core, "scout") == ["claude", "codex", "gemini"]
@@ -144,11 +144,11 @@ def test_on_with_the_name_of_an_engine_suggests_the_engine_option(core: PeerCli)
 def test_peer_connected_for_a_program_prefers_it_until_the_level_is_set(core: PeerCli) -> None:
     core("config", "set", "work.hard", "claude:opus codex")
     core("connect", "codex", "--as", "core", "--every", "never")
-    levels = core("agent", "list", "--json").json["levels"]
+    levels = core("agent", "engines", "--json").json["levels"]
     assert (levels["normal"], levels["hard"]) == ("codex", "claude opus")
 
     core("connect", "codex", "--remove")
-    assert core("agent", "list", "--json").json["levels"]["normal"] == "claude"
+    assert core("agent", "engines", "--json").json["levels"]["normal"] == "claude"
 
 
 @pytest.mark.integration
@@ -276,7 +276,7 @@ def test_machine_with_only_opencode_needs_no_configuration(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", install_programs(tmp_path / "bin", "opencode"))
-    levels = make_network(tmp_path)("agent", "list", "--as", "core", "--json").json["levels"]
+    levels = make_network(tmp_path)("agent", "engines", "--as", "core", "--json").json["levels"]
     assert set(levels.values()) == {"opencode"}
 
 

@@ -121,7 +121,7 @@ def test_unlisted_engine_is_suggested_if_no_other_is_installed(tmp_path: Path) -
     kay("config", "set", "work.normal", "absent")
     remedy = "peer config set work.normal painter"
     assert remedy in kay("do", "Paint it.", code=HumanNeededError.exit_code).stderr
-    assert remedy in kay("agent", "list").stdout
+    assert remedy in kay("agent", "engines").stdout
 
 
 @pytest.mark.integration

@@ -119,7 +119,7 @@ def test_one_worker_runs_each_task_with_the_account_of_its_own_shell(shell: Peer
 @pytest.mark.integration
 def test_scheduler_and_agent_use_the_record_without_changing_it(shell: PeerCli) -> None:
     """ACCOUNT-2."""
-    shell("agent", "list", env={"CLAUDE_CONFIG_DIR": "/accounts/a"})
+    shell("agent", "engines", env={"CLAUDE_CONFIG_DIR": "/accounts/a"})
     agent = {"PEER_AGENT": "core", "ANTHROPIC_BASE_URL": "http://127.0.0.1:9", TOKEN: "planted"}
     wait_for_task(shell, shell("do", "--json", "add", env=agent).json["id"])
     wait_for_task(shell, run_scheduled(shell, "do", "count", SHLVL="1"))
@@ -135,7 +135,7 @@ def test_task_of_an_outside_client_leaves_the_record_unchanged(
 ) -> None:
     """ACCOUNT-2."""
     gate = add_gate(shell)
-    shell("agent", "list", env={"CODEX_HOME": "/accounts/new"})
+    shell("agent", "engines", env={"CODEX_HOME": "/accounts/new"})
     monkeypatch.setenv("CODEX_HOME", "/accounts/of-the-server")
     with Peer.open(name="core", home=str(shell.home)) as core:
         origin = TaskOrigin(by_agent=True)
@@ -146,9 +146,11 @@ def test_task_of_an_outside_client_leaves_the_record_unchanged(
 
 @pytest.mark.integration
 def test_variable_that_the_user_has_unset_is_forgotten(shell: PeerCli) -> None:
-    recorded = shell("agent", "list", "--json", env={"CODEX_HOME": "/accounts/a"}).json["account"]
+    recorded = shell("agent", "engines", "--json", env={"CODEX_HOME": "/accounts/a"}).json[
+        "account"
+    ]
     assert recorded["variables"]["CODEX_HOME"] == "/accounts/a"
-    shell("agent", "list")
+    shell("agent", "engines")
     wait_for_task(shell, run_scheduled(shell, "do", "count"))
     assert "CODEX_HOME" not in list_environments(shell)[0]
 
@@ -172,7 +174,7 @@ def test_task_whose_login_is_a_secret_waits_for_a_shell_that_has_it(
     stored = [path for path in shell.home.rglob("*") if path.is_file()]
     assert not any(b"sesame-1234" in path.read_bytes() for path in stored)
 
-    shell("agent", "list", "--retry", env={name: value})
+    shell("agent", "engines", "--retry", env={name: value})
     task = wait_for_task(shell, task_id)
     assert (task["state"], task["failed_attempts"]) == ("done", 0)
     assert list_environments(shell)[0][name] == value
@@ -191,7 +193,7 @@ def test_key_that_the_engine_would_not_use_does_not_delay_a_scheduled_task(shell
 def test_worker_with_the_secret_takes_back_a_task_that_another_has_postponed(
     shell: PeerCli,
 ) -> None:
-    shell("agent", "list", env={TOKEN: "token"})
+    shell("agent", "engines", env={TOKEN: "token"})
     with open_local_peer(shell, "core") as core:
         task = submit.add_task(core, "count")
     run_scheduled(shell, "tick")

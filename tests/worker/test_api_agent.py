@@ -90,7 +90,7 @@ def test_http_429_puts_the_api_engine_into_cooldown(cli: PeerCli) -> None:
     with serve_json(lambda body: (429, {"error": "rate limit"})) as (url, _):
         configure_api(cli, url)
         cli("do", "--as", "core", "what is it?")
-        wait_until(lambda: "paused until" in cli("agent", "list", "--as", "core").stdout)
+        wait_until(lambda: "paused until" in cli("agent", "engines", "--as", "core").stdout)
         cli(
             "task",
             "cancel",
@@ -106,7 +106,7 @@ def test_refused_connection_puts_the_api_engine_into_cooldown(cli: PeerCli) -> N
         closed_port.bind(("127.0.0.1", 0))
         configure_api(cli, f"http://127.0.0.1:{closed_port.getsockname()[1]}")
         task_id = cli("do", "--as", "core", "--json", "what is it?").json["id"]
-        wait_until(lambda: "paused until" in cli("agent", "list", "--as", "core").stdout)
+        wait_until(lambda: "paused until" in cli("agent", "engines", "--as", "core").stdout)
         cli("task", "cancel", task_id, "--as", "core")
 
 
@@ -131,7 +131,7 @@ def test_providers_fail_over_with_their_own_cooldowns_and_keys(cli: PeerCli) -> 
     assert "PEER_TASK=" in str(second_requests)
     assert "silver" not in str(second_requests)
     assert "copper" not in str([first_requests, second_requests[0]])
-    engines = cli("agent", "list", "--json").json["engines"]
+    engines = cli("agent", "engines", "--json").json["engines"]
     assert [engine["name"] for engine in engines if engine["paused_until"]] == ["first"]
 
 

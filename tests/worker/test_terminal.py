@@ -290,9 +290,9 @@ def test_terminal_option_is_refused_without_tmux_or_a_local_interface(cli: PeerC
     cli("config", "set", "engines.plain", "true", "--as", "core")
     for arguments in (("--on", "scout", "Paint"), ("--engine", "plain", "Paint"), ("noop",)):
         cli("do", "--as", "core", "--no-repo", "--terminal", *arguments, code=2)
-    assert cli("agent", "list", "--as", "core", "--json").json["terminal"]["version"]
+    assert cli("agent", "engines", "--as", "core", "--json").json["terminal"]["version"]
     cli.env["PATH"] = str(cli.base / "programs")
-    terminal = cli("agent", "list", "--as", "core", "--json").json["terminal"]
+    terminal = cli("agent", "engines", "--as", "core", "--json").json["terminal"]
     assert not terminal["installed"]
     refusal = cli("do", "--as", "core", *CLAUDE, "--terminal", "Paint", code=6)
     assert terminal["install"] in refusal.stderr

@@ -65,7 +65,7 @@ def get_reserve_pause(peer: LocalPeer, engine: str) -> tuple[int, str] | None:
     reason = (
         f"{engine} has used {window.used_percent}% of its {window.name} window, and work.reserve"
         f" keeps {peer.settings.work.reserve}% free; to use the rest, run"
-        f" `peer agent list --retry --as {peer.name}`"
+        f" `peer agent engines --retry --as {peer.name}`"
     )
     return window.reset_at_ms, reason
 

@@ -227,7 +227,7 @@ def _format_readiness(readiness: dict[str, Any]) -> Iterator[str]:
     if readiness["engines"]:
         yield f"agents for its tasks: {', '.join(readiness['engines'])}"
     else:
-        yield "no agent is installed, so it cannot run agent tasks; see `peer agent list`"
+        yield "no agent is installed, so it cannot run agent tasks; see `peer agent engines`"
     if readiness["sandbox_problem"] is not None:
         yield f"the sandbox does not work ({output.sanitize_line(readiness['sandbox_problem'])})"
         yield f"checks and agents' commands need it; {SANDBOX_REMEDY}"

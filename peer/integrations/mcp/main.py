@@ -1,7 +1,8 @@
 """Start the MCP server on stdin and stdout.
 
 An interactive session gets the tools in `server`. An agent that runs a task gets those in
-`task_tools` instead. The MCP SDK is slow to import, so it is loaded only when a server is built.
+`task_tools` instead, and one that takes a turn those in `turn_tools`. The MCP SDK is slow to
+import, so it is loaded only when a server is built.
 """
 
 from __future__ import annotations
@@ -15,12 +16,12 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from peer.agents.base.waker import Waker, create_waker
-from peer.core.caller import PROGRAM_VARIABLE, UNREGISTERED
+from peer.core.caller import PROGRAM_VARIABLE, TURN_VARIABLE, UNREGISTERED
 from peer.core.task_environment import GATEWAY_VARIABLE, TASK_VARIABLE
 from peer.core.version import VERSION
 from peer.formatting import output
 from peer.integrations.agents.watcher import SessionWatcher
-from peer.integrations.mcp import task_tools
+from peer.integrations.mcp import task_tools, turn_tools
 from peer.integrations.mcp.gateway_client import GatewayMiddleware
 from peer.integrations.mcp.middleware import WakerMiddleware
 from peer.integrations.mcp.server import build_session_server
@@ -39,7 +40,7 @@ def serve_stdio(locator: Locator) -> None:
     """Serve MCP requests on stdin and stdout until the client disconnects."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # Otherwise the SDK runs until stdin is closed.
     waker = None
-    if not os.environ.get(TASK_VARIABLE):
+    if not (os.environ.get(TASK_VARIABLE) or os.environ.get(TURN_VARIABLE)):
         waker = create_waker(os.environ.get(PROGRAM_VARIABLE, ""), locator.identity()[0])
     with _watch_session(locator, waker) as watcher:
         server = build_server(locator, watcher.get_session_id) if watcher else build_server(locator)
@@ -103,7 +104,7 @@ def _watch_session(locator: Locator, waker: Waker | None) -> Iterator[SessionWat
 def build_server(
     locator: Locator, get_session_id: Callable[[], int] = lambda: UNREGISTERED
 ) -> MCPServer:
-    """Build the MCP server for the selected peer, or for the task that PEER_TASK names.
+    """Build the MCP server for the selected peer, or for the task or turn in the environment.
 
     Args:
         locator: Selects the peer.
@@ -111,6 +112,9 @@ def build_server(
     """
     from mcp.server import MCPServer
 
+    if os.environ.get(TURN_VARIABLE):
+        tools = turn_tools.build_turn_tools(locator)
+        return MCPServer("peer", tools=tools, version=VERSION, log_level=None)
     if attempt := os.environ.get(TASK_VARIABLE):
         tools = task_tools.build_task_tools(locator, attempt)
         address = os.environ.get(GATEWAY_VARIABLE)

@@ -138,7 +138,7 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
         return reject_task(peer, task, "no suitable agent is installed")
     names = ", ".join(dict.fromkeys(name for name, _ in candidates))
     return AttemptOutcome(
-        error=f"no suitable agent is installed ({names}); see `peer agent list` for instructions",
+        error=f"no suitable agent is installed ({names}); see `peer agent engines` for the fix",
         is_permanent=True,
     )
 
@@ -220,7 +220,7 @@ def predict_engine(peer: LocalPeer, options: TaskOptions) -> str:
         if remedy := describe_disabled_provider(peer.settings, providers[name]):
             raise HumanNeededError(f"the {name} engine is disabled; {remedy}")
     if not installed:
-        remedy = "see `peer agent list` for instructions"
+        remedy = "see `peer agent engines` for the fix"
         unused = [name for name in peer.settings.engines if is_engine_installed(peer, name)]
         if unused and not options.engine:
             remedy = f"to use {unused[0]}, run `peer config set work.{options.level} {unused[0]}`"
@@ -282,7 +282,7 @@ def check_login(peer: LocalPeer, task: Task, name: str, engine: Engine) -> Attem
                 peer.home.problems.resolve("missing_login", now_ms, name)
         return None
     problem = f"{name} needs {' and '.join(missing)}, and secrets are not stored"
-    command = f"`peer agent list --retry --as {peer.name}`"
+    command = f"`peer agent engines --retry --as {peer.name}`"
     remedy = f"run {command} in a shell that has the same value"
     with peer.home.transaction():
         advice = f"{remedy}; for unattended work, store the login in {name}'s own settings"

@@ -70,7 +70,7 @@ def choose_destination(
         obstacles.append(obstacle or f"{name} {lack}")
     raise HumanNeededError(
         f"no agent can continue: {', and '.join(obstacles)}",
-        "name another peer, or an agent with --engine; `peer agent list` shows this machine's",
+        "name another peer, or an agent with --engine; `peer agent engines` shows this machine's",
     )
 
 

@@ -378,7 +378,7 @@ def _find_missing_worker(peer: LocalPeer, task: Task) -> Progress | None:
         elif lack := machines.describe_unsuitability(
             peer, name, task.method, options, task.submitter
         ):
-            remedy = f"run `peer agent list` on {name}"
+            remedy = f"run `peer agent engines` on {name}"
             obstacles.append(replace(stall, machine=name, remedy=remedy, detail=lack))
         else:
             return None

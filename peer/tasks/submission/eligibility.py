@@ -19,7 +19,7 @@ from peer.tasks.policy.workers import list_possible_workers
 from peer.tasks.progress.machines import describe_empty_pool
 from soma_protocol import limits
 
-_ENGINES_HINT = "`peer agent list` on the worker shows the reason"
+_ENGINES_HINT = "`peer agent engines` on the worker shows the reason"
 _MAX_REASON_CHARS = 200
 
 
@@ -88,7 +88,7 @@ def _describe_pause(peer: LocalPeer, options: TaskOptions, origin: TaskOrigin) -
     return (
         f"{name} is paused until {format_minute(format_timestamp(until_ms))} UTC: "
         f"{one_line(reason, _MAX_REASON_CHARS)}\n"
-        "the task waits until then; `peer agent list --retry` ends the pause now"
+        "the task waits until then; `peer agent engines --retry` ends the pause now"
     )
 
 

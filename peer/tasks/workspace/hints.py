@@ -33,7 +33,7 @@ _HINTS = {
     ),
     "program": (
         "the command found no {subjects} on {machine}; have `setup` install it, or install it "
-        "there and run `peer agent list` in a terminal that finds it, which records your PATH"
+        "there and run `peer agent engines` in a terminal that finds it, which records your PATH"
     ),
     "direct": (
         "the sandbox on {machine} allows no direct connection to {subjects}; use a remote host "

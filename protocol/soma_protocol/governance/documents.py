@@ -367,6 +367,7 @@ STEWARD_ROLE: Final = "steward"  # Marks a member as a steward's mailbox.
 LINK_ROLE_PREFIX: Final = "link/"  # `link/CLUSTER` lets a member forward items from that cluster.
 SQUAD_ROLE_PREFIX: Final = "squad/"  # `squad/NAME` marks the members of a squad.
 COORDINATOR_ROLE_PREFIX: Final = "coordinator/"  # `coordinator/NAME` coordinates that squad.
+AGENT_ROLE_PREFIX: Final = "agent/"  # `agent/NAME` marks an agent that the member NAME hosts.
 OWNER_ROLE: Final = "owner"  # The squad with this member's name consists of its user's machines.
 KeyState = Literal["active", "retired", "compromised"]
 
@@ -400,6 +401,12 @@ class Member:
     def active(self) -> bool:
         """Whether the member has at least one active key."""
         return any(member_key.state == "active" for member_key in self.keys)
+
+    @property
+    def host(self) -> str:
+        """The name of the member that hosts this one as an agent, or ""."""
+        roles = (role for role in self.roles if role.startswith(AGENT_ROLE_PREFIX))
+        return next(roles, "").removeprefix(AGENT_ROLE_PREFIX)
 
     @property
     def pool(self) -> str:

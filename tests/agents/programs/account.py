@@ -138,7 +138,7 @@ class AgentAccount(PeerCli):
 
     def record_environment(self, *options: str) -> None:
         """Give scheduled work the current model's URL, as a command in the user's shell does."""
-        self("agent", "list", *options, env={"TERM": "xterm"})
+        self("agent", "engines", *options, env={"TERM": "xterm"})
 
     def write_gemini_settings(self) -> None:
         """Answer the first-run dialogs of Gemini CLI, and keep its other settings."""

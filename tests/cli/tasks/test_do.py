@@ -27,7 +27,7 @@ text = "list the files"
 
 @pytest.fixture
 def peer(tmp_path: Path) -> PeerCli:
-    """Return a peer whose commands run in a repository, and whose agent lists its directory."""
+    """Return a peer whose commands run in a repository, and whose agent enginess its directory."""
     network = make_network(tmp_path)
     network.env["PEER_NAME"] = "core"
     add_script_engine(network, "lister", finish_with_output("echo files:; ls"))

@@ -87,12 +87,12 @@ def test_do_command_without_an_installed_agent_fails_before_saving_the_task(
 ) -> None:
     peer("config", "set", "work.normal", "nobody-has-this")
     result = peer("do", "count the copper", code=6)
-    assert "peer agent list" in result.stderr
+    assert "peer agent engines" in result.stderr
     assert peer("task", "list", "--all", "--json").json == []
     assert peer("do", "--wait", "echo plain").stdout == "plain\n", (
         "a built-in method needs no engine"
     )
-    assert peer("agent", "list", "--json").json["levels"]["normal"] is None
+    assert peer("agent", "engines", "--json").json["levels"]["normal"] is None
     assert "claude" in peer("do", "x", "--engine", "cluade", code=2).stderr
 
 
@@ -409,12 +409,12 @@ def test_setting_that_names_an_unknown_agent_program_prints_a_warning(peer: Peer
     add_script_engine(peer, "clerk", "echo done")
     warning = peer("config", "set", "work.light", "cluade").stderr
     assert "cluade" in warning
-    assert "peer agent list" in warning
+    assert "peer agent engines" in warning
     assert peer("config", "set", "work.hard", "clerk claude:opus").stderr == ""
     peer("config", "set", "engines.gone", "nowhere")
-    engines = {row["name"]: row for row in peer("agent", "list", "--json").json["engines"]}
+    engines = {row["name"]: row for row in peer("agent", "engines", "--json").json["engines"]}
     assert engines["gone"]["installed"] is False
-    assert "nowhere" in peer("agent", "list").stdout
+    assert "nowhere" in peer("agent", "engines").stdout
 
 
 @pytest.mark.integration
@@ -425,7 +425,7 @@ def test_agent_output_is_escaped_and_fits_terminal(peer: PeerCli) -> None:
     texts = [peer("task", subcommand, task).stdout for subcommand in ("show", "tail", "watch")]
     listed = run_on_terminal(peer, ["task", "list", "--all"], 80)
     assert not any("\x1b" in text for text in (result.stdout, result.stderr, *texts, listed))
-    for args in (["task", "list", "--all"], ["task", "show", task], ["agent", "list"]):
+    for args in (["task", "list", "--all"], ["task", "show", task], ["agent", "engines"]):
         assert all(len(line) <= 80 for line in run_on_terminal(peer, args, 80).splitlines()), args
 
 

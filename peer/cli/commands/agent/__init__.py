@@ -1,5 +1,13 @@
-"""Show the agent programs, their open sessions and their skills."""
+"""Add agents that read their inbox and act, and see what they do."""
 
 from peer.cli.groups import PackageGroup
 
-group = PackageGroup(__name__, __doc__, examples=["peer agent list", "peer agent sessions"])
+group = PackageGroup(
+    __name__,
+    __doc__,
+    examples=[
+        'peer agent add research ~/agents/research --role "Tracks prices"',
+        "peer agent list",
+        "peer agent log research",
+    ],
+)

@@ -118,7 +118,7 @@ def _check_engine_setting(invocation: Invocation, name: str, value: str) -> Iter
     peer = invocation.open_context()
     for agent in (entry.partition(":")[0] for entry in value.split()):
         if agent not in list_engine_programs(peer):
-            yield f"warning: unknown engine {agent}; run `peer agent list` to list them"
+            yield f"warning: unknown engine {agent}; run `peer agent engines` to list them"
 
 
 @group.command("path", examples=["peer config path", "peer config path --as core"])

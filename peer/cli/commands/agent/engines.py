@@ -1,4 +1,4 @@
-"""`peer agent list`: show which agent engines can run tasks on this machine."""
+"""`peer agent engines`: show which agent engines can run tasks on this machine."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ Json = dict[str, Any]
 
 
 @group.command(
-    "list",
+    "engines",
     short_help="Show which agent engines can run tasks on this machine.",
-    examples=["peer agent list", "peer agent list --as core --json"],
+    examples=["peer agent engines", "peer agent engines --as core --json"],
 )
 @click.option("--retry", is_flag=True, help="End pauses, release the reserve and retry tasks")
 def command(invocation: Invocation, retry: bool) -> None:

@@ -1,0 +1,199 @@
+"""The `Turn` class, with which an agent is written as a Python function.
+
+    from peer import Turn
+
+    def turn(turn: Turn) -> str:
+        for message in turn.messages:
+            turn.reply(message, message.text.upper())
+        return f"Shouted {len(turn.messages)} times."
+
+`peer agent add NAME DIR --python agent.py:turn` has the function called once for each turn. Its
+return value is the summary, and also the answer if the turn's only question has none yet. If it
+raises, the turn is repeated.
+"""
+
+from __future__ import annotations
+
+import os
+import runpy
+import sys
+from collections.abc import Callable, Iterable
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING, Literal
+
+from peer.api.peer import Peer
+from peer.core.caller import TURN_PROGRAM, UNREGISTERED, Caller
+from peer.core.local_peer import LocalPeer
+from peer.core.safe_call import call_safely
+from peer.core.text import Row, format_timestamp
+from peer.core.validation import validate_text
+from peer.knowledge.feedback import send_feedback
+from peer.mail.replies import send_reply
+from peer.storage.turns import TurnRecord
+from peer.turns import lifecycle
+from peer.turns.briefing import TurnBriefing, TurnMessage, build_briefing
+from peer.turns.causes import FYI_PRIORITY
+from peer.turns.prompt import format_briefing
+from peer.turns.result import TurnResult
+from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
+
+if TYPE_CHECKING:
+    from soma_protocol.messages import Severity
+
+MAX_FOLLOW_UP = timedelta(days=90)
+_MAX_HITS = 10
+
+
+class Turn:
+    """One turn of an agent: its briefing, and the tools with which it acts.
+
+    A tool that fails raises a `SomaError` whose message suggests a fix. Every id may be shortened.
+
+    Attributes:
+        agent: The agent's name.
+        now: The time at which the turn began.
+        messages: The new messages, oldest first.
+        open_questions: The earlier questions that the agent has yet to answer.
+        briefing: All data of the turn, such as its `causes`, `goals`, `team` and `insights`.
+        prompt: The briefing as text for a model.
+    """
+
+    def __init__(self, peer: Peer, briefing: TurnBriefing, prompt: str = "") -> None:
+        self._peer = peer
+        self.agent = briefing.agent
+        self.now = datetime.fromisoformat(briefing.now)
+        self.messages = briefing.messages
+        self.open_questions = briefing.open_questions
+        self.briefing = briefing
+        self.prompt = prompt
+
+    def send(self, to: str, text: str) -> str:
+        """Send a note to the peer with a name, or to `all`, and return its id."""
+        return self._peer.send(to, text).ids[0]
+
+    def ask(self, to: str, text: str) -> str:
+        """Ask the peer with a name, or the likeliest expert with `all`; return the question's id.
+
+        The answer starts a later turn. Its `re` is this id.
+        """
+        sent = self._peer.ask(text) if to == "all" else self._peer.send(to, text, kind="question")
+        return sent.ids[0]
+
+    def reply(self, message: TurnMessage | str, text: str, *, fyi: bool = False) -> str:
+        """Reply to a message, and return the id of the reply.
+
+        Args:
+            message: The message, or its id.
+            text: The reply.
+            fyi: Whether the reply needs no answer. It then starts no turn, unless it answers the
+                recipient's question.
+        """
+        message_id = message if isinstance(message, str) else message.id
+        priority = FYI_PRIORITY if fyi else 2
+        return send_reply(self._peer.local, message_id, validate_text(text), priority=priority).ids[
+            0
+        ]
+
+    def share(self, text: str, *, topics: Iterable[str] = (), confidence: float = 0.5) -> str:
+        """Publish an insight with a confidence from 0 to 1, and return its id."""
+        return self._peer.share(text, topics=topics, confidence=confidence, everywhere=True).ids[0]
+
+    def search(self, query: str) -> list[Row]:
+        """Search the team's knowledge, and the summaries of the agent's own turns.
+
+        Returns:
+            Up to ten hits of each, best first, with `id`, `kind`, `from`, `at` and `text`. The kind
+            of a summary is `turn`.
+        """
+        hits = [
+            {"id": hit.id, "kind": hit.kind, "from": hit.sender, "at": hit.at, "text": hit.text}
+            for hit in self._peer.recall(query, limit=_MAX_HITS).hits
+        ]
+        return hits + [
+            {
+                "id": str(turn.id),
+                "kind": "turn",
+                "from": self.agent,
+                "at": format_timestamp(turn.started_at),
+                "text": turn.summary,
+            }
+            for turn in self._peer.home.turns.search_turns(query.split(), _MAX_HITS)
+        ]
+
+    def rate(self, insight_id: str, verdict: Literal["helped", "wrong"], reason: str = "") -> None:
+        """Report that another peer's insight has helped, or give the reason why it is wrong."""
+        send_feedback(self._peer.local, insight_id, verdict, reason)
+
+    def alert(self, text: str, severity: Severity = "critical") -> str:
+        """Publish an alert, and return its id. A critical one starts a turn of each teammate."""
+        return self._peer.alert(text, severity=severity).ids[0]
+
+    def announce(self, text: str, *, goals: Iterable[str] = ()) -> str:
+        """Tell the team what the agent is working on, and for which goals; return the item's id."""
+        return self._peer.announce(text, goals=goals).ids[0]
+
+    def propose(self, key: str, value: str, reason: str = "") -> str:
+        """Start a vote on the value of a key that the charter makes votable, and return its id."""
+        return self._peer.propose(key, value, reason=reason).ids[0]
+
+    def vote(self, proposal_id: str, yes: bool) -> None:
+        """Cast a final ballot on a proposal."""
+        self._peer.vote(proposal_id, yes)
+
+    def finish(self, summary: str, follow_up: timedelta | None = None) -> None:
+        """Set the turn's summary, and optionally the time from now until a further turn.
+
+        Raises:
+            UsageError: The follow-up is negative or later than `MAX_FOLLOW_UP`.
+        """
+        if follow_up is not None and not timedelta() <= follow_up <= MAX_FOLLOW_UP:
+            raise UsageError(f"a follow-up must be within the next {MAX_FOLLOW_UP.days} days")
+        delay_ms = None if follow_up is None else follow_up // timedelta(milliseconds=1)
+        lifecycle.record_summary(self._peer.local, summary, delay_ms)
+
+
+TurnFunction = Callable[[Turn], str | None]
+
+
+def load_function(reference: str, directory: str) -> TurnFunction:
+    """Run the file of a `FILE:FUNCTION`, which may import its neighbours, and return the function.
+
+    Args:
+        reference: The value of `--python`.
+        directory: The directory at which a relative path starts.
+
+    Raises:
+        UsageError: The file does not define the function.
+    """
+    path, _, name = reference.rpartition(":")
+    path = os.path.join(directory, path)
+    sys.path.insert(0, os.path.dirname(path))
+    function: TurnFunction | None = runpy.run_path(path, run_name="__agent__").get(name)
+    if function is None:
+        raise UsageError(f"{path} defines no function {name}", "correct --python FILE:FUNCTION")
+    return function
+
+
+def run_turn_in_process(agent: LocalPeer, function: TurnFunction) -> TurnRecord | None:
+    """Take a turn of an agent in this process if one is due, as the simulator does.
+
+    Returns:
+        The ended turn, or None if none was due. An exception in the function fails the turn.
+    """
+    turn = lifecycle.begin_turn(agent)
+    if turn is None:
+        return None
+    with agent.home.transaction(durable=False):
+        agent.home.turns.update_turn(turn.id, is_started=True)
+    briefing = build_briefing(agent, turn)
+    caller = Caller(UNREGISTERED, program=TURN_PROGRAM)
+    peer = Peer(agent.folder or "", agent.identity, local=replace(agent, caller=caller))
+    peer.caller = caller
+    outcome = call_safely(function, Turn(peer, briefing, format_briefing(agent, briefing)))
+    if isinstance(outcome, Exception):
+        result = TurnResult(error=repr(outcome))
+    else:
+        result = TurnResult(text=outcome or "")
+    lifecycle.end_turn(peer.local, turn.id, result)
+    return agent.home.turns.get_last_turn()

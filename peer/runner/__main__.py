@@ -1,0 +1,67 @@
+"""Entry point of a turn's process: `python -m peer.runner FOLDER TURN`.
+
+FOLDER is the agent's identity directory. If the process dies, the next tick records the failure.
+After the turn it ticks the agents of its machine, so that a conversation between them does not wait
+for the scheduler.
+"""
+
+from __future__ import annotations
+
+import sys
+from contextlib import suppress
+
+from peer.agents.base.accounts import use_user_environment
+from peer.core import lock
+from peer.core.caller import TURN_PROGRAM, Caller
+from peer.core.clock import sleep_ms
+from peer.core.local_peer import LocalPeer, open_peer
+from peer.governance.home_peers import open_host
+from peer.runner.command import run_command
+from peer.runner.context import RunningTurn
+from peer.storage.paths import read_identity
+from peer.turns import launcher
+from peer.turns.result import TurnResult
+from soma_protocol.errors import SomaError
+from soma_protocol.records import replace
+
+_LOCK_ATTEMPTS = 100  # Other commands hold the lock briefly to test it.
+_LOCK_RETRY_MS = 20
+
+
+def main(folder: str, turn_id: int) -> None:
+    """Run a turn that a tick has begun, unless it has been given up in the meantime."""
+    peer = open_peer(folder, read_identity(folder))
+    with open_host(peer) as host:
+        for _ in range(_LOCK_ATTEMPTS):
+            with lock.try_acquire(folder, launcher.TURN_LOCK) as acquired:
+                if acquired:
+                    if launcher.confirm_start(peer, turn_id):
+                        _end_turn(peer, turn_id, _run_turn(RunningTurn(peer, host, turn_id)))
+                    break
+            sleep_ms(_LOCK_RETRY_MS)
+        from peer.tick.agents import tick_after_turn
+
+        with suppress(SomaError):  # The next scheduled tick reports it.
+            tick_after_turn(host, folder)
+
+
+def _run_turn(turn: RunningTurn) -> TurnResult:
+    try:
+        with use_user_environment(turn.host, ""):
+            if not turn.config.engines:
+                return run_command(turn)
+            from peer.runner.engine import run_engines
+
+            return run_engines(turn)
+    except (OSError, SomaError) as error:
+        return TurnResult(error=f"cannot start: {error}", is_unavailable=True)
+
+
+def _end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
+    from peer.turns.lifecycle import end_turn
+
+    end_turn(replace(peer, caller=Caller(program=TURN_PROGRAM)), turn_id, result)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1], int(sys.argv[2]))

@@ -1,0 +1,45 @@
+"""The SQL scripts that convert the database of an earlier version, oldest first.
+
+Each change of `schema.sql` appends one (FORMAT-2).
+"""
+
+_ADD_TURNS = """
+ALTER TABLE neighbour ADD COLUMN agent TEXT NOT NULL DEFAULT '';
+
+CREATE TABLE turn (
+    id           INTEGER PRIMARY KEY,
+    started_at   INTEGER NOT NULL,
+    depth        INTEGER NOT NULL,
+    causes       TEXT NOT NULL,
+    after_row_id INTEGER NOT NULL,
+    is_started   INTEGER NOT NULL DEFAULT 0,
+    outcome      TEXT NOT NULL DEFAULT 'running',
+    is_postponed INTEGER NOT NULL DEFAULT 0,
+    ended_at     INTEGER,
+    summary      TEXT NOT NULL DEFAULT '',
+    error        TEXT NOT NULL DEFAULT '',
+    engine       TEXT NOT NULL DEFAULT '',
+    tokens       INTEGER NOT NULL DEFAULT 0,
+    micro_usd    INTEGER NOT NULL DEFAULT 0
+);
+CREATE INDEX turn_started ON turn (started_at);
+
+CREATE TABLE turn_cause (
+    row_id      INTEGER PRIMARY KEY,
+    kind        TEXT NOT NULL,
+    subject     TEXT NOT NULL,
+    state       TEXT NOT NULL,
+    added_at    INTEGER NOT NULL,
+    text        TEXT NOT NULL,
+    depth       INTEGER NOT NULL,
+    due_at      INTEGER NOT NULL,
+    parent_turn INTEGER,
+    turn_id     INTEGER,
+    failures    INTEGER NOT NULL,
+    is_isolated INTEGER NOT NULL,
+    UNIQUE (kind, subject)
+);
+CREATE INDEX turn_cause_unhandled ON turn_cause (row_id) WHERE state <> 'handled';
+"""
+
+MIGRATIONS: tuple[str, ...] = (_ADD_TURNS,)

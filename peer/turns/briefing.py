@@ -1,0 +1,423 @@
+"""Collect the data that a turn is given. `peer.turns.prompt` writes it as text.
+
+Messages are complete. Everything else is cut to a fixed size, and `omitted` counts the rest.
+Nothing that an untrusted peer wrote is included (TURN-1).
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections import Counter
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, TypeVar
+
+from peer.core.agent_config import load_agent_config
+from peer.core.local_peer import LocalPeer
+from peer.core.text import JsonModel, Row, format_timestamp, one_line
+from peer.governance.authorization import get_authorization
+from peer.governance.trusted_peers import is_trusted_name
+from peer.sessions.trust import find_trusted_ids
+from peer.storage import state_keys
+from peer.storage.mail.messages import StoredMessage
+from peer.storage.turns import Cause, TurnRecord
+from peer.turns import causes
+from peer.turns.directory import read_checklist
+from peer.turns.limits import compute_remaining_budget, count_remaining_turns
+from soma_protocol import canonical
+from soma_protocol.errors import SomaError
+from soma_protocol.page import ALL
+from soma_protocol.records import record
+
+if TYPE_CHECKING:
+    from peer.storage.knowledge.graph import KnowledgeNode
+
+T = TypeVar("T")
+MAX_TEAMMATES = 20
+MAX_INSIGHT_BYTES = 2_000
+MAX_ENTRIES = 5  # For open questions, votes, tasks, and the earlier messages of a thread.
+MAX_RECENT_TURNS = 3
+_LINE_CHARS = 120
+_PARAGRAPH_CHARS = 400
+_THREAD_CHARS = 1_500
+_MAX_TOPICS = 4
+_SCANNED_ITEMS = 200
+
+
+@record(kw_only=True)
+class TurnMessage(JsonModel):
+    """A message for an agent.
+
+    Attributes:
+        id: Its id, for `Turn.reply`.
+        sender: The sender's name.
+        kind: `note`, `question`, `answer` or `alert`.
+        text: Its complete text.
+        thread: The id of the first message of its conversation.
+        authority: `owner` for the agent's user in person, `teammate` for another trusted person or
+            an agent, or `automatic` for a notice that a program generated.
+        re: The id of the message that it replies to, if any.
+        history: The latest earlier messages of the conversation, each with `id`, `from` and `text`.
+        attachments: The paths of its files.
+    """
+
+    id: str
+    sender: str
+    kind: str
+    text: str
+    thread: str
+    authority: str
+    re: str | None = None
+    history: Sequence[Row] = ()
+    attachments: Sequence[str] = ()
+
+
+@record(kw_only=True)
+class TurnBriefing(JsonModel):
+    """The data of a turn, which is also the content of the file `$PEER_TURN`.
+
+    Attributes:
+        agent: The agent's name.
+        role: Its role.
+        now: The time at which the turn began, in UTC, such as `2026-11-21T09:00:00Z`.
+        causes: The reasons for the turn, each with `kind`, `id` and `text`.
+        messages: The new messages, oldest first.
+        open_questions: The earlier questions that the agent has yet to answer.
+        checklist: In a scheduled turn, the content of `HEARTBEAT.md`.
+        goals: The signed goals, each with `id` and `text`.
+        values: The signed values.
+        team: The trusted peers, each with `name`, `is_agent`, `role`, `state`, `work` and `topics`.
+        votes: The open and recent proposals, each with `id`, `from`, `key`, `value`, `reason`,
+            `state` and `needs_vote`.
+        insights: The relevant and the new insights, each with `id`, `from` and `text`.
+        recent_turns: The last turns, oldest first, each with `started_at`, `outcome`, `summary`
+            and `sent`. A sent item has `id`, `to`, `kind`, `text` and `replies`.
+        tasks: The agent's latest tasks, each with `id`, `state`, `text` and `result`.
+        budget: The `dollars` and the `turns` that are left for today.
+        omitted: The number of entries that did not fit, by the name of their list.
+    """
+
+    agent: str
+    role: str
+    now: str
+    causes: Sequence[Row]
+    messages: Sequence[TurnMessage]
+    open_questions: Sequence[TurnMessage]
+    checklist: str
+    goals: Sequence[Row]
+    values: Sequence[str]
+    team: Sequence[Row]
+    votes: Sequence[Row]
+    insights: Sequence[Row]
+    recent_turns: Sequence[Row]
+    tasks: Sequence[Row]
+    budget: Row
+    omitted: dict[str, int]
+
+    def encode(self) -> bytes:
+        """Return the briefing as JSON."""
+        return json.dumps(self.to_json(), indent=1).encode()
+
+
+def decode_briefing(data: bytes) -> TurnBriefing:
+    """Invert `TurnBriefing.encode`."""
+    fields = json.loads(data)
+    for name in ("messages", "open_questions"):
+        fields[name] = tuple(map(TurnMessage.from_row, fields[name]))
+    return TurnBriefing.from_row(fields)
+
+
+def describe_cause(peer: LocalPeer, cause: Cause) -> Row:
+    """Return a cause's `kind`, `id` and `text`. The text quotes no other peer."""
+    text = cause.text
+    if cause.kind in causes.ITEM_KINDS and (message := causes.find_message(peer, cause.subject)):
+        text = f"{message.kind} {message.id[:8]} from {peer.short_name(message.author)}"
+    return {"kind": cause.kind, "id": cause.subject, "text": text}
+
+
+def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None) -> TurnBriefing:
+    """Return the briefing of a turn that has just begun.
+
+    Args:
+        peer: The agent.
+        turn: The turn.
+        inputs: The directory in which to save attachments, or None to leave them out.
+    """
+    config = load_agent_config(peer.home)
+    policy = get_authorization(peer).policy
+    store = peer.home.turns
+    with peer.home.transaction(durable=False):
+        open_questions = causes.drop_stale_causes(peer, store.list_causes("open"))
+    given = [cause for cause in store.list_causes() if cause.turn_id == turn.id]
+    omitted: dict[str, int] = {}
+
+    def keep_first(name: str, entries: Sequence[T], limit: int) -> tuple[T, ...]:
+        if len(entries) > limit:
+            omitted[name] = len(entries) - limit
+        return tuple(entries[:limit])
+
+    # The questions that this turn can continue come first.
+    resumed_turns = {cause.parent_turn for cause in given}
+    open_questions.sort(key=lambda cause: cause.parent_turn not in resumed_turns)
+    messages = _load_messages(peer, [cause for cause in given if cause.kind != "proposal"], inputs)
+    questions = _load_messages(
+        peer, keep_first("open_questions", open_questions, MAX_ENTRIES), inputs
+    )
+    is_scheduled = any(cause.kind == "schedule" for cause in given)
+    checklist = read_checklist(config.directory) if is_scheduled else ""
+    subjects = [message.text for message in (*messages, *questions)]
+    subjects = subjects or [checklist, *(goal.text for goal in policy.goals)]
+    insights, omitted["insights"] = _select_insights(peer, subjects)
+    return TurnBriefing(
+        agent=peer.name,
+        role=config.role,
+        now=format_timestamp(turn.started_at),
+        causes=json.loads(turn.causes),
+        messages=messages,
+        open_questions=questions,
+        checklist=checklist,
+        goals=[{"id": goal.id, "text": goal.text} for goal in policy.goals],
+        values=policy.values,
+        team=keep_first("team", _list_team(peer), MAX_TEAMMATES),
+        votes=keep_first("votes", _list_votes(peer, given), max(MAX_ENTRIES, len(given))),
+        insights=insights,
+        recent_turns=_list_recent_turns(peer, resumed_turns),
+        tasks=(),
+        budget={
+            "dollars": compute_remaining_budget(peer) / 1e6,
+            "turns": count_remaining_turns(peer),
+        },
+        omitted={name: count for name, count in omitted.items() if count},
+    )
+
+
+def _get_text(message: StoredMessage) -> str:
+    body = canonical.decode(message.data).get("body") or {}
+    return str(body.get("text") or body.get("reason") or body.get("value") or "")
+
+
+def _load_messages(
+    peer: LocalPeer, given: Sequence[Cause], inputs: str | None
+) -> tuple[TurnMessage, ...]:
+    stored = [
+        message
+        for cause in given
+        if cause.kind in causes.ITEM_KINDS and (message := causes.find_message(peer, cause.subject))
+    ]
+    shown_ids = {message.id for message in stored}
+    messages = []
+    for message in sorted(stored, key=lambda entry: entry.row_id):
+        thread = _keep_trusted(peer, peer.home.messages.list_thread(message.thread))
+        earlier = [entry for entry in thread if entry.id not in shown_ids]
+        # The first message states the subject of a long conversation.
+        earlier[1 : -MAX_ENTRIES + 1] = []
+        shown_ids.update(entry.id for entry in thread)
+        fields = canonical.decode(message.data)
+        has_files = inputs is not None and fields.get("attachments")
+        messages.append(
+            TurnMessage(
+                id=message.id,
+                sender=peer.short_name(message.author),
+                kind=message.kind,
+                text=_get_text(message),
+                thread=message.thread,
+                authority=_get_authority(peer, message),
+                re=fields.get("re"),
+                history=[_summarize_message(peer, entry, _THREAD_CHARS) for entry in earlier],
+                attachments=_save_files(peer, message, inputs or "") if has_files else (),
+            )
+        )
+    return tuple(messages)
+
+
+def _keep_trusted(peer: LocalPeer, messages: Sequence[StoredMessage]) -> list[StoredMessage]:
+    trusted_ids = find_trusted_ids(peer, [entry for entry in messages if not entry.is_local])
+    return [
+        message
+        for message in messages
+        if message.has_content and (message.is_local or message.id in trusted_ids)
+        if message.kind in ("note", "question", "answer", "alert")
+    ]
+
+
+def _summarize_message(peer: LocalPeer, message: StoredMessage, max_chars: int) -> Row:
+    text = one_line(_get_text(message), max_chars)
+    return {"id": message.id, "from": peer.short_name(message.author), "text": text}
+
+
+def _get_authority(peer: LocalPeer, message: StoredMessage) -> str:
+    if message.auto:
+        return "automatic"
+    is_owner = not message.agent and _is_owner(peer, peer.short_name(message.author))
+    return "owner" if is_owner else "teammate"
+
+
+def _is_owner(peer: LocalPeer, name: str) -> bool:
+    """Return whether a peer is the agent's host, or another machine of the host's user."""
+    roster = get_authorization(peer).roster
+    member = roster.get_member(peer.name) if roster else None
+    if roster is None or member is None:
+        return False
+    host, other = roster.get_member(member.host), roster.get_member(name)
+    if host is None or other is None:
+        return False
+    return host is other or any(map(roster.is_owner, {*host.squads} & {*other.squads}))
+
+
+def _save_files(peer: LocalPeer, message: StoredMessage, inputs: str) -> list[str]:
+    from peer.mail.save_attachments import save_attachments
+
+    folder = os.path.join(inputs, message.id[:8])
+    os.makedirs(folder, exist_ok=True)
+    try:
+        return [saved.path for saved in save_attachments(peer, message, folder)]
+    except SomaError as error:  # The turn is postponed, so that it does not work without them.
+        raise OSError(f"an attachment of {message.id[:8]} is not available: {error}") from error
+
+
+def _list_team(peer: LocalPeer) -> list[Row]:
+    """Return the trusted members, the agents first."""
+    from peer.knowledge.visibility import build_owner_beliefs
+
+    neighbours = peer.home.neighbours.all()
+    beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
+    team = []
+    for name in sorted(get_authorization(peer).active_members - {peer.name}):
+        if not is_trusted_name(peer, name):
+            continue
+        neighbour = neighbours.get(name)
+        status = json.loads(neighbour.agent) if neighbour and neighbour.agent else {}
+        state = neighbour.state if neighbour else "unknown"
+        address = peer.full_address(name)
+        insights = peer.home.knowledge.list_by_author(address, ("insight",), _SCANNED_ITEMS)
+        topics = Counter(
+            topic
+            for node in beliefs.select_visible(insights)
+            for topic in getattr(node.item.body, "topics", ())
+        )
+        work = beliefs.list_active_announcements(address)
+        role = "your owner" if _is_owner(peer, name) else ""
+        team.append(
+            {
+                "name": name,
+                "is_agent": bool(status),
+                "role": one_line(status.get("role", role), _LINE_CHARS),
+                "state": status.get("state", state) if state in ("alive", "late") else state,
+                "work": one_line(work[0].text, _LINE_CHARS) if work else "",
+                "topics": [topic for topic, _ in topics.most_common(_MAX_TOPICS)],
+            }
+        )
+    return sorted(team, key=lambda row: not row["is_agent"])
+
+
+def _list_votes(peer: LocalPeer, given: Sequence[Cause]) -> list[Row]:
+    """Return the trusted peers' proposals: the turn's causes, then the open and the newest."""
+    from peer.voting.proposals import list_proposals
+
+    given_ids = {cause.subject for cause in given}
+    proposals = [entry for entry in list_proposals(peer) if is_trusted_name(peer, entry.sender)]
+    proposals.sort(
+        key=lambda entry: (entry.id in given_ids, entry.state == "open", entry.at), reverse=True
+    )
+    return [
+        {
+            "id": proposal.id,
+            "from": proposal.sender,
+            "key": proposal.key,
+            "value": proposal.value,
+            "reason": one_line(proposal.reason, _PARAGRAPH_CHARS),
+            "state": proposal.state,
+            "needs_vote": proposal.state == "open" and peer.name in proposal.missing,
+        }
+        for proposal in proposals
+    ]
+
+
+def _select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Row], int]:
+    """Return the insights that match the subjects or are new, and the number that did not fit."""
+    knowledge = peer.home.knowledge
+    newest_row_id = knowledge.get_newest_row_id()
+    if peer.settings.memory.inject != "yes" or not knowledge.count(0, newest_row_id, "insight"):
+        return [], 0
+    nodes = _list_insight_candidates(peer, subjects, newest_row_id)
+    rows = []
+    free_bytes = MAX_INSIGHT_BYTES
+    for node in nodes:
+        text = one_line(node.text, 2 * _PARAGRAPH_CHARS)
+        if len(text.encode()) <= free_bytes:
+            free_bytes -= len(text.encode()) + _LINE_CHARS // 3
+            rows.append({"id": node.id, "from": peer.short_name(node.author), "text": text})
+    with peer.home.transaction(durable=False):
+        peer.home.state.put(state_keys.TURN_INSIGHT_CURSOR, newest_row_id)
+    return rows, len(nodes) - len(rows)
+
+
+def _list_insight_candidates(
+    peer: LocalPeer, subjects: Sequence[str], newest_row_id: int
+) -> list[KnowledgeNode]:
+    from peer.knowledge.selection.candidates import CandidateFinder
+    from peer.knowledge.selection.situation import Situation, build_scope
+    from peer.knowledge.trust import filter_trustworthy
+    from peer.knowledge.visibility import build_owner_beliefs
+
+    peer.home.knowledge_index.update(peer.progress)
+    scope = build_scope(peer, None)
+    finder = CandidateFinder(peer, Situation(scope))
+    matches = [
+        insight.node
+        for subject in filter(None, subjects[:MAX_ENTRIES])
+        for insight in finder.match_words(subject)[0]
+    ]
+    beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
+    cursor = peer.home.state.get(state_keys.TURN_INSIGHT_CURSOR)
+    new = [
+        node
+        for node in beliefs.select_visible(
+            peer.home.knowledge.list_range(cursor, newest_row_id, _SCANNED_ITEMS)
+        )
+        if node.kind == "insight" and node.author != peer.address and scope.includes(node.item.body)
+    ]
+    current = beliefs.compute_beliefs(new)
+    new = [node for node in filter_trustworthy(peer, new) if current[node.id].state == "current"]
+    new.sort(key=lambda node: -node.row_id)
+    return list({node.id: node for node in (*matches, *new)}.values())
+
+
+def _list_recent_turns(peer: LocalPeer, resumed_turns: set[int | None]) -> list[Row]:
+    """Describe the last turns, and the earlier ones that have waited for this one."""
+    turns = [
+        turn
+        for turn in peer.home.turns.list_turns(_SCANNED_ITEMS)
+        if turn.outcome != "running"
+        if not turn.is_postponed or peer.home.turns.list_sent_row_ids(turn)
+    ]
+    resumed = [turn for turn in turns[MAX_RECENT_TURNS:] if turn.id in resumed_turns]
+    return [
+        {
+            "started_at": format_timestamp(turn.started_at),
+            "outcome": turn.outcome,
+            "summary": one_line(turn.summary or turn.error, _PARAGRAPH_CHARS),
+            "sent": _list_sent(peer, turn),
+        }
+        for turn in reversed([*turns[:MAX_RECENT_TURNS], *resumed[:MAX_ENTRIES]])
+    ]
+
+
+def _list_sent(peer: LocalPeer, turn: TurnRecord) -> list[Row]:
+    rows = []
+    row_ids = peer.home.turns.list_sent_row_ids(turn)[-MAX_ENTRIES:]
+    for message in peer.home.messages.get_by_row_ids(row_ids):
+        is_question = message.kind == "question"
+        replies = _keep_trusted(peer, causes.list_replies(peer, message)) if is_question else []
+        rows.append(
+            {
+                "id": message.id,
+                "to": ALL if message.audience == ALL else peer.short_name(message.audience),
+                "kind": message.kind,
+                "text": one_line(_get_text(message), _LINE_CHARS),
+                "replies": [
+                    _summarize_message(peer, reply, _PARAGRAPH_CHARS) for reply in replies[-2:]
+                ],
+            }
+        )
+    return rows

@@ -1,0 +1,33 @@
+"""Read the files in an agent's directory, which a confined engine may have written."""
+
+from __future__ import annotations
+
+import re
+
+from peer.sandbox.files import open_untrusted_file
+from soma_protocol.errors import UsageError
+
+CHECKLIST_FILE = "HEARTBEAT.md"
+NOTES_FILE = "NOTES.md"
+MAX_CHECKLIST_BYTES = 8_000
+
+
+def read_beginning(directory: str, name: str, max_bytes: int) -> str:
+    """Return the start of a file, with a remark if there is more, or "" if it cannot be read.
+
+    No link is followed.
+    """
+    try:
+        with open_untrusted_file(directory, name) as file:
+            data = file.read(max_bytes + 1)
+    except (OSError, UsageError):
+        return ""
+    text = data[:max_bytes].decode(errors="replace").strip()
+    return text if len(data) <= max_bytes else f"{text}\n[{name} continues; read the file for more]"
+
+
+def read_checklist(directory: str) -> str:
+    """Return the agent's standing checklist, or "" if it has only headings and comments."""
+    text = read_beginning(directory, CHECKLIST_FILE, MAX_CHECKLIST_BYTES)
+    text = re.sub(r"(?s)<!--.*?-->", "", text).strip()
+    return text if re.search(r"(?m)^\s*[^#\s]", text) else ""

@@ -1,0 +1,102 @@
+"""Decide whether anything keeps an agent from its next turn, and describe its state."""
+
+from __future__ import annotations
+
+import os
+
+from peer.core.agent_config import load_agent_config
+from peer.core.local_peer import LocalPeer
+from peer.core.text import format_usd, one_line
+from peer.storage import state_keys
+from soma_protocol import DAY_MS, limits
+from soma_protocol.peer_documents import AgentStatus
+
+PAUSED_BY_USER = "its user has paused it"
+
+
+def compute_daily_cost(peer: LocalPeer) -> int:
+    """Return the cost of the agent's last 24 hours, in millionths of a dollar."""
+    turns = peer.home.turns.list_turns_since(peer.clock.wall_ms() - DAY_MS)
+    return sum(turn.micro_usd for turn in turns)
+
+
+def compute_remaining_budget(peer: LocalPeer) -> int:
+    """Return how much the agent may still spend today, in millionths of a dollar."""
+    return max(load_agent_config(peer.home).budget_micro_usd - compute_daily_cost(peer), 0)
+
+
+def count_remaining_turns(peer: LocalPeer) -> int:
+    """Return how many more turns the agent may take today."""
+    turns = peer.home.turns.list_turns_since(peer.clock.wall_ms() - DAY_MS)
+    counted = sum(not turn.is_postponed for turn in turns)
+    return max(load_agent_config(peer.home).max_turns - counted, 0)
+
+
+def find_obstacle(peer: LocalPeer) -> str:
+    """Return why the agent may not begin a turn now, with the fix, or "" (TURN-5).
+
+    A halt is not considered, because it stops the whole tick.
+    """
+    state = peer.home.state
+    config = load_agent_config(peer.home)
+    if state.get(state_keys.AGENT_PAUSED_AT):
+        return PAUSED_BY_USER
+    if not os.path.isdir(config.directory):
+        return f"its directory {config.directory} is missing; it continues when that is back"
+    if state.get(state_keys.AGENT_RETRY_AT) > peer.clock.wall_ms():
+        return _describe_outage(peer)
+    if not compute_remaining_budget(peer):
+        budget = format_usd(config.budget_micro_usd / 1e6)
+        return (
+            f"it has spent its {budget} within 24 hours; wait, or raise that with "
+            f"`peer agent add {peer.name} --budget DOLLARS`"
+        )
+    if not count_remaining_turns(peer):
+        return (
+            f"it has taken {config.max_turns} turns within 24 hours; wait, or raise that with "
+            f"`peer agent add {peer.name} --max-turns N`"
+        )
+    return ""
+
+
+def _describe_outage(peer: LocalPeer) -> str:
+    """Return why the runner was unavailable, or "" if it has worked since."""
+    reason = peer.home.state.get(state_keys.AGENT_OUTAGE)
+    return f"{reason}; it tries again by itself" if reason else ""
+
+
+def build_agent_status(peer: LocalPeer) -> AgentStatus:
+    """Return the state of the local agent, as its heartbeat announces it."""
+    store = peer.home.turns
+    turn = store.get_last_turn()
+    is_running = turn is not None and turn.outcome == "running"
+    # A retry does not end an outage, or the state would alternate for as long as that lasts.
+    reason = ("" if is_running else find_obstacle(peer)) or _describe_outage(peer)
+    state = "busy" if is_running else "idle"
+    return AgentStatus(
+        role=load_agent_config(peer.home).role,
+        state="paused" if reason else state,
+        reason=one_line(reason, limits.line_chars_max) or None,
+        last_turn_at=None if turn is None else turn.started_at,
+        last_turn_cost=0 if turn is None else turn.micro_usd,
+        daily_cost=compute_daily_cost(peer),
+        failed_causes=len(store.list_causes("failed")),
+        held_causes=len(store.list_causes("held")),
+    )
+
+
+def pause_agent(peer: LocalPeer) -> None:
+    """Keep the agent from taking turns. A running one is stopped, and repeated later."""
+    with peer.home.transaction():
+        peer.home.state.put(state_keys.AGENT_PAUSED_AT, peer.clock.wall_ms())
+
+
+def resume_agent(peer: LocalPeer) -> int:
+    """End a pause and a backoff, and retry the failed and held causes. Return their number."""
+    store = peer.home.turns
+    with peer.home.transaction():
+        peer.home.state.put_all({state_keys.AGENT_PAUSED_AT: None, state_keys.AGENT_RETRY_AT: None})
+        causes = store.list_causes("failed", "held")
+        for cause in causes:
+            store.save_cause(cause._replace(state="pending", depth=0, failures=0, due_at=0))
+    return len(causes)

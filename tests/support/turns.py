@@ -1,0 +1,101 @@
+"""A team of agents in one home, with a fake clock, whose turns are functions in this process."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from peer import Peer, Turn, TurnBriefing
+from peer.api.turn import TurnFunction, run_turn_in_process
+from peer.core.agent_config import HOST_FILE, AgentConfig, save_agent_config
+from peer.core.local_peer import LocalPeer
+from peer.stewards.admission import sign_member_changes
+from peer.stewards.signing import get_roster_and_draft
+from peer.storage import state_keys
+from peer.storage.turns import TurnRecord
+from soma_protocol.governance.documents import AGENT_ROLE_PREFIX
+from soma_protocol.records import replace
+from tests.support.network import FolderNetwork
+
+OWNER = "core"
+
+
+class Team:
+    """The user's peer `core`, and agents that it hosts.
+
+    Attributes:
+        briefings: The briefing of each turn that an agent has taken, by its name.
+        prompts: The same as text.
+    """
+
+    def __init__(self, base: Path, **functions: TurnFunction) -> None:
+        self.network = FolderNetwork(base, (OWNER, *functions))
+        self.clock = self.network.clock
+        self.functions = functions
+        self.briefings: dict[str, list[TurnBriefing]] = {name: [] for name in functions}
+        self.prompts: dict[str, list[str]] = {name: [] for name in functions}
+        signing = self.network.signing()
+        current, draft = get_roster_and_draft(signing, signing.load_catalog())
+        role = AGENT_ROLE_PREFIX + OWNER
+        agents = [member for member in draft.members if member.name in functions]
+        changes = {member.name: replace(member, roles=(role,)) for member in agents}
+        sign_member_changes(signing, current, draft, changes)
+        for name in functions:
+            (base / name).mkdir()
+            Path(self.network.folder(name), HOST_FILE).write_text(
+                Path(self.network.folder(OWNER)).name, encoding="utf-8"
+            )
+            self.network.open(name)
+            self.configure(name)
+        self.run(2)
+
+    def __getitem__(self, name: str) -> LocalPeer:
+        return self.network.peers[name]
+
+    def api(self, name: str = OWNER) -> Peer:
+        """Return the Python API of a peer, as its user would have it."""
+        return Peer(self.network.folder(name), self[name].identity, local=self[name])
+
+    def configure(self, name: str, **options: Any) -> None:
+        """Replace an agent's options, as `peer agent add` does."""
+        home = self[name].home
+        defaults = {"directory": str(self.network.base / name), "function": "agent.py:turn"}
+        with home.transaction():
+            save_agent_config(home, AgentConfig(**(defaults | options)))
+            home.state.put(state_keys.AGENT_ADDED_AT, self.clock.wall_ms())
+            home.state.delete(state_keys.NEXT_TURN_AT)
+
+    def run(self, rounds: int = 1, step_ms: int = 10_000) -> None:
+        """Advance the clock, tick every peer and let each agent take a turn, `rounds` times."""
+        for _ in range(rounds):
+            self.clock.advance(step_ms)
+            for name in self.functions:
+                self.network.tick(name)
+                if run_turn_in_process(self[name], self._record(name)):
+                    self.network.tick(name)
+            self.network.tick(OWNER)
+
+    def _record(self, name: str) -> Callable[[Turn], str | None]:
+        def take_turn(turn: Turn) -> str | None:
+            self.briefings[name].append(turn.briefing)
+            self.prompts[name].append(turn.prompt)
+            return self.functions[name](turn)
+
+        return take_turn
+
+    def list_turns(self, name: str) -> list[TurnRecord]:
+        """Return an agent's turns, oldest first."""
+        return self[name].home.turns.list_turns()[::-1]
+
+    def list_texts(self, name: str) -> list[list[str]]:
+        """Return the texts of the messages of each turn of an agent."""
+        return [[message.text for message in entry.messages] for entry in self.briefings[name]]
+
+    def read_inbox(self) -> list[tuple[str, str]]:
+        """Return the kind and the text of each unread message of the user."""
+        return [(message.kind, message.text) for message in self.api().inbox(offline=True)]
+
+    def close(self) -> None:
+        """Close all homes."""
+        self.network.close()

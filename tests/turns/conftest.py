@@ -1,0 +1,17 @@
+"""The fixture that builds teams of agents."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+
+from tests.support.turns import Team
+
+
+@pytest.fixture
+def make_team(tmp_path: Path) -> Iterator[Callable[..., Team]]:
+    with ExitStack() as stack:
+        yield lambda **functions: stack.enter_context(closing(Team(tmp_path, **functions)))
