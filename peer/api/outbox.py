@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -120,14 +120,23 @@ class OutboxApi(PeerBase):
 
         return explain_sent(self.local, sent, is_reply=is_reply)
 
-    def wait(self, ids: Sequence[str], stage: Stage = "processed", timeout: float = 60.0) -> None:
+    def wait(
+        self,
+        ids: Sequence[str],
+        stage: Stage = "processed",
+        timeout: float = 60.0,
+        on_poll: Callable[[], object] = lambda: None,
+    ) -> None:
         """Block until every given message has reached a delivery stage.
+
+        The agents of this machine are ticked meanwhile, unless its service does that.
 
         Args:
             ids: The ids of sent messages.
             stage: "received", "processed" or "answer". While waiting for an answer, the peer ticks
                 to receive it.
             timeout: The maximum time to wait, in seconds.
+            on_poll: Called every few seconds.
 
         Raises:
             TimedOutError: A message did not reach the stage in time.
@@ -141,7 +150,15 @@ class OutboxApi(PeerBase):
             with suppress(ShareError):  # The shared folder may return before the timeout.
                 run_monitored_tick(self.local)
 
-        wait_for_stage(self.local, ids, stage, validate_timeout(timeout), time.sleep, receive)
+        def sleep(seconds: float) -> None:
+            from peer.tick.agents import tick_unattended_agents
+
+            with suppress(ShareError):
+                tick_unattended_agents(self.local)
+            on_poll()
+            time.sleep(seconds)
+
+        wait_for_stage(self.local, ids, stage, validate_timeout(timeout), sleep, receive)
 
     def reply(self, id: str, text: str, *, only: bool = False, squad: bool = False) -> Sent:
         """Reply to an item in its thread, and mark the item as read.

@@ -7,6 +7,7 @@ from threading import Event
 from typing import TYPE_CHECKING, TypeVar
 
 from peer.api.base import PeerBase
+from peer.core.agent_config import list_agent_folders
 from peer.core.caller import get_agent_name
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError, ShareUnavailableError, UsageError
@@ -36,7 +37,7 @@ class RuntimeApi(PeerBase):
     def tick(self, progress: Callable[[int, int, str], None] | None = None) -> TickReport:
         """Run one tick: receive, process, check liveness, deliver and write a heartbeat.
 
-        A tick is safe to repeat and to kill.
+        The agents that this peer hosts are ticked too. A tick is safe to repeat and to kill.
 
         Args:
             progress: Called during long work with the completed count, the total and a label.
@@ -62,7 +63,12 @@ class RuntimeApi(PeerBase):
         if progress is not None:
             peer.progress = progress
         try:
-            return run_monitored_tick(peer)
+            report = run_monitored_tick(peer)
+            if agent_folders := list_agent_folders(self.folder):
+                from peer.tick.agents import tick_agents
+
+                tick_agents(peer, agent_folders, report)
+            return report
         except ShareUnavailableError:
             if not peer.identity.is_removable:
                 raise

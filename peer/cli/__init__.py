@@ -38,7 +38,8 @@ COMMANDS = {
         "network": "Create, move, show or simulate a network; link clusters",
         "config": "Show and change the settings and the schedule of a peer",
     },
-    "Messages and knowledge": {
+    "Agents, messages and knowledge": {
+        "agent": "Add agents that read their inbox and act; list and pause them",
         "send": "Send a message to peers, or to all",
         "inbox": "List unread messages",
         "message": "Read, answer, find and trace messages",
@@ -49,7 +50,6 @@ COMMANDS = {
         "task": "List, control, review and merge tasks",
         "handoff": "Continue a session elsewhere, and take it back",
         "forge": "Turn issues on GitHub or Gitea into pull requests",
-        "agent": "Show the agent programs, their sessions and their skills",
         "squad": "Manage squads, whose members run each other's tasks",
     },
     "Operation": {

@@ -7,6 +7,7 @@
     loop         The main loop, which decides when to tick and applies backoff.
     due_ticks    The scheduled ticks that are due.
     watcher      Detection of new files, by change notifications or polling.
+    agents       The ticks of the agents that the peer hosts.
     alerts       Detection of critical alerts in feeds.
 
 Only the daemon process touches the shared folder, so a process that hangs on a drive can always be

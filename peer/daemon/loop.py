@@ -19,6 +19,7 @@ from peer.core.config.settings import RunSettings
 from peer.core.local_peer import LocalPeer, stat_identity_files
 from peer.core.task_environment import slot_lock_name
 from peer.core.tick_report import TickReport
+from peer.daemon.agents import HostedAgents
 from peer.daemon.alerts import FeedTracker
 from peer.daemon.due_ticks import TickSchedule
 from peer.daemon.waiter import Waiter
@@ -91,6 +92,7 @@ class DaemonLoop:
         self._emit = emit
         self._polling_reason: str | None = None  # Set if change notifications have failed.
         self._scanner = FolderScanner(peer, notifier if isinstance(notifier, FeedTracker) else None)
+        self._agents = HostedAgents(peer)
         self._unsent = UnsentMonitor(peer.home.db)
         self._identity_files = stat_identity_files(self._peer.folder)
         self.change_notified = False  # Set by the notifier's callback before it wakes the waiter.
@@ -123,6 +125,7 @@ class DaemonLoop:
             return self._run_ticks()
         finally:
             self._peer.is_resident = False
+            self._agents.close()
 
     def _run_ticks(self) -> bool:
         reason: str | None = "start"
@@ -138,7 +141,8 @@ class DaemonLoop:
                 return True
             if reason is not None:
                 self._tick(reason)
-            elif (wait_ms := self._get_wait_ms()) > 0:
+            has_ticked = self._tick_agents() or reason is not None
+            if not has_ticked and (wait_ms := self._get_wait_ms()) > 0:
                 self._waiter.wait(wait_ms)
             reason = self._get_tick_reason()
         return False
@@ -163,7 +167,9 @@ class DaemonLoop:
         Returns:
             The reason for falling back to polling, or None if there is no fallback.
         """
-        self._polling_reason = self._notifier.watch_folders(self._scanner.folders)
+        self._polling_reason = self._notifier.watch_folders(
+            [*self._scanner.folders, *sorted(self._agents.folders - self._scanner.folders.keys())]
+        )
         return self._polling_reason
 
     def _now_ms(self) -> int:
@@ -258,6 +264,7 @@ class DaemonLoop:
         started_ms = self._now_ms()
         self._refresh_watches()
         has_new_files = self._scanner.has_new_files()
+        self._agents.scan()
         pause_ms = 4 * (self._now_ms() - started_ms)
         self._earliest_scan_ms = self._now_ms() + max(MIN_SCAN_INTERVAL_MS, pause_ms)
         self._next_scan_ms = self._now_ms() + max(self.scan_interval_ms, pause_ms)
@@ -299,6 +306,8 @@ class DaemonLoop:
         self._deferred_reason = None
         if self._should_stop() and not report.seq:
             return
+        if self._schedule.wait_ms() == 0 or reason in ("schedule", "share"):
+            self._agents.schedule_all()
         self._schedule.record_tick(peer.next_tick_ms)
         self._last_tick_wall_ms = wall_ms
         self._last_tick_ms = started_ms
@@ -312,6 +321,23 @@ class DaemonLoop:
         self._update_backoffs(report, reason, duration_ms)
         self.change_notified = True  # Files may have arrived during the tick.
         self._emit_tick(report, reason, wall_ms, duration_ms)
+
+    def _tick_agents(self) -> bool:
+        """Tick the hosted agents that need it, and return whether there were any."""
+        if self._outage_backoff_ms or self._should_stop():
+            return False
+        started_ms = self._now_ms()
+        try:
+            if not self._agents.tick_due():
+                return False
+            self._refresh_watches()
+        except ShareError as error:
+            self._handle_outage(error)
+            return False
+        self.change_notified = True  # Files may have arrived during the ticks.
+        # As after the peer's own tick, a flood of files must not keep the agents ticking.
+        self._earliest_scan_ms = self._now_ms() + min(self._now_ms() - started_ms, BUSY_RETRY_MS)
+        return True
 
     def _update_backoffs(self, report: TickReport, reason: str, duration_ms: int) -> None:
         """Set the cooldown after a tick, and schedule a retry if transfers are pending."""

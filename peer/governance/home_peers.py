@@ -10,7 +10,7 @@ import os
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 
-from peer.core.agent_config import find_host_folder
+from peer.core.agent_config import find_host_folder, list_agent_folders
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.governance.authorization import get_authorization
 from peer.storage import Home
@@ -45,6 +45,15 @@ def open_home_peer(peer: LocalPeer, address: str) -> Iterator[LocalPeer | None]:
         yield home_peer
 
 
+def has_agents(peer: LocalPeer) -> bool:
+    """Return whether a peer's user may have agents. Views load no code for them otherwise."""
+    roster = get_authorization(peer).roster
+    is_listed = roster is not None and any(member.host for member in roster.members)
+    return not find_host_folder(peer.folder) and (
+        is_listed or bool(list_agent_folders(peer.folder))
+    )
+
+
 @contextmanager
 def open_host(agent: LocalPeer) -> Iterator[LocalPeer]:
     """Yield the peer that hosts an agent.
@@ -60,6 +69,14 @@ def open_host(agent: LocalPeer) -> Iterator[LocalPeer]:
     )
     with closing(host.home):
         yield host
+
+
+def open_hosted_agent(host: LocalPeer, folder: str) -> LocalPeer:
+    """Open the agent in an identity directory. It shares its host's connection and watchdog."""
+    agent = open_peer(folder, read_identity(folder), clock=host.clock, entropy=host.entropy)
+    agent.raw_share = host.raw_share
+    agent.should_continue = host.should_continue
+    return agent
 
 
 def is_in_this_home(peer: LocalPeer, address: str) -> bool:

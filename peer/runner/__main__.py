@@ -15,6 +15,7 @@ from peer.core import lock
 from peer.core.caller import TURN_PROGRAM, Caller
 from peer.core.clock import sleep_ms
 from peer.core.local_peer import LocalPeer, open_peer
+from peer.core.shared_folder import start_watchdog
 from peer.governance.home_peers import open_host
 from peer.runner.command import run_command
 from peer.runner.context import RunningTurn
@@ -39,10 +40,12 @@ def main(folder: str, turn_id: int) -> None:
                         _end_turn(peer, turn_id, _run_turn(RunningTurn(peer, host, turn_id)))
                     break
             sleep_ms(_LOCK_RETRY_MS)
-        from peer.tick.agents import tick_after_turn
+        from peer.tick.agents import tick_agent, tick_unattended_agents
 
+        host.raw_share = peer.raw_share = start_watchdog(peer.raw_share, peer.clock)
         with suppress(SomaError):  # The next scheduled tick reports it.
-            tick_after_turn(host, folder)
+            tick_agent(peer)
+            tick_unattended_agents(host)
 
 
 def _run_turn(turn: RunningTurn) -> TurnResult:

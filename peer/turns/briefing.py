@@ -254,14 +254,9 @@ def _get_authority(peer: LocalPeer, message: StoredMessage) -> str:
 
 def _is_owner(peer: LocalPeer, name: str) -> bool:
     """Return whether a peer is the agent's host, or another machine of the host's user."""
-    roster = get_authorization(peer).roster
-    member = roster.get_member(peer.name) if roster else None
-    if roster is None or member is None:
-        return False
-    host, other = roster.get_member(member.host), roster.get_member(name)
-    if host is None or other is None:
-        return False
-    return host is other or any(map(roster.is_owner, {*host.squads} & {*other.squads}))
+    authorization = get_authorization(peer)
+    roster, member = authorization.roster, authorization.member
+    return bool(roster and member and roster.have_same_user(member.host, name))
 
 
 def _save_files(peer: LocalPeer, message: StoredMessage, inputs: str) -> list[str]:

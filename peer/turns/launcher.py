@@ -32,6 +32,7 @@ MAX_RUNNING_TURNS = 4  # For each host.
 KEPT_TURN_FOLDERS = 20
 START_TIMEOUT_MS = 12_000  # The time that a new process has to take the turn lock.
 TURN_LOCK = "turn.lock"
+KILLED = "its process was killed"
 # The files in a turn's directory.
 DATA_FILE = "turn.json"
 BRIEFING_FILE = "briefing.md"
@@ -50,8 +51,7 @@ def get_turn_folder(folder: str, turn_id: int) -> str:
 
 def update_agent(peer: LocalPeer) -> None:
     """End a turn whose process has died, collect causes, and record the state for the heartbeat."""
-    if turn := _find_dead_turn(peer):
-        _end_dead_turn(peer, turn)
+    end_dead_turn(peer)
     with peer.home.transaction(durable=False):
         if get_authorization(peer).may_act:
             collect_causes(peer)
@@ -65,7 +65,7 @@ def is_tick_needed(peer: LocalPeer) -> bool:
     if not get_authorization(peer).may_act:
         return False
     is_scheduled = 0 < peer.home.state.get(state_keys.NEXT_TURN_AT) <= peer.clock.wall_ms()
-    return is_scheduled or _find_dead_turn(peer) is not None or _is_turn_due(peer)
+    return is_scheduled or find_dead_turn(peer) is not None or _is_turn_due(peer)
 
 
 def _is_turn_due(peer: LocalPeer) -> bool:
@@ -79,7 +79,8 @@ def _is_turn_due(peer: LocalPeer) -> bool:
     )
 
 
-def _find_dead_turn(peer: LocalPeer) -> TurnRecord | None:
+def find_dead_turn(peer: LocalPeer) -> TurnRecord | None:
+    """Return the running turn if its process has died or has never started, or else None."""
     turn = peer.home.turns.get_running_turn()
     if turn is None or peer.folder is None or lock.is_held(peer.folder, TURN_LOCK):
         return None
@@ -87,7 +88,10 @@ def _find_dead_turn(peer: LocalPeer) -> TurnRecord | None:
     return turn if turn.is_started or not is_starting else None
 
 
-def _end_dead_turn(peer: LocalPeer, turn: TurnRecord) -> None:
+def end_dead_turn(peer: LocalPeer) -> None:
+    """Record the failure of a turn whose process has died, and kill what it has left running."""
+    if (turn := find_dead_turn(peer)) is None:
+        return
     from peer.sandbox.process import kill_leftover_processes
     from peer.turns.lifecycle import end_turn
 
@@ -97,7 +101,7 @@ def _end_dead_turn(peer: LocalPeer, turn: TurnRecord) -> None:
         if acquired:
             data_path = os.path.join(get_turn_folder(peer.folder, turn.id), DATA_FILE)
             kill_leftover_processes(peer.folder, data_path, TURN_VARIABLE)
-            end_turn(peer, turn.id, TurnResult(error="its process was killed"))
+            end_turn(peer, turn.id, TurnResult(error=KILLED))
 
 
 def _count_running_turns(peer: LocalPeer) -> int:

@@ -19,6 +19,7 @@ from peer.core.shared_folder import call_with_timeout
 from peer.core.text import format_count, format_timestamp, one_line
 from peer.delivery import key_state
 from peer.governance.authorization import get_authorization
+from peer.governance.home_peers import has_agents
 from peer.governance.refresh import read_local_documents, verify_marker
 from peer.governance.trusted_peers import WITHHELD_TEXT, is_hidden_from_caller
 from peer.mail.mailbox import POLL_TIMEOUT_S
@@ -124,6 +125,7 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Acti
     if reason := _describe_stop(peer):
         remedy = "see `peer status` for details"
         yield make_action_item(peer, "stopped", "", reason, remedy, severity="warn")
+    yield from _list_agent_items(peer)
     yield from _list_approvals(peer)
     yield from list_direct_questions(peer, summarize=summarize)
     yield from list_agent_messages(peer)
@@ -149,6 +151,13 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Acti
     yield from list_stale_poll_items(peer)
     yield from list_key_items(peer)
     yield from list_skill_items(peer)
+
+
+def _list_agent_items(peer: LocalPeer) -> Iterator[ActionItem]:
+    if has_agents(peer):
+        from peer.views.agents import list_agent_items, list_agents
+
+        yield from list_agent_items(peer, list_agents(peer))
 
 
 def _convert_problem(peer: LocalPeer, problem: Problem) -> ActionItem:

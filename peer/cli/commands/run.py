@@ -13,6 +13,7 @@ import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import PeerCommand
+from peer.core.agent_config import find_host_folder
 from peer.core.clock import SystemClock
 from peer.core.config.settings import environment_name, parse_setting
 from peer.core.text import format_timestamp
@@ -140,6 +141,7 @@ def _run_peers(
     jobs = [
         DaemonSpec(identity.name, os.path.abspath(folder), identity.share)
         for folder, identity in identities
+        if find_host_folder(folder) not in dict(identities)  # Its host's daemon ticks an agent.
     ]
     if is_service:
         service = Service(jobs[0])

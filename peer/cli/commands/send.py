@@ -33,7 +33,7 @@ if TYPE_CHECKING:
         'peer send scout "the nightly build is broken" --expires 12h --priority 0',
         'peer send librarian/shop "is the migration merged?" --kind question',
         "peer send all --file news.txt",
-        'peer send librarian "what conducts?" --kind question --wait answer',
+        'peer send librarian "what conducts?" --wait answer',
         'peer send librarian "the figures" --attach figures.csv',
     ],
 )
@@ -42,8 +42,7 @@ if TYPE_CHECKING:
 @click.option(
     "--kind",
     type=click.Choice(["note", "question", "alert"]),
-    default="note",
-    help="Kind of message  [default: note]",
+    help="Kind of message  [default: note, or question with --wait answer]",
 )
 @topic_option
 @click.option(
@@ -76,9 +75,8 @@ if TYPE_CHECKING:
 @click.option(
     "--timeout",
     type=float,
-    default=60.0,
     metavar="SECONDS",
-    help="Time limit for --wait  [default: 60]",
+    help="Time limit for --wait  [default: 60, or 600 for an answer]",
 )
 @allow_secret_option
 def command(
@@ -86,7 +84,7 @@ def command(
     *,
     to: str,
     text: str | None,
-    kind: str,
+    kind: str | None,
     topics: tuple[str, ...],
     reply_to: str | None,
     priority: int,
@@ -94,7 +92,7 @@ def command(
     paths: tuple[str, ...],
     encrypt: bool,
     stage: str | None,
-    timeout: float,
+    timeout: float | None,
 ) -> None:
     """Send TEXT to the comma-separated peers TO, or to `all`.
 
@@ -105,9 +103,13 @@ def command(
     The message is delivered at once if the shared folder is reachable, and otherwise by a later
     tick; it is never lost. The ID of each message is printed. You are notified if it is not
     received within a week or before it expires. If it will wake no agent, the reason is printed.
+
+    With --wait answer, the answer is printed and marked as read.
     """
     recipients = _parse_recipients(to, waiting=stage is not None)
-    timeout_s = validate_timeout(timeout)
+    kind = kind or ("question" if stage == "answer" else "note")
+    default_timeout_s = 600.0 if stage == "answer" else 60.0
+    timeout_s = validate_timeout(default_timeout_s if timeout is None else timeout)
     expires_ms = None if expires is None else parse_duration_ms(expires, "--expires")
     message = require_text(text)
     valid_topics = validate_topics(topics)
@@ -127,12 +129,17 @@ def command(
         reply_to=reply_to,
         expires_ms=expires_ms,
     )
-    output.print_sent(invocation, sent, peer.explain_wakes(sent, is_reply=bool(reply_to)))
+    not_woken = peer.explain_wakes(sent, is_reply=bool(reply_to))
+    if stage == "answer" and sent.state != "held":
+        from peer.cli.answers import print_answers
+
+        print_answers(invocation, peer, sent, not_woken, timeout_s)
+        return
+    output.print_sent(invocation, sent, not_woken)
     if stage is not None:
         peer.wait(sent.ids, cast("Stage", stage), timeout_s)
         if not invocation.json:
-            reached = "answered" if stage == "answer" else stage
-            output.print_note(f"{reached} by {', '.join(sent.to)}")
+            output.print_note(f"{stage} by {', '.join(sent.to)}")
 
 
 def _parse_recipients(to: str, *, waiting: bool) -> list[str]:

@@ -14,6 +14,7 @@ from peer.api.runtime import RuntimeApi
 from peer.cli.invocation import Invocation
 from peer.cli.options import PeerCommand
 from peer.cli.progress import Progress
+from peer.core.agent_config import find_host_folder
 from peer.core.clock import sleep_ms
 from peer.formatting import output
 from peer.formatting.ticks import (
@@ -45,7 +46,8 @@ def command(invocation: Invocation, all_peers: bool, spread: bool) -> None:
     and the highest exit code is returned; --json then prints a list of reports, with an `error`
     field for each peer that failed. --spread is meant for schedulers (setting `schedule.spread_s`).
     It restarts a dead or hung service, and leaves the sync to one that works.
-    A bridge also syncs its identity in each linked cluster.
+    It also syncs your agents on this machine, and starts their turns. A bridge also syncs its
+    identity in each linked cluster.
     """
     if all_peers:
         _tick_all(invocation, spread)
@@ -69,8 +71,10 @@ def _tick_all(invocation: Invocation, spread: bool) -> None:
     errors: list[HomeError] = []
     identities = [entry for entry in invocation.identities(errors) if is_active_here(entry[0])]
     labels = label_identities(identities)
-    for delay_ms, folder, identity in _order_by_delay(identities, spread):
-        sleep_ms(delay_ms - waited_ms)
+    agents = [(0, *entry) for entry in identities if find_host_folder(entry[0])]
+    hosts = [entry for entry in identities if not find_host_folder(entry[0])]
+    for delay_ms, folder, identity in (*_order_by_delay(hosts, spread), *agents):
+        sleep_ms(max(delay_ms - waited_ms, 0))
         waited_ms = delay_ms
         peer_fields = {"peer": identity.name, "network": identity.network}
         try:

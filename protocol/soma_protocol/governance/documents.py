@@ -558,6 +558,15 @@ class Roster:
         holders = (member for member in self.members if roles.issubset(member.roles))
         return next((member.name for member in holders if member.active), None)
 
+    def have_same_user(self, first: str, second: str) -> bool:
+        """Return whether the members with two names are the same one, or machines of one user."""
+        members = self.get_member(first), self.get_member(second)
+        if members[0] is None or members[1] is None:
+            return False
+        return first == second or any(
+            map(self.is_owner, {*members[0].squads} & {*members[1].squads})
+        )
+
     def is_owner(self, name: str) -> bool:
         """Return whether the squad with this name consists of one user's machines (SQUAD-8)."""
         member = self.get_member(name)

@@ -1,0 +1,76 @@
+"""Wait for the answers to a question and print them, for `peer send --wait answer`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from peer.api.outbox import OutboxApi
+from peer.cli.invocation import Invocation
+from peer.formatting import output
+from peer.formatting.messages import format_message
+from peer.governance.home_peers import has_agents
+from peer.mail.mailbox import Mailbox
+from peer.mail.message import Message
+from peer.mail.send import Sent
+from peer.mail.wake_report import NotWoken
+from peer.sessions.inbox import may_read
+from peer.storage.mail.messages import StoredMessage
+from peer.views.agents import list_agents
+from soma_protocol.errors import SomaError
+
+
+def print_answers(
+    invocation: Invocation,
+    peer: OutboxApi,
+    sent: Sent,
+    not_woken: Sequence[NotWoken],
+    timeout_s: float,
+) -> None:
+    """Wait for a reply from each recipient, print the replies, and mark them as read.
+
+    The JSON document has the fields of `peer send`, and `answers`. It is also printed on an error.
+
+    Raises:
+        TimedOutError: A recipient has not replied in time.
+        SomaError: A recipient has sent only an automatic notice, for example about a failure.
+    """
+    if not invocation.json:
+        output.print_sent(invocation, sent, not_woken)
+    reported = {entry.to for entry in not_woken}
+
+    def report_stopped_agents() -> None:
+        for agent in list_agents(peer.local) if has_agents(peer.local) else ():
+            if agent.name in sent.to and agent.reason and agent.name not in reported:
+                reported.add(agent.name)
+                output.print_warning(f"{agent.name} cannot answer for now: {agent.reason}")
+
+    try:
+        peer.wait(sent.ids, "answer", timeout_s, report_stopped_agents)
+    finally:
+        replies = _print_replies(invocation, peer, sent, not_woken)
+    answered = {reply.sender for reply in replies if not (reply.auto and reply.kind == "note")}
+    for name in {reply.sender for reply in replies} - answered:
+        is_agent = any(agent.name == name for agent in list_agents(peer.local))
+        remedy = f"see `peer agent log {name}`" if is_agent else "check `peer inbox` later"
+        raise SomaError(f"{name} has not answered", remedy)
+
+
+def _print_replies(
+    invocation: Invocation, peer: OutboxApi, sent: Sent, not_woken: Sequence[NotWoken]
+) -> list[Message]:
+    mailbox = Mailbox(peer.home, peer.identity)
+    pairs: list[tuple[StoredMessage, Message]] = [
+        (stored, reply)
+        for item_id in sent.ids
+        for stored, reply in mailbox.list_replies(peer.home.messages.get(item_id))
+        if may_read(peer.local, stored, item_id)
+    ]
+    replies = [reply for _, reply in pairs]
+    if invocation.json:
+        output.print_sent(invocation, sent, not_woken, answers=replies)
+    else:
+        lines = [line for reply in replies for line in format_message(reply)]
+        output.print_result(invocation, replies, lambda: lines)
+    output.ensure_output_written()
+    mailbox.mark_read([stored for stored, _ in pairs], peer.local.clock.wall_ms())
+    return replies
