@@ -74,14 +74,14 @@ _SUMMARIES = {name: line for section in COMMANDS.values() for name, line in sect
 # The commands listed by `peer --help`.
 COMMON_COMMANDS = (
     "setup",
-    "do",
-    "task",
-    "member",
+    "agent",
     "send",
     "inbox",
     "message",
     "knowledge",
-    "agent",
+    "do",
+    "task",
+    "member",
     "status",
     "web",
     "doctor",

@@ -14,7 +14,6 @@ from peer.mail.message import Message
 from peer.mail.send import Sent
 from peer.mail.wake_report import NotWoken
 from peer.sessions.inbox import may_read
-from peer.storage.mail.messages import StoredMessage
 from peer.views.agents import list_agents
 from soma_protocol.errors import SomaError
 
@@ -26,7 +25,7 @@ def print_answers(
     not_woken: Sequence[NotWoken],
     timeout_s: float,
 ) -> None:
-    """Wait for a reply from each recipient, print the replies, and mark them as read.
+    """Wait for a reply from each recipient, and print the replies.
 
     The JSON document has the fields of `peer send`, and `answers`. It is also printed on an error.
 
@@ -53,24 +52,23 @@ def print_answers(
         is_agent = any(agent.name == name for agent in list_agents(peer.local))
         remedy = f"see `peer agent log {name}`" if is_agent else "check `peer inbox` later"
         raise SomaError(f"{name} has not answered", remedy)
+    if not invocation.json:
+        output.print_note(f"answered by {', '.join(sent.to)}")
 
 
 def _print_replies(
     invocation: Invocation, peer: OutboxApi, sent: Sent, not_woken: Sequence[NotWoken]
 ) -> list[Message]:
     mailbox = Mailbox(peer.home, peer.identity)
-    pairs: list[tuple[StoredMessage, Message]] = [
-        (stored, reply)
+    replies = [
+        reply
         for item_id in sent.ids
         for stored, reply in mailbox.list_replies(peer.home.messages.get(item_id))
         if may_read(peer.local, stored, item_id)
     ]
-    replies = [reply for _, reply in pairs]
     if invocation.json:
         output.print_sent(invocation, sent, not_woken, answers=replies)
     else:
         lines = [line for reply in replies for line in format_message(reply)]
         output.print_result(invocation, replies, lambda: lines)
-    output.ensure_output_written()
-    mailbox.mark_read([stored for stored, _ in pairs], peer.local.clock.wall_ms())
     return replies

@@ -31,7 +31,8 @@ class TickReport:
         required_action: A problem that only a person can resolve, if there is one.
         health: Builds the table of other members' health on demand, since most ticks do not need
             it.
-        linked: The reports of a bridge's other identities that need no further tick, by directory.
+        linked: The reports of hosted agents and of a bridge's other identities, which need no
+            further tick, by directory.
     """
 
     peer: str

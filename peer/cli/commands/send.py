@@ -104,7 +104,7 @@ def command(
     tick; it is never lost. The ID of each message is printed. You are notified if it is not
     received within a week or before it expires. If it will wake no agent, the reason is printed.
 
-    With --wait answer, the answer is printed and marked as read.
+    With --wait answer, the answer is printed too.
     """
     recipients = _parse_recipients(to, waiting=stage is not None)
     kind = kind or ("question" if stage == "answer" else "note")
