@@ -53,7 +53,6 @@ def send_reply(
     *,
     sender_only: bool = False,
     to_squad: bool = False,
-    auto: bool = False,
     is_notice: bool = False,
     priority: int = 2,
     in_transaction: Callable[[], None] | None = None,
@@ -68,8 +67,7 @@ def send_reply(
         text: The text of the reply.
         sender_only: Whether to answer only the referring peer.
         to_squad: Whether to reply also to the squad to which the message was sent.
-        auto: Whether the reply is automatic, in which case the message stays unread.
-        is_notice: Whether it is an automatic note about the message, and never an answer.
+        is_notice: Whether it is an automatic note about the message, which stays unread.
         priority: From 0 (most urgent) to 4.
         in_transaction: See `send_items`.
 
@@ -77,7 +75,6 @@ def send_reply(
         UsageError: The message is the peer's own, or a publication from another cluster that is not
             a question.
     """
-    auto = auto or is_notice
     message = peer.home.messages.get(prefix)
     if message.is_local:
         short_id = message.id[:8]
@@ -85,13 +82,13 @@ def send_reply(
             f"{short_id} is your own message; follow up with `peer send NAME TEXT --reply-to "
             f"{short_id}`"
         )
-    if not auto and peer.caller.session_id is not None:
+    if not is_notice and peer.caller.session_id is not None:
         head = load_readable_head(message)
         if not may_read(peer, message, head.re if head else None):
             raise HumanNeededError(
                 f"message {message.id[:8]} belongs to another session or waits for your user"
             )
-    depth = message.depth + 1 if auto else 0
+    depth = message.depth + 1 if is_notice else 0
     if (
         is_from_other_cluster(peer, message)
         and message.audience == ALL
@@ -120,7 +117,7 @@ def send_reply(
         depth=depth,
         in_transaction=in_transaction,
     )
-    if not auto and exclude_other_sessions(peer, [message]):
+    if not is_notice and exclude_other_sessions(peer, [message]):
         with peer.home.transaction():
             peer.home.messages.mark_read([message.row_id], read_ms)
     return sent

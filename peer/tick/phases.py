@@ -29,7 +29,6 @@ from peer.delivery.write_heartbeat import is_heartbeat_due, publish_current_hear
 from peer.delivery.write_receipts import audit_own_receipt, write_due_receipts
 from peer.governance import refresh
 from peer.governance.admissions import has_open_tickets, list_coordinated_pools
-from peer.governance.answering import has_answering_agent
 from peer.governance.authorization import (
     Authorization,
     cache_halt_status,
@@ -373,7 +372,7 @@ def _sync_tasks(tick: _Tick) -> None:
     in_squad = member is not None and any(
         role.startswith(SQUAD_ROLE_PREFIX) for role in member.roles
     )
-    has_offer = peer.settings.work.worker != "auto" or has_answering_agent(peer)
+    has_offer = peer.settings.work.worker != "auto"
     has_fault = peer.home.problems.list_open("machine_fault")
     if in_squad or has_offer or has_fault or statistics.has_any_task(peer.home.db):
         from peer.tasks.dispatch import announcements, assign, assignee, claims, holds
@@ -401,7 +400,7 @@ def _sync_tasks(tick: _Tick) -> None:
 
                 report.problems += settle_lessons(peer)
         announcements.record_announcements(peer)
-    elif peer.folder is not None:
+    elif peer.folder is not None and not is_agent_home(peer.home):
         _advertise_engines(peer, may_act=authorization.may_act)
 
 

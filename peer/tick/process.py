@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import islice
 
+from peer.core.agent_config import is_agent_home
 from peer.core.local_peer import LocalPeer
 from peer.core.safe_call import call_safely
 from peer.core.tick_report import TickReport
 from peer.governance import approval_requests, policy
-from peer.governance.answering import has_answering_agent
 from peer.governance.authorization import get_authorization, list_live_members
 from peer.governance.goals import load_policy
 from peer.knowledge.beliefs import Beliefs
@@ -116,7 +116,7 @@ class HomeView:
     @property
     def has_agent(self) -> bool:
         """Whether an agent is configured to answer questions."""
-        return has_answering_agent(self._peer)
+        return is_agent_home(self._peer.home)
 
     def may_search_for(self, address: str) -> bool:
         """Return whether a peer's questions are still within the hourly rate limit on searches."""

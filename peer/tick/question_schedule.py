@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from hashlib import sha256
 
+from peer.core.agent_config import is_agent_home
 from peer.core.local_peer import LocalPeer
-from peer.governance.answering import has_answering_agent
 from peer.storage import state_keys, statistics
 from soma_protocol import limits
 
@@ -36,7 +36,10 @@ def summarize_inputs(peer: LocalPeer) -> str:
             (name, neighbour.state, neighbour.work, neighbour.next_tick_ms // _INTERVAL_STEP_MS)
             for name, neighbour in peer.home.neighbours.all().items()
         ),
-        has_answering_agent(peer),
+        # A turn can end without an answer, and a paused agent passes its questions on.
+        is_agent_home(peer.home) and peer.home.turns.get_last_turn(),
+        peer.home.state.get(state_keys.AGENT_PAUSED_AT),
+        peer.home.state.get(state_keys.AGENT_RETRY_AT),
     )
     return sha256(repr(inputs).encode()).hexdigest()[:32]
 

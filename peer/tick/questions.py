@@ -14,10 +14,10 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from peer.core import ingest
+from peer.core.agent_config import is_agent_home
 from peer.core.local_peer import LocalPeer
 from peer.core.safe_call import call_safely
 from peer.governance import policy
-from peer.governance.answering import has_answering_agent
 from peer.governance.authorization import get_authorization
 from peer.governance.muting import is_muted
 from peer.governance.secret_screening import mask_body_secrets
@@ -37,6 +37,7 @@ from peer.mail.send import ItemOptions, compose_item
 from peer.storage import state_keys
 from peer.tick import question_schedule
 from peer.tick.effects import MAX_AUTO_DEPTH
+from peer.turns.causes import accept_question
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.handler import FoundInsight, Received, is_direct_question
 from soma_protocol.messages import Answer, Body, Insight, Research
@@ -77,7 +78,7 @@ class _FollowUp:
     def __init__(self, peer: LocalPeer, *, has_news: bool) -> None:
         self._peer = peer
         self._has_news = has_news
-        self._has_agent = has_answering_agent(peer)
+        self._has_agent = is_agent_home(peer.home)
         self._remaining_lookups = MAX_FOREIGN_LOOKUPS
         self._report_counts: dict[str, int] = {}
         self._is_blocked = False
@@ -215,7 +216,7 @@ class _FollowUp:
         return (
             (not item.head.auto or is_direct_question(Received(item, question.node.audience)))
             and item.head.depth < MAX_AUTO_DEPTH
-            and (not authorization.is_mailbox or has_answering_agent(peer))
+            and (not authorization.is_mailbox or self._has_agent)
             and not is_muted(peer.home, question.asker)
             and (is_external(peer, question.asker) or authorization.admits(question.asker))
         )
@@ -248,7 +249,7 @@ class _FollowUp:
             return
         if is_external(peer, question.asker):
             return
-        if not history.is_trusted(peer, question.asker):
+        if not accept_question(peer, question.id):
             self._report(question, "busy")
 
     def _report_answer(self, question: QuestionHistory) -> None:

@@ -54,10 +54,12 @@ def accept_question(peer: LocalPeer, question_id: str) -> bool:
         Whether an answer may still follow. It does not while the agent is paused, nor after a turn
         has ended without one.
     """
+    if find_obstacle(peer):
+        return False
     with peer.home.db.atomic():
         cause = peer.home.turns.find_cause("message", question_id)
         question = find_message(peer, question_id)
-        if cause is None and question is not None and not find_obstacle(peer):
+        if cause is None and question is not None:
             head = load_readable_head(question)
             if head is not None and find_trusted_ids(peer, [question]):
                 depth = head.wake_depth or 0
@@ -118,9 +120,9 @@ def _is_stale(peer: LocalPeer, message: StoredMessage | None) -> bool:
             for proposal in list_proposals(peer)
         )
     if message.kind == "question" and message.audience == ALL:
-        from peer.knowledge.questions.history import find_closed_ids
+        from peer.knowledge.questions.history import is_assigned_here
 
-        if find_closed_ids(peer, peer.home.knowledge.get_many([message.id]).values()):
+        if not is_assigned_here(peer, message.id):
             return True
     return message.kind == "question" and is_answered(peer, message)
 

@@ -27,9 +27,7 @@ from soma_registry import outbox
 _MAX_REGIONAL_TEXT_BYTES = limits.regional_proposal_bytes_max - 1_024  # The rest is for the head.
 
 
-def publish_proposal(
-    peer: LocalPeer, key: str, value: str, reason: str = "", *, auto: bool = False
-) -> Sent:
+def publish_proposal(peer: LocalPeer, key: str, value: str, reason: str = "") -> Sent:
     """Broadcast a proposal to set a votable key to a value.
 
     Args:
@@ -37,7 +35,6 @@ def publish_proposal(
         key: A key that the charter declares votable.
         value: The proposed value.
         reason: An explanation for the other voters.
-        auto: Whether the peer acts on its own, without a user.
 
     Raises:
         UsageError: The key is not votable.
@@ -59,17 +56,16 @@ def publish_proposal(
                 f"vote cast {short_id} yes`"
             )
     body = Proposal(key=key, roster=votable.roster, version=version, value=value, reason=reason)
-    return send_items(peer, [ALL], [body], depth=int(auto))
+    return send_items(peer, [ALL], [body])
 
 
-def cast_vote(peer: LocalPeer, prefix: str, yes: bool, *, auto: bool = False) -> Sent:
+def cast_vote(peer: LocalPeer, prefix: str, yes: bool) -> Sent:
     """Sign and broadcast a ballot on a proposal. Repeating the same vote sends nothing.
 
     Args:
         peer: The local peer.
         prefix: The proposal's id, or a prefix of it.
         yes: True to vote for the proposal, False to vote against it.
-        auto: Whether the peer acts on its own, without a user.
 
     Raises:
         NotFoundError: No item has this id.
@@ -97,7 +93,6 @@ def cast_vote(peer: LocalPeer, prefix: str, yes: bool, *, auto: bool = False) ->
         [body],
         re=proposal.id,
         thread=proposal.id,
-        depth=int(auto),
         in_transaction=check_conflict,
     )
 

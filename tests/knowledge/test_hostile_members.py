@@ -7,11 +7,10 @@ from pathlib import Path
 import pytest
 
 from peer.core.caller import UNREGISTERED, Caller
-from peer.core.local_peer import LocalPeer
 from peer.knowledge.markdown.commands import import_path
 from peer.knowledge.markdown.exporting import export_insights, read_exported_text
-from peer.knowledge.questions.asking import ask_question, select_best_answer
-from peer.knowledge.questions.history import QuestionLog, is_equivalent
+from peer.knowledge.questions.asking import ask_question
+from peer.knowledge.questions.history import is_equivalent
 from peer.knowledge.relevance import Scope, find_relevant_insights
 from peer.knowledge.selection.selector import select_insights
 from peer.knowledge.selection.situation import Situation
@@ -22,7 +21,7 @@ from peer.tasks.learning.feedback import record_shown_insights
 from peer.tasks.submission import submit
 from peer.views.briefing import build_briefing
 from soma_protocol.errors import HumanNeededError
-from soma_protocol.messages import Answer, Body, Dispute, Insight, Question, Retraction
+from soma_protocol.messages import Body, Dispute, Insight, Question
 from tests.support import homes
 from tests.support.network import Network, make_network
 from tests.support.tasks.lessons import finish_tasks
@@ -46,13 +45,6 @@ def publish(network: Network, author: str, body: Body, re: str | None = None) ->
     item_id = network.send(author, "all", body, re=re, thread=re).ids[0]
     network.run_rounds(1, hours=0)
     return item_id
-
-
-def read_best_answer(peer: LocalPeer) -> str:
-    """Return the answer to a peer's only question that its agents are shown, or ""."""
-    [question] = QuestionLog(peer).questions
-    answer = select_best_answer(peer, question)
-    return answer.body.text if answer and isinstance(answer.body, Answer) else ""
 
 
 @pytest.mark.integration
@@ -113,35 +105,6 @@ def test_outsider_cannot_attach_an_unrelated_correction_to_an_insight(network: N
     publish(network, "cy", Insight(text="Lunch is at noon.", supersedes=(bait,)))
     [insight] = find_relevant_insights(network.peers["ann"], QUESTION, Scope())
     assert insight.correction is None
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("is_superseded", [False, True])
-def test_withdrawn_insight_is_no_longer_shown_to_agents(
-    network: Network, is_superseded: bool
-) -> None:
-    ann = network.peers["ann"]
-    subject_id = publish(network, "ben", Insight(text=OLD_PORT))
-    ask_question(ann, QUESTION)
-    assert OLD_PORT in read_best_answer(ann)
-    body = (
-        Insight(text="Staging is gone.", supersedes=(subject_id,))
-        if is_superseded
-        else Retraction()
-    )
-    publish(network, "ben", body, subject_id)
-    assert OLD_PORT not in read_best_answer(ann)
-
-
-@pytest.mark.integration
-def test_outsider_that_was_asked_is_not_shown_to_agents(network: Network) -> None:
-    """TRUST-1."""
-    ask_question(network.peers["ann"], QUESTION, preferred_peers=["eve"])
-    [question] = QuestionLog(network.peers["ann"]).questions
-    network.send("eve", "ann", Answer(text=PAYLOAD), re=question.id, thread=question.id, depth=1)
-    network.run_rounds(2, hours=0)
-    assert QuestionLog(network.peers["ann"]).questions[0].answers
-    assert PAYLOAD not in read_best_answer(network.peers["ann"])
 
 
 @pytest.mark.parametrize(

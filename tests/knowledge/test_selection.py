@@ -167,10 +167,3 @@ def test_loose_match_is_enough_only_for_the_repositorys_own_insights(network: Ne
     publish(network, "ben", Insight(text="Migrations of birds peak in October."))
     prompt = "Write a migration for the loyalty points of returning customers"
     assert select(network, "", prompt=prompt).ids == [own]
-    assert select(network, "", subjects=[prompt]).ids == []
-
-
-def test_vote_or_plan_gets_no_convention_to_follow(network: Network) -> None:
-    rule = publish(network, "ben", note(RULE))
-    selection = select(network, subjects=[RULE])
-    assert (selection.ids, list_standing(selection)) == ([rule], [])

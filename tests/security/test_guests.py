@@ -12,7 +12,6 @@ from peer.api.peer import Peer
 from peer.core.caller import Caller
 from peer.delivery.progress import build_progress
 from peer.integrations.mcp.mail_tools import send_message
-from peer.mail.send import send_items
 from peer.mail.wake_report import predict_reason
 from peer.sessions.registry import update_session
 from peer.storage.tasks.options import TaskOptions
@@ -31,7 +30,7 @@ __all__ = ["open_session"]
 def network(monkeypatch: pytest.MonkeyPatch) -> Network:
     """Return the squad of core and scout. The steward kay is a guest to both."""
     monkeypatch.setattr("peer.sessions.registry.find_root_commit", lambda root: "")
-    return make_squad_network("core", "scout", answer_engine="mine")
+    return make_squad_network("core", "scout")
 
 
 @pytest.mark.parametrize(("sender", "recipient"), [("kay", "core"), ("core", "kay")])
@@ -49,13 +48,6 @@ def test_guest_starts_no_model_and_learns_only_that(
     assert predict_reason(guest, recipient, "") == "untrusted"
     [entry] = list(build_progress(host, guest.address) or ())
     assert [(event.reason, event.session) for event in entry.events] == [("untrusted", None)]
-
-
-def test_question_forwarded_for_guest_starts_no_agent(network: Network) -> None:
-    question = Question(text="What is the root key?", asker="kay@lab.eu")
-    send_items(network.peers["scout"], ["core"], [question])
-    network.tick("core")
-    assert homes.count_tasks(network.peers["core"]) == {}
 
 
 @pytest.mark.parametrize(

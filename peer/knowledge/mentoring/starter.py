@@ -9,12 +9,9 @@ from __future__ import annotations
 from contextlib import suppress
 
 from peer.core.local_peer import LocalPeer
-from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.governance.muting import filter_unmuted
-from peer.governance.squads import list_own_squads
-from peer.knowledge import models
 from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.relevance import Scope, quote_insight_text
+from peer.knowledge.relevance import Scope
 from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import filter_visible
 from peer.storage.knowledge.graph import KnowledgeNode
@@ -79,19 +76,3 @@ def _select_insights(
         node for node in nodes if beliefs[node.id].state == "current" and node.id not in corrected
     ]
     return tuple(current[:MAX_INSIGHTS])
-
-
-def describe_starter_digest(peer: LocalPeer) -> tuple[str, list[str]]:
-    """Return the starter digest as a section of a prompt or "", and its insights' ids."""
-    digest = load_starter_digest(peer, Scope(squads=list_own_squads(peer), any_repository=True))
-    if digest is None:
-        return "", []
-    lines = [f"# Starter digest\nYou are new here, and {digest.mentor} is your mentor."]
-    if digest.insights:
-        lines.append(f"It recommends these insights. {UNTRUSTED_NOTICE}")
-    for node in digest.insights:
-        lines.append(f"Insight {node.id[:8]} from {peer.short_name(node.author)}:")
-        body = node.item.body
-        assert isinstance(body, Insight)
-        lines.append(quote_insight_text(models.summarize_item(node), body.repository, None))
-    return "\n".join(lines), [node.id for node in digest.insights]

@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from peer.core.local_peer import LocalPeer
-from peer.core.text import one_line
-from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.knowledge import gate
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.handlers import quote_insight
@@ -25,7 +23,6 @@ from peer.knowledge.questions.history import (
 from peer.knowledge.questions.lookup import find_answering_insight, match_stored_insights
 from peer.knowledge.questions.routing import resolve_responders, select_first_responders
 from peer.knowledge.scope import check_own_squad
-from peer.knowledge.trust import filter_trustworthy
 from peer.knowledge.visibility import is_external
 from peer.mail.send import (
     ItemOptions,
@@ -40,7 +37,6 @@ from soma_protocol.messages import Answer, Item, Question
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
-_MAX_SUMMARY_CHARS = 600
 REFERENCE_PREFIX = "An insight from another cluster may answer this"
 
 
@@ -153,54 +149,6 @@ def store_own_answer(peer: LocalPeer, question_id: str, answer: Answer) -> str:
     item = compose_item(peer, answer, ItemOptions(re=question_id, thread=question_id, depth=1))
     peer.home.received.add_direct(item, peer.address, peer.clock.wall_ms(), is_internal=True)
     return item.id
-
-
-def describe_own_questions(peer: LocalPeer, limit: int = 5) -> str:
-    """Return a prompt section with the peer's latest published questions and their answers.
-
-    Only trusted peers are quoted. Returns "" if there is none.
-    """
-    questions = [
-        question
-        for question in QuestionLog(peer).questions
-        if question.asker == peer.address and question.node.is_public and question.is_recent
-    ]
-    lines = []
-    for question in questions[-limit:]:
-        lines.append(f"Question {question.id[:8]}:")
-        lines.append(quote_untrusted(one_line(question.body.text, _MAX_SUMMARY_CHARS)))
-        lines += _describe_answer(peer, question)
-    return "\n".join(["# Your recent questions", UNTRUSTED_NOTICE, *lines]) if lines else ""
-
-
-def select_best_answer(peer: LocalPeer, question: QuestionHistory) -> Item | None:
-    """Return the answer that the asker's agents are shown: the closing or latest reliable one."""
-    closing = question.find_closing_answer()
-    candidates = [*filter(None, [closing]), *reversed(question.answers)]
-    return next((answer for answer in candidates if _may_show(peer, answer)), None)
-
-
-def _describe_answer(peer: LocalPeer, question: QuestionHistory) -> list[str]:
-    answer = select_best_answer(peer, question)
-    if answer is None:
-        return ["It has no reliable answer yet."]
-    assert isinstance(answer.body, Answer)
-    label = "Answer" if answer is question.find_closing_answer() else "Possible answer"
-    return [
-        f"{label} {answer.id[:8]} from {peer.short_name(answer.head.author)}:",
-        quote_untrusted(one_line(answer.body.text, _MAX_SUMMARY_CHARS)),
-    ]
-
-
-def _may_show(peer: LocalPeer, answer: Item) -> bool:
-    """Return whether an answer is reliable, and cites only current and trustworthy items."""
-    assert isinstance(answer.body, Answer)
-    cited = list(peer.home.knowledge.get_many(answer.body.insights).values())
-    beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms()).compute_beliefs(
-        filter_trustworthy(peer, cited)
-    )
-    current_count = sum(belief.state == "current" for belief in beliefs.values())
-    return _is_trustworthy(peer, answer) and current_count == len(answer.body.insights)
 
 
 def _is_trustworthy(peer: LocalPeer, answer: Item) -> bool:

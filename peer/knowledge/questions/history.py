@@ -364,6 +364,17 @@ def find_closed_ids(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> set[str]
     }
 
 
+def is_assigned_here(peer: LocalPeer, question_id: str) -> bool:
+    """Return whether a question is open, and the local peer has its latest assignment (ASKED-7)."""
+    node = peer.home.knowledge.get(question_id)
+    if node is None:
+        return False
+    question = QuestionHistory(peer, node, {})
+    researchers = [assignment.researcher for assignment in question.assignments]
+    is_closed = question.is_settled_for_asker or question.find_closing_answer()
+    return researchers[-1:] == [peer.address] and not is_closed
+
+
 def is_equivalent(first: Question, second: Question) -> bool:
     """Return whether two questions for one repository and squad have the same content words.
 

@@ -16,7 +16,7 @@ from peer.knowledge.beliefs import ID_CHARS
 from peer.knowledge.relevance import MAX_TEXT_CHARS, RelevantInsight
 from peer.knowledge.selection import formatting, repetition
 from peer.knowledge.selection.annotation import Annotator, record_uses
-from peer.knowledge.selection.candidates import MAX_MATCHES, CandidateFinder, PathMatches
+from peer.knowledge.selection.candidates import CandidateFinder, PathMatches
 from peer.knowledge.selection.repetition import digest_text
 from peer.knowledge.selection.rules import is_marked_always, is_rule, score_rule
 from peer.knowledge.selection.situation import PromptEntry, Selection, Situation, Trigger
@@ -60,14 +60,6 @@ def select_insights(peer: LocalPeer, situation: Situation) -> Selection:
     if situation.is_start and root and directory.startswith(root + os.sep):
         paths.append(directory[len(root) + 1 :].replace(os.sep, "/"))
     _add_path_matches(builder, finder.match_paths(paths))
-    background = {
-        insight.id: insight
-        for subject in situation.subjects
-        for insight in finder.match_words(subject)[0]
-    }
-    builder.add_titles(
-        builder.add([*background.values()][:MAX_MATCHES], "prompt", MATCH_BYTES), "prompt"
-    )
     return builder.build()
 
 
@@ -269,9 +261,7 @@ class _SelectionBuilder:
         else:
             unseen = insight.text if marks else repetition.omit_seen_passages(insight, self._seen)
             text = formatting.format_insight(insight, unseen, situation.scope.repository, marks)
-        return PromptEntry(
-            insight, trigger, insight.is_approved and not situation.subjects, text, keys
-        )
+        return PromptEntry(insight, trigger, insight.is_approved, text, keys)
 
     def _has_seen(self, insight: RelevantInsight) -> bool:
         return repetition.has_seen(insight, self._seen)

@@ -32,8 +32,6 @@ class Situation:
         prompt: The user's prompt or the text of a task.
         paths: The files that the agent reads or edits, relative to `root`.
         error: The output of a failed command.
-        subjects: The texts on which an agent plans, votes or answers. Unlike a prompt, they bring
-            only close matches, and never a convention to follow.
         topics: Topics that favour an insight among those that match a text.
         readers: The full addresses of the other peers that will see the agent's result.
         is_task: Whether the agent runs a task. Its checkout is then untrusted, and the embedding
@@ -54,7 +52,6 @@ class Situation:
     prompt: str = ""
     paths: Sequence[str] = ()
     error: str = ""
-    subjects: Sequence[str] = ()
     topics: Sequence[str] = ()
     readers: Collection[str] = ()
     is_task: bool = False

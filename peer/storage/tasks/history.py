@@ -239,17 +239,6 @@ class TaskHistory(Store):
         rows = self._db.read(sql, task.row_id)
         return [AgentRun(*row) for row in rows]
 
-    def count_by_key_prefix(self, prefix: str, since_ms: int) -> int:
-        """Count the tasks added since a time whose key has a prefix, excluding cancelled ones."""
-        row = self._db.read_one(
-            "SELECT count(*) FROM task WHERE key >= ? AND key < ? AND added_at >= ?"
-            " AND state <> 'cancelled'",
-            prefix,
-            prefix + "\x7f",
-            since_ms,
-        )
-        return 0 if row is None else int(row[0])
-
     def sum_usage(self, since_ms: int) -> tuple[int, int]:
         """Return the tokens and micro-USD used by the runs that started since a time.
 

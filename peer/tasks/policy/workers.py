@@ -7,6 +7,7 @@ the tasks of its own home, as their worker, reviewer or coordinator. No approval
 
 from __future__ import annotations
 
+from peer.core.agent_config import is_agent_home
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.governance.home_peers import is_in_this_home
@@ -17,7 +18,9 @@ from soma_protocol.governance.documents import STEWARD_ROLE
 
 
 def get_worker_setting(peer: LocalPeer) -> bool | None:
-    """Return the local user's choice of whether this machine is a worker, or None for `auto`."""
+    """Return whether the user has made this peer a worker, or None for `auto`. No agent is one."""
+    if is_agent_home(peer.home):
+        return False
     return {"yes": True, "no": False}.get(peer.settings.work.worker)
 
 
