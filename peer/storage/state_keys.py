@@ -257,9 +257,6 @@ PACKAGE_INDEXES = TextKey("package_indexes")
 SANDBOX_PROBE = TextKey("sandbox_probe")  # The last successful one.
 
 
-# Owned by peer.turns.
-AGENT_CONFIG = TextKey("agent_config")  # Set exactly if the peer is an agent.
-
 # Owned by peer.sessions: the sessions in the last heartbeat, if it listed any.
 SESSIONS_DIGEST = BytesKey("sessions_digest")
 SESSIONS_ANNOUNCED_AT = IntKey("sessions_announced_at")

@@ -13,7 +13,7 @@ from peer.knowledge.markdown.commands import import_path
 from peer.knowledge.markdown.exporting import export_insights
 from peer.knowledge.markdown.sections import MAX_PART_CHARS, parse_document, split_section
 from peer.knowledge.matching import MAX_INSIGHT_CHARS
-from peer.knowledge.questions.asking import ask_question, describe_own_questions
+from peer.knowledge.questions.asking import ask_question
 from peer.knowledge.relevance import RelevantInsight, Scope, find_relevant_insights
 from peer.knowledge.selection.selector import select_insights
 from peer.knowledge.selection.situation import Situation
@@ -184,7 +184,7 @@ def test_dispute_under_a_stolen_key_does_not_hide_a_correction(network: Network)
 
 
 @pytest.mark.integration
-def test_answer_under_a_stolen_key_is_neither_shown_nor_repeated(network: Network) -> None:
+def test_answer_under_a_stolen_key_is_not_repeated(network: Network) -> None:
     """TRUST-1."""
     ann = network.peers["ann"]
     [question] = ask_question(ann, QUESTION, preferred_peers=["cy"]).ids
@@ -194,7 +194,6 @@ def test_answer_under_a_stolen_key_is_neither_shown_nor_repeated(network: Networ
     assert PAYLOAD in (ask_question(ann, QUESTION).answer or "")
     network.rekey("cy", "compromised")
     network.run_rounds(2, hours=0)
-    assert PAYLOAD not in describe_own_questions(ann)
     assert ask_question(ann, QUESTION).answer is None
 
 

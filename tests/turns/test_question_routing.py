@@ -19,9 +19,9 @@ from peer.knowledge.questions.asking import ask_question
 from peer.knowledge.questions.history import QuestionLog, is_equivalent
 from peer.mail.replies import resolve_opinion_target
 from peer.mail.send import send_items
-from peer.storage import state_keys
 from peer.tasks.policy.workers import is_worker
 from peer.tick import questions
+from peer.turns.limits import pause_agent
 from peer.views.briefing import build_briefing
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
@@ -72,9 +72,7 @@ class Team:
             save_agent_config(home, config)
 
     def pause(self, name: str) -> None:
-        home = self.network.peers[name].home
-        with home.transaction():
-            home.state.put(state_keys.AGENT_PAUSED_AT, self.network.clock.wall_ms())
+        pause_agent(self.network.peers[name])
 
     def _take_turn(self, name: str, turn: Turn) -> str:
         self.researchers.append(name)
