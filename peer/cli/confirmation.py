@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+import textwrap
 from collections.abc import Iterable
 
 import click
@@ -21,7 +22,12 @@ def shorten_paths(text: str) -> str:
 
 
 def confirm_changes(
-    changes: Iterable[str], warnings: Iterable[str], *, yes: bool, default: bool
+    changes: Iterable[str],
+    warnings: Iterable[str],
+    *,
+    yes: bool,
+    default: bool,
+    width: int = sys.maxsize,
 ) -> None:
     """Print changes and warnings on stderr, and return only if the user agrees.
 
@@ -30,15 +36,19 @@ def confirm_changes(
         warnings: Facts that may change the user's decision.
         yes: Whether `--yes` was given.
         default: The answer that the Enter key gives.
+        width: The column at which lines are wrapped. Paths stay whole.
 
     Raises:
         HumanNeededError: There is no terminal to ask at.
         click.ClickException: The user declined.
     """
+    wrapper = textwrap.TextWrapper(
+        width, subsequent_indent="    ", break_long_words=False, break_on_hyphens=False
+    )
     output.print_note("This will:")
     for mark, lines in (("-", changes), ("!", warnings)):
         for line in lines:
-            output.print_note(f"  {mark} {shorten_paths(line)}")
+            output.print_note(wrapper.fill(f"  {mark} {shorten_paths(line)}"))
     if yes:
         return
     if not is_terminal(sys.stdin):

@@ -92,4 +92,10 @@ def list_agent_folders(host_folder: str | None) -> list[str]:
         return []
     parent = os.path.dirname(host_folder)
     folders = (os.path.join(parent, name) for name in sorted(os.listdir(parent)))
-    return [folder for folder in folders if find_host_folder(folder) == host_folder]
+    # An agent whose addition or removal was interrupted has no identity.
+    return [
+        folder
+        for folder in folders
+        if find_host_folder(folder) == host_folder
+        and os.path.exists(os.path.join(folder, "identity.json"))
+    ]

@@ -1,9 +1,9 @@
 """Decide which peers are trusted to reach an agent without its user's involvement.
 
 A peer trusts the peers in its home and the members of its squads, which include its user's other
-machines. Any other member is a *guest*, even a steward. Guests, peers of other clusters, muted
-peers and compromised keys reach only the user: their text is shown to no agent and starts none.
-Text from a trusted peer is still quoted as untrusted data.
+machines. An agent trusts and is trusted as its host, for as long as that is a member. Any other
+member is a *guest*, even a steward. Guests, peers of other clusters, muted peers and compromised
+keys reach only the user: their text is shown to no agent and starts none.
 """
 
 from __future__ import annotations
@@ -42,11 +42,20 @@ def is_trusted_peer(peer: LocalPeer, address: str, key: str | None) -> bool:
         return False
     author = authorization.find_member(peer.short_name(address))
     assert author is not None
-    return _is_in_circle(authorization.member, author, find_home_peers(peer.home))
+    home_peers = find_home_peers(peer.home)
+    return _is_in_circle(authorization.roster, authorization.member, author, home_peers)
 
 
-def _is_in_circle(local_member: Member, other: Member, home_peers: Mapping[str, str]) -> bool:
-    if other.name == local_member.name or not {*local_member.squads}.isdisjoint(other.squads):
+def _is_in_circle(
+    roster: Roster | None, local_member: Member, other: Member, home_peers: Mapping[str, str]
+) -> bool:
+    if other.name == local_member.name:
+        return True
+    local_machine = roster.find_machine(local_member) if roster else None
+    machine = roster.find_machine(other) if roster else None
+    if local_machine is None or machine is None:
+        return False
+    if machine.name == local_machine.name or not {*local_machine.squads}.isdisjoint(machine.squads):
         return True
     if other.name in home_peers:
         with suppress(HomeError):  # The name may have passed to a peer on another machine.
@@ -80,7 +89,7 @@ class TrustCircle:
             if other != address
             and local_member is not None
             and member.active
-            and _is_in_circle(local_member, member, home_peers)
+            and _is_in_circle(roster, local_member, member, home_peers)
             and not (has_muted and is_muted(home, other))
         )
 
@@ -120,7 +129,8 @@ def is_trusted_by(peer: LocalPeer, name: str) -> bool:
     other = authorization.find_member(name)
     if authorization.member is None or other is None:
         return False
-    return _is_in_circle(authorization.member, other, find_home_peers(peer.home))
+    home_peers = find_home_peers(peer.home)
+    return _is_in_circle(authorization.roster, authorization.member, other, home_peers)
 
 
 def is_hidden_from_caller(peer: LocalPeer, author: str) -> bool:

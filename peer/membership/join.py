@@ -476,6 +476,7 @@ def register_peer(
     signer: Signer,
     clock: Clock,
     next_signer: Signer | None = None,
+    host: tuple[str, Signer] | None = None,
 ) -> None:
     """Store the network's root in a home, then create the peer's folders and join request.
 
@@ -488,6 +489,7 @@ def register_peer(
         signer: The peer's current key.
         clock: The source of time.
         next_signer: The key that the peer has asked to change to, if any.
+        host: For an agent, the name and the key of the peer that vouches for it.
     """
     marker = steward_documents.fetch_marker(share)
     _, first_root = verify_network_marker(marker, identity.network, identity.cluster)
@@ -498,7 +500,7 @@ def register_peer(
         home.problems.resolve("relocation", clock.wall_ms())
     with get_batching(share).batch():
         peer_folder.ensure_peer_folders(share, identity.name)
-        publish_card(identity, share, signer, clock, next_signer)
+        publish_card(identity, share, signer, clock, next_signer, host)
 
 
 @record

@@ -25,6 +25,7 @@ from soma_protocol.errors import (
 )
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import (
+    AGENT_ROLE_PREFIX,
     COORDINATOR_ROLE_PREFIX,
     LINK_ROLE_PREFIX,
     STEWARD_ROLE,
@@ -37,7 +38,12 @@ from soma_protocol.governance.documents import (
 )
 from soma_protocol.governance.tickets import get_admitter_state
 from soma_protocol.governance.verify import StewardDocument
-from soma_protocol.peer_documents import Card, find_predecessor_key, verify_card
+from soma_protocol.peer_documents import (
+    Card,
+    find_predecessor_key,
+    is_endorsed_by_host,
+    verify_card,
+)
 from soma_protocol.signing import is_same_fingerprint, normalize_fingerprint
 from soma_registry import peer_folder
 
@@ -103,7 +109,8 @@ def admit_peer(
     """Add the key in a peer's join request (card) to the roster, after checking it is genuine.
 
     Without `expected_fingerprint`, the key must belong to this home, be accepted by `confirm`, or
-    (with `rekey`) be endorsed by the member's current key.
+    (with `rekey`) be endorsed by the member's current key. An agent gets the role that its host has
+    vouched for, and needs no confirmation if that host is one of the steward's own machines.
 
     Args:
         signing: The steward's session.
@@ -124,7 +131,8 @@ def admit_peer(
         The resulting roster, and whether it changed.
 
     Raises:
-        HumanNeededError: The fingerprint does not match or was not confirmed.
+        HumanNeededError: The fingerprint does not match or was not confirmed, or the card names a
+            host that has not vouched for it.
         UsageError: The change is not allowed, or no steward has the mailbox's name.
         WaitingError: Other stewards must also sign.
     """
@@ -143,18 +151,23 @@ def admit_peer(
         )
     if member is None:
         _check_name_distinct(name, draft, confirm_similar_name)
+    valid_roster = apply_revocations(catalog.trust, draft)
+    host = _verify_host(valid_roster, card)
     key_change: KeyChange = None
-    if reuse:
+    # A host replaces an agent that it has removed or lost by vouching for another key.
+    if reuse or (host and member and member.host == host.name and _has_different_key(member, card)):
         key_change = "reuse"
     elif compromised or _reports_theft(member, card, rekey=rekey):
         key_change = "compromised"
     elif rekey:
         key_change = "rekey"
-    if expected_fingerprint is None:
+    if expected_fingerprint is None and not _is_own_machine(signing, valid_roster, host):
         options = " --steward" * steward + (f" --link {link}" if link else "")
         options += f" --root {root}" if root else ""
         _check_key_confirmed(signing, member, card, key_change, confirm, options)
     updated = apply_card(member, card, key_change)
+    if host is not None:
+        updated = _add_agent_role(valid_roster, updated, host)
     if steward:
         _check_steward_exists(catalog, signing.identity.cluster, name)
         updated = add_role(updated, STEWARD_ROLE)
@@ -168,8 +181,75 @@ def admit_peer(
         if (get_valid_member(catalog, effective, name), effective.linked) != (updated, linked):
             raise signing.make_waiting_error(draft)
         return draft, False
-    draft = replace(draft, linked=linked)
-    return sign_member_changes(signing, current, draft, {name: updated}), True
+    changes = {name: updated} | _end_exposed_agents(draft, member, updated)
+    return sign_member_changes(signing, current, replace(draft, linked=linked), changes), True
+
+
+def find_vouching_host(roster: Roster, card: Card) -> Member | None:
+    """Return the machine whose active key has vouched for a card's peer as its agent (CARD-6).
+
+    Args:
+        roster: A roster with revocations applied.
+        card: A verified card.
+    """
+    host = roster.get_member(card.host.name) if card.host else None
+    if host is None or host.host or host.pool or host.name == card.name:
+        return None
+    active_keys = (entry.key for entry in host.keys if entry.state == "active")
+    return host if any(is_endorsed_by_host(card, key) for key in active_keys) else None
+
+
+def _verify_host(roster: Roster, card: Card) -> Member | None:
+    """Return the host that a card names, if any. Raise `HumanNeededError` for a false claim."""
+    host = find_vouching_host(roster, card)
+    if card.host is not None and host is None:
+        raise HumanNeededError(
+            f"{card.name} claims to be an agent of {card.host.name}, but no such machine has "
+            "vouched for its key",
+            f"if it is genuine, run `peer agent add {card.name}` again on its machine",
+        )
+    return host
+
+
+def _is_own_machine(signing: SigningSession, roster: Roster, host: Member | None) -> bool:
+    """Return whether an agent's host, if there is one, belongs to the signing steward."""
+    if host is None:
+        return False
+    owner = signing.identity.name
+    return (roster.is_owner(owner) and owner in host.squads) or any(
+        _is_local_key(signing, entry.key) for entry in host.keys if entry.state == "active"
+    )
+
+
+def _add_agent_role(roster: Roster, member: Member, host: Member) -> Member:
+    """Return a member as an agent of `host`, or raise `UsageError` if it acts as a machine."""
+    roles = (AGENT_ROLE_PREFIX + host.name,)
+    is_host = any(other.active and other.host == member.name for other in roster.members)
+    if is_host or member.roles not in ((), roles):
+        raise UsageError(
+            f"{member.name} has another role, so it cannot be an agent of {host.name}",
+            "add the agent under another name",
+        )
+    return replace(member, roles=roles)
+
+
+def _end_exposed_agents(roster: Roster, before: Member | None, after: Member) -> dict[str, Member]:
+    """Return a member's agents without valid keys if it has lost a key or its name (AGENT-3)."""
+    if before is None or (
+        before.active and _list_compromised_keys(before) == _list_compromised_keys(after)
+    ):
+        return {}
+    return {
+        agent.name: replace(
+            agent, keys=tuple(replace(entry, state="compromised") for entry in agent.keys)
+        )
+        for agent in roster.members
+        if agent.host == after.name
+    }
+
+
+def _list_compromised_keys(member: Member) -> list[str]:
+    return [entry.key for entry in member.keys if entry.state == "compromised"]
 
 
 def _reports_theft(member: Member | None, card: Card, *, rekey: bool) -> bool:
@@ -545,8 +625,13 @@ def add_role(member: Member, role: str) -> Member:
     """Return a copy of a roster entry with a role added.
 
     Raises:
-        UsageError: The member would have too many roles.
+        UsageError: The member is an agent (AGENT-2), or would have too many roles.
     """
+    if member.host:
+        raise UsageError(
+            f"{member.name} is an agent, which shares the trust of its machine and has no roles",
+            f"name {member.host} instead",
+        )
     roles = tuple(dict.fromkeys((*member.roles, role)))
     if len(roles) > limits.member_roles_max:
         raise UsageError(

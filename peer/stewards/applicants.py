@@ -7,6 +7,7 @@ and the number of cards examined is limited.
 
 from __future__ import annotations
 
+from peer.stewards.admission import find_vouching_host
 from peer.stewards.describe import format_key_fingerprint
 from peer.storage.paths import Identity
 from soma_protocol import canonical, limits
@@ -31,17 +32,19 @@ class Applicant:
         fingerprint: The fingerprint of its key.
         member: Whether the roster already lists this name with a different key.
         at: The time on its card, in milliseconds since the Unix epoch.
+        host: The member that has vouched for it as its agent, or "".
     """
 
     name: str
     fingerprint: str
     member: bool
     at: int
+    host: str = ""
 
     @property
     def command(self) -> str:
         """The command that admits this peer, once its owner has confirmed the fingerprint."""
-        rekey_option = " --rekey" if self.member else ""
+        rekey_option = " --rekey" if self.member and not self.host else ""
         return f"peer member admit {self.name}{rekey_option} --fingerprint {self.fingerprint}"
 
 
@@ -74,8 +77,10 @@ def list_applicants(share: Share, identity: Identity, roster: Roster) -> list[Ap
             card = verify_card(data, identity.network, name, identity.cluster)
         except RuleError:
             continue  # An invalid card cannot be admitted.
+        host = find_vouching_host(roster, card)
+        fingerprint = format_key_fingerprint(card.key)
         applicants.append(
-            Applicant(name, format_key_fingerprint(card.key), name in keys_by_name, card.at)
+            Applicant(name, fingerprint, name in keys_by_name, card.at, host.name if host else "")
         )
         if len(applicants) == MAX_APPLICANTS:
             break

@@ -27,6 +27,7 @@ from soma_protocol.governance.documents import (
     ROSTER,
     Delegation,
     Location,
+    Member,
     Revocation,
     Role,
     Root,
@@ -336,22 +337,48 @@ def revoke_key(signing: SigningSession, key: str, scope: str, reason: str) -> St
     return document
 
 
-def revoke_keys(signing: SigningSession, keys: Iterable[str], scope: str, reason: str) -> list[str]:
+def revoke_keys(
+    signing: SigningSession,
+    keys: Iterable[str],
+    scope: str,
+    reason: str,
+    agents: Iterable[Member] = (),
+) -> list[str]:
     """Apply `revoke_key`, which describes the arguments, to each key; return the digests.
+
+    The keys of `agents` are then revoked in the steward's cluster (AGENT-3).
 
     Raises:
         WaitingError: Other stewards must also sign. Every revocation has still been drafted.
     """
     digests = []
     waiting_errors = []
-    for key in keys:
+    scopes = dict.fromkeys(keys, scope) | {
+        entry.key: signing.identity.cluster
+        for agent in agents
+        for entry in agent.keys
+        if entry.state != "compromised"
+    }
+    for key, key_scope in scopes.items():
         try:
-            digests.append(revoke_key(signing, key, scope, reason).hash)
+            digests.append(revoke_key(signing, key, key_scope, reason).hash)
         except WaitingError as error:
             waiting_errors.append(error)
     if waiting_errors:
         raise waiting_errors[0]
     return digests
+
+
+def list_hosted_agents(signing: SigningSession, keys: Collection[str], scope: str) -> list[Member]:
+    """Return the agents of the members that a revocation of `keys` within `scope` removes."""
+    roster = load_admitted_roster(signing)
+    hosts = {
+        member.name
+        for member in roster.members
+        if "active" in map(member.get_key_state, keys)
+        and scope_contains(scope, f"{member.name}@{roster.cluster}")
+    }
+    return [member for member in roster.members if member.active and member.host in hosts]
 
 
 def _keep_admitted_members(signing: SigningSession, catalog: DocumentCatalog, key: str) -> None:

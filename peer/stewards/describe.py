@@ -21,6 +21,7 @@ from soma_protocol import wire
 from soma_protocol.canonical import decode_base64, encode, sha256_hex
 from soma_protocol.effect import Effect
 from soma_protocol.governance.documents import (
+    AGENT_ROLE_PREFIX,
     CLUSTER_RESOURCES,
     COORDINATOR_ROLE_PREFIX,
     LINK_ROLE_PREFIX,
@@ -463,6 +464,8 @@ def _iter_role_statements(name: str, roles: Iterable[str], roster: Roster) -> It
             label = f"{name} is one of {owner}'s machines, which trust each other"
         elif role.startswith(COORDINATOR_ROLE_PREFIX) and roster.is_owner(owner):
             label = f"{name} coordinates {owner}'s tasks"
+        elif role.startswith(AGENT_ROLE_PREFIX):
+            label = f"{name} is an agent of {owner}, and is trusted like it"
         yield Statement((name, role), label, allows=permission)
 
 

@@ -331,7 +331,10 @@ def _list_admissions(peer: LocalPeer) -> list[ActionItem]:
 def _make_applicant_item(peer: LocalPeer, applicant: Applicant) -> ActionItem:
     text = f"an applicant claims to be {applicant.name} with the new key {applicant.fingerprint}"
     remedy = f"if its owner confirms the fingerprint, run `{applicant.command}`"
-    if not applicant.member:
+    if applicant.host:
+        text = f"{applicant.host} has added the agent {applicant.name}, which is not admitted yet"
+        remedy = f"run `{applicant.command}`"
+    elif not applicant.member:
         text = f"{applicant.name} is waiting to be admitted with the key {applicant.fingerprint}"
         remedy += "; for a link, use the command with --link that its owner was shown"
     return make_action_item(peer, "admission", applicant.name, text, remedy, applicant.at)

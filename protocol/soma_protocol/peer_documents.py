@@ -118,6 +118,7 @@ def verify_peer_document(
 
 CARD: Final = "soma/card/1"
 SUCCESSION: Final = "soma/succession/1"
+HOSTING: Final = "soma/hosting/1"
 
 
 @record(kw_only=True)
@@ -125,6 +126,14 @@ class KeySuccession:
     """A peer's previous key, and that key's signature that authorizes the rotation to a new one."""
 
     key: Key
+    sig: Signature
+
+
+@record(kw_only=True)
+class HostEndorsement:
+    """The member that hosts an agent, and its signature that vouches for the agent's key."""
+
+    name: PeerName
     sig: Signature
 
 
@@ -137,6 +146,7 @@ class Card:
         succession: In a key rotation, the old key's authorization of the new one.
         encryption: The X25519 public key for encrypting messages to the peer.
         compromised: True if the previous key may have been stolen (CARD-5).
+        host: Set if the peer asks to join as an agent (CARD-6).
     """
 
     type: Literal["soma/card/1"] = CARD
@@ -149,6 +159,36 @@ class Card:
     succession: KeySuccession | None = None
     encryption: Key | None = None
     compromised: bool | None = None
+    host: HostEndorsement | None = None
+
+
+def endorse_agent(card: Card, host_name: str, host_signer: Signer) -> Card:
+    """Add a member's signed statement that it hosts the peer of a card as an agent."""
+    sig = canonical.encode_base64(host_signer.sign(_hosting_message(card, host_name)))
+    return replace(card, host=HostEndorsement(name=host_name, sig=sig))
+
+
+def is_endorsed_by_host(card: Card, host_key: str) -> bool:
+    """Return whether a key has signed the statement that the card's `host` hosts its peer."""
+    if card.host is None:
+        return False
+    try:
+        key = canonical.decode_base64(host_key, limits.key_bytes)
+        sig = canonical.decode_base64(card.host.sig, limits.signature_bytes)
+    except RuleError:
+        return False
+    return verify_signature(key, _hosting_message(card, card.host.name), sig)
+
+
+def _hosting_message(card: Card, host_name: str) -> bytes:
+    fields = {
+        "network": card.network,
+        "name": card.name,
+        "cluster": card.cluster,
+        "key": card.key,
+        "host": host_name,
+    }
+    return pre_auth_encode(HOSTING, canonical.encode(fields))
 
 
 def sign_succession(card: Card, old_signer: Signer) -> Card:

@@ -15,6 +15,7 @@ from contextlib import suppress
 
 from peer.agents.base.accounts import remove_agent_values
 from peer.core import lock
+from peer.core.agent_config import list_agent_folders
 from peer.core.caller import AGENT_MARKERS
 from peer.core.config.settings import effective_environment
 from peer.core.departure import is_departing
@@ -133,11 +134,12 @@ def _reap_workers() -> None:
 
 
 def update_service_demand(peer: LocalPeer) -> None:
-    """Run an on-demand service while it watches a forge, or other peers need it to work or join."""
+    """Run an on-demand service for agents, a forge, or other peers that need it to work or join."""
     if peer.folder is not None and is_service_on_demand(peer.folder):
         has_left = peer.home.state.has(state_keys.HAS_LEFT, state_keys.EXPORTED_AT)
         roles = list_task_roles(peer.home.db) - {"submitter"}
         is_needed = bool(roles) or expects_joiners(peer) or is_watching(peer.home.db)
+        is_needed = is_needed or bool(list_agent_folders(peer.folder))
         set_service_demand(peer.folder, is_needed=is_needed and not has_left)
 
 

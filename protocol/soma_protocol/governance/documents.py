@@ -415,12 +415,13 @@ class Member:
 
     @property
     def squads(self) -> tuple[str, ...]:
-        """The names of the squads that the member belongs to."""
-        return tuple(
+        """The names of the squads that the member belongs to. An agent has none (AGENT-2)."""
+        squads = tuple(
             role.removeprefix(SQUAD_ROLE_PREFIX)
             for role in self.roles
             if role.startswith(SQUAD_ROLE_PREFIX)
         )
+        return () if squads and self.host else squads
 
 
 @record(kw_only=True)
@@ -571,6 +572,16 @@ class Roster:
         """Return whether the squad with this name consists of one user's machines (SQUAD-8)."""
         member = self.get_member(name)
         return member is not None and OWNER_ROLE in member.roles
+
+    def find_machine(self, member: Member) -> Member | None:
+        """Return an agent's host, or any other member itself.
+
+        The result is None if the host is not an active member, or is an agent too (AGENT-1).
+        """
+        if not (name := member.host):
+            return member
+        host = self.get_member(name)
+        return host if host is not None and host.active and not host.host else None
 
     def get_member(self, name: str) -> Member | None:
         """Return the member with this short name, or None."""

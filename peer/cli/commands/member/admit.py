@@ -71,8 +71,8 @@ def command(
     """Admit the peer NAME as a member; without NAME, list the peers that asked to join.
 
     Requires a steward's key in this home. Anyone can join under any name, so get the key's
-    fingerprint from its owner and pass it with --fingerprint. Without it, only peers of this home
-    and keys that you confirm at the terminal are admitted.
+    fingerprint from its owner and pass it with --fingerprint. Without it, only peers of this home,
+    the agents of your own machines and keys that you confirm at the terminal are admitted.
 
     With --link and --root, the other cluster's own stewards vouch for its members, so items from
     there can be verified and a bridge cannot forge them.
@@ -121,14 +121,17 @@ def command(
     }
     outcome = "is now a member" if changed else "is already a member"
     lines = [f"{output.bold(name)} {outcome}  {key_fingerprint}"]
-    if mine:
+    if member.host:  # It has the owner of its host, so --mine adds nothing.
+        value["host"] = member.host
+        lines.append(f"it is an agent of {member.host}, and starts at that machine's next sync")
+    elif mine:
         _, is_new = signing.retry_on_conflict(lambda: add_own_machine(signing, name))
         value |= {"changed": changed or is_new, "roster": load_draft_roster(signing).version}
         lines.append("it is one of your machines: it runs your tasks and can wake your sessions")
     signer = signing.identity
     folder = get_identity_dir(invocation.home, "peers", f"{name}@{signer.cluster}", signer.network)
     # Suggest a tick only if the peer is in this home.
-    if os.path.exists(folder) and key in list_public_keys(folder):
+    if not member.host and os.path.exists(folder) and key in list_public_keys(folder):
         lines.append(f"next: peer tick --as {name}")
     output.print_committed(invocation, value, lambda: lines)
 

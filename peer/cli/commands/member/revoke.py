@@ -22,7 +22,7 @@ from peer.core.text import format_count
 from peer.formatting import output
 from peer.stewards.catalog import DocumentCatalog
 from peer.stewards.confirmations import describe_confirmations
-from peer.stewards.delegation import resolve_keys, revoke_keys
+from peer.stewards.delegation import list_hosted_agents, resolve_keys, revoke_keys
 from peer.stewards.describe import format_key_fingerprint
 from peer.stewards.invitations import cancel_invitation, is_only_invited, is_only_pool
 from peer.stewards.pools import cancel_pool
@@ -65,7 +65,8 @@ def command(
     """Revoke the keys of WHO within SCOPE. Only a reset can undo this.
 
     WHO is a member, a pool, a delegated steward or a key. A member's items still in transit
-    become invalid, and the repositories and copied files that it had received are listed.
+    become invalid, and the repositories and copied files that it had received are listed. The
+    agents that it hosts are revoked with it.
 
     The documents of a steward and of its delegates become invalid too, except halts, denials, and a
     charter or roster without an earlier version by another steward. Changes also survive in
@@ -81,7 +82,8 @@ def command(
     before = signing.load_catalog()
     keys, default_scope = resolve_keys(signing, before, subject)
     resolved_scope = parse_scope(scope_) if scope_ else default_scope
-    digests = revoke_keys(signing, keys, resolved_scope, reason)
+    agents = list_hosted_agents(signing, keys, resolved_scope)
+    digests = revoke_keys(signing, keys, resolved_scope, reason, agents)
     fingerprints = [format_key_fingerprint(key) for key in keys]
     after = signing.load_catalog()
     report = build_revocation_report(signing, after, keys, digests)
@@ -95,6 +97,7 @@ def command(
         "scope": resolved_scope,
         "fingerprints": fingerprints,
         "digests": digests,
+        "agents": [agent.name for agent in agents],
         "received": report.received._asdict() if report.received else None,
         "unconfirmed": list(report.confirmations.missing),
         "squads_without_coordinator": squads,
@@ -109,6 +112,7 @@ def command(
     )
     lines = [
         summary,
+        *(f"its agent {agent.name} is revoked too" for agent in agents),
         *_format_reverted_orders(before, after),
         *_format_names_to_review(names),
         *_format_orphaned_squads(squads),
