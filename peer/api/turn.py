@@ -22,6 +22,7 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Literal
 
 from peer.api.peer import Peer
+from peer.core import lock
 from peer.core.caller import TURN_PROGRAM, UNREGISTERED, Caller
 from peer.core.local_peer import LocalPeer
 from peer.core.safe_call import call_safely
@@ -33,6 +34,7 @@ from peer.storage.turns import TurnRecord
 from peer.turns import lifecycle
 from peer.turns.briefing import TurnBriefing, TurnMessage, build_briefing
 from peer.turns.causes import FYI_PRIORITY
+from peer.turns.launcher import TURN_LOCK
 from peer.turns.prompt import format_briefing
 from peer.turns.result import TurnResult
 from soma_protocol.errors import UsageError
@@ -181,11 +183,15 @@ def run_turn_in_process(agent: LocalPeer, function: TurnFunction) -> TurnRecord 
     Returns:
         The ended turn, or None if none was due. An exception in the function fails the turn.
     """
-    turn = lifecycle.begin_turn(agent)
-    if turn is None:
-        return None
-    with agent.home.transaction(durable=False):
-        agent.home.turns.update_turn(turn.id, is_started=True)
+    with lock.try_acquire(agent.folder, TURN_LOCK) as acquired:
+        turn = lifecycle.begin_turn(agent) if acquired else None
+        if turn is None:
+            return None
+        _call_function(agent, turn, function)
+    return agent.home.turns.get_last_turn()
+
+
+def _call_function(agent: LocalPeer, turn: TurnRecord, function: TurnFunction) -> None:
     briefing = build_briefing(agent, turn)
     caller = Caller(UNREGISTERED, program=TURN_PROGRAM)
     peer = Peer(agent.folder or "", agent.identity, local=replace(agent, caller=caller))
@@ -196,4 +202,3 @@ def run_turn_in_process(agent: LocalPeer, function: TurnFunction) -> TurnRecord 
     else:
         result = TurnResult(text=outcome or "")
     lifecycle.end_turn(peer.local, turn.id, result)
-    return agent.home.turns.get_last_turn()

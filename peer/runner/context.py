@@ -91,7 +91,7 @@ class RunningTurn:
             )
 
     def check_interrupt(self) -> TurnResult | None:
-        """Return a result if a timeout, a halt or a pause must end the turn (TURN-6), or None."""
+        """Return a result if a timeout, a halt or a pause must end the turn (CAUSE-6), or None."""
         peer = self.peer
         now_ms = peer.clock.monotonic_ms()
         if now_ms - self._started_ms > self.config.timeout_ms:

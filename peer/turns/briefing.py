@@ -1,7 +1,7 @@
 """Collect the data that a turn is given. `peer.turns.prompt` writes it as text.
 
 Messages are complete. Everything else is cut to a fixed size, and `omitted` counts the rest.
-Nothing that an untrusted peer wrote is included (TURN-1).
+Nothing that an untrusted peer wrote is included (CAUSE-1).
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from peer.turns.directory import read_checklist
 from peer.turns.limits import compute_remaining_budget, count_remaining_turns
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError
+from soma_protocol.messages import Insight
 from soma_protocol.page import ALL
 from soma_protocol.records import record
 
@@ -44,7 +45,7 @@ _MAX_TOPICS = 4
 _SCANNED_ITEMS = 200
 
 
-@record(kw_only=True)
+@record
 class TurnMessage(JsonModel):
     """A message for an agent.
 
@@ -72,7 +73,7 @@ class TurnMessage(JsonModel):
     attachments: Sequence[str] = ()
 
 
-@record(kw_only=True)
+@record
 class TurnBriefing(JsonModel):
     """The data of a turn, which is also the content of the file `$PEER_TURN`.
 
@@ -370,7 +371,8 @@ def _list_insight_candidates(
         for node in beliefs.select_visible(
             peer.home.knowledge.list_range(cursor, newest_row_id, _SCANNED_ITEMS)
         )
-        if node.kind == "insight" and node.author != peer.address and scope.includes(node.item.body)
+        if node.author != peer.address
+        if isinstance(node.item.body, Insight) and scope.includes(node.item.body)
     ]
     current = beliefs.compute_beliefs(new)
     new = [node for node in filter_trustworthy(peer, new) if current[node.id].state == "current"]

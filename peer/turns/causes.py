@@ -1,6 +1,6 @@
 """Find the causes of turns, and drop those that have become stale.
 
-Only a trusted peer can cause a turn (TURN-1). Trust is checked when a cause is found, and again
+Only a trusted peer can cause a turn (CAUSE-1). Trust is checked when a cause is found, and again
 before it is given to a turn. Items are scanned once, in the order in which they were stored.
 """
 
@@ -42,7 +42,7 @@ def collect_causes(peer: LocalPeer) -> None:
 
 
 def activate_cause(peer: LocalPeer, cause: Cause) -> None:
-    """Make a cause pending, or hold it if its chain is too long (TURN-4). Needs a transaction."""
+    """Make a cause pending, or hold it if its chain is too long (CAUSE-4). Needs a transaction."""
     is_held = cause.depth >= MAX_CHAIN_TURNS
     peer.home.turns.save_cause(cause._replace(state="held" if is_held else "pending"))
 

@@ -1,7 +1,7 @@
 """Begin and end turns, and decide what becomes of their causes.
 
-- A success handles the causes (TURN-2). A failure repeats them one at a time, and sets one aside
-  after `MAX_FAILURES` (TURN-3). A turn that is stopped, or whose runner is unavailable, uses up no
+- A success handles the causes (CAUSE-2). A failure repeats them one at a time, and sets one aside
+  after `MAX_FAILURES` (CAUSE-3). A turn that is stopped, or whose runner is unavailable, uses up no
   retry.
 - The final text answers the only question of a turn, unless the turn has answered it or postponed
   it by asking, adding a task or setting a follow-up. Several questions are repeated one at a time.
@@ -23,7 +23,7 @@ from peer.turns import causes
 from peer.turns.briefing import describe_cause
 from peer.turns.limits import find_obstacle
 from peer.turns.result import TurnResult
-from soma_protocol import canonical, limits
+from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
@@ -34,6 +34,7 @@ MIN_OUTAGE_DELAY_MS = 15_000
 MAX_OUTAGE_DELAY_MS = 15 * 60_000
 MAX_CAUSES_PER_TURN = 50
 MAX_MESSAGE_BYTES_PER_TURN = 32_000  # A larger message gets a turn of its own.
+MAX_ANSWER_BYTES = 50_000  # As JSON. It leaves room for the rest of an item.
 MAX_SUMMARY_CHARS = 4_000
 MAX_ERROR_CHARS = 400
 
@@ -238,12 +239,13 @@ def _conclude_causes(
 
 def _fit_answer(text: str) -> str:
     """Return a final text that fits into one message, with a remark if its end is cut off."""
-    data = text.encode(errors="replace")
-    max_bytes = limits.text_chars_max // 2  # JSON escapes can double the size.
-    if len(data) <= max_bytes:
-        return data.decode()
-    omitted = f"[{len(data) - max_bytes} more bytes did not fit into this message]"
-    return f"{data[:max_bytes].decode(errors='ignore')}\n{omitted}"
+    text = text.encode(errors="replace").decode()
+    length = min(len(text), MAX_ANSWER_BYTES)
+    while len(canonical.encode(text[:length])) > MAX_ANSWER_BYTES:
+        length = length * 9 // 10
+    if length == len(text):
+        return text
+    return f"{text[:length]}\n[{len(text) - length} more characters did not fit into this message]"
 
 
 def _list_resumed_questions(peer: LocalPeer, given: Sequence[Cause]) -> list[Cause]:

@@ -33,7 +33,7 @@ def count_remaining_turns(peer: LocalPeer) -> int:
 
 
 def find_obstacle(peer: LocalPeer) -> str:
-    """Return why the agent may not begin a turn now, with the fix, or "" (TURN-5).
+    """Return why the agent may not begin a turn now, with the fix, or "" (CAUSE-5).
 
     A halt is not considered, because it stops the whole tick.
     """

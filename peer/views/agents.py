@@ -28,7 +28,7 @@ from soma_protocol.records import record, replace
 _MAX_SCANNED_MESSAGES = 100
 
 
-@record(kw_only=True)
+@record
 class AgentSummary(JsonModel):
     """An agent as `peer agent list` shows it. Costs are in dollars.
 
@@ -59,7 +59,7 @@ class AgentSummary(JsonModel):
     guest_messages: int = 0
 
 
-@record(kw_only=True)
+@record
 class TurnSummary(JsonModel):
     """A turn as `peer agent log` shows it.
 

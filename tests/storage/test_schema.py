@@ -94,7 +94,7 @@ def test_changed_wire_schema_has_a_migration_rule(root: Path) -> None:
 
 
 def add_migrations(monkeypatch: pytest.MonkeyPatch, *scripts: str) -> None:
-    monkeypatch.setattr(database, "MIGRATIONS", (*database.MIGRATIONS, *scripts))
+    monkeypatch.setattr(database, "MIGRATIONS", (*vars(database)["MIGRATIONS"], *scripts))
     monkeypatch.setattr(database, "SCHEMA_VERSION", database.SCHEMA_VERSION + len(scripts))
 
 

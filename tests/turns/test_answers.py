@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
+
 from peer import Turn
 
 
@@ -29,3 +31,87 @@ def test_question_stays_open_until_the_delegated_answer_arrives(make_team) -> No
     assert [question.id for question in team.briefings["writing"][1].open_questions] == [
         question_id
     ]
+
+
+def test_unrelated_turn_does_not_answer_an_open_question(make_team) -> None:
+    def write(turn: Turn) -> str:
+        if turn.messages[0].kind == "question":
+            turn.ask("core", "Which tone?")
+        return f"After: {turn.messages[0].text}"
+
+    team = make_team(writing=write)
+    team.api().send("writing", "Draft a line.", kind="question")
+    team.run(2)
+    team.api().send("writing", "Unrelated")
+    team.run(2)
+    [question] = team.api().inbox(offline=True)
+    assert len(team.briefings["writing"][1].open_questions) == 1
+    team.api().reply(question.id, "Dry")
+    team.run(2)
+    assert team.read_inbox() == [("answer", "After: Dry")]
+
+
+def test_question_stays_open_until_all_delegated_answers_have_arrived(make_team) -> None:
+    def write(turn: Turn) -> str:
+        if turn.messages[0].kind == "question":
+            turn.ask("research", "Price?")
+            turn.ask("core", "Tone?")
+        return turn.messages[0].text
+
+    team = make_team(writing=write, research=lambda turn: "14 euros")
+    team.api().send("writing", "Draft a line.", kind="question")
+    team.run(4)
+    [question] = team.api().inbox(offline=True)
+    team.api().reply(question.id, "Dry")
+    team.run(2)
+    assert team.read_inbox() == [("answer", "Dry")]
+    [sent, _] = team.briefings["writing"][-1].recent_turns[0]["sent"]
+    assert sent["replies"][0]["text"] == "14 euros"
+
+
+def test_explicit_reply_is_not_followed_by_the_final_text(make_team) -> None:
+    def answer(turn: Turn) -> str:
+        turn.reply(turn.messages[0], "14 euros")
+        return "I have replied."
+
+    team = make_team(research=answer)
+    team.api().send("research", "Price?", kind="question")
+    team.run(3)
+    assert team.read_inbox() == [("answer", "14 euros")]
+
+
+def test_several_unanswered_questions_are_repeated_one_at_a_time(make_team) -> None:
+    team = make_team(echo=lambda turn: "+".join(message.text for message in turn.messages))
+    team.api().send("echo", ["one", "two"], kind="question")
+    team.run(4)
+    assert team.list_texts("echo") == [["one", "two"], ["one"], ["two"]]
+    assert team.read_inbox() == [("answer", "one"), ("answer", "two")]
+
+
+def test_asker_is_told_if_the_turn_gives_no_answer(make_team) -> None:
+    team = make_team(mute=lambda turn: None)
+    team.api().send("mute", "Price?", kind="question")
+    team.run(3)
+    assert [(reply.kind, reply.auto) for reply in team.api().inbox()] == [("note", True)]
+
+
+def test_overlong_final_text_is_cut_to_fit_a_message(make_team) -> None:
+    team = make_team(talker=lambda turn: '"é\x01' * 100_000)
+    team.api().send("talker", "Tell all.", kind="question")
+    team.run(2)
+    assert [kind for kind, _ in team.read_inbox()] == ["answer"]
+
+
+def test_follow_up_keeps_a_question_open_and_starts_a_turn_on_time(make_team) -> None:
+    def check(turn: Turn) -> str:
+        if turn.messages:
+            turn.finish("Waiting for the deployment.", timedelta(hours=1))
+        return "It is live."
+
+    team = make_team(operations=check)
+    team.api().send("operations", "Is it live?", kind="question")
+    team.run(5, step_ms=10 * 60_000)
+    assert team.read_inbox() == []
+    team.run(3, step_ms=10 * 60_000)
+    assert team.read_inbox() == [("answer", "It is live.")]
+    assert team.list_turns("operations")[0].summary == "Waiting for the deployment."

@@ -15,7 +15,11 @@ _WIDTH = 80
 _MIN_ROLE_CHARS = 12
 
 
-@group.command("list", examples=["peer agent list", "peer agent list --json"])
+@group.command(
+    "list",
+    short_help="List your agents on all of your machines.",
+    examples=["peer agent list", "peer agent list --json"],
+)
 def command(invocation: Invocation) -> None:
     """List your agents on all of your machines, with their last turns and daily costs."""
     peer = invocation.open_peer().local

@@ -29,7 +29,11 @@ _STOP_POLL_MS = 100
 _all_option = click.option("--all", "is_all", is_flag=True, help="All agents of this machine")
 
 
-@group.command("log", examples=["peer agent log research", "peer agent log research 12"])
+@group.command(
+    "log",
+    short_help="Show what an agent has done in its turns.",
+    examples=["peer agent log research", "peer agent log research 12"],
+)
 @click.argument("name")
 @click.argument("turn", type=int, required=False)
 @number_option("--limit", 1, 100_000, default=20, help="Number of turns to list")
@@ -49,7 +53,11 @@ def show_log(invocation: Invocation, name: str, turn: int | None, limit: int) ->
         output.print_note("there are earlier turns; raise --limit to see them")
 
 
-@group.command("pause", examples=["peer agent pause research", "peer agent pause --all"])
+@group.command(
+    "pause",
+    short_help="Stop an agent; its mail waits.",
+    examples=["peer agent pause research", "peer agent pause --all"],
+)
 @click.argument("name", required=False)
 @_all_option
 def pause(invocation: Invocation, name: str | None, is_all: bool) -> None:
@@ -69,7 +77,11 @@ def pause(invocation: Invocation, name: str | None, is_all: bool) -> None:
     _announce(agents)
 
 
-@group.command("resume", examples=["peer agent resume research", "peer agent resume --all"])
+@group.command(
+    "resume",
+    short_help="Let a paused or stopped agent continue.",
+    examples=["peer agent resume research", "peer agent resume --all"],
+)
 @click.argument("name", required=False)
 @_all_option
 def resume(invocation: Invocation, name: str | None, is_all: bool) -> None:
