@@ -143,6 +143,42 @@ class Turn:
         """Cast a final ballot on a proposal."""
         self._peer.vote(proposal_id, yes)
 
+    def add_task(
+        self,
+        text: str,
+        *,
+        repository: str = "",
+        method: str = "",
+        goal: str = "",
+        budget: float = 0,
+        risky: bool = False,
+    ) -> str:
+        """Add a background task, and return its id. Its end starts a later turn.
+
+        Args:
+            text: The description. The task's agent sees nothing else of this turn.
+            repository: The path of a repository that `peer agent add --repo` has granted.
+            method: A skill, or `agent`, `echo`, `noop` or `sleep`. By default the text decides.
+            goal: The id of the goal that the task serves.
+            budget: Its limit in dollars. The default is half of what is available today.
+            risky: Whether a steward must approve it first.
+
+        Raises:
+            UsageError: The task is invalid, out of date or a duplicate, or a limit is reached.
+            HumanNeededError: Only the owner or a steward can allow it.
+        """
+        from peer.turns.tasks import add_task
+
+        return add_task(
+            self._peer.local,
+            text,
+            repository=repository,
+            method=method,
+            goal=goal,
+            budget=budget,
+            risky=risky,
+        ).id
+
     def finish(self, summary: str, follow_up: timedelta | None = None) -> None:
         """Set the turn's summary, and optionally the time from now until a further turn.
 

@@ -40,6 +40,10 @@ def main(folder: str, turn_id: int) -> None:
                         _end_turn(peer, turn_id, _run_turn(RunningTurn(peer, host, turn_id)))
                     break
             sleep_ms(_LOCK_RETRY_MS)
+        if peer.home.turns.has_task_causes():
+            from peer.tasks.dispatch.launcher import start_worker
+
+            start_worker(host)  # A worker that the turn had started would have ended with it.
         from peer.tick.agents import tick_agent, tick_unattended_agents
 
         host.raw_share = peer.raw_share = start_watchdog(peer.raw_share, peer.clock)

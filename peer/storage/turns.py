@@ -17,7 +17,7 @@ CauseKind = Literal[
     "proposal",  # The same.
     "charter",  # A hash of the goals and values.
     "silence",  # The id of the agent's own question, whose recipient may die or pause.
-    "task",  # The task's id.
+    "task",  # The task's id, or for a refused task a name that `peer.turns.tasks` chooses.
     "follow_up",  # The id of the turn that set it.
     "schedule",  # The time at which it became due.
 ]
@@ -122,9 +122,13 @@ class TurnStore(Store):
         return [Cause(*row) for row in rows if not states or row[2] in states]
 
     def list_task_causes(self) -> list[Cause]:
-        """Return a cause, in any state, for each task that the agent has added, oldest first."""
+        """Return the causes, in any state, of the agent's tasks and refusals, oldest first."""
         rows = self._db.read(f"{_SELECT_CAUSE} WHERE kind = 'task' ORDER BY row_id")
         return [Cause(*row) for row in rows]
+
+    def has_task_causes(self) -> bool:
+        """Return whether the agent has added a task, or tried to, within the history."""
+        return bool(self._db.read_cached("SELECT 1 FROM turn_cause WHERE kind = 'task' LIMIT 1"))
 
     def add_turn(self, now_ms: int, depth: int, causes: str, after_row_id: int) -> TurnRecord:
         """Store and return a running turn. `TurnRecord` describes the arguments."""

@@ -93,7 +93,8 @@ class TurnBriefing(JsonModel):
         insights: The relevant and the new insights, each with `id`, `from` and `text`.
         recent_turns: The last turns, oldest first, each with `started_at`, `outcome`, `summary`
             and `sent`. A sent item has `id`, `to`, `kind`, `text` and `replies`.
-        tasks: The agent's latest tasks, each with `id`, `state`, `text` and `result`.
+        tasks: The agent's latest tasks, each with `id`, `state`, `text` and `result`. A
+            refused one has the state `refused`, an empty id, and the reason as its result.
         budget: The `dollars` and the `turns` that are left for today.
         omitted: The number of entries that did not fit, by the name of their list.
     """
@@ -130,7 +131,7 @@ def decode_briefing(data: bytes) -> TurnBriefing:
 
 def describe_cause(peer: LocalPeer, cause: Cause) -> Row:
     """Return a cause's `kind`, `id` and `text`. The text quotes no other peer."""
-    text = cause.text
+    text = cause.text.partition("\n")[0]
     if cause.kind in causes.ITEM_KINDS and (message := causes.find_message(peer, cause.subject)):
         text = f"{message.kind} {message.id[:8]} from {peer.short_name(message.author)}"
     return {"kind": cause.kind, "id": cause.subject, "text": text}
@@ -183,7 +184,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
         votes=keep_first("votes", _list_votes(peer, given), max(MAX_ENTRIES, len(given))),
         insights=insights,
         recent_turns=_list_recent_turns(peer, resumed_turns),
-        tasks=(),
+        tasks=keep_first("tasks", _list_tasks(peer, given), max(MAX_ENTRIES, len(given))),
         budget={
             "dollars": compute_remaining_budget(peer) / 1e6,
             "turns": count_remaining_turns(peer),
@@ -327,6 +328,14 @@ def _list_votes(peer: LocalPeer, given: Sequence[Cause]) -> list[Row]:
         }
         for proposal in proposals
     ]
+
+
+def _list_tasks(peer: LocalPeer, given: Sequence[Cause]) -> list[Row]:
+    if not peer.home.turns.has_task_causes():
+        return []
+    from peer.turns.tasks import list_task_rows
+
+    return list_task_rows(peer, given)
 
 
 def _select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Row], int]:

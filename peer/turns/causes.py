@@ -21,6 +21,7 @@ from peer.storage.turns import Cause
 from peer.turns.directory import read_checklist
 from peer.turns.limits import find_obstacle
 from peer.turns.schedule import compute_next_turn_ms
+from peer.turns.task_records import list_ended_tasks
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError
 from soma_protocol.page import ALL
@@ -36,6 +37,8 @@ def collect_causes(peer: LocalPeer) -> None:
     _collect_items(peer)
     _collect_charter_change(peer)
     _collect_schedule(peer)
+    for cause in list_ended_tasks(peer):
+        activate_cause(peer, cause)
     for cause in peer.home.turns.list_causes("awaited"):
         if cause.kind == "silence" and (reason := _explain_silence(peer, cause.subject)):
             activate_cause(peer, cause._replace(text=reason))

@@ -25,6 +25,7 @@ from peer.storage.turns import TurnRecord
 from peer.turns.causes import collect_causes
 from peer.turns.limits import build_agent_status, find_obstacle
 from peer.turns.result import TurnResult
+from peer.turns.task_records import list_ended_tasks
 from soma_protocol import canonical, wire
 from soma_protocol.errors import HomeError
 
@@ -61,11 +62,13 @@ def update_agent(peer: LocalPeer) -> None:
 
 
 def is_tick_needed(peer: LocalPeer) -> bool:
-    """Return whether time alone has given an agent's tick something to do."""
+    """Return whether time or the end of a task has given an agent's tick something to do."""
     if not get_authorization(peer).may_act:
         return False
     is_scheduled = 0 < peer.home.state.get(state_keys.NEXT_TURN_AT) <= peer.clock.wall_ms()
-    return is_scheduled or find_dead_turn(peer) is not None or _is_turn_due(peer)
+    if is_scheduled or list_ended_tasks(peer):
+        return True
+    return find_dead_turn(peer) is not None or _is_turn_due(peer)
 
 
 def _is_turn_due(peer: LocalPeer) -> bool:

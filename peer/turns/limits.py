@@ -8,6 +8,7 @@ from peer.core.agent_config import load_agent_config
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_usd, one_line
 from peer.storage import state_keys
+from peer.turns.task_records import compute_task_cost
 from soma_protocol import DAY_MS, limits
 from soma_protocol.peer_documents import AgentStatus
 
@@ -15,9 +16,10 @@ PAUSED_BY_USER = "its user has paused it"
 
 
 def compute_daily_cost(peer: LocalPeer) -> int:
-    """Return the cost of the agent's last 24 hours, in millionths of a dollar."""
-    turns = peer.home.turns.list_turns_since(peer.clock.wall_ms() - DAY_MS)
-    return sum(turn.micro_usd for turn in turns)
+    """Return the cost of the agent's turns and tasks in 24 hours, in millionths of a dollar."""
+    since_ms = peer.clock.wall_ms() - DAY_MS
+    turns = peer.home.turns.list_turns_since(since_ms)
+    return sum(turn.micro_usd for turn in turns) + compute_task_cost(peer, since_ms)
 
 
 def compute_remaining_budget(peer: LocalPeer) -> int:

@@ -38,6 +38,7 @@ as the answer. Otherwise others see only what you send with these shell commands
   peer send NAME TEXT --kind question
   peer knowledge add TEXT, peer knowledge search WORDS
   peer message alert TEXT --severity critical
+  peer do TEXT (a background task; its end wakes you)
   peer charter vote cast ID yes|no"""
 
 
@@ -108,7 +109,8 @@ def _format_vote(row: Row) -> str:
 
 def _format_task(row: Row) -> str:
     result = f"\nResult: {row['result']}" if row["result"] else ""
-    return f"Task {row['id'][:8]} is {row['state']}:\n{quote_untrusted(row['text'] + result)}"
+    name = f"Task {row['id'][:8]}" if row["id"] else "This task"
+    return f"{name} is {row['state']}:\n{quote_untrusted(row['text'] + result)}"
 
 
 def _format_turn(row: Row) -> str:

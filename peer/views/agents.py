@@ -172,7 +172,10 @@ def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterato
             remedy = f"{log}, and try again with `peer agent resume {name}`"
             items.append(make_action_item(peer, "failed_turns", name, text, remedy))
         if agent.held_causes:
-            text = f"{name} has stopped a chain of {MAX_CHAIN_TURNS} turns that caused each other"
+            text = (
+                f"{name} has stopped a possible loop: {MAX_CHAIN_TURNS} turns that caused each "
+                "other, or repeated tasks"
+            )
             remedy = f"{log}, and continue with `peer agent resume {name}`"
             items.append(make_action_item(peer, "long_chain", name, text, remedy))
         if agent.guest_messages:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from peer.api.peer import Peer
 from peer.cli.arguments import TextCommand, number_option, parse_path, text_options
@@ -28,6 +30,8 @@ from peer.cli.submission import (
     dump_submitted_task,
     publish_results,
 )
+from peer.core.agent_config import is_agent_home
+from peer.core.caller import TURN_PROGRAM, Caller, get_agent_name
 from peer.core.text import one_line
 from peer.core.validation import validate_timeout
 from peer.formatting import output
@@ -39,11 +43,13 @@ from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.tasks.lifecycle.evidence import describe_result
 from peer.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.tasks.submission.request import NewTask
+from peer.turns.tasks import add_task
 from peer.views.models import TaskSummary
 from peer.views.questions import describe_early_acceptance
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS
 
+_USER_OPTIONS = ("plan_path", "issue", "wait", "priority", "after", "key", "attach")
 _PROGRESS_COLUMNS = 77  # This leaves room for the echo of Ctrl-C.
 
 
@@ -177,6 +183,11 @@ def command(
 
     The first line of an agent's task is announced to your cluster, unless you add --private.
     """
+    if get_agent_name(Caller()) == TURN_PROGRAM:
+        repository = fields.pop("repo")
+        _reject_in_turn([*_USER_OPTIONS, *fields])
+        _add_turn_task(invocation, text or "", repository, method, budget)
+        return
     timeout_s = validate_timeout(timeout)
     # Each remaining option is named after the field that it sets.
     options = TaskOptions(budget=to_micro_usd(budget), **fields)
@@ -202,6 +213,33 @@ def command(
     else:
         peer = invocation.open_peer()
         _run_prepared(invocation, peer, prepare_named_issue(peer.local, issue, request), waiting)
+
+
+def _reject_in_turn(names: list[str]) -> None:
+    """Raise UsageError if the command line has an option with one of these parameter names."""
+    context = click.get_current_context()
+    for parameter in context.command.params:
+        source = context.get_parameter_source(parameter.name or "")
+        if parameter.name in names and source == ParameterSource.COMMANDLINE:
+            raise UsageError(
+                f"a turn cannot use {parameter.opts[0]}",
+                "give only the text, --repo, --method and --budget; the task's end starts a turn",
+            )
+
+
+def _add_turn_task(
+    invocation: Invocation, text: str, repository: str, method: str, budget: float
+) -> None:
+    """Add the task of a turn's command, and print its id."""
+    agent = invocation.open_context()
+    if not is_agent_home(agent.home):
+        raise UsageError(f"a turn cannot add tasks as {agent.name}; remove --as")
+    path = repository and os.path.abspath(repository)
+    task = add_task(agent, text, repository=path, method=method, budget=budget)
+    if invocation.json:
+        output.print_json({"id": task.id, "state": task.state})
+    else:
+        click.echo(task.id[: output.ID_CHARS])
 
 
 def run_task(

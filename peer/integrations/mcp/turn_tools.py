@@ -38,6 +38,7 @@ def build_turn_tools(locator: Locator) -> list[Tool]:
         rate_insight,
         raise_alert,
         announce_work,
+        add_task,
         finish,
     ]
     with Peer(*locator.identity()) as peer:
@@ -113,6 +114,27 @@ def announce_work(peer: Peer, text: str, goal: str = "") -> Iterator[str]:
     """Say what you work on over several turns, so that nobody repeats it. goal: a goal's id."""
     announcement_id = _open_turn(peer).announce(text, goals=goal.split())
     yield f"Published as {announcement_id[:ID_CHARS]}."
+
+
+def add_task(
+    peer: Peer,
+    text: str,
+    repository: str = "",
+    goal: str = "",
+    method: str = "",
+    budget: float = 0,
+    *,
+    risky: bool = False,
+) -> Iterator[str]:
+    """Give long work or a code change to a background agent, which sees only `text`.
+
+    repository: its path. goal: the id of the goal it serves. method: a skill. budget: dollars.
+    risky: true if it could do lasting harm, so that a person must approve it first.
+    """
+    task_id = _open_turn(peer).add_task(
+        text, repository=repository, method=method, goal=goal, budget=budget, risky=risky
+    )
+    yield f"Added as {task_id[:ID_CHARS]}. Do not wait for it; its end will wake you."
 
 
 def propose(peer: Peer, key: str, value: str, reason: str = "") -> Iterator[str]:

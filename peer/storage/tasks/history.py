@@ -268,6 +268,18 @@ class TaskHistory(Store):
         )
         return {row[0]: row[1] for row in rows}
 
+    def sum_agent_cost(self, agent: str, since_ms: int) -> int:
+        """Return the micro-USD of the runs of an agent's tasks that were active since a time."""
+        rows = self._db.read(
+            "SELECT coalesce(sum(micro_usd), 0) FROM agent_run"
+            " JOIN task ON task.row_id = agent_run.task_row_id"
+            " WHERE (started_at > ?1 OR ended_at > ?1)"
+            " AND json_extract(origin, '$.turn_agent') = ?2",
+            since_ms,
+            agent,
+        )
+        return int(rows[0][0])
+
     def sum_task_usage(self, task: Task) -> tuple[int, int]:
         """Return the tokens and micro-USD used by a task and its subtasks."""
         return self._sum_tree_usage(task, "1", "1")

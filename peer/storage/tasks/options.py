@@ -90,6 +90,8 @@ class TaskOrigin(SharedOrigin):
 
     Attributes:
         account: The account of the shell that submitted the task; see `peer.agents.base.accounts`.
+        turn_agent: The hosted agent whose turn added the task or an ancestor. Its budget pays.
+        approval_reason: Why that agent's task needs a steward's approval, or "" if it does not.
         is_planned: Whether the task comes from a draft that the user accepted.
         is_recovered: Whether its definition came from its coordinator, after this peer lost it.
         requested_on: For the method `plan`, the option `on` before any default, for its tasks.
@@ -104,6 +106,8 @@ class TaskOrigin(SharedOrigin):
     """
 
     account: str = ""
+    turn_agent: str = ""
+    approval_reason: str = ""
     is_planned: bool = False
     is_recovered: bool = False
     requested_on: str = ""
@@ -139,7 +143,7 @@ class TaskOrigin(SharedOrigin):
     @property
     def has_daily_budget(self) -> bool:
         """Whether a daily budget of its submitter pays for it."""
-        return self.autonomous or bool(self.forge and self.forge.daily_budget)
+        return self.autonomous or bool(self.turn_agent or (self.forge and self.forge.daily_budget))
 
 
 DEFAULT_TASK_OPTIONS = TaskOptions()

@@ -112,7 +112,7 @@ def authorize_task(
                 "a subtask can use only the check of its parent task; remove --check"
             )
     decision = _evaluate_run_policy(
-        peer, method, options, is_from_agent=parent is not None, is_remote=options.is_remote
+        peer, method, options, origin, is_from_agent=parent is not None, is_remote=options.is_remote
     )
     _reject_if_forbidden(peer, decision)
     needs_approval = options.is_remote or decision.verdict == "approve"
@@ -161,6 +161,7 @@ def _evaluate_run_policy(
     peer: LocalPeer,
     method: str,
     options: TaskOptions,
+    origin: TaskOrigin,
     *,
     is_from_agent: bool,
     is_remote: bool = False,
@@ -180,6 +181,8 @@ def _evaluate_run_policy(
     is_shell_enabled = peer.settings.work.shell == "yes"
     if decision.verdict in ("approve", "forbidden"):
         return decision
+    if origin.approval_reason:
+        return PolicyDecision("approve", RUN_EFFECT, method, origin.approval_reason)
     # No steward is asked about a shell task while shell tasks are disabled.
     for address in parties if method != SHELL or is_shell_enabled or is_remote else ():
         if reason := _get_approval_reason(
@@ -257,6 +260,7 @@ def _evaluate_task(peer: LocalPeer, task: Task, *, is_remote: bool = False) -> P
         peer,
         task.method,
         options,
+        task.origin,
         is_from_agent=task.depth > 0,
         is_remote=is_remote,
         parties=sorted(parties),

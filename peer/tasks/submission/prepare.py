@@ -19,7 +19,7 @@ from peer.agents.selection import billing
 from peer.agents.selection.ranking import list_candidates
 from peer.agents.selection.status import list_installed_engines
 from peer.catalog import list_programs
-from peer.core.caller import require_user
+from peer.core.caller import TURN_PROGRAM, get_agent_name, require_user
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.core.validation import check_utf8
@@ -167,10 +167,13 @@ def prepare_tasks(
         use_current_repository: Whether agent tasks without a repository get the current one.
 
     Raises:
-        UsageError: An engine is unknown or not permitted, or tasks cannot run in the repository.
+        UsageError: An engine is unknown or not permitted, tasks cannot run in the repository, or
+            a turn has bypassed `peer.turns.tasks`.
         HumanNeededError: A program that a task needs is not installed.
     """
     check_utf8(key or "", "the key")
+    if get_agent_name(peer.caller) == TURN_PROGRAM and not origin.turn_agent:
+        raise UsageError("a turn adds only single tasks; use `peer do TEXT` or `Turn.add_task`")
     parent = parent or get_calling_task(peer)
     if channel == "agent":
         origin = replace(origin, by_agent=True)

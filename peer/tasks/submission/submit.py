@@ -309,12 +309,12 @@ def _authorize_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> 
     if prepared.channel in SHELL_CHANNELS and not origin.is_planned:  # It keeps its request's.
         origin = add_account(peer, origin, method)
     agent = get_agent_name(peer.caller)
-    if parent is not None or agent:
+    if parent is not None or (agent and not origin.turn_agent):
         origin = replace(origin, by_agent=True, agent=agent or None)
     if options.labels:
         options = replace(options, labels=validate_topics(options.labels))
     if parent is not None:
-        origin = replace(origin, account=parent.origin.account)
+        origin = replace(origin, account=parent.origin.account, turn_agent=parent.origin.turn_agent)
     if options.is_remote and options.engine:
         options = split_engine_option(options)
     text = _validate_task(peer, task, options, origin)
