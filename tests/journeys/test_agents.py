@@ -1,0 +1,173 @@
+"""Agents with real processes, set up and used only through commands that a user would type."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import psutil
+import pytest
+
+from peer.turns.launcher import MAX_RUNNING_TURNS
+from tests.journeys.team import Account
+from tests.support.polling import wait_until
+
+pytestmark = [pytest.mark.posix, pytest.mark.integration]
+
+WRITER = """\
+from peer import Turn
+
+def turn(turn: Turn) -> str:
+    print("This goes to the log.")
+    [message] = turn.messages
+    if message.kind == "answer":
+        return f"Draft: {message.text}"
+    turn.ask("research", "What does Birch charge?")
+    return "Asked research."
+"""
+# The first run waits until it is stopped.
+SLOW_ONCE = (
+    "if [ -e pid ]; then echo 42; else echo $$ $PPID > pid.new; mv pid.new pid; sleep 600; fi"
+)
+
+
+def add_agent(account: Account, name: str, *options: str, **files: str) -> Path:
+    directory = account.directory / name
+    directory.mkdir()
+    for file_name, text in files.items():
+        (directory / file_name.replace("_", ".")).write_text(text)
+    account("agent", "add", name, str(directory), *options, "--yes")
+    return directory
+
+
+def read_log(account: Account, name: str) -> list[Any]:
+    return list(account("agent", "log", name, "--json").json)
+
+
+def read_inbox(account: Account) -> list[str]:
+    return [message["text"] for message in account("inbox", "--json").json]
+
+
+def start_slow_turn(account: Account) -> tuple[psutil.Process, psutil.Process]:
+    """Return the command of a turn that does not end, and the turn's own process."""
+    directory = add_agent(account, "slow", "--run", SLOW_ONCE)
+    account("send", "slow", "What is it?", "--kind", "question")
+    account("tick")
+    wait_until((directory / "pid").exists)
+    command, runner = map(int, (directory / "pid").read_text().split())
+    return psutil.Process(command), psutil.Process(runner)
+
+
+def is_gone(process: psutil.Process) -> bool:
+    try:
+        return process.status() == psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return True
+
+
+def test_request_passes_through_a_function_and_a_command_and_is_printed(laptop: Account) -> None:
+    add_agent(laptop, "research", "--run", "cat NOTES.md", NOTES_md="14 euros")
+    add_agent(laptop, "writing", "--python", "agent.py:turn", agent_py=WRITER)
+    result = laptop("send", "writing", "Draft a line.", "--wait", "answer", "--json").json
+    assert [answer["text"] for answer in result["answers"]] == ["Draft: 14 euros"]
+    [turn] = read_log(laptop, "research")
+    assert (turn["outcome"], turn["summary"], turn["cost"]) == ("done", "14 euros", 0)
+    assert "goes to the log" in laptop("agent", "log", "writing", "1", "--json").json["log"]
+
+
+def test_command_gets_its_data_and_acts_with_an_agents_rights(laptop: Account) -> None:
+    script = (
+        'cp "$PEER_TURN" turn.json; cat > briefing.md; peer send kay Hello;'
+        " peer charter goal add rule Everything; echo $? > codes;"
+        " peer agent add helper --budget 999 --yes; echo $? >> codes;"
+        " peer send kay Forged --as kay; echo $? >> codes"
+    )
+    directory = add_agent(laptop, "helper", "--run", script)
+    laptop("charter", "goal", "add", "grow", "Reach 1,000 subscribers.")
+    (laptop.base / "figures.csv").write_text("14")
+    laptop("send", "helper", "Start.", "--attach", "figures.csv")
+    laptop("tick")
+    wait_until(lambda: [turn["outcome"] for turn in read_log(laptop, "helper")] == ["done"])
+    data = json.loads((directory / "turn.json").read_text())
+    assert {"agent", "now", "causes", "goals", "values", "team", "insights"} <= data.keys()
+    [message] = data["messages"]
+    assert (message["from"], message["kind"], message["text"]) == ("kay", "note", "Start.")
+    assert Path(message["attachments"][0]).read_text() == "14"
+    assert "1,000 subscribers" in (directory / "briefing.md").read_text()
+    assert (directory / "codes").read_text().split() == ["6"] * 3
+    assert [(entry["from"], entry["text"]) for entry in laptop("inbox", "--json").json] == [
+        ("helper", "Hello")
+    ]
+
+
+def test_service_ticks_an_agent_that_is_added_later_and_retries_its_turn(laptop: Account) -> None:
+    laptop.start_daemon()
+    add_agent(laptop, "flaky", "--run", "[ -e failed ] && echo 42 || { touch failed; exit 1; }")
+    laptop("send", "flaky", "What is it?", "--kind", "question")
+    wait_until(lambda: read_inbox(laptop) == ["42"])
+    wait_until(
+        lambda: [turn["outcome"] for turn in read_log(laptop, "flaky")] == ["failed", "done"]
+    )
+
+
+def test_killed_turn_is_repeated_after_its_command_has_been_ended(laptop: Account) -> None:
+    """CAUSE-2."""
+    command, runner = start_slow_turn(laptop)
+    runner.kill()
+    wait_until(lambda: laptop("tick") and read_inbox(laptop) == ["42"])
+    assert is_gone(command)
+
+
+@pytest.mark.parametrize("stop", [("halt",), ("agent", "pause", "--all")])
+def test_stopped_turn_is_repeated_after_the_resumption(
+    laptop: Account, stop: tuple[str, ...]
+) -> None:
+    """CAUSE-6."""
+    command, runner = start_slow_turn(laptop)
+    laptop(*stop)
+    wait_until(lambda: is_gone(command) and is_gone(runner))
+    laptop("tick")
+    assert [turn["outcome"] for turn in read_log(laptop, "slow")] == ["failed"]
+    laptop(*(["resume"] if stop == ("halt",) else ["agent", "resume", "slow"]))
+    wait_until(lambda: laptop("tick") and read_inbox(laptop) == ["42"])
+
+
+def test_exit_code_75_pauses_the_agent_and_sets_nothing_aside(laptop: Account) -> None:
+    add_agent(laptop, "limited", "--run", "echo quota >&2; exit 75")
+    laptop.run(["send", "limited", "Hello", "--wait", "answer", "--timeout", "0.1"])
+    wait_until(lambda: laptop("agent", "list", "--json").json[0]["state"] == "paused")
+    [agent] = laptop("agent", "list", "--json").json
+    assert ("quota" in agent["reason"], agent["failed_causes"]) == (True, 0)
+
+
+def test_guest_starts_no_turn_and_its_text_reaches_none(laptop: Account, tmp_path: Path) -> None:
+    """CAUSE-1."""
+    directory = add_agent(
+        laptop, "assistant", "--run", 'cat - "$PEER_TURN" >> seen; peer inbox >> seen'
+    )
+    code = laptop("member", "invite", "visitor", "--json").json["code"]
+    guest = {"HOME": str(tmp_path / "visitor")}
+    laptop("join", str(tmp_path / "net"), "--code", code, "--every", "never", env=guest)
+    laptop("tick")
+    for command in (("send", "assistant"), ("knowledge", "add"), ("message", "alert")):
+        laptop(*command, "GUEST TEXT", env=guest)
+    laptop("tick")
+    assert read_log(laptop, "assistant") == []
+    laptop("send", "assistant", "OWNER TEXT")
+    laptop("tick")
+    wait_until(lambda: [turn["outcome"] for turn in read_log(laptop, "assistant")] == ["done"])
+    assert "GUEST TEXT" not in (directory / "seen").read_text()
+    assert laptop("agent", "list", "--json").json[0]["guest_messages"] == 1
+
+
+def test_machine_runs_a_bounded_number_of_turns(laptop: Account) -> None:
+    names = [f"agent{number}" for number in range(MAX_RUNNING_TURNS + 1)]
+    for name in names:
+        add_agent(laptop, name, "--run", "until [ -e ../go ]; do sleep 0.1; done; echo ok")
+    laptop("send", ",".join(names), "Go?", "--kind", "question")
+    laptop("tick")
+    states = [agent["state"] for agent in laptop("agent", "list", "--json").json]
+    assert states.count("busy") == MAX_RUNNING_TURNS
+    (laptop.directory / "go").touch()
+    wait_until(lambda: len(read_inbox(laptop)) == len(names))
