@@ -8,6 +8,7 @@ import sys
 
 # In the order in which they run, most important first.
 BENCHMARKS = (
+    "agents",
     "delivery",
     "message",
     "encryption",

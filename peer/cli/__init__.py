@@ -207,6 +207,8 @@ cli = RootGroup(
     epilog=format_examples(
         "peer demo",
         "peer setup",
+        'peer agent add research ~/agents/research --role "Tracks prices"',
+        'peer send research "What does Birch charge?" --wait answer',
         'peer do --wait "Fix the rounding of prices."',
         "peer member invite server --mine",
         title="First steps:",
