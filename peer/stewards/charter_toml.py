@@ -39,7 +39,6 @@ _MISSING: Final = object()
 # A rule or budget with a former name would restrict nothing.
 _RENAMED_EFFECTS: Final = {
     "carry": "forward",
-    "delegate": "delegate-answer",
     "engage": "handle-task",
     "enter": "record-escalation",
     "remember": "store-knowledge",
