@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from peer.views.briefing import Briefing as Briefing
     from peer.views.clusters import ClusterReport as ClusterReport
     from peer.views.models import ActionItem as ActionItem
+    from peer.views.models import AgentSummary as AgentSummary
     from peer.views.models import Approval as Approval
     from peer.views.models import Goal as Goal
     from peer.views.models import Neighbour as Neighbour
@@ -66,6 +67,7 @@ _MODULES = {
         "ActionItem",
         "Approval",
         "Goal",
+        "AgentSummary",
         "Neighbour",
         "Session",
         "Status",

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from peer.api.base import PeerBase
-from peer.core.caller import require_user
-from soma_protocol.errors import RuleError, UsageError
+from peer.core.agent_config import list_agent_folders
+from peer.core.caller import get_agent_name, require_user
+from peer.storage import open_home_in
+from peer.storage.paths import read_identity
+from soma_protocol.errors import HomeError, RuleError, UsageError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
@@ -19,6 +23,9 @@ if TYPE_CHECKING:
     from peer.knowledge.markdown.importing import ImportResult
     from peer.knowledge.provenance import InsightExplanation, Provenance, RatedInsight
     from peer.knowledge.recall import RecallResult, SizeFunction
+    from peer.storage.tasks.private_records import PrivateRecord
+
+_MAX_SUMMARIES = 10  # Of each agent, in one search.
 
 
 class KnowledgeApi(PeerBase):
@@ -53,7 +60,7 @@ class KnowledgeApi(PeerBase):
                 query, the items after the cursor are returned in order.
             until: Return only items up to this time.
             kinds: The item kinds to search: insight, answer, question or announcement, or the
-                private records result, failure or decision. Defaults to all.
+                private records result, failure, decision or turn. Defaults to all.
             cluster: Return only items from this cluster.
             limit: The maximum number of hits.
             max_tokens: The maximum size of the whole result, in tokens of 3 UTF-8 bytes.
@@ -61,8 +68,9 @@ class KnowledgeApi(PeerBase):
                 installed, and falls back to full-text search with a logged warning if the model
                 fails.
             embed_all: Compute all missing embeddings before searching.
-            private: Also search the results and failures of tasks. They are never
-                shown to a session that another peer has woken.
+            private: Also search the results and failures of tasks, which are never shown to a
+                session that another peer has woken, and the summaries of turns. The user finds
+                those of the agents on this machine, and an agent only its own.
             all_squads: Also search the items of squads that this peer is not in. Do not set it
                 for an agent.
             progress: Called during long work with the completed count, the total and a label.
@@ -110,8 +118,23 @@ class KnowledgeApi(PeerBase):
             trustworthy=lambda nodes: filter_trustworthy(self.local, nodes),
             shared=open_shared_index(url, self.identity),
             history=self._open_file_history(),
+            summaries=self._search_summaries,
         )
         return search.run(request, progress, size or _measure_json_bytes)
+
+    def _search_summaries(self, words: Sequence[str]) -> list[PrivateRecord]:
+        """Return the caller's readable summaries of turns that have all words, newest first."""
+        from peer.knowledge.private_search import convert_turn
+
+        turns = self.home.turns.search_turns(words, _MAX_SUMMARIES)
+        records = [convert_turn(turn, self.address) for turn in turns]
+        is_user = not (self.caller.is_agent or get_agent_name(self.caller))
+        for folder in list_agent_folders(self.folder) if is_user else ():
+            with suppress(HomeError), closing(open_home_in(folder)) as home:
+                address = read_identity(folder).address
+                turns = home.turns.search_turns(words, _MAX_SUMMARIES)
+                records += [convert_turn(turn, address) for turn in turns]
+        return sorted((entry for entry in records if entry.outcome), key=lambda entry: -entry.at)
 
     def _open_file_history(self) -> FileHistory | None:
         """Return the history of the repository in which the caller works, if there is one."""

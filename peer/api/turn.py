@@ -26,7 +26,7 @@ from peer.core import lock
 from peer.core.caller import TURN_PROGRAM, UNREGISTERED, Caller
 from peer.core.local_peer import LocalPeer
 from peer.core.safe_call import call_safely
-from peer.core.text import Row, format_timestamp
+from peer.core.text import Row
 from peer.core.validation import validate_text
 from peer.knowledge.feedback import send_feedback
 from peer.mail.replies import send_reply
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from soma_protocol.messages import Severity
 
 MAX_FOLLOW_UP = timedelta(days=90)
-_MAX_HITS = 10
+_MAX_HITS = 20
 
 
 class Turn:
@@ -105,22 +105,12 @@ class Turn:
         """Search the team's knowledge, and the summaries of the agent's own turns.
 
         Returns:
-            Up to ten hits of each, best first, with `id`, `kind`, `from`, `at` and `text`. The kind
-            of a summary is `turn`.
+            Up to twenty hits, best first, with `id`, `kind`, `from`, `at` and `text`. The kind of a
+            summary is `turn`.
         """
-        hits = [
+        return [
             {"id": hit.id, "kind": hit.kind, "from": hit.sender, "at": hit.at, "text": hit.text}
             for hit in self._peer.recall(query, limit=_MAX_HITS).hits
-        ]
-        return hits + [
-            {
-                "id": str(turn.id),
-                "kind": "turn",
-                "from": self.agent,
-                "at": format_timestamp(turn.started_at),
-                "text": turn.summary,
-            }
-            for turn in self._peer.home.turns.search_turns(query.split(), _MAX_HITS)
         ]
 
     def rate(self, insight_id: str, verdict: Literal["helped", "wrong"], reason: str = "") -> None:

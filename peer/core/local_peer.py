@@ -273,11 +273,16 @@ def open_peer(
     entropy = entropy or SystemEntropy()
     share = open_share(identity.share, identity.name, entropy, home=get_home_root(folder))
     settings = load_settings(folder, os.environ)
-    if host_folder := find_host_folder(
-        folder
-    ):  # The host's job ticks an agent, and runs all tasks.
-        schedule = load_settings(host_folder, os.environ).schedule
-        settings = replace(settings, schedule=schedule, work=replace(settings.work, worker="no"))
+    if host_folder := find_host_folder(folder):
+        # The host ticks an agent, runs all tasks and tells the user, whatever the environment says.
+        settings = replace(
+            settings,
+            schedule=load_settings(host_folder, os.environ).schedule,
+            work=replace(settings.work, worker="no"),
+            ping=Settings().ping,
+            notify=Settings().notify,
+            telegram=Settings().telegram,
+        )
     home = home or open_home_in(folder)
     # During key rotation the key files can lag behind the database, which decides the signing key
     # (see `peer.delivery.key_state`).

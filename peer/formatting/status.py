@@ -14,11 +14,12 @@ from peer.formatting.terminal import truncate_line, wrap_advice
 from soma_protocol.governance.documents import describe_halt
 
 if TYPE_CHECKING:
-    from peer.views.models import ActionItem, Neighbour, Session, Status
+    from peer.views.models import ActionItem, AgentSummary, Neighbour, Session, Status
 
 
 MAX_LINES = 23  # A 24-line terminal, less one line for the prompt.
 FACT_INDENT = 13  # The width of the label column.
+MAX_AGENTS = 8
 MAX_NEIGHBOURS = 6
 MAX_SESSION_LINES = 4
 MAX_BRANCH_CHARS = 24
@@ -39,6 +40,7 @@ def format_status(status: Status, *, unscheduled: bool = False) -> Iterator[str]
     items = [item for item in status.action_items if item.kind not in ("outage", "stopped")]
     if not headlines and (count := sum(item.needs_user for item in items)):
         headlines = [f"{format_count(count, 'item needs', 'items need')} your attention, see below"]
+    neighbours = status.other_neighbours
     summary = [
         *(output.style_error(_fit_line(line, columns)) for line in headlines),
         f"{output.bold(status.address)}  {status.fingerprint}",
@@ -46,9 +48,10 @@ def format_status(status: Status, *, unscheduled: bool = False) -> Iterator[str]
         *_format_invited(status.invited, columns),
         *(truncate_line(line, columns) for line in format_pools(status.pools, "  pool       ")),
         "",
+        *_format_agents(status.agents, columns),
         *(
-            [*_format_neighbours(status.neighbours, status.stewards), ""]
-            if status.neighbours or not status.pools
+            [*_format_neighbours(neighbours, status.stewards), ""]
+            if neighbours or not (status.pools or (status.agents and not status.stewards))
             else []
         ),
         *_format_sessions(status.sessions),
@@ -232,6 +235,33 @@ def _format_mentoring(status: Status) -> str:
     mentees = ", ".join(mentee.name for mentee in mentoring.mentees)
     parts += [f"mentors {mentees}"] if mentees else []
     return f"{'; '.join(parts)} (`peer knowledge mentor`)" if parts else ""
+
+
+def _format_agents(agents: Sequence[AgentSummary], columns: int | None) -> list[str]:
+    """Format a short table of the agents, the stopped ones first, and an empty line, or nothing."""
+    if not agents:
+        return []
+    shown = sorted(agents, key=lambda agent: not describe_obstacle(agent))[:MAX_AGENTS]
+    rows = [
+        (
+            agent.name,
+            agent.state,
+            format_minute(agent.last_turn_at or "never"),
+            format_usd(agent.last_turn_cost) if agent.last_turn_at else "",
+            describe_obstacle(agent),
+        )
+        for agent in shown
+    ]
+    lines = output.format_table(("AGENT", "STATE", "LAST TURN (UTC)", "COST", ""), rows)
+    if omitted := len(agents) - len(shown):
+        lines.append(complete_hints(f"and {omitted} more: `peer agent list`"))
+    return [*(truncate_line(f"  {line}", columns) for line in lines), ""]
+
+
+def describe_obstacle(agent: AgentSummary) -> str:
+    """Return why an agent takes no turns, or else how many causes it has set aside, or ""."""
+    count = agent.failed_causes + agent.held_causes
+    return agent.reason or (f"{count} set aside" if count else "")
 
 
 def _format_neighbours(neighbours: Sequence[Neighbour], stewards: Sequence[str]) -> list[str]:

@@ -257,6 +257,16 @@ class Authorization:
         """Return the roster entry with this short name, or None if there is none."""
         return None if self.roster is None else self.roster.get_member(name)
 
+    def get_host(self, name: str) -> str:
+        """Return the name of the member that hosts an agent, or "" for any other short name."""
+        member = self.find_member(name)
+        return member.host if member else ""
+
+    def list_agents(self) -> list[str]:
+        """Return the names of the active members that are agents, whoever owns them."""
+        members = self.roster.members if self.roster else ()
+        return [member.name for member in members if member.host and member.active]
+
     def admits(self, address: str) -> bool:
         """Return whether a full address belongs to a member of this cluster with an active key."""
         name, _, cluster = address.partition("@")

@@ -3,7 +3,7 @@
 Each topic is sent to each mailbox once. While it stays open it is repeated once a day (by the
 home's monotonic age), up to `MAX_REPORTS` times, and its resolution is sent once. A mailbox sends
 nothing to itself. Broadcast alerts are not escalated, because every mailbox receives them from
-their author.
+their author. An agent leaves the problems that every member finds to its host.
 
 A paused or halted peer sends nothing, and all messages respect the hourly rate limit on automatic
 messages.
@@ -14,13 +14,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
+from peer.core.agent_config import is_agent_home
 from peer.core.local_peer import LocalPeer
 from peer.governance import approval_requests
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import is_within_auto_send_limit
 from peer.storage import state_keys
 from peer.storage.governance.escalations import SentEscalation
-from peer.storage.problems import Problem
+from peer.storage.problems import Problem, ProblemKind
 from soma_protocol import DAY_MS, limits
 from soma_protocol.messages import Alert, Digest, Escalation
 from soma_protocol.page import ALL
@@ -29,6 +30,25 @@ REMINDER_INTERVAL_MS = DAY_MS
 MAX_REPORTS = 8  # The first report and seven reminders.
 MAX_TEXT_CHARS = 4_000
 MAX_ESCALATIONS_PER_REMOTE_PEER = 3  # The oldest open problems of each peer are chosen.
+# Every member that reads the shared folder finds these by itself.
+_COMMON_PROBLEMS: frozenset[ProblemKind] = frozenset(
+    (
+        "conflicting_certificates",
+        "conflicting_documents",
+        "conflicting_root",
+        "document_quota",
+        "double_vote",
+        "ended_epoch",
+        "forged_page",
+        "git_history",
+        "junk_files",
+        "relocation",
+        "root_expiry",
+        "unverified_alert",
+        "withheld_document",
+        "withheld_overflow",
+    )
+)
 _VERDICT_SUFFIXES = {"notice": "", "forbidden": ", blocked by policy"}
 
 
@@ -57,6 +77,8 @@ def _find_due_escalations(peer: LocalPeer) -> Iterator[DueEscalation]:
     if not mailboxes and not sent:
         return
     problems = list(filter(_needs_escalation, peer.home.problems.list_open()))
+    if problems and is_agent_home(peer.home):
+        problems = [problem for problem in problems if problem.kind not in _COMMON_PROBLEMS]
     for problem in _select_problems(problems):
         for mailbox in mailboxes:
             previous = sent.pop((problem.key, mailbox), None)

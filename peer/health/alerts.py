@@ -3,12 +3,14 @@
 `soma_protocol.health_issues` decides when an alert is due. Policy and budgets apply to alerts as to
 any other item. If alerts are forbidden or need approval, no approval is requested; the issue
 becomes a critical problem for the local user instead. A steward's mailbox never publishes alerts.
+An agent runs no checks, because its host checks the same machine.
 
 Checks run outside any transaction, and at most once a minute in a long-running process.
 """
 
 from __future__ import annotations
 
+from peer.core.agent_config import is_agent_home
 from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import mask_secrets
 from peer.core.tick_report import TickReport
@@ -36,6 +38,8 @@ def run_self_checks(peer: LocalPeer, report: TickReport) -> None:
     if peer.last_check_ms is not None and now_ms - peer.last_check_ms < MIN_CHECK_INTERVAL_MS:
         return
     peer.last_check_ms = now_ms
+    if is_agent_home(peer.home):
+        return
     results = {name: run_check(name, check) for name, check in sorted(peer.checks.items())}
     issues = {key: issue for result in results.values() for key, issue in result.issues.items()}
     if not issues and not peer.home.problems.get_failed_checks():

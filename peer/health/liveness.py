@@ -59,12 +59,9 @@ def update_liveness(peer: LocalPeer, authorization: Authorization, report: TickR
         # Raises if the drive was just unmounted, which must not look like dead peers.
         verify_marker(peer)
     with peer.home.transaction(durable=False):
-        for row in former_members:
-            _update_dead_problem(peer, row.name, row.state, "unknown")
         peer.home.neighbours.set_states([("unknown", row.name) for row in former_members])
         peer.home.neighbours.set_states([(states[row.name], row.name) for row in changed])
-        for row in changed:
-            _update_dead_problem(peer, row.name, row.state, states[row.name])
+        _update_dead_problems(peer, _select_dead_machines(authorization, states))
         peer.home.neighbours.record_history(now.wall_ms)
         _record_check_time(peer)
     report.problems += [
@@ -200,12 +197,34 @@ def _record_check_time(peer: LocalPeer) -> None:
     )
 
 
-def _update_dead_problem(peer: LocalPeer, name: str, old_state: str, new_state: str) -> None:
+def _select_dead_machines(authorization: Authorization, states: dict[str, str]) -> set[str]:
+    """Return the dead peers to warn about. A silent machine stands for all of its agents.
+
+    An agent warns about none, because its host does.
+    """
+    dead = {name for name, state in states.items() if state == "dead"}
+    if not dead or (authorization.member is not None and authorization.member.host):
+        return set()
+    hosts = {name: authorization.get_host(name) for name in states}
+    for host in {hosts[name] for name in dead}:
+        agents = {name for name in states if hosts[name] == host}
+        # A mailbox has no liveness of its own, so its agents show whether its machine runs.
+        if host in authorization.mailboxes and all(STATE_SEVERITY[states[name]] for name in agents):
+            dead = dead - agents | {host}
+        elif STATE_SEVERITY[states.get(host, "unknown")]:
+            dead -= agents
+    return dead
+
+
+def _update_dead_problems(peer: LocalPeer, names: set[str]) -> None:
     problems = peer.home.problems
-    now_ms = peer.clock.wall_ms()
-    if peer.identity.for_link:  # Peers that share a removable drive may be silent for weeks.
+    reported = problems.get_subjects("dead_peer")
+    # Peers that share a removable drive may be silent for weeks.
+    if names == reported or peer.identity.for_link:
         return
-    if new_state == "dead":
+    now_ms = peer.clock.wall_ms()
+    problems.resolve_all("dead_peer", now_ms, keep=names)
+    for name in sorted(names - reported):
         problems.open(
             "dead_peer",
             "warn",
@@ -214,8 +233,6 @@ def _update_dead_problem(peer: LocalPeer, name: str, old_state: str, new_state: 
             now_ms,
             name,
         )
-    elif old_state == "dead":
-        problems.resolve("dead_peer", now_ms, name)
 
 
 def build_liveness_table(peer: LocalPeer, authorization: Authorization) -> list[dict[str, Any]]:

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from typing import Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from peer.core.text import Row, format_timestamp, one_line
-from peer.storage.tasks.private_records import PrivateRecord
+from peer.storage.tasks.private_records import RECORD_KINDS, PrivateRecord
+from peer.storage.turns import TurnRecord
 from soma_protocol.names import to_short_name
 from soma_protocol.records import record
 
+TURN: Final = "turn"  # The kind of a record that is the summary of an agent's turn.
+KINDS: Final = (*RECORD_KINDS, TURN)
 MAX_EXCERPT_CHARS = 1_200
 _LEADING_CHARS = 200  # Shown before the first match in a long outcome.
 _MAX_REQUEST_CHARS = 160
@@ -52,6 +55,11 @@ class RecordFilter:
         )
 
 
+def convert_turn(turn: TurnRecord, address: str) -> PrivateRecord:
+    """Return the summary of a turn as a record, given the full address of its agent."""
+    return PrivateRecord(0, str(turn.id), TURN, "", turn.summary, address, "[]", turn.started_at)
+
+
 def build_record_fields(entry: PrivateRecord, words: Sequence[str], address: str) -> Row:
     """Return the field values of the `RecallHit` for a private record, except `trust`.
 
@@ -61,12 +69,13 @@ def build_record_fields(entry: PrivateRecord, words: Sequence[str], address: str
         address: The local peer's full address.
     """
     excerpt = _make_excerpt(entry.outcome, words)
+    heading = "" if entry.kind == TURN else f"Task: {one_line(entry.request, _MAX_REQUEST_CHARS)}\n"
     return {
         "id": entry.task_id,
         "agent": None,
         "sender": to_short_name(entry.worker or address, address.partition("@")[2]),
         "kind": entry.kind,
-        "text": f"Task: {one_line(entry.request, _MAX_REQUEST_CHARS)}\n{excerpt}",
+        "text": heading + excerpt,
         "topics": tuple(json.loads(entry.labels_json)),
         "at": format_timestamp(entry.at),
         "confidence": None,

@@ -16,6 +16,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
+from itertools import chain
 
 from peer.core.text import JsonModel
 from peer.core.validation import check_utf8, parse_duration_ms
@@ -33,7 +34,7 @@ from peer.knowledge.visibility import filter_by_squads
 from peer.storage import Home
 from peer.storage.knowledge.graph import KnowledgeNode
 from peer.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
-from peer.storage.tasks.private_records import RECORD_KINDS
+from peer.storage.tasks.private_records import PrivateRecord
 from peer.storage.tokenizer import MAX_QUERY_CHARS, MAX_QUERY_WORDS
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Insight
@@ -152,7 +153,7 @@ class Query:
             ("the cluster", self.cluster),
         ):
             check_utf8(text or "", label)
-        known_kinds = (*SEARCHABLE_KINDS, *RECORD_KINDS)
+        known_kinds = (*SEARCHABLE_KINDS, *private_search.KINDS)
         if unknown := [kind for kind in self.kinds if kind not in known_kinds]:
             raise UsageError(
                 f"cannot search for items of kind {unknown[0][:40]!r}; choose from "
@@ -210,6 +211,7 @@ class KnowledgeSearch:
         trustworthy: VisibilityFilter | None = None,
         shared: SharedIndex | None = None,
         history: FileHistory | None = None,
+        summaries: Callable[[Sequence[str]], Iterable[PrivateRecord]] = lambda words: (),
     ) -> None:
         """Open a search.
 
@@ -222,7 +224,9 @@ class KnowledgeSearch:
             trustworthy: Selects the corrections that rank above the insights that they correct.
             shared: The cluster's shared vector index, if it has one.
             history: The reader's repository, in which cited paths are looked up.
+            summaries: Returns the summaries of turns that contain all of some words, newest first.
         """
+        self._summaries = summaries
         self._shared = shared
         self._history = history
         self._trustworthy = trustworthy
@@ -305,12 +309,12 @@ class KnowledgeSearch:
         return corrections.reorder(ranking.reserve_places(hits, words))
 
     def _find_private_records(self, query: Query) -> list[RecallHit]:
-        """Search the outcomes of tasks. Without words, they are listed only if a kind is named."""
+        """Search the outcomes of tasks and turns. Without words, a kind must be named."""
         if not query.private or query.cursor or not (query.text.strip() or query.kinds):
             return []
         store = self._home.private_records
         record_filter = private_search.RecordFilter(
-            kinds=query.kinds or RECORD_KINDS,
+            kinds=query.kinds or private_search.KINDS,
             topic=query.topic,
             author=query.author and to_full_address(query.author, self._cluster),
             cluster=query.cluster,
@@ -318,8 +322,10 @@ class KnowledgeSearch:
             until_ms=self._subtract_age(query.until, "--until"),
         )
         hits = list[RecallHit]()
-        for row_id, words in store.search(query.words):
-            entry = store.find(row_id)
+        for entry, words in chain(
+            ((summary, query.words) for summary in self._summaries(query.words)),
+            ((store.find(row_id), words) for row_id, words in store.search(query.words)),
+        ):
             if entry is not None and record_filter.accepts(entry, self._address):
                 trust = round(self._beliefs.get_trust(entry.worker or self._address), 3)
                 fields = private_search.build_record_fields(entry, words, self._address)

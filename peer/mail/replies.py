@@ -54,6 +54,7 @@ def send_reply(
     sender_only: bool = False,
     to_squad: bool = False,
     is_notice: bool = False,
+    asks_agent: bool = False,
     priority: int = 2,
     in_transaction: Callable[[], None] | None = None,
 ) -> Sent:
@@ -68,6 +69,8 @@ def send_reply(
         sender_only: Whether to answer only the referring peer.
         to_squad: Whether to reply also to the squad to which the message was sent.
         is_notice: Whether it is an automatic note about the message, which stays unread.
+        asks_agent: Whether to send a question instead of a note if the author is an agent, whose
+            final text then comes back.
         priority: From 0 (most urgent) to 4.
         in_transaction: See `send_items`.
 
@@ -106,6 +109,9 @@ def send_reply(
         recipients = [_get_squad_address(peer, message), *recipients]
     is_answer = message.kind == "question" and not is_notice
     body: Body = Answer(text=text) if is_answer else Note(text=text)
+    is_to_agent = get_authorization(peer).get_host(peer.short_name(message.author))
+    if asks_agent and is_to_agent and not is_answer:
+        body = Question(text=text)
     read_ms = peer.clock.wall_ms()  # The message was read before it was answered.
     sent = send_items(
         peer,

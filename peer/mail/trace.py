@@ -20,7 +20,7 @@ from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.text import JsonModel, format_timestamp
 from peer.delivery.progress import extract_reported_events
 from peer.mail.mailbox import ALL, Mailbox
-from peer.mail.wake_report import NotWoken, predict_reason
+from peer.mail.wake_report import NotWoken, explain_recipient
 from peer.sessions.registry import list_live_sessions
 from peer.sessions.withheld import DESCRIPTIONS
 from peer.storage import Home, open_home_in, statistics
@@ -287,8 +287,7 @@ def explain_trace(peer: LocalPeer, trace: Trace, to_session: str) -> NotWoken | 
     events = [event for event in trace.events if event.what in (ROUTED, WITHHELD, WAKE_FAILED)]
     if events and events[-1].reason in DESCRIPTIONS:
         return NotWoken(trace.to, events[-1].reason or "")
-    reason = predict_reason(peer, trace.to, (events[-1].session if events else "") or to_session)
-    return NotWoken(trace.to, reason) if reason else None
+    return explain_recipient(peer, trace.to, (events[-1].session if events else "") or to_session)
 
 
 def fetch_reported_events(

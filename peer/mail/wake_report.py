@@ -1,4 +1,4 @@
-"""Tell the sender of a direct message that it wakes no session, and why (SESS-70).
+"""Tell the sender of a direct message that it wakes no session or agent, and why (SESS-70).
 
 The roster and the recipient's heartbeat give most reasons at once. The rest arrive in the
 `progress` of its receipt. Nothing is sent in return, so no loop can arise. `peer send` imports this
@@ -11,15 +11,18 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from peer.catalog import PROGRAM_NAMES
+from peer.core.caller import TURN_PROGRAM
 from peer.core.encryption.keyring import find_cluster_key
 from peer.core.local_peer import LocalPeer
-from peer.core.text import JsonModel
+from peer.core.text import JsonModel, Row, one_line
 from peer.governance.authorization import get_authorization
 from peer.governance.home_peers import open_home_peer
 from peer.governance.trusted_peers import is_for_steward_only, is_trusted_by
 from peer.sessions.registry import SESSION_TIMEOUT_MS, list_live_sessions
+from peer.sessions.sender import describe_sender
 from peer.sessions.withheld import DESCRIPTIONS, predict_obstacle
-from soma_protocol import limits
+from peer.storage import state_keys
+from soma_protocol import canonical, limits
 from soma_protocol.encrypted_fields import (
     build_heartbeat_context,
     decrypt_fields,
@@ -37,6 +40,7 @@ from soma_registry.batch import get_batching
 if TYPE_CHECKING:
     from peer.mail.send import Sent
 
+_HEARTBEAT_ERRORS = (ShareError, RuleError, KeyError, TypeError, ValueError)
 _PROMPT = "the session sees it at its user's next prompt"
 _CONSEQUENCES = {
     "untrusted": "only its user sees it, in their inbox",
@@ -54,14 +58,22 @@ class NotWoken(JsonModel):
 
     Attributes:
         to: The recipient's short name.
-        reason: One of the codes of `peer.sessions.withheld.Reason`.
+        reason: One of the codes of `peer.sessions.withheld.Reason`, or `paused` for an agent.
+        detail: The reason that a paused agent gives. The JSON omits it if it is empty.
     """
 
     to: str
     reason: str
+    detail: str = ""
+
+    def to_json(self) -> Row:
+        """Return the object that `--json` prints."""
+        return {name: value for name, value in JsonModel.to_json(self).items() if value}
 
     def describe(self) -> str:
         """Return a line with the reason, and one with the message's fate."""
+        if self.reason == "paused":
+            return f"{self.to} is paused: {self.detail};\nthe message waits for its next turn"
         if self.reason == "no-session":  # A session may have opened since the last heartbeat.
             return (
                 f"no open session is known on {self.to}, so this may wake no agent;\n"
@@ -89,13 +101,38 @@ def explain_sent(peer: LocalPeer, sent: Sent, *, is_reply: bool = False) -> list
     reports = []
     for address in sent.addresses if sent.state == "delivered" else ():
         name, _, session = address.partition("/")
-        if (session or not is_reply) and (reason := predict_reason(peer, name, session)):
-            reports.append(NotWoken(name, reason))
+        is_for_agent = session or not is_reply or get_authorization(peer).get_host(name)
+        if is_for_agent and (report := explain_recipient(peer, name, session)):
+            reports.append(report)
     return reports
+
+
+def explain_recipient(peer: LocalPeer, name: str, to_session: str) -> NotWoken | None:
+    """Return the result of `predict_reason`, which has the same arguments, with any detail."""
+    reason = predict_reason(peer, name, to_session)
+    if reason is None and get_authorization(peer).get_host(name):
+        status = _read_agent_status(peer, name)
+        if status.get("state") == "paused":
+            detail = one_line(str(status.get("reason", "")), limits.line_chars_max)
+            return NotWoken(name, "paused", detail)
+    return NotWoken(name, reason) if reason else None
+
+
+def _read_agent_status(peer: LocalPeer, name: str) -> Row:
+    """Return the fields of an agent's latest `AgentStatus`, or none if it cannot be read."""
+    with open_home_peer(peer, peer.full_address(name)) as agent:
+        if agent is not None:
+            return dict(canonical.decode(agent.home.state.get(state_keys.AGENT_STATUS) or b"{}"))
+    try:
+        return dict(_read_heartbeat(peer, name)["agent"])
+    except _HEARTBEAT_ERRORS:
+        return {}
 
 
 def predict_reason(peer: LocalPeer, name: str, to_session: str) -> str | None:
     """Return the code of the reason why a message would wake no agent now, or None if it may.
+
+    An agent needs no session, and a turn's message to a user is not meant to wake one.
 
     Args:
         peer: The sender.
@@ -111,7 +148,15 @@ def predict_reason(peer: LocalPeer, name: str, to_session: str) -> str | None:
         return "charter"  # The receipt reports a rule for a single kind.
     if get_authorization(peer).get_halts_for(address):
         return "halted"
-    with open_home_peer(peer, address) as recipient:
+    is_agent = bool(get_authorization(peer).get_host(name))
+    if not is_agent and describe_sender(peer, is_message=False).agent == TURN_PROGRAM:
+        return None
+    reason = _predict_from_sessions(peer, name, to_session)
+    return None if is_agent and reason == "no-session" else reason
+
+
+def _predict_from_sessions(peer: LocalPeer, name: str, to_session: str) -> str | None:
+    with open_home_peer(peer, peer.full_address(name)) as recipient:
         if recipient is not None:
             sessions = [
                 _Session(each.name, each.program, each.state, predict_obstacle(recipient, each))
@@ -123,7 +168,7 @@ def predict_reason(peer: LocalPeer, name: str, to_session: str) -> str | None:
         return _interpret_heartbeat(peer, _read_heartbeat(peer, name), to_session)
     except MissingError:
         return "offline"
-    except (ShareError, RuleError, KeyError, TypeError, ValueError):
+    except _HEARTBEAT_ERRORS:
         return None  # The next tick reports an unreadable or malformed heartbeat.
 
 

@@ -9,7 +9,7 @@ message goes to the first of these:
 3. the most recently active session.
 
 A message that names a program goes only to a session of that program, and waits for one. An agent's
-message to its own peer is for the user.
+message to its own peer is for the user, and so is a turn's message that answers no session.
 A message that no agent may see (`peer.sessions.trust`) stays with the user.
 
 Assignments are made in a transaction and last until the session ends. Its unread messages are then
@@ -21,6 +21,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.catalog import PROGRAM_NAMES
+from peer.core.agent_config import is_agent_home
+from peer.core.caller import TURN_PROGRAM
 from peer.core.local_peer import LocalPeer
 from peer.sessions.registry import end_dead_sessions, find_successor, list_live_sessions
 from peer.sessions.trust import explain_distrust, find_readable_ids, find_trusted_ids
@@ -69,9 +71,11 @@ def _index_new_messages(peer: LocalPeer) -> None:
             for message in direct
             if message.id not in trusted_ids
         }
+        has_user = not is_agent_home(peer.home)
         with peer.home.transaction(durable=False):
             for item_id, head in heads.items():
-                store.index_message(item_id, head)
+                is_from_turn = has_user and head is not None and head.agent == TURN_PROGRAM
+                store.index_message(item_id, head, is_from_turn=is_from_turn)
             for item_id, reason in sorted(reasons.items()):
                 peer.home.message_events.add(item_id, WITHHELD, 0, peer.clock.wall_ms(), reason)
 
@@ -110,7 +114,8 @@ def is_for_user(message: RoutedMessage) -> bool:
         return True
     if message.to_session or message.reserved_for is not None or message.asker_id is not None:
         return False
-    return message.parent_audience is not None or message.sender_id is not None
+    is_reply = message.parent_audience is not None
+    return is_reply or message.sender_id is not None or bool(message.is_from_turn)
 
 
 def _select_session(

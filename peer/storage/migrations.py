@@ -5,6 +5,7 @@ Each change of `schema.sql` appends one (FORMAT-2).
 
 _ADD_TURNS = """
 ALTER TABLE neighbour ADD COLUMN agent TEXT NOT NULL DEFAULT '';
+ALTER TABLE agent_inbox ADD COLUMN is_from_turn INTEGER NOT NULL DEFAULT 0;
 
 CREATE TABLE turn (
     id           INTEGER PRIMARY KEY,

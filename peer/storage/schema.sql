@@ -1117,7 +1117,7 @@ CREATE TABLE agent_sent (
 -- `session_id`: the session that receives it, if any. `shown_to`: the session that has been shown
 -- its text but has not yet confirmed reading it. A message that is sent within the home is stored
 -- as a received item with the state `internal`. `reserved_for`: the session that a notification is
--- for.
+-- for. `is_from_turn`: whether an agent's turn wrote it to a user's peer.
 CREATE TABLE agent_inbox (
     item         TEXT PRIMARY KEY,
     kind         TEXT NOT NULL DEFAULT '',
@@ -1128,7 +1128,8 @@ CREATE TABLE agent_inbox (
     wake_depth   INTEGER NOT NULL DEFAULT 0,
     session_id   INTEGER,
     reserved_for INTEGER,
-    shown_to     INTEGER
+    shown_to     INTEGER,
+    is_from_turn INTEGER NOT NULL DEFAULT 0
 ) WITHOUT ROWID;
 
 -- The tasks that sessions submitted. `seen_cause`: the end of the task that the session was shown.

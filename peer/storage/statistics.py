@@ -118,7 +118,7 @@ def summarize_knowledge(db: Database) -> str:
 
 
 def summarize_pending_actions(db: Database) -> str:
-    """Return a text that changes with the problems, tasks and approvals that need the user."""
+    """Return a text that changes with the problems, tasks, approvals and agents' needs."""
     rows = db.read(
         "SELECT count(*), total(since_ms) FROM problem"
         " WHERE resolved_at IS NULL AND severity = 'critical'"
@@ -129,6 +129,10 @@ def summarize_pending_actions(db: Database) -> str:
         " UNION ALL SELECT count(*) > 0, 0 FROM task"
         " WHERE (state = 'open' OR state = 'running' OR state = 'merging')"
         " UNION ALL SELECT count(*), total(requested_at) FROM approval_request WHERE state = 'open'"
+        " UNION ALL SELECT count(json_extract(agent, '$.reason')),"
+        " total(length(json_extract(agent, '$.reason')))"
+        " + total(json_extract(agent, '$.failed_causes'))"
+        " + total(json_extract(agent, '$.held_causes')) FROM neighbour WHERE agent <> ''"
     )
     return " ".join(f"{count}:{total:.0f}" for count, total in rows)
 
@@ -149,10 +153,11 @@ def has_question_since(db: Database, day: int) -> bool:
 
 
 def has_urgent_item_after(db: Database, row_id: int) -> bool:
-    """Return whether an approval request, an escalation or a question arrived after an item."""
+    """Return whether a request, an escalation, a question or a turn's mail followed an item."""
     query = (
         "SELECT 1 FROM item NOT INDEXED WHERE row_id > ? AND is_local = 0"
-        " AND kind IN ('request', 'escalation', 'question') LIMIT 1"
+        " AND (kind IN ('request', 'escalation', 'question') OR kind IN ('note', 'answer')"
+        " AND understood AND json_extract(CAST(data AS TEXT), '$.agent') = 'turn') LIMIT 1"
     )
     return db.read_one(query, row_id) is not None
 

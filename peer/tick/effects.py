@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections import deque
 
 from peer.core import ingest
+from peer.core.agent_config import is_agent_home
 from peer.core.local_peer import LocalPeer
 from peer.governance import approval_requests, policy
 from peer.governance.authorization import get_authorization
@@ -254,6 +255,8 @@ def _apply_local_effect(peer: LocalPeer, effect: Effect, item: Item, audience: s
             ingest.ingest_knowledge(peer, item, audience, topics)
         case RecordEvidence():
             ingest.ingest_knowledge(peer, item, audience)
+        case Escalate() if audience == ALL and is_agent_home(home):
+            pass  # The agent's host receives the same item, and shows it to their user.
         case Escalate(text=text, remedy=remedy, severity=severity, target=target):
             original_id = (
                 item.id if target is None else _find_original_item(peer, author, target) or item.id

@@ -7,7 +7,10 @@ import os
 from peer.core.agent_config import load_agent_config
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_usd, one_line
+from peer.delivery.spending import sum_own_usage
+from peer.governance.authorization import get_authorization
 from peer.storage import state_keys
+from peer.tasks.budgets import cluster
 from peer.turns.task_records import compute_task_cost
 from soma_protocol import DAY_MS, limits
 from soma_protocol.peer_documents import AgentStatus
@@ -24,7 +27,26 @@ def compute_daily_cost(peer: LocalPeer) -> int:
 
 def compute_remaining_budget(peer: LocalPeer) -> int:
     """Return how much the agent may still spend today, in millionths of a dollar."""
-    return max(load_agent_config(peer.home).budget_micro_usd - compute_daily_cost(peer), 0)
+    remaining = load_agent_config(peer.home).budget_micro_usd - compute_daily_cost(peer)
+    shared = [*_list_charter_remainders(peer, "money"), *cluster.list_remaining_micro_usd(peer)]
+    return max(min([remaining, *shared]), 0)
+
+
+def _list_charter_remainders(peer: LocalPeer, resource: str) -> list[int]:
+    """Return the unspent part of each of the charter's budgets of `tokens` or `money` per peer."""
+    now_ms = peer.clock.wall_ms()
+    return [
+        budget.amount - sum_own_usage(peer, now_ms - budget.window_ms)[resource == "money"]
+        for budget in get_authorization(peer).policy.get_budgets(resource)
+    ]
+
+
+def _find_exhausted_charter_budget(peer: LocalPeer) -> str:
+    """Return which of the charter's budgets is used up, or ""."""
+    for resource in ("money", "tokens"):
+        if min(_list_charter_remainders(peer, resource), default=1) <= 0:
+            return f"the charter's budget of {resource} is exhausted"
+    return cluster.find_exhausted_reason(peer)
 
 
 def count_remaining_turns(peer: LocalPeer) -> int:
@@ -47,6 +69,8 @@ def find_obstacle(peer: LocalPeer) -> str:
         return f"its directory {config.directory} is missing; it continues when that is back"
     if state.get(state_keys.AGENT_RETRY_AT) > peer.clock.wall_ms():
         return _describe_outage(peer)
+    if reason := _find_exhausted_charter_budget(peer):
+        return f"{reason}; wait, or have a steward raise it in the charter"
     if not compute_remaining_budget(peer):
         budget = format_usd(config.budget_micro_usd / 1e6)
         return (

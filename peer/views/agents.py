@@ -13,50 +13,22 @@ from contextlib import closing, suppress
 from peer.core.agent_config import find_host_folder, is_agent_home, list_agent_folders
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.text import JsonModel, Row, format_count, format_timestamp
+from peer.delivery.spending import list_remote_usage
 from peer.governance.authorization import get_authorization
+from peer.governance.home_peers import open_home_peer
 from peer.sessions.trust import find_trusted_ids
 from peer.storage.paths import read_identity
 from peer.storage.turns import TurnRecord
+from peer.tasks.budgets.cluster import EXHAUSTED_REASON
 from peer.turns import launcher
 from peer.turns.causes import MAX_CHAIN_TURNS
 from peer.turns.limits import PAUSED_BY_USER, build_agent_status
-from peer.views.models import ActionItem, make_action_item
+from peer.views.models import ActionItem, AgentSummary, make_action_item
 from soma_protocol.errors import NotFoundError, SomaError
 from soma_protocol.peer_documents import AgentStatus
 from soma_protocol.records import record, replace
 
 _MAX_SCANNED_MESSAGES = 100
-
-
-@record
-class AgentSummary(JsonModel):
-    """An agent as `peer agent list` shows it. Costs are in dollars.
-
-    Attributes:
-        machine: The name of the peer that hosts it.
-        is_local: Whether that is this machine.
-        state: `idle`, `busy`, `paused`, `halted`, `joining`, `offline` or `damaged`.
-        reason: Why it takes no turns, or "".
-        last_turn_at: The start of its latest turn, or None.
-        daily_cost: The cost of its last 24 hours.
-        failed_causes: The number of causes that it has set aside after repeated failures.
-        held_causes: The number of causes that would continue a chain of turns beyond the limit.
-        guest_messages: The number of unread messages that only the user may see. It is 0 for an
-            agent of another machine.
-    """
-
-    name: str
-    role: str
-    machine: str
-    is_local: bool
-    state: str
-    reason: str
-    last_turn_at: str | None
-    last_turn_cost: float
-    daily_cost: float
-    failed_causes: int
-    held_causes: int
-    guest_messages: int = 0
 
 
 @record
@@ -158,14 +130,11 @@ def _summarize(name: str, machine: str, status: AgentStatus, *, is_local: bool) 
 
 def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterator[ActionItem]:
     """Yield an action item for each thing that keeps one of the agents from its mail."""
+    yield from _list_pause_items(peer, agents)
     for agent in agents:
         name = agent.name
-        place = "" if agent.is_local else f"on {agent.machine}, "
-        log = f"{place}see `peer agent log {name}`"
+        log = _suggest_log(agent)
         items = []
-        if agent.state in ("paused", "damaged") and agent.reason != PAUSED_BY_USER:
-            text = f"{name} takes no turns: {agent.reason}"
-            items.append(make_action_item(peer, "paused_agent", name, text, log))
         if agent.failed_causes:
             count = format_count(agent.failed_causes, "message or event", "messages or events")
             text = f"{name} has set aside {count} after repeated failures"
@@ -184,6 +153,48 @@ def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterato
             remedy = f"read with `peer inbox --as {name} --mark-read`"
             items.append(make_action_item(peer, "guest_mail", name, text, remedy, severity="warn"))
         yield from (replace(item, since=agent.last_turn_at or item.since) for item in items)
+
+
+def _list_pause_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterator[ActionItem]:
+    """Yield one item for all agents that are paused for the same reason, such as a lost login."""
+    groups: dict[str, list[AgentSummary]] = {}
+    for agent in agents:
+        if agent.state in ("paused", "damaged") and agent.reason != PAUSED_BY_USER:
+            groups.setdefault(agent.reason, []).append(agent)
+    for reason, members in groups.items():
+        if reason.startswith(EXHAUSTED_REASON) and peer.home.problems.list_open("cluster_budget"):
+            continue
+        first = members[0]
+        subject = f"{first.name} takes" if len(members) == 1 else f"{len(members)} agents take"
+        text = f"{subject} no turns: {reason}"
+        item = make_action_item(peer, "paused_agent", first.name, text, _suggest_log(first))
+        yield replace(item, since=first.last_turn_at or item.since)
+
+
+def _suggest_log(agent: AgentSummary) -> str:
+    place = "" if agent.is_local else f"on {agent.machine}, "
+    return f"{place}see `peer agent log {agent.name}`"
+
+
+def summarize_turns(peer: LocalPeer, since_ms: int) -> Iterator[Row]:
+    """Yield `WorkReport.agents`: the user's agents that have taken a turn since a time."""
+    for agent in list_agents(peer):
+        if (agent.last_turn_at or "") < format_timestamp(since_ms):
+            continue
+        turns = None
+        usage = list_remote_usage(peer, agent.name, since_ms)
+        with open_home_peer(peer, peer.full_address(agent.name)) as local:
+            if local is not None:
+                turns = local.home.turns.list_turns_since(since_ms)
+                usage = local.home.spending.list_turn_usage(since_ms, peer.clock.wall_ms())
+        yield {
+            "name": agent.name,
+            "turns": None if turns is None else len(turns),
+            "failed": None if turns is None else sum(turn.outcome == "failed" for turn in turns),
+            "last_turn_at": agent.last_turn_at,
+            "tokens": sum(entry.tokens for entry in usage),
+            "cost": sum(entry.micro_usd for entry in usage) / 1e6,
+        }
 
 
 def list_agent_turns(agent: LocalPeer, limit: int) -> list[TurnSummary]:

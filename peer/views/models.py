@@ -44,6 +44,37 @@ class Neighbour(JsonModel):
 
 
 @record
+class AgentSummary(JsonModel):
+    """An agent as `peer agent list` shows it. Costs are in dollars.
+
+    Attributes:
+        machine: The name of the peer that hosts it.
+        is_local: Whether that is this machine.
+        state: `idle`, `busy`, `paused`, `halted`, `joining`, `offline` or `damaged`.
+        reason: Why it takes no turns, or "".
+        last_turn_at: The start of its latest turn, or None.
+        daily_cost: The cost of its last 24 hours.
+        failed_causes: The number of causes that it has set aside after repeated failures.
+        held_causes: The number of causes that would continue a chain of turns beyond the limit.
+        guest_messages: The number of unread messages that only the user may see. It is 0 for an
+            agent of another machine.
+    """
+
+    name: str
+    role: str
+    machine: str
+    is_local: bool
+    state: str
+    reason: str
+    last_turn_at: str | None
+    last_turn_cost: float
+    daily_cost: float
+    failed_causes: int
+    held_causes: int
+    guest_messages: int = 0
+
+
+@record
 class Session(JsonModel):
     """A live session of an agent program, on any machine of the cluster.
 
@@ -425,6 +456,7 @@ class Status(JsonModel):
         stewards: The other members that are stewards' machines, whose liveness is not tracked.
         invited: The names with an invitation that can still be used.
         pools: The worker pools, each with the names of its running `workers`.
+        agents: The user's agents on all machines, as in `peer agent list`.
         sessions: The live agent sessions of the cluster.
         awaiting_approval: The number of items waiting for a steward's approval.
         approval_requests: For a steward's own peer, the number of undecided approval requests.
@@ -473,6 +505,7 @@ class Status(JsonModel):
     stewards: tuple[str, ...]
     invited: tuple[str, ...]
     pools: tuple[Row, ...]
+    agents: tuple[AgentSummary, ...]
     sessions: tuple[Session, ...]
     awaiting_approval: int
     approval_requests: int
@@ -486,6 +519,12 @@ class Status(JsonModel):
     recent_tasks: Row
     budgets: tuple[Row, ...]
     action_items: tuple[ActionItem, ...]
+
+    @property
+    def other_neighbours(self) -> list[Neighbour]:
+        """The neighbours that are not among the user's agents."""
+        names = {agent.name for agent in self.agents}
+        return [neighbour for neighbour in self.neighbours if neighbour.name not in names]
 
     @property
     def running_count(self) -> int:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from peer.core.caller import format_author
+from peer.core.agent_config import is_agent_home
+from peer.core.caller import TURN_PROGRAM, format_author
 from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import format_count, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
+from peer.governance.trusted_peers import is_trusted_peer
 from peer.sessions.routing import load_readable_head
 from peer.storage.mail.messages import StoredMessage
 from peer.storage.tasks.rows import Task
@@ -97,15 +99,21 @@ def list_direct_questions(peer: LocalPeer, *, summarize: bool = True) -> list[Ac
 
 
 def list_agent_messages(peer: LocalPeer) -> list[ActionItem]:
-    """Return an item for the unread notes and alerts that local agents wrote to their user."""
+    """Return an item for the unread notes and alerts that agents wrote to the user."""
+    agents = [peer.full_address(name) for name in get_authorization(peer).list_agents()]
     messages = [
         message
-        for message in peer.home.messages.list_unread_internal(_MAX_EXAMINED_MESSAGES)
-        if message.kind in ("note", "alert") and _is_for_user(peer, message)
+        for message in peer.home.messages.list_unread_from(agents, _MAX_EXAMINED_MESSAGES)
+        # An agent's alert opens a problem, which has an item of its own.
+        if message.kind == "note" or (message.kind == "alert" and message.is_internal)
+        if message.is_internal or (not message.auto and _is_from_trusted_turn(peer, message))
+        if _is_for_user(peer, message)
     ]
     if not messages:
         return []
-    senders = sorted({format_author(peer.name, message.agent) for message in messages})
+    senders = sorted(
+        {format_author(peer.short_name(message.author), message.agent) for message in messages}
+    )
     count = format_count(len(messages), "unread message", "unread messages")
     text = f"{count} from {', '.join(senders)}"
     since = format_timestamp(messages[-1].stored_at)
@@ -116,13 +124,20 @@ def list_agent_messages(peer: LocalPeer) -> list[ActionItem]:
 
 
 def _is_for_user(peer: LocalPeer, message: StoredMessage) -> bool:
-    """Return whether a message is for a steward, or from a local agent, and names no agent."""
+    """Return whether a message is for a steward or from an agent, and is meant for no session."""
     head = load_readable_head(message)
+    if head is not None and _is_from_trusted_turn(peer, message):
+        is_for_session = peer.home.agent_sessions.get_sender_id(head.re or "") is not None
+        return not (is_for_session or is_agent_home(peer.home))
     if head is None or head.to_session:
         return False
     if not message.is_internal:
         return get_authorization(peer).is_mailbox
     return bool(head.agent) and peer.home.agent_sessions.get_sender_id(head.re or "") is None
+
+
+def _is_from_trusted_turn(peer: LocalPeer, message: StoredMessage) -> bool:
+    return message.agent == TURN_PROGRAM and is_trusted_peer(peer, message.author, message.key)
 
 
 def _describe_question(asker: str, question: str) -> str:

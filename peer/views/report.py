@@ -23,7 +23,7 @@ from peer.core.text import (
 )
 from peer.git.path_text import format_paths
 from peer.governance.authorization import get_authorization
-from peer.governance.home_peers import find_home_peers, open_home_peer
+from peer.governance.home_peers import find_home_peers, has_agents, open_home_peer
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.cluster import ClusterBudget, list_cluster_budgets
 from peer.tasks.lifecycle.evidence import (
@@ -47,6 +47,7 @@ from peer.tasks.merging.unmerged import UserBranch, open_task_branch
 from peer.tasks.progress.assess import assess_tasks, lacks_commits
 from peer.views.action_items import list_action_items, summarize_action_items
 from peer.views.activity import ROUTINE_METHODS, ActivityEntry, summarize_activity
+from peer.views.agents import summarize_turns
 from peer.views.models import ActionItem
 from peer.views.progress import summarize_incidents
 from peer.views.questions import is_awaiting_user
@@ -92,7 +93,10 @@ class WorkReport(JsonModel):
         incidents: The failovers, adoptions, restarts, faults and limits, oldest first. Each has a
             `kind`, a `machine`, an untrusted `text`, its first time `at` and its `tasks`.
         events: Other recent events.
-        cost: The agents' cost in US dollars.
+        agents: The user's agents that have taken a turn. Each has a `name`, `last_turn_at`,
+            `tokens`, `cost`, and its numbers of `turns` and of `failed` ones, which are None for
+            an agent of another machine.
+        cost: The cost of the tasks and turns in US dollars.
         budgets: The state of the budgets of the whole cluster, as in `Peer.spending`.
     """
 
@@ -109,6 +113,7 @@ class WorkReport(JsonModel):
     cost: float
     budgets: tuple[Row, ...]
     incidents: tuple[Row, ...] = ()
+    agents: tuple[Row, ...] = ()
 
     def lines(self) -> Iterator[str]:
         """Yield the report as lines of text."""
@@ -121,6 +126,11 @@ class WorkReport(JsonModel):
         for section in (*self._list_incident_sections(), *self._list_task_sections()):
             yield ""
             yield from section.format_lines(*_INDENTS)
+
+        if self.agents:
+            entries = [_describe_turns(agent) for agent in self.agents[:MAX_SECTION_ENTRIES]]
+            section = Section("Turns", entries, len(self.agents) - len(entries), "peer agent list")
+            yield from ("", *section.format_lines(*_INDENTS))
 
         warnings = [item for item in self.action_items if not _is_prominent(item)]
         events = [event.to_entry() for event in self.events]
@@ -195,8 +205,13 @@ class WorkReport(JsonModel):
 
     def _format_summary(self) -> str:
         done = format_count(len(self.done), "task") if self.done else "no tasks"
-        summary = f"Since {format_minute(self.since)} UTC: {done} done"
-        summary += summarize_evidence(task["evidence"] for task in self.done)
+        done += " done" + summarize_evidence(task["evidence"] for task in self.done)
+        if self.agents:
+            counts = [agent["turns"] for agent in self.agents]
+            turns = format_count(sum(count or 1 for count in counts), "turn")
+            turns = f"at least {turns}" if None in counts else turns
+            done = f"{turns} taken, {done}" if self.done else f"{turns} taken"
+        summary = f"Since {format_minute(self.since)} UTC: {done}"
         if self.tokens or self.cost:
             cost = f"about {format_usd(self.cost)} and " if self.cost else ""
             summary += f"; agents used {cost}{self.tokens:,} tokens"
@@ -232,6 +247,14 @@ class WorkReport(JsonModel):
 
 def _is_prominent(item: ActionItem) -> bool:
     return item.needs_user or item.kind == "unknown_progress"
+
+
+def _describe_turns(agent: Row) -> Entry:
+    facts = [format_count(agent["turns"], "turn")] if agent["turns"] else []
+    facts += [f"{agent['failed']} failed"] if agent["failed"] else []
+    facts.append(f"last at {format_minute(agent['last_turn_at'])} UTC")
+    facts += [f"about {format_usd(agent['cost'])}"] if agent["cost"] else []
+    return Entry(f"{agent['name']}: {', '.join(facts)}")
 
 
 def _describe_ready_task(task: Row) -> Entry:
@@ -353,7 +376,9 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
     affected = [
         task for task in peer.home.tasks.list_with_incidents() if not is_hidden_task(peer, task)
     ]
+    agents = tuple(summarize_turns(peer, since_ms)) if has_agents(peer) else ()
     return WorkReport(
+        agents=agents,
         incidents=tuple(summarize_incidents(peer, affected, since_ms)),
         peer=peer.name,
         since=format_timestamp(since_ms),
@@ -364,8 +389,8 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
         open=tuple(row for row in tasks if row["state"] != "done"),
         events=tuple(summarize_activity(peer, since_ms, omit_current=True)),
         unread=peer.home.messages.count_inbox(),
-        tokens=tokens,
-        cost=micro_usd / 1_000_000,
+        tokens=tokens + sum(agent["tokens"] for agent in agents),
+        cost=micro_usd / 1_000_000 + sum(agent["cost"] for agent in agents),
         budgets=tuple(budget.to_json() for budget in list_cluster_budgets(peer)),
     )
 

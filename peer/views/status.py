@@ -12,6 +12,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import Row, format_minute, format_timestamp
 from peer.governance.authorization import get_authorization
 from peer.governance.escalations import format_digest_lines
+from peer.governance.home_peers import has_agents
 from peer.governance.pinning import format_root_fingerprint
 from peer.governance.trusted_peers import is_hidden_from_caller
 from peer.health import liveness
@@ -25,7 +26,7 @@ from peer.storage.paths import diagnose_unwritable_disk
 from peer.tasks.budgets.cluster import list_cluster_budgets
 from peer.tasks.progress.start import assess_start
 from peer.views.action_items import find_outage, list_action_items
-from peer.views.models import ActionItem, Goal, Neighbour, Session, Status
+from peer.views.models import ActionItem, AgentSummary, Goal, Neighbour, Session, Status
 from peer.views.pools import list_pools
 from peer.views.progress import count_troubled_tasks
 from peer.views.task_items import summarize_last_day
@@ -91,6 +92,7 @@ def build_status(peer: LocalPeer) -> Status:
         stewards=auth.mailboxes,
         invited=tuple(ticket.name for ticket in _list_unexpired_tickets(peer)),
         pools=tuple(list_pools(peer)),
+        agents=tuple(_list_agents(peer)),
         sessions=tuple(list_sessions(peer)),
         awaiting_approval=len(home.approvals.list_open()),
         approval_requests=sum(item.kind == "approval" for item in action_items),
@@ -105,6 +107,14 @@ def build_status(peer: LocalPeer) -> Status:
         budgets=tuple(budget.to_json() for budget in list_cluster_budgets(peer)),
         action_items=tuple(action_items),
     )
+
+
+def _list_agents(peer: LocalPeer) -> list[AgentSummary]:
+    if not has_agents(peer):
+        return []
+    from peer.views.agents import list_agents
+
+    return list_agents(peer)
 
 
 def _describe_unconfirmed_halts(peer: LocalPeer) -> list[str]:

@@ -6,32 +6,52 @@ every signature; see `peer.web.stewards`.
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from peer.api.peer import Peer
+from peer.core.validation import validate_text
+from peer.governance.authorization import get_authorization
 from peer.knowledge.curation import editing
+from peer.mail.replies import send_reply
 from peer.mail.send import Sent
+from peer.tick.agents import tick_unattended_agents
 from peer.web import decisions, merging, plans, stewards, tasks
 from peer.web.models import Form, FormHandler, FormResult, require_form_text
-from soma_protocol.errors import NotFoundError
+from soma_protocol.errors import NotFoundError, ShareError
 
 
 def send_message(peer: Peer, form: Form) -> FormResult:
-    """Handle the form that sends a new message, like `peer send`."""
+    """Handle the form that sends a new message, like `peer send`. An agent gets a question."""
     to = form.get("to", "")
-    sent = peer.send(to, require_form_text(form))
-    command = f"peer send {to} TEXT"
-    message = _describe_sent(f"Your message to {to}", sent)
+    is_to_agent = get_authorization(peer.local).get_host(to)
+    sent = peer.send(to, require_form_text(form), kind="question" if is_to_agent else "note")
+    command = f"peer send {to} TEXT" + (" --kind question" if is_to_agent else "")
+    message = _describe_sent(f"Your message to {to}", sent) + _prompt_agent(peer, sent)
     return FormResult(f"/messages/{sent.ids[0]}", message, command)
 
 
 def reply_to_message(peer: Peer, form: Form, id: str) -> FormResult:
     """Handle the form that replies to message `id`, like `peer message reply`."""
     to = peer.message(id).sender
-    sent = peer.reply(id, require_form_text(form))
+    sent = send_reply(peer.local, id, validate_text(require_form_text(form)), asks_agent=True)
+    is_question = peer.message(sent.ids[0]).kind == "question"
+    command = f"peer message reply {id[:8]} TEXT"
+    if is_question:
+        command = f"peer send {to} TEXT --kind question --reply-to {id[:8]}"
     return FormResult(
         _get_return_path(form, f"/messages/{id}"),
-        _describe_sent(f"Your reply to {to}", sent),
-        f"peer message reply {id[:8]} TEXT",
+        _describe_sent(f"Your reply to {to}", sent) + _prompt_agent(peer, sent),
+        command,
     )
+
+
+def _prompt_agent(peer: Peer, sent: Sent) -> str:
+    """Start a local recipient's turn at once, and return a sentence about any obstacle, or ""."""
+    if not any(map(get_authorization(peer.local).get_host, sent.to)):
+        return ""
+    with suppress(ShareError):  # The message is queued then.
+        tick_unattended_agents(peer.local)
+    return "".join(f" {entry.describe()}." for entry in peer.explain_wakes(sent))
 
 
 def mark_message_read(peer: Peer, form: Form, id: str) -> FormResult:

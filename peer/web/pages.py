@@ -15,8 +15,8 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
 from peer.api.peer import Peer
 from peer.core.clock import SystemEntropy
-from peer.core.text import Row, format_count
-from peer.formatting.status import describe_pool
+from peer.core.text import Row, format_count, format_usd
+from peer.formatting.status import describe_obstacle, describe_pool
 from peer.governance.authorization import get_authorization
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
@@ -124,6 +124,8 @@ def _load_templates() -> Environment:
         code=filters.render_inline_code,
         markdown=render_markdown,
         counted=partial(format_count, group_digits=True),
+        usd=format_usd,
+        obstacle=describe_obstacle,
         state=filters.describe_state,
         evidence=describe_evidence,
         phase=filters.classify_task,
@@ -147,13 +149,14 @@ def build_overview_page(peer: Peer, request: PageRequest) -> Page:
     """Build the overview page: problems, action items, peers and activity since the last visit."""
     status = peer.status()
     last_visit_ms = _record_visit(peer)
-    peers = _list_peer_rows(peer, status.neighbours)
+    neighbours = status.other_neighbours
+    peers = _list_peer_rows(peer, neighbours)
     problems = _list_headline_problems(status)
     items = status.action_items
     subjects = {subject for item in items for subject in (item.subject, item.id) if subject}
     recent = peer.activity(last_visit_ms or peer.local.clock.wall_ms() - VISIT_GAP_MS * 6)
     activity = [entry for entry in recent if not subjects & {entry.id, entry.id[:8]}]
-    template = "overview.html" if peers or status.pools or status.tasks else "no_peers.html"
+    is_empty = not (peers or status.agents or status.pools or status.tasks)
     action_items = [item for item in items if item.needs_user]
     attention_text = (
         summarize_action_items(items) if action_items or (items and not problems) else ""
@@ -172,11 +175,16 @@ def build_overview_page(peer: Peer, request: PageRequest) -> Page:
         "steward": stewards.find_local_steward(peer),
         "activity": activity,
         # In a large cluster, only the form on the task list offers every peer.
-        "targets": tasks.list_targets(peer, () if peers[MAX_LISTED_PEERS:] else status.neighbours),
+        "targets": tasks.list_targets(peer, () if peers[MAX_LISTED_PEERS:] else neighbours),
         "warnings": [item for item in items if not item.needs_user][:5],
     }
     title = " ".join([*problems, attention_text]).strip()
-    return Page(template, "Overview", title or "No problems.", values)
+    return Page(
+        "no_peers.html" if is_empty else "overview.html",
+        "Overview",
+        title or "No problems.",
+        values,
+    )
 
 
 def _list_headline_problems(status: Status) -> list[str]:
@@ -187,13 +195,12 @@ def _list_headline_problems(status: Status) -> list[str]:
         f"You are halted: {halt['reason']}." if halt["reason"] else "You are halted."
         for halt in status.halts
     ]
+    neighbours = status.other_neighbours
     unresponsive = [
-        neighbour.name for neighbour in status.neighbours if neighbour.state in _UNHEALTHY_STATES
+        neighbour.name for neighbour in neighbours if neighbour.state in _UNHEALTHY_STATES
     ]
     if len(unresponsive) > 1:
-        problems.append(
-            f"{len(unresponsive)} of {len(status.neighbours)} peers are not responding."
-        )
+        problems.append(f"{len(unresponsive)} of {len(neighbours)} peers are not responding.")
     problems += [f"{name} is not responding." for name in unresponsive if len(unresponsive) == 1]
     return problems
 

@@ -28,6 +28,7 @@ class Notification(NamedTuple):
         senders: For a task that several machines see, their addresses in the order of their turns.
         can_return: Whether the same key stands for a new event after it has been absent.
         delay_ms: The time for which an event with senders must last before it is sent.
+        alert_id: The short ID of the alert that it quotes, if any.
     """
 
     key: str
@@ -36,6 +37,7 @@ class Notification(NamedTuple):
     senders: tuple[str, ...] = ()
     can_return: bool = False
     delay_ms: int = 0
+    alert_id: str = ""
 
 
 def build_item_notification(peer: LocalPeer, item: ActionItem) -> Notification:
@@ -46,9 +48,12 @@ def build_item_notification(peer: LocalPeer, item: ActionItem) -> Notification:
         return _build_question_notification(f"{key}:{task.attempt}", task)
     text = one_line(item.text, _MAX_LINE_CHARS)
     remedy = one_line(item.remedy, _MAX_LINE_CHARS)
+    if item.kind == "paused_agent":  # Further agents that pause for the same reason are no news.
+        return Notification(f"{item.kind}:{text.partition(': ')[2]}", f"! {text}\n→ {remedy}")
     # A task that is retried can fail again with the same words.
     suffix = f" {item.since}" if item.task_id else ""
-    return Notification(f"{key} {text}{suffix}", f"! {text}\n→ {remedy}")
+    alert_id = (item.id or "")[:8] if item.kind == "message" else ""
+    return Notification(f"{key} {text}{suffix}", f"! {text}\n→ {remedy}", alert_id=alert_id)
 
 
 def _build_question_notification(key: str, task: Task) -> Notification:

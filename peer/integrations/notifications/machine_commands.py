@@ -1,4 +1,4 @@
-"""Handle the bot's commands for a machine: start a task, list the tasks and write to a session.
+"""Handle the bot's commands for a machine: start a task, list the tasks and send messages.
 
 Machines that sleep cannot agree on which of them applies a message, so its text decides. A command
 that names one of the user's machines belongs to that machine, and any other to the bot's consumer.
@@ -8,12 +8,16 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from contextlib import suppress
 
 from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line
+from peer.governance.authorization import get_authorization
 from peer.governance.squads import list_own_machines
-from peer.mail.send import build_message_body, send_items
+from peer.mail.replies import send_reply
+from peer.mail.send import Sent, build_message_body, send_items
+from peer.mail.wake_report import explain_sent
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.evidence import qualify_state
@@ -22,8 +26,9 @@ from peer.tasks.submission import submit
 from peer.tasks.submission.chat_commands import is_acting_notifier
 from peer.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.tasks.submission.request import NewTask
+from peer.tick.agents import tick_unattended_agents
 from soma_protocol import DAY_MS
-from soma_protocol.errors import NotFoundError
+from soma_protocol.errors import NotFoundError, ShareError
 from soma_protocol.records import replace
 from soma_protocol.tasks import AGENT
 
@@ -127,6 +132,47 @@ def send_to_session(peer: LocalPeer, session: str, text: str, mark_used: Callabl
     """
     address = session if "/" in session else f"{peer.name}/{session}"
     sent = send_items(peer, [address], [build_message_body("note", text)], in_transaction=mark_used)
+    return _describe_sent(address, sent)
+
+
+def ask_agent(peer: LocalPeer, name: str, text: str, mark_used: Callable[[], None]) -> str:
+    """Send a question to an agent, and return the reply. The answer arrives as unread mail.
+
+    Args:
+        peer: The local peer.
+        name: The agent's name, in any case.
+        text: The question.
+        mark_used: Called in the transaction that stores the question.
+
+    Raises:
+        SomaError: The agent is unknown, or the question is refused.
+    """
+    agents = get_authorization(peer).list_agents()
+    name = name.lower()
+    if name not in agents:
+        advice = f"choose from {', '.join(agents)}" if agents else "add one with `peer agent add`"
+        raise NotFoundError(f"there is no agent named {one_line(name, 40)}; {advice}")
+    body = build_message_body("question", text)
+    return _prompt_agents(peer, send_items(peer, [name], [body], in_transaction=mark_used))
+
+
+def reply_to_message(peer: LocalPeer, prefix: str, text: str, mark_used: Callable[[], None]) -> str:
+    """Reply to the message with an ID prefix, like `ask_agent` if an agent has written it."""
+    sent = send_reply(peer, prefix, text, asks_agent=True, in_transaction=mark_used)
+    if any(map(get_authorization(peer).get_host, sent.to)):
+        return _prompt_agents(peer, sent)
+    return "the reply is waiting for a steward's approval" if sent.state == "held" else "sent"
+
+
+def _prompt_agents(peer: LocalPeer, sent: Sent) -> str:
+    """Start a local recipient's turn without waiting for the next tick, and describe the state."""
+    with suppress(ShareError):  # The message is queued then.
+        tick_unattended_agents(peer)
+    obstacles = [entry.describe() for entry in explain_sent(peer, sent)]
+    return "\n".join([_describe_sent(", ".join(sent.to), sent), *obstacles])
+
+
+def _describe_sent(address: str, sent: Sent) -> str:
     outcomes = {
         "delivered": f"sent to {address}",
         "queued": f"the message to {address} is queued",

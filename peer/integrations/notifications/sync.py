@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from peer.core import lock, notification_scan
 from peer.core.local_peer import LocalPeer
+from peer.governance.authorization import get_authorization
 from peer.integrations.notifications import machine_commands, replies, stalls, task_events, telegram
 from peer.integrations.notifications.content import (
     Notification,
@@ -126,6 +127,7 @@ def _expects_commands(peer: LocalPeer) -> bool:
     """Return whether this machine has anything that a command in the chat could refer to."""
     return bool(
         peer.settings.repositories
+        or get_authorization(peer).list_agents()
         or peer.home.agent_sessions.list_open()
         or machine_commands.list_chat_tasks(peer)
     )

@@ -1,4 +1,4 @@
-"""A Telegram bot through which the user submits tasks, answers questions and receives results.
+"""A Telegram bot through which the user talks to agents, submits tasks and receives results.
 
 Only the private chat in the setting `telegram.chat` is accepted. Plain text is handled like
 `peer do`, and is idempotent however often it is fetched. Any message of the user that is not used,
@@ -35,7 +35,6 @@ from peer.integrations.notifications.content import (
 from peer.integrations.notifications.delivery import Channel, SendError
 from peer.integrations.notifications.machine_commands import LABEL
 from peer.mail.mailbox import Mailbox
-from peer.mail.replies import send_reply
 from peer.storage import state_keys
 from peer.tasks.transfer.notifiers import identify_target, is_valid_token
 from soma_protocol import HOUR_MS, canonical
@@ -55,8 +54,11 @@ _REMEDY = "check telegram.token and telegram.chat with `peer config show`"
 # The command that a reply to the bot stands for. Only a tag at the very start of a message counts,
 # because untrusted text may follow it.
 _REPLY_TAG = re.compile(r"\[(/answer|/reply) (\w{8}) TEXT\]")
-_COMMAND = re.compile(r"/(answer|reply|tell|cancel|return|tail|tasks|do|send|show|report)(\s|$)")
+_COMMAND = re.compile(
+    r"/(ask|answer|reply|tell|cancel|return|tail|tasks|do|send|show|report)(\s|$)"
+)
 _HELP = """Send any text to run it as a task.
+/ask AGENT TEXT writes to an agent; reply to its answer to continue
 /do REPOSITORY TEXT starts a task in a registered repository
 /tasks lists open and recent tasks
 /tail ID shows a task's latest output
@@ -348,10 +350,10 @@ def _handle_text(peer: LocalPeer, text: str, key: str, mark_used: Callable[[], N
                 answer = machine_commands.format_task_list(peer)
             case ["/send", session, note]:
                 answer = machine_commands.send_to_session(peer, session, note, mark_used)
+            case ["/ask", name, question]:
+                answer = machine_commands.ask_agent(peer, name, question, mark_used)
             case ["/reply", message_id, reply_text]:
-                sent = send_reply(peer, message_id, reply_text, in_transaction=mark_used)
-                is_held = sent.state == "held"
-                answer = "the reply is waiting for a steward's approval" if is_held else "sent"
+                answer = machine_commands.reply_to_message(peer, message_id, reply_text, mark_used)
             case ["/report"]:
                 answer = format_outgoing_report(peer, 24)
             case ["/show", task_id]:
@@ -374,8 +376,10 @@ def build_channel(bot: TelegramBot, source: str = "") -> Channel:
 
 def add_chat_notifications(peer: LocalPeer, common: Sequence[Notification]) -> list[Notification]:
     """Return the notifications of all channels, plus the chat's results and unread messages."""
-    # An open question is sent below, as a message that can be replied to.
-    notifications = [entry for entry in common if not entry.key.startswith("question:")]
+    # Open questions and agents' notes are sent below, as messages that can be replied to.
+    notifications = [
+        entry for entry in common if not entry.key.startswith(("question:", "agent_message:"))
+    ]
     recent = peer.home.tasks.list_recent(peer.clock.wall_ms() - RESULT_AGE_LIMIT_MS)
     notifications += [
         Notification(task.id, replies.format_task(peer, task))
@@ -386,7 +390,8 @@ def add_chat_notifications(peer: LocalPeer, common: Sequence[Notification]) -> l
     rows = peer.home.messages.list_inbox(include_read=False, limit=1_000)
     for message in Mailbox(peer.home, peer.identity).to_messages(rows):
         # These are already listed as pending actions.
-        if message.kind not in ("request", "escalation"):
+        is_critical = message.details.get("severity") == "critical" and message.trust != "own"
+        if message.kind not in ("request", "escalation") and not is_critical:
             body = quote_text(mask_secrets(message.text))
             header = f"[/reply {message.id[:8]} TEXT] Message from {message.sender_label}"
             notifications.append(Notification(message.id, header + body))
@@ -397,6 +402,8 @@ def _send_notification(bot: TelegramBot, notification: Notification) -> None:
     text = notification.text
     if notification.asking_task:
         text = f"[/answer {notification.asking_task} TEXT] {text}"
+    elif notification.alert_id:
+        text = f"[/reply {notification.alert_id} TEXT] {text}"
     _send_text(bot, text)
 
 

@@ -1,8 +1,8 @@
 """Look for a mentor automatically while a peer is new.
 
 A new peer asks one candidate at a time, and at most three in total. It asks only if it is admitted,
-is not a steward's mailbox, has no mentor or pending request, and its settings and the charters
-allow it. The request and the record of it are committed in one transaction.
+is neither a steward's mailbox nor an agent, has no mentor or pending request, and its settings and
+the charters allow it. The request and the record of it are committed in one transaction.
 `peer.knowledge.mentoring.handlers` handles the responses.
 
 Every tick imports this module, so the knowledge modules are imported only when they are needed.
@@ -112,6 +112,7 @@ def _list_candidates(peer: LocalPeer, local_ticks: int | None) -> list[Neighbour
         neighbour
         for address, neighbour in list_live_members(peer).items()
         if address not in contacted
+        and not neighbour.agent
         and (local_ticks is None or is_senior(neighbour.tick, local_ticks))
     ]
 
@@ -125,6 +126,7 @@ def _should_request_mentor(peer: LocalPeer, authorization: Authorization) -> boo
     if (
         authorization.member is None
         or authorization.is_mailbox
+        or authorization.member.host
         or peer.home.state.get(state_keys.MENTOR_DECLINED)
     ):
         return False

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass
 
+from peer.core.agent_config import is_agent_home
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.parsing import HeartbeatRecord
@@ -303,7 +304,7 @@ class FailureDetectionChecker(Checker):
     def _check_reported_dead(self, instance: Instance, name: str, rounds: int) -> None:
         other = self.world.instances[name]
         db = instance.home.db
-        row = db.read_one("SELECT state, lifecycle FROM neighbour WHERE name = ?", name)
+        row = db.read_one("SELECT state, lifecycle, agent FROM neighbour WHERE name = ?", name)
         roster = db.read_one(
             "SELECT data FROM document WHERE type = 'soma/roster/1' ORDER BY number DESC LIMIT 1"
         )
@@ -319,6 +320,8 @@ class FailureDetectionChecker(Checker):
                 f"failed to detect a dead peer: still considers {name} {row[0]} after {rounds} "
                 "rounds without a heartbeat",
             )
+        if row[2] or is_agent_home(instance.home):
+            return  # Only machines warn, and about machines.
         if row[0] == "dead" and name not in instance.home.problems.get_subjects("dead_peer"):
             self.fail(
                 instance.name, f"marked {name} as dead but failed to open a problem for the user"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from peer.storage.database import Store
+from peer.storage.database import Store, make_placeholders
 from peer.storage.mail.message_events import MessageEventStore
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
@@ -146,12 +146,14 @@ class MessageStore(Store):
             f"SELECT row_id, id FROM item WHERE {IN_INBOX_SQL} ORDER BY row_id"
         )
 
-    def list_unread_internal(self, max_items: int) -> list[StoredMessage]:
-        """Return the newest unread messages that were sent within this home, newest first."""
+    def list_unread_from(self, authors: Collection[str], max_items: int) -> list[StoredMessage]:
+        """Return the newest unread direct messages from within this home or from some addresses."""
         return self._select_visible(
-            f"{IN_INBOX_SQL} AND item.read_at IS NULL AND item.state = ?"
+            f"{IN_INBOX_SQL} AND item.read_at IS NULL AND item.audience <> 'all'"
+            f" AND (item.state = ? OR item.author IN ({make_placeholders(authors)}))"
             " ORDER BY item.row_id DESC LIMIT ?",
             INTERNAL,
+            *authors,
             max_items,
         )
 

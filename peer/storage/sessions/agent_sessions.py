@@ -94,6 +94,7 @@ class RoutedMessage(NamedTuple):
         parent_audience: The audience of the item `re`, if the local peer wrote that item.
         asker_id: The session that wrote that item, if an agent did.
         parent_wake_depth: The wake depth of that item, if an agent wrote it.
+        is_from_turn: 1 if an agent's turn wrote it to a user's peer, according to its author.
     """
 
     id: str
@@ -116,6 +117,7 @@ class RoutedMessage(NamedTuple):
     parent_audience: str | None
     asker_id: int | None
     parent_wake_depth: int | None
+    is_from_turn: int
 
 
 class Assignment(NamedTuple):
@@ -245,22 +247,28 @@ class AgentSessionStore(Store):
         )
         return [row[0] for row in rows]
 
-    def index_message(self, item_id: str, head: ItemHead | None) -> None:
-        """Store the routing fields of a message's head, which is None if unreadable."""
+    def index_message(
+        self, item_id: str, head: ItemHead | None, *, is_from_turn: bool = False
+    ) -> None:
+        """Store the routing fields of a message's head, which is None if unreadable.
+
+        A turn cannot choose a session, so the one that it names is left out.
+        """
         if head is None:
             self._db.write("INSERT OR IGNORE INTO agent_inbox (item) VALUES (?)", item_id)
             return
         self._db.write(
             "INSERT OR IGNORE INTO agent_inbox"
-            " (item, kind, re, to_session, from_session, repository, wake_depth)"
-            " VALUES (?, ?, ?, ?, ?, ?, ?)",
+            " (item, kind, re, to_session, from_session, repository, wake_depth, is_from_turn)"
+            " VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
             item_id,
             head.kind,
             head.re,
-            head.to_session,
+            None if is_from_turn else head.to_session,
             head.from_session,
             head.repository,
             head.wake_depth or 0,
+            is_from_turn,
         )
 
     def reserve_message(self, item_id: str, session_id: int) -> None:
@@ -276,7 +284,7 @@ class AgentSessionStore(Store):
             " item.auto, item.state, route.kind, route.re, route.to_session, route.from_session,"
             " route.repository, route.wake_depth, route.session_id, route.shown_to,"
             " route.reserved_for, sender.session_id, parent.audience, asker.session_id,"
-            " asker.wake_depth FROM item CROSS JOIN agent_inbox AS route"
+            " asker.wake_depth, route.is_from_turn FROM item CROSS JOIN agent_inbox AS route"
             " ON route.item = item.id LEFT JOIN incoming_stream"
             " ON incoming_stream.row_id = item.stream_row_id LEFT JOIN agent_sent AS sender"
             " ON sender.item = item.id LEFT JOIN item AS parent ON parent.id = route.re"

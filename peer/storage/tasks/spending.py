@@ -1,4 +1,4 @@
-"""Read the usage of agent runs, with the names under which it is reported."""
+"""Read the usage of agent runs and turns, with the names under which it is reported."""
 
 from __future__ import annotations
 
@@ -16,6 +16,11 @@ _SELECT_USAGE = (
     " AND (instr(engine, '@') > 0 AND NOT is_pool_run) = ?"
     " AND (tokens OR micro_usd OR (ended_at AND reason = '' AND instr(engine, '@') = 0))"
     " ORDER BY 1, row_id"
+)
+# A cost that an engine omits is estimated. The turn of a command or a function has no known usage.
+_SELECT_TURN_USAGE = (
+    "SELECT coalesce(ended_at, started_at), tokens, micro_usd, 1, 0, engine FROM turn"
+    " WHERE started_at >= ? AND (tokens OR micro_usd)"
 )
 
 
@@ -45,15 +50,21 @@ class Usage(NamedTuple):
 
 
 class SpendingStore(Store):
-    """Queries on the usage in the table `agent_run`, which outlives the tasks."""
+    """Queries on the usage in the table `agent_run`, which outlives the tasks, and `turn`."""
 
     def mark_pool_run(self, run_id: int) -> None:
         """Count a pool worker's run as local usage, which outlasts that worker's heartbeat."""
         self._db.write("UPDATE agent_run SET is_pool_run = 1 WHERE row_id = ?", run_id)
 
     def list_local_usage(self, since_ms: int, now_ms: int) -> list[Usage]:
-        """Return the usage of each agent that has run on this peer since a time, oldest first."""
-        return [usage for _, usage in self._list_usage(since_ms, now_ms, is_remote=False)]
+        """Return the usage of each run and turn on this peer since a time, oldest first."""
+        runs = [usage for _, usage in self._list_usage(since_ms, now_ms, is_remote=False)]
+        return sorted(runs + self.list_turn_usage(since_ms, now_ms), key=lambda usage: usage.at_ms)
+
+    def list_turn_usage(self, since_ms: int, now_ms: int) -> list[Usage]:
+        """Return the usage of each of this peer's turns since a time."""
+        rows = self._db.read_cached(_SELECT_TURN_USAGE, since_ms - since_ms % DAY_MS - DAY_MS)
+        return [Usage(*row) for row in rows if since_ms <= row[0] <= now_ms + DAY_MS]
 
     def list_delegated_usage(self, since_ms: int, now_ms: int) -> list[tuple[str, Usage]]:
         """Return the usage of the user's tasks on other peers, each with its worker's address."""

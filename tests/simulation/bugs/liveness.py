@@ -130,12 +130,12 @@ BUGS = (
     ),
     Bug(
         "dead-peer-not-reported",
-        "Reports a dead peer only if it was already dead in the previous check.",
+        "Reports a dead peer only if it was already reported.",
         (
             Edit(
-                "peer.health.liveness:_update_dead_problem",
-                'if new_state == "dead":',
-                'if new_state == "dead" == old_state:',
+                "peer.health.liveness:_update_dead_problems",
+                "sorted(names - reported)",
+                "sorted(names & reported)",
             ),
         ),
         scenario="clocks",

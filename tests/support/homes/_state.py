@@ -199,6 +199,14 @@ def change_neighbour(owner: HomeOwner, name: str, **changes: Any) -> None:
         home.neighbours.put([home.neighbours.all()[name]._replace(**changes)])
 
 
+def charge_last_turn(owner: HomeOwner, engine: str, tokens: int, micro_usd: int) -> None:
+    """Record the usage of an agent's latest turn, as an engine would."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        [turn] = home.turns.list_turns(1)
+        home.turns.update_turn(turn.id, engine=engine, tokens=tokens, micro_usd=micro_usd)
+
+
 def prune_all_items(owner: HomeOwner) -> None:
     """Delete every item that only its age protects."""
     home = _get_home(owner)

@@ -9,7 +9,8 @@ from peer.cli.invocation import Invocation
 from peer.core.text import format_minute, format_usd, truncate
 from peer.formatting import output
 from peer.tick.receiving import fetch_presence
-from peer.views.agents import AgentSummary, list_agents
+from peer.views.agents import list_agents
+from peer.views.models import AgentSummary
 
 _WIDTH = 80
 _MIN_ROLE_CHARS = 12

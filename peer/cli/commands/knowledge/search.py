@@ -45,8 +45,8 @@ from peer.knowledge.recall import RecallResult
     multiple=True,
     metavar="K",
     help=(
-        "Only insight, answer, question, announcement, or a task's result, failure or decision;"
-        " repeatable"
+        "Only insight, answer, question, announcement, a task's result, failure or decision, or"
+        " the summary of an agent's turn; repeatable"
     ),
 )
 @click.option("--cluster", metavar="C", help="Only items from this cluster")

@@ -26,11 +26,11 @@ from soma_protocol import DAY_MS
 @click.option("--by", type=click.Choice(GROUPINGS), default="model", help="[default: model]")
 @click.option("--since", default="7d", metavar="TIME", help="Period to cover  [default: 7d]")
 def command(invocation: Invocation, by: str, since: str) -> None:
-    """Show the tokens and money that the agents of all members spent on tasks.
+    """Show the tokens and money that the agents of all members spent on tasks and turns.
 
-    A task counts for the peer that ran it. The cost is the engine's own per-token estimate, even if
-    a subscription covers it. If the engine of a task with a daily budget reports none, it is
-    estimated from the tokens and the duration.
+    A task counts for the peer that ran it, and a turn for its agent; see --by peer. The cost is the
+    engine's own per-token estimate, even if a subscription covers it. If the engine of a turn, or
+    of a task with a daily budget, reports none, it is estimated from the tokens and the duration.
     """
     days = parse_age_ms(since) / DAY_MS
     peer = invocation.open_peer()
