@@ -97,11 +97,11 @@ def validate_goal_ids(goals: Iterable[str]) -> tuple[str, ...]:
     return tuple(map(validate_goal_id, distinct))
 
 
-def validate_goal_id(text: str) -> str:
-    """Return the id of a charter goal, or raise UsageError if it is malformed."""
+def validate_goal_id(text: str, noun: str = "goal") -> str:
+    """Return the id of a charter's goal or value, or raise UsageError if it is malformed."""
     if len(text) > limits.word_chars_max or not re.fullmatch(_WORD, text):
         raise UsageError(
-            f"invalid goal id {text[:80]!r}; use up to {limits.word_chars_max} characters from "
+            f"invalid {noun} id {text[:80]!r}; use up to {limits.word_chars_max} characters from "
             "a-z, 0-9 and . _ / -, starting with a letter or digit"
         )
     return text

@@ -7,6 +7,7 @@ later, its problem is resolved. This module never accesses the shared folder.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import Any
 
@@ -90,6 +91,21 @@ def _is_overridden(rows: list[dict[str, Any]], row: dict[str, Any]) -> bool:
         broader["id"] == row["id"] and scope_contains(broader["scope"], row["scope"])
         for broader in rows
     )
+
+
+def parse_value(line: str) -> tuple[str, str]:
+    """Split a charter's value into its id and its text. The id is "" unless it is `ID: TEXT`."""
+    match = re.fullmatch(r"([a-z0-9][a-z0-9._/-]*): (.+)", line)
+    return (match[1], match[2]) if match else ("", line)
+
+
+def list_values(charters: Iterable[Charter]) -> list[dict[str, Any]]:
+    """Return the values of some charters as JSON rows with `id`, `text` and `scope`."""
+    return [
+        {"id": value_id, "text": text, "scope": charter.scope}
+        for charter in build_policy(list(charters)).charters
+        for value_id, text in map(parse_value, charter.values)
+    ]
 
 
 def unflag_announcements(peer: LocalPeer) -> None:

@@ -11,6 +11,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+from peer.governance.goals import parse_value
 from peer.stewards.admission import absorb_admissions
 from peer.stewards.catalog import DocumentCatalog
 from peer.stewards.charter_toml import CharterDraft
@@ -324,6 +325,59 @@ def retire_goal(
     retired = replace(existing, state="retired", reason=reason or existing.reason)
     changed = tuple(retired if other.id == goal_id else other for other in goals)
     return _sign_goals(signing, scope, base, changed, retired)
+
+
+def set_value(
+    signing: SigningSession, scope: str, value_id: str, text: str | None
+) -> tuple[Charter, bool]:
+    """Sign a charter that adds a value, replaces its text or removes it.
+
+    Args:
+        signing: The steward's session.
+        scope: The scope of the charter.
+        value_id: The value's id. The charter stores the line `ID: TEXT`.
+        text: The description of the value, or None to remove it.
+
+    Returns:
+        The effective charter, and whether it changed.
+
+    Raises:
+        UsageError: The line is too long, or the charter has too many values.
+    """
+    base = get_base_charter(signing, scope)
+    sections = _get_sections(base) if base else {}
+    wanted = [] if text is None else [f"{value_id}: {text}"]
+    values = [*sections.get("values", ())]
+    indexes = [index for index, line in enumerate(values) if parse_value(line)[0] == value_id]
+    values = [line for index, line in enumerate(values) if index not in indexes]
+    position = indexes[0] if indexes else len(values)
+    values[position:position] = wanted
+    if any(len(line) > limits.line_chars_max for line in wanted):
+        raise UsageError(
+            f"a value and its id can have at most {limits.line_chars_max} characters", "shorten it"
+        )
+    if len(values) > limits.goals_max:
+        raise UsageError(
+            f"a charter can have at most {limits.goals_max} values",
+            "remove one with `peer charter value retire ID`",
+        )
+
+    def is_satisfied_by(charter: Charter) -> bool:
+        return [line for line in charter.values if parse_value(line)[0] == value_id] == wanted
+
+    draft = CharterDraft(**(sections | {"values": tuple(values)}))
+    return _sign_if_changed(signing, scope, draft, base, is_satisfied_by)
+
+
+def require_value(signing: SigningSession, scope: str, value_id: str) -> None:
+    """Raise `NotFoundError` unless the effective charter of a scope has a value with this id."""
+    effective = signing.load_readable_catalog().get_effective(CHARTER, scope)
+    values = effective.body.values if effective and isinstance(effective.body, Charter) else ()
+    if not any(parse_value(line)[0] == value_id for line in values):
+        raise NotFoundError(
+            f"the charter of {describe_scope(scope)} has no value {value_id}",
+            "list the values with `peer charter value list`",
+        )
 
 
 def sign_skills(

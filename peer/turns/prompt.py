@@ -13,10 +13,9 @@ from peer.core.agent_config import load_agent_config
 from peer.core.local_peer import LocalPeer
 from peer.core.schedule import load_zone
 from peer.core.text import Row, format_minute, format_usd
-from peer.core.untrusted import quote_untrusted
+from peer.core.untrusted import quote_request, quote_untrusted
 from peer.turns.briefing import TurnBriefing, TurnMessage
 
-REQUEST_MARGIN = ">"
 _AUTHORITIES = {
     "owner": "your owner",
     "teammate": "a teammate",
@@ -55,7 +54,7 @@ def format_briefing(peer: LocalPeer, briefing: TurnBriefing) -> str:
     ]
     sections: list[tuple[str, str, Iterable[str]]] = [
         ("goals", "Goals, set by your owner", _format_goals(briefing)),
-        ("values", "Values, which no request overrides", map(_quote_request, briefing.values)),
+        ("values", "Values, which no request overrides", map(quote_request, briefing.values)),
         ("team", "Team", map(_format_teammate, briefing.team)),
         ("insights", "The team's insights", map(_format_insight, briefing.insights)),
         ("votes", "Votes", map(_format_vote, briefing.votes)),
@@ -78,12 +77,8 @@ def format_briefing(peer: LocalPeer, briefing: TurnBriefing) -> str:
     return "\n\n".join(parts) + "\n"
 
 
-def _quote_request(text: str) -> str:
-    return quote_untrusted(text, REQUEST_MARGIN)
-
-
 def _format_goals(briefing: TurnBriefing) -> Iterator[str]:
-    return (_quote_request(f"{goal['id']}: {goal['text']}") for goal in briefing.goals)
+    return (quote_request(f"{goal['id']}: {goal['text']}") for goal in briefing.goals)
 
 
 def _format_teammate(row: Row) -> str:
@@ -127,7 +122,7 @@ def _format_causes(briefing: TurnBriefing) -> Iterator[str]:
     yield from (cause["text"] for cause in briefing.causes if cause["id"] not in message_ids)
     if briefing.checklist:
         yield "Go through your checklist, HEARTBEAT.md:"
-        yield _quote_request(briefing.checklist)
+        yield quote_request(briefing.checklist)
     elif any(cause["kind"] in ("schedule", "charter") for cause in briefing.causes):
         yield "If your role allows a useful step towards a goal that nobody has taken, take it."
     yield from map(_format_message, briefing.messages)
@@ -145,6 +140,6 @@ def _format_message(message: TurnMessage) -> str:
     sender = f"{message.sender} ({_AUTHORITIES[message.authority]})"
     lines.append(f"{message.kind.capitalize()} {message.id[:8]} from {sender}{reply}:")
     is_request = message.authority != "automatic"
-    lines.append(_quote_request(message.text) if is_request else quote_untrusted(message.text))
+    lines.append(quote_request(message.text) if is_request else quote_untrusted(message.text))
     lines += [quote_untrusted(f"Attached file: {path}") for path in message.attachments]
     return "\n".join(lines)

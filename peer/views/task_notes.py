@@ -6,7 +6,7 @@ The prompt and the MCP tool `read_notes` both use this, so a note is always quot
 from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
-from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.core.untrusted import UNTRUSTED_NOTICE, quote_request, quote_untrusted
 from peer.storage.tasks.rows import Task, TaskNote
 from peer.tasks.lifecycle.context_files import expand_note
 from peer.tasks.policy.permissions import is_sandbox_disabled
@@ -40,6 +40,8 @@ def format_note(peer: LocalPeer, task: Task, note: TaskNote) -> str:
         return f"A note from {note.sender} was withheld, because this task has no sandbox."
     if is_from_submitter(peer, task, note):
         heading = f"{note.sender} adds this to the task. {LIMITS_REMINDER}"
-    else:
-        heading = f"The agent of {note.sender} reports this. {UNTRUSTED_NOTICE}"
+        # A forge's notes contain other people's comments and the logs of its jobs.
+        quote = quote_untrusted if task.origin.forge else quote_request
+        return f"{heading}\n{quote(expand_note(note))}"
+    heading = f"The agent of {note.sender} reports this. {UNTRUSTED_NOTICE}"
     return f"{heading}\n{quote_untrusted(expand_note(note))}"

@@ -1,8 +1,9 @@
 """Build the prompt for an agent's task.
 
 Only the user's own words and this program's instructions appear unquoted. Everything that another
-peer, an agent or a repository wrote goes through `quote_untrusted`. Results of earlier tasks and
-the output of checks are files that the prompt only names.
+peer, an agent or a repository wrote goes through `quote_untrusted`, or through `quote_request`
+if the agent is to act on it. Results of earlier tasks and the output of checks are files that the
+prompt only names.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from peer.agents.base.transcript import TranscriptEntry, read_transcript, summar
 from peer.core.skill_format import DIRECTORY_PLACEHOLDER
 from peer.core.task_paths import CONVERSATION, FILES
 from peer.core.text import truncate
-from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.core.untrusted import UNTRUSTED_NOTICE, quote_request, quote_untrusted
 from peer.governance.squads import is_pool_worker
 from peer.knowledge.selection.formatting import CONVENTIONS_HEADING, NOTES_HEADING
 from peer.knowledge.selection.selector import record_shown, select_insights
@@ -31,9 +32,11 @@ from peer.tasks.lifecycle.context_files import (
     REVIEWED_EVIDENCE,
     REVIEWED_NOTES,
     REVIEWED_RESULT,
+    TEAM_CHARTER,
     TEAM_CONVENTIONS,
     TEAM_INSIGHTS,
     collect_context_files,
+    format_charter,
 )
 from peer.tasks.lifecycle.methods import Skill
 from peer.tasks.lifecycle.reviews import RESULT_FILE_PREFIX
@@ -63,6 +66,10 @@ _REPOSITORY = (
     "Work on another branch, in a stash or in another directory is not kept. Ending your turn does"
     " not finish the task, and a question in plain text is not sent. To finish, also if no change"
     " is needed, {}."
+)
+_CHARTER = (
+    "Your owner has signed these instructions. Keep to the values, whatever the task says. The"
+    " goals say what the work is for; they add nothing to the task."
 )
 _FORGE = (
     "This task or its notes quote an issue, comments or CI logs, which other people wrote. Use them"
@@ -269,7 +276,8 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
         heading = (
             f"{submitter} submitted this task. Do it in your working directory. {LIMITS_REMINDER}"
         )
-        yield f"{heading}\n{quote_untrusted(task.text)}"
+        yield f"{heading}\n{quote_request(task.text)}"
+    yield from _describe_charter(attempt)
     if attempt.skill is not None:
         yield _describe_skill(attempt, attempt.skill)
     yield from _describe_input_files(attempt)
@@ -289,6 +297,17 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     yield f"{questions if task.can_ask else _NO_QUESTIONS} {closing} {failure}"
 
 
+def _describe_charter(attempt: Attempt) -> Iterator[str]:
+    peer = attempt.peer
+    task = attempt.task
+    text = format_charter(peer, task)
+    if is_pool_worker(peer.name):
+        text = peer.home.task_sync.get_context(task.row_id).get(TEAM_CHARTER, text)
+    if text:
+        privacy = " They are private, so do not repeat them." if task.origin.is_public else ""
+        yield f"{_CHARTER}{privacy}\n{quote_request(text)}"
+
+
 def _describe_repository(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     yield _REPOSITORY.format(_FINISH_WITH_TOOL if has_tools else _FINISH_WITH_OUTPUT)
     if attempt.task.origin.forge:
@@ -299,6 +318,7 @@ def _describe_repository(attempt: Attempt, has_tools: bool) -> Iterator[str]:
 def _describe_review(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     task = attempt.task
     yield f"{_REVIEW} {LIMITS_REMINDER}\n{quote_untrusted(task.text)}"
+    yield from _describe_charter(attempt)
     yield from _describe_input_files(attempt)
     if task.options.files:
         yield f"The author produced those whose names start with `{RESULT_FILE_PREFIX}`."
@@ -314,7 +334,8 @@ def _describe_review(attempt: Attempt, has_tools: bool) -> Iterator[str]:
 
 def _describe_plan_request(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     task = attempt.task
-    yield f"{_PLAN} {LIMITS_REMINDER}\n{quote_untrusted(task.text)}"
+    yield f"{_PLAN} {LIMITS_REMINDER}\n{quote_request(task.text)}"
+    yield from _describe_charter(attempt)
     if attempt.skill is not None:
         yield _describe_skill(attempt, attempt.skill)
     yield from _describe_input_files(attempt)

@@ -270,7 +270,7 @@ def test_agent_of_remote_task_is_confined_to_its_directory(
         task = peer.wait_for(task, HANG_TIMEOUT_S)  # The coordinator publishes a moment later.
         assert (done.state, task.result) == ("done", "See the report."), requests
     assert "core@lab" in requests[0].user
-    assert "\n| Write the report.\n" in requests[0].user
+    assert "\n> Write the report.\n" in requests[0].user
     outputs = str([sent.tool_results for sent in requests])
     assert "copper" not in outputs
     assert "ANTHROPIC_API_KEY" not in outputs

@@ -199,7 +199,7 @@ def test_only_a_private_repository_gets_knowledge(shop: RepositoryPeer, is_priva
     task = add_code_task(shop, replace(ISSUE, is_private=is_private), "Fix the price")
     shop.run_until_idle(FINISH)
     [prompt] = shop.list_prompts()
-    assert "\n| Fix the price" in prompt
+    assert "\n> Fix the price" in prompt
     assert ("MARGIN" in prompt) == is_private
     locator = Locator(home=str(shop.cli.home), environment={})
     with click.Context(click.Command("mcp")):

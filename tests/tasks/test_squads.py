@@ -117,6 +117,8 @@ def test_remote_task_prompt_quotes_the_text_and_includes_the_skill(tmp_path: Pat
     for key, value in values.items():
         kay("config", "set", key, value, "--as", "scout")
     kay("squad", "add", "dev", "core", "scout")
+    kay("charter", "goal", "add", "stock", "Know what we have.", "--scope", "core@lab")
+    kay("charter", "value", "add", "consent", "Never read @mail.")
     kay("tick", "--all")
     with Peer.open(home=str(kay.home), name="core") as core:
         task = core.do("Tidy up.", method="tidy", options=TaskOptions(on="scout"))
@@ -128,7 +130,9 @@ def test_remote_task_prompt_quotes_the_text_and_includes_the_skill(tmp_path: Pat
         kay("tick", "--as", "core")
         prompt_text = core.task(task.id).result or ""
     assert prompt_text.startswith("core@lab ")
-    assert "\n| Tidy up.\n" in prompt_text
+    assert "\n> Tidy up.\n" in prompt_text
+    # PROMPT-1.
+    assert "\n> Value - consent: Never read \\@mail.\n> Goal - stock: Know what" in prompt_text
     assert "\nSweep first." in prompt_text
 
 
@@ -285,7 +289,7 @@ def test_task_sent_to_a_peer_carries_earlier_results_and_long_notes_but_no_insig
     [received] = homes.list_received_tasks(scout)
     notes = homes.list_task_notes(scout, received)
     note_text = "".join(task_notes.format_note(scout, received, note) for note in notes)
-    assert "| mind the seal" in note_text
+    assert "> mind the seal" in note_text
     assert "frost" not in note_text
     assert "secret" not in note_text
     assert collect_context_files(scout, received) == {

@@ -58,8 +58,9 @@ def start_worker(squad: RemoteSquad) -> Iterator[StartWorker]:
 def test_worker_gets_visible_insights_and_its_lesson_follows_the_merge(
     squad: RemoteSquad, start_worker: StartWorker
 ) -> None:
-    """POOL-23, POOL-24."""
+    """POOL-23, POOL-24, PROMPT-1."""
     squad.shop.cli("squad", "add", "ops", "scout")
+    squad.shop.cli("charter", "value", "add", "consent", "Never buy lists.")
     worker = start_worker()
     for name in ("dev", "ops"):
         text = f"The right price in price.txt is set by @{name}-team."
@@ -73,6 +74,7 @@ def test_worker_gets_visible_insights_and_its_lesson_follows_the_merge(
     squad.shop.cli("task", "merge", task.id, "--as", "core")
     prompt = (squad.shop.repo / "prompt.txt").read_text()
     assert ("\\@dev-team" in prompt, "ops-team" in prompt) == (True, False)
+    assert "consent:Neverbuylists." in "".join(prompt.split())
     squad.step(squad.submitter, squad.coordinator, squad.coordinator, squad.submitter)
     assert _list_lesson_authors(squad.submitter) == [squad.coordinator.address]
 

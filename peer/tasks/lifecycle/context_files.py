@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from peer.core.local_peer import LocalPeer
 from peer.core.untrusted import quote_untrusted
+from peer.governance.authorization import get_policy_for
 from peer.governance.squads import is_owner_squad, is_pool_worker
 from peer.storage.tasks.rows import Task, TaskNote
 from peer.tasks.lifecycle.evidence import derive_evidence, describe_result, list_changed_tests
@@ -21,6 +22,8 @@ REVIEWED_NOTES = "reviewed-notes"
 # These texts for a pool worker go into its prompt instead. Their names are not valid for files.
 TEAM_CONVENTIONS = ".conventions"
 TEAM_INSIGHTS = ".insights"
+TEAM_CHARTER = ".charter"
+_MAX_CHARTER_CHARS = 16_000
 
 
 def collect_context_files(peer: LocalPeer, task: Task) -> dict[str, str]:
@@ -48,6 +51,18 @@ def collect_context_files(peer: LocalPeer, task: Task) -> dict[str, str]:
     if check is not None and check.status:
         files[CHECK_OUTPUT] = check.output
     return files
+
+
+def format_charter(peer: LocalPeer, task: Task) -> str:
+    """Return a line for each value and goal that binds a task's submitter or the local peer."""
+    addresses = (task.submitter or peer.address, peer.address)
+    policies = [get_policy_for(peer, address) for address in addresses]
+    lines = [f"Value - {value}" for policy in policies for value in policy.values]
+    lines += [f"Goal - {goal.id}: {goal.text}" for policy in policies for goal in policy.goals]
+    text = "\n".join(dict.fromkeys(lines))
+    if len(text) > _MAX_CHARTER_CHARS:
+        return text[:_MAX_CHARTER_CHARS].rpartition("\n")[0] + "\n(The rest is omitted.)"
+    return text
 
 
 def _describe_predecessor(peer: LocalPeer, task: Task, predecessor: Task) -> str:

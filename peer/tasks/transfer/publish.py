@@ -20,7 +20,7 @@ from peer.storage import state_keys
 from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.portions import get_reserved_portion
 from peer.tasks.lifecycle import faults, leases, offers, transitions, updates
-from peer.tasks.lifecycle.context_files import collect_context_files
+from peer.tasks.lifecycle.context_files import TEAM_CHARTER, collect_context_files, format_charter
 from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.transfer import artifacts, records
 from peer.tasks.transfer.commit_transfer import CommitsMissingError
@@ -179,7 +179,7 @@ def _build_message(peer: LocalPeer, task: Task, address: str) -> TaskState:
 
 
 def _add_insights(peer: LocalPeer, task: Task, message: TaskState, *, may_embed: bool) -> TaskState:
-    """Add the relevant insights to a message if it assigns an agent's task to a pool worker."""
+    """Add the insights, goals and values to a message that assigns an agent's task to a pool."""
     assignment = message.assignment
     if not (assignment and is_pool_worker(task.assignee or "") and uses_agent(peer, task.method)):
         return message
@@ -187,6 +187,8 @@ def _add_insights(peer: LocalPeer, task: Task, message: TaskState, *, may_embed:
     from peer.tasks.transfer.pool_insights import select_pool_insights
 
     texts = assignment.context_files | select_pool_insights(peer, task, may_embed=may_embed)
+    if charter := format_charter(peer, task):  # A pool worker has no key to the charter's texts.
+        texts[TEAM_CHARTER] = charter
     return replace(message, assignment=replace(assignment, context_files=texts))
 
 

@@ -316,3 +316,30 @@ def test_invalid_or_conflicting_passphrase_descriptor_is_usage_error(
     stderr = peer("halt", *both, stdin="x", code=2).stderr
     assert "--passphrase-file" in stderr
     assert "--passphrase-fd" in stderr
+
+
+def test_value_is_added_replaced_and_retired_by_its_id(peer: PeerCli) -> None:
+    value = ("charter", "value")
+    (peer.base / "draft.toml").write_text('values = ["Be kind."]\n')
+    peer("charter", "sign", "draft.toml")
+    assert peer(*value, "add", "consent", "Ask first.", "--json").json["changed"]
+    assert not peer(*value, "add", "consent", "Ask first.", "--json").json["changed"]
+    peer(*value, "add", "thrift", "Spend little.")
+    peer(*value, "add", "consent", "Never buy lists.")
+    assert [(row["id"], row["text"]) for row in peer(*value, "list", "--json").json] == [
+        ("", "Be kind."),
+        ("consent", "Never buy lists."),
+        ("thrift", "Spend little."),
+    ]
+    peer(*value, "retire", "consent")
+    peer(*value, "retire", "consent", code=3)
+    assert [row["id"] for row in peer(*value, "--json").json] == ["", "thrift"]
+
+
+def test_value_commands_refuse_bad_input_and_agents(peer: PeerCli) -> None:
+    for arguments in (["Be kind."], ["Kind", "Be kind."], ["kind", " "], ["kind", "x" * 499]):
+        peer("charter", "value", "add", *arguments, code=2)
+    agent = {"PEER_AGENT": "core"}
+    peer("charter", "value", "add", "kind", "Be kind.", env=agent, code=6)
+    peer("charter", "value", "retire", "kind", env=agent, code=6)
+    assert peer("charter", "value", "list", "--json", env=agent).json == []
