@@ -89,7 +89,7 @@ def build_agent_config(
 
 
 def check_directory(host: LocalPeer, name: str, directory: str) -> None:
-    """Raise `UsageError` unless the agent `name` can have a directory to itself (AGENT-4).
+    """Raise `UsageError` unless the agent `name` can have a directory to itself (HOSTED-4).
 
     Args:
         host: The peer that hosts the agent.

@@ -150,7 +150,9 @@ def plan_agent(host: LocalPeer, name: str, options: AgentOptions) -> AgentPlan:
     if folder in list_agent_folders(host.folder):
         with closing(open_home_in(folder)) as database:
             previous = load_agent_config(database) if is_agent_home(database) else None
-        is_admitted = _get_key_state(member, folder) == "active" and bool(member and member.host)
+            has_left = database.state.has(state_keys.HAS_LEFT)  # Its removal was interrupted.
+        is_agent = member is not None and member.host == host.name
+        is_admitted = is_agent and not has_left and _get_key_state(member, folder) == "active"
     config = build_agent_config(host, name, previous, options)
     return AgentPlan(name, folder, config, previous, is_admitted)
 
@@ -247,10 +249,16 @@ def add_agent(host: LocalPeer, plan: AgentPlan, signing: SigningSession | None) 
             admit_command = f"peer member admit {plan.name} --fingerprint {agent.fingerprint}"
         elif action := tick_agent(agent).required_action:
             warnings.append(action)
+    _update_host(host)
+    return AddedAgent(admit_command, created_files, schedule, warnings)
+
+
+def _update_host(host: LocalPeer) -> None:
+    """Let the host see the new roster and heartbeats, and start or stop its on-demand service."""
+    host.last_polled_ms.clear()  # It may have read the roster less than a second ago.
     refresh_documents(host)
     fetch_presence(host)
     update_service_demand(host)
-    return AddedAgent(admit_command, created_files, schedule, warnings)
 
 
 def _open_agent(host: LocalPeer, folder: str) -> LocalPeer:
@@ -387,15 +395,10 @@ def remove_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession
         agent = _open_agent(host, removal.folder)
         with closing(agent.home):
             pause_agent(agent)
-            with (
-                lock.wait_for_lock(removal.folder, TURN_LOCK, lambda: None),
-                lock.wait_for_lock(removal.folder, lock.TICK_LOCK, lambda: None),
-            ):
+            with lock.wait_for_lock(removal.folder, lock.TICK_LOCK, lambda: None):
                 _withdraw(agent)
         _delete_identity(removal.folder)
-    refresh_documents(host)
-    fetch_presence(host)
-    update_service_demand(host)
+    _update_host(host)
 
 
 def _withdraw(agent: LocalPeer) -> None:
@@ -411,5 +414,9 @@ def _withdraw(agent: LocalPeer) -> None:
 
 
 def _delete_identity(folder: str) -> None:
-    delete_tree(os.path.join(folder, "identity.json"))
+    """Delete an agent's identity directory, once its last turn and tick have ended."""
+    delete_tree(os.path.join(folder, "identity.json"))  # No further tick can start.
+    for name in (TURN_LOCK, lock.TICK_LOCK) if os.path.isdir(folder) else ():
+        with lock.wait_for_lock(folder, name, lambda: None):
+            pass
     delete_tree(folder)

@@ -15,6 +15,7 @@ from peer.agents.base.accounts import record_user_environment
 from peer.agents.connect.connector import Connector
 from peer.api.runtime import RuntimeApi
 from peer.core.agent_access import FORMER_HOME
+from peer.core.agent_config import find_host_folder
 from peer.core.config.settings import load_settings, resolve_settings
 from peer.core.config.settings_editor import save_setting
 from peer.core.git_remote.access import describe_unattended_problem
@@ -23,7 +24,7 @@ from peer.health.doctor.findings import Finding, finding_critical, finding_warn
 from peer.health.doctor.sandbox import check_sandbox
 from peer.health.doctor.schedule import check_schedules
 from peer.installation.agents import NO_AGENT, check_agents
-from peer.installation.network import NetworkChoice
+from peer.installation.network import NetworkChoice, is_local_share
 from peer.installation.uninstall import set_aside_local_network
 from peer.integrations.agents.connect import connect_agent
 from peer.integrations.agents.connections import list_installed_agents
@@ -39,7 +40,7 @@ from peer.scheduling.crontab import is_cron_running
 from peer.scheduling.host import Host
 from peer.scheduling.select import find_installed_scheduler
 from peer.storage.location import diagnose_network_drive
-from peer.storage.paths import Identity, get_identity_dir
+from peer.storage.paths import Identity, get_identity_dir, list_identities
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record
 
@@ -111,6 +112,11 @@ def plan_setup(home: str, network: NetworkChoice) -> SetupPlan:
     if network.replaces_local:
         former_home = os.path.join(home, FORMER_HOME)
         changes.append(f"stop the local network and its tasks; keep its data in {former_home}")
+        changes += [
+            f"stop the agent {agent.name}, until you add its directory again"
+            for agent_folder, agent in list_identities(home, "peers")
+            if find_host_folder(agent_folder) and is_local_share(home, agent.share)
+        ]
     agents = list_installed_agents()
     changes += [
         f"connect {agent.title}: tools, hooks and permissions in {agent.directory.resolve()}"

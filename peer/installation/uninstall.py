@@ -46,6 +46,7 @@ from peer.storage import paths
 from peer.tasks.lifecycle.merge_records import list_user_queues
 from peer.tasks.merging.unmerged import list_unmerged_tasks
 from peer.tasks.workspace.check_slots import clean_up_checks
+from peer.turns.launcher import end_dead_turn
 from peer.views.forge import list_departure_warnings
 from peer.worker.open_attempts import clean_up_attempts
 from soma_protocol.errors import HomeError, HumanNeededError, SomaError
@@ -54,6 +55,7 @@ _HASH = "[0-9a-f]" * 8
 _DATA_PATTERNS = (
     f"peers/*.{_HASH}",
     "peers/schedule.lock",
+    "peers/agents.lock",
     f"stewards/*.{_HASH}",
     f"plugins/*-{_HASH}",
     f"git/{_HASH}{_HASH}*",
@@ -200,7 +202,7 @@ def _list_peer_folders(home: str) -> list[str]:
 
 
 def _find_processes(home: str) -> list[int]:
-    """Return the PIDs of a home's services, workers and scheduled ticks."""
+    """Return the PIDs of a home's services, workers, turns and scheduled ticks."""
     pids = []
     for pid in processes.list_pids():
         command = processes.read_command_line(pid)
@@ -210,6 +212,11 @@ def _find_processes(home: str) -> list[int]:
                 | ["tick", "--spread", "--home", path, *_]
                 | ["run", "--service", "--home", path, *_]
             ) if paths.is_same_path(path, home):
+                pids.append(pid)
+        match command:
+            case [*_, "peer.runner", path, _] if paths.is_same_path(
+                paths.get_home_root(path), home
+            ):
                 pids.append(pid)
     return pids
 
@@ -232,6 +239,7 @@ def _stop_processes(home: str) -> None:
         with suppress(SomaError):  # The agents have been ended even if the home is damaged.
             peer = open_peer(folder, paths.read_identity(folder), defer_key=True)
             with closing(peer.home):
+                end_dead_turn(peer)
                 clean_up_attempts(peer)
                 clean_up_checks(peer)
 

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 
 from peer.core import keys, lock
+from peer.core.agent_config import find_host_folder, list_agent_folders
 from peer.core.clock import Clock, Entropy
 from peer.core.effective_documents import apply_revocations
 from peer.core.git_remote.access import require_private
@@ -610,6 +611,10 @@ def ensure_identity(
     identity = existing.with_share(requested.share, network.roster.share)
     save_identity(home, "peers", identity)
     _relocate_mailbox_steward(home, identity, requested.share, network.roster)
+    for agent_folder in list_agent_folders(folder):
+        with suppress(HomeError):  # `peer doctor` reports a damaged agent.
+            agent = read_identity(agent_folder).with_share(requested.share, network.roster.share)
+            save_identity(home, "peers", agent)
     return identity, folder
 
 
@@ -631,6 +636,24 @@ def _read_existing_identity(folder: str) -> Identity | None:
         if not os.path.exists(os.path.join(folder, "key")):
             raise
         return None
+
+
+def require_no_agents(folder: str, name: str, action: str) -> None:
+    """Raise `UsageError` if a peer is an agent or hosts one, which an action would strand.
+
+    Args:
+        folder: The peer's directory.
+        name: The peer's name.
+        action: The refused action, such as `leave`.
+    """
+    if find_host_folder(folder):
+        raise UsageError(f"an agent cannot {action}", f"remove it with `peer agent remove {name}`")
+    if agents := [read_identity(entry).name for entry in list_agent_folders(folder)]:
+        commands = ", ".join(f"`peer agent remove {agent}`" for agent in agents)
+        raise UsageError(
+            f"{name} cannot {action} while it has agents",
+            f"first run {commands}; their directories are kept",
+        )
 
 
 def leave_network(peer: LocalPeer) -> int:

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from peer.core import lock
+from peer.core.agent_config import find_host_folder
 from peer.core.config.settings import ScheduleSettings
 from peer.core.version import PEER_COMMAND
 from peer.scheduling import log
@@ -28,7 +29,7 @@ from peer.scheduling.plan import (
     build_unit_name,
 )
 from peer.scheduling.systemd import Systemd
-from peer.storage.paths import Identity
+from peer.storage.paths import Identity, read_identity
 from soma_protocol.errors import UsageError
 
 _PLATFORM_SCHEDULERS = {"darwin": ("launchd", "cron"), "win32": ("windows",)}
@@ -187,7 +188,12 @@ def override_cron(schedule: ScheduleSettings, cron: str | None) -> ScheduleSetti
 
 
 def find_tick_runner(folder: str, identity: Identity) -> str | None:
-    """Return "run" if the peer's daemon is running, else its scheduler's name, else None."""
+    """Return "run" if the peer's daemon is running, else its scheduler's name, else None.
+
+    For an agent, the result is that of its host.
+    """
+    if host_folder := find_host_folder(folder):
+        return find_tick_runner(host_folder, read_identity(host_folder))
     return (
         "run"
         if lock.is_held(folder, lock.DAEMON_LOCK)

@@ -346,7 +346,7 @@ def revoke_keys(
 ) -> list[str]:
     """Apply `revoke_key`, which describes the arguments, to each key; return the digests.
 
-    The keys of `agents` are then revoked in the steward's cluster (AGENT-3).
+    The keys of `agents` are then revoked in the steward's cluster (HOSTED-3).
 
     Raises:
         WaitingError: Other stewards must also sign. Every revocation has still been drafted.

@@ -241,11 +241,11 @@ def _choose_admitter(signing: SigningSession, roster: Roster, name: str | None) 
         candidates.append(_Admitter(name, beat.key, beat.epoch))
     for candidate in candidates:
         member = roster.get_member(candidate.name)
-        if member is not None and member.get_key_state(candidate.key) == "active":
+        if member and not member.host and member.get_key_state(candidate.key) == "active":
             return candidate
     if name is not None:
         raise UsageError(
-            f"{name} is not a running member, so it cannot admit an invited peer",
+            f"{name} is not a running machine, so it cannot admit an invited peer",
             "choose one from `peer member list`",
         )
     steward = signing.identity

@@ -158,7 +158,7 @@ def _collect_item(peer: LocalPeer, message: StoredMessage) -> None:
     """Store the cause, if any, that a trusted peer's item is."""
     store = peer.home.turns
     head = load_readable_head(message)
-    if head is None:
+    if head is None or _is_for_predecessor(peer, head.at):
         return
     cause = Cause("message", message.id, "passive", peer.clock.wall_ms())
     cause = cause._replace(depth=head.wake_depth or 0)
@@ -180,6 +180,13 @@ def _collect_item(peer: LocalPeer, message: StoredMessage) -> None:
         _collect_alert(peer, message, cause._replace(kind="alert"), head.re)
     elif message.kind == "note" and not head.auto:
         store.add_cause(cause)
+
+
+def _is_for_predecessor(peer: LocalPeer, sent_at_ms: int) -> bool:
+    """Return whether an item dates from a removed agent of this name. Its authors send it again."""
+    member = get_authorization(peer).member
+    is_earlier = sent_at_ms < peer.home.state.get(state_keys.AGENT_ADDED_AT)
+    return is_earlier and member is not None and member.reuse_count > 0
 
 
 def _collect_alert(

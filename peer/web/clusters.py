@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 from peer.api.peer import Peer
+from peer.core.agent_config import find_host_folder
 from peer.core.text import Row, format_count
 from peer.formatting.clusters import describe_summary, format_figures, list_sections
 from peer.gossip.status import LinkStatus, list_link_statuses
@@ -63,7 +64,11 @@ def build_topology(peer: Peer) -> Row:
     """
     home = get_home_root(peer.folder)
     local_cluster = peer.identity.cluster
-    members = {entry[1].cluster: entry for entry in list_identities(home, "peers", errors=[])}
+    members = {
+        entry[1].cluster: entry
+        for entry in list_identities(home, "peers", errors=[])
+        if not find_host_folder(entry[0])
+    }
     if len(members) < 2:
         return {"links": [], "map": None}
     links = list_link_statuses(home)

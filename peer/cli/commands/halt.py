@@ -17,6 +17,7 @@ from peer.formatting import output
 from peer.platform.shell import quote_argument
 from peer.stewards.halts import covers_linked_clusters, resolve_scope, sign_halt
 from peer.storage.paths import Identity, list_identities
+from soma_protocol.errors import NotFoundError
 from soma_protocol.names import describe_scope
 
 
@@ -47,9 +48,13 @@ def command(
     """
     reason = require_single_line(reason, "the reason")
     duration_ms = None if duration is None else parse_duration_ms(duration, "the pause")
-    signing = open_signing_with_ring(
-        invocation, open_key_ring(invocation, passphrase_file), allow_offline=True
-    )
+    try:
+        ring = open_key_ring(invocation, passphrase_file)
+    except NotFoundError as error:
+        raise NotFoundError(
+            f"{error}. To stop this machine's agents without a key, run `peer agent pause --all`"
+        ) from error
+    signing = open_signing_with_ring(invocation, ring, allow_offline=True)
     resolved_scope = resolve_scope(
         signing, scope, _iter_clusters(invocation.home, signing.identity)
     )

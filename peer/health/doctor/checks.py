@@ -15,6 +15,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
 
 from peer.core import keys, lock
+from peer.core.agent_config import find_host_folder
 from peer.core.clock import Clock
 from peer.core.config import settings
 from peer.core.effective_documents import load_effective_documents, load_effective_roster
@@ -99,9 +100,10 @@ def run_diagnostics(
     metrics_paths = textfile.list_metrics_paths(home)
     findings += [finding_from_error("identity", error) for error in errors]
     local_peers = list(local_peers)
-    findings += check_sandbox(local_peers)
-    findings += check_schedules(home, local_peers)
-    findings += _check_sleep_inhibitor(home, local_peers)
+    machines = [entry for entry in local_peers if not find_host_folder(entry[0])]
+    findings += check_sandbox(machines)
+    findings += check_schedules(home, machines)
+    findings += _check_sleep_inhibitor(home, machines)
     for folder, identity in local_peers:
         findings += _check_key(folder, identity)
         findings += _check_settings(folder, identity)
@@ -445,7 +447,10 @@ def _check_sleep_inhibitor(home: str, identities: Iterable[tuple[str, Identity]]
     if not name:
         return
     if problem := probe_inhibitor():
-        option = f" --as {name}" if len(list_identities(home, "peers", errors=[])) > 1 else ""
+        folders = [folder for folder, _ in list_identities(home, "peers", errors=[])]
+        option = (
+            f" --as {name}" if sum(not find_host_folder(entry) for entry in folders) > 1 else ""
+        )
         yield finding_warn(
             "sleep",
             f"tasks cannot keep this machine awake: {problem}",

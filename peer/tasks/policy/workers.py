@@ -26,13 +26,15 @@ def get_worker_setting(peer: LocalPeer) -> bool | None:
 
 def is_worker(peer: LocalPeer, name: str) -> bool:
     """Return whether the peer with a short name runs other machines' tasks, as far as is known."""
+    member = get_authorization(peer).find_member(name)
+    if member is not None and member.host:
+        return False
     if name == peer.name:
         choice = get_worker_setting(peer)
     else:
         choice = get_advertised_capacity(peer.home.neighbours.all().get(name)).worker
     if choice is not None:
         return choice
-    member = get_authorization(peer).find_member(name)
     return member is None or STEWARD_ROLE not in member.roles
 
 

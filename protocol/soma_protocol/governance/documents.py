@@ -415,7 +415,7 @@ class Member:
 
     @property
     def squads(self) -> tuple[str, ...]:
-        """The names of the squads that the member belongs to. An agent has none (AGENT-2)."""
+        """The names of the squads that the member belongs to. An agent has none (HOSTED-2)."""
         squads = tuple(
             role.removeprefix(SQUAD_ROLE_PREFIX)
             for role in self.roles
@@ -576,7 +576,7 @@ class Roster:
     def find_machine(self, member: Member) -> Member | None:
         """Return an agent's host, or any other member itself.
 
-        The result is None if the host is not an active member, or is an agent too (AGENT-1).
+        The result is None if the host is not an active member, or is an agent too (HOSTED-1).
         """
         if not (name := member.host):
             return member

@@ -12,6 +12,7 @@ import click
 from peer.agents.base.accounts import record_user_environment
 from peer.cli.commands.config import group
 from peer.cli.invocation import Invocation
+from peer.core.agent_config import find_host_folder
 from peer.core.local_peer import open_peer
 from peer.formatting import output
 from peer.scheduling.install import (
@@ -22,7 +23,7 @@ from peer.scheduling.install import (
 )
 from peer.scheduling.plan import SchedulerError
 from peer.storage.paths import Identity
-from soma_protocol.errors import HomeError, SomaError
+from soma_protocol.errors import HomeError, SomaError, UsageError
 
 SCHEDULERS = click.Choice(["systemd", "cron", "launchd", "windows"])
 ALL_OPTION = click.option("--all", "all_peers", is_flag=True, help="Every peer of this home")
@@ -161,11 +162,18 @@ def _run_for_peers(
 ) -> None:
     """Run an action for the selected peer or for all; a damaged peer does not stop the rest."""
     if not all_peers:
-        value = action(*invocation.identity())
+        folder, identity = invocation.identity()
+        if find_host_folder(folder):
+            raise UsageError(
+                f"{identity.name} is an agent, which this machine's job wakes", "leave out --as"
+            )
+        value = action(folder, identity)
         print_result(invocation, value, lambda: format_result(value))
         return
     errors: list[HomeError] = []
-    values = [action(folder, identity) for folder, identity in invocation.identities(errors)]
+    values = [
+        action(*entry) for entry in invocation.identities(errors) if not find_host_folder(entry[0])
+    ]
     print_result(
         invocation, values, lambda: (line for value in values for line in format_result(value))
     )

@@ -10,6 +10,7 @@ from peer.cli.invocation import Invocation
 from peer.core.clock import SystemClock
 from peer.formatting import output
 from peer.membership.export import export_peer, import_peer
+from peer.membership.join import require_no_agents
 from peer.platform.shell import quote_argument
 from peer.scheduling.install import (
     format_removal_reminder,
@@ -30,6 +31,7 @@ def export_member(invocation: Invocation, file: str) -> None:
     repair`.
     """
     folder, identity = invocation.identity()
+    require_no_agents(folder, identity.name, "be exported")
     export_peer(folder, identity, file, SystemClock())
     lines = [
         (

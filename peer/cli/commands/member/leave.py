@@ -6,7 +6,7 @@ from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
 from peer.daemon.hand_back import hand_back_work
 from peer.formatting import output
-from peer.membership.join import leave_network
+from peer.membership.join import leave_network, require_no_agents
 from peer.platform.shell import quote_argument
 from peer.scheduling.install import (
     format_removal_reminder,
@@ -23,6 +23,7 @@ def command(invocation: Invocation) -> None:
     steward runs `peer member revoke`.
     """
     folder, identity = invocation.identity()
+    require_no_agents(folder, identity.name, "leave")
     peer = invocation.open_context()
     hand_back_work(peer)
     seq = leave_network(peer)
