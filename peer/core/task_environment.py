@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from peer.core.caller import AGENT_MARKERS
+from peer.core.caller import AGENT_MARKERS, TURN_VARIABLE
 from peer.core.local_peer import LocalPeer
 
 WAITING_LOCK = "waiting.lock"  # Held by the one worker that waits for a future task.
@@ -12,6 +12,7 @@ ATTEMPT_LOCK = "attempt.lock"  # In a task's directory. Held by the worker that 
 OPEN_ATTEMPTS = "attempts"  # In the identity's directory: the records of `open_attempts`.
 OPEN_WORKSPACES = "workspaces"  # Also there: an empty file for each task that has a workspace.
 TASK_VARIABLE = "PEER_TASK"  # The attempt that a process belongs to, as `ADDRESS/TASK:ATTEMPT`.
+RUN_VARIABLES = (TASK_VARIABLE, TURN_VARIABLE)  # Each process of an engine has one of these.
 TOOL_PROCESS_SUFFIX = "+tools"  # Follows that ID in the processes of its MCP servers.
 GATEWAY_VARIABLE = "PEER_GATEWAY"  # The socket through which `peer mcp` reaches those servers.
 AGENT_VARIABLE = "PEER_AGENT"  # The address that a task's processes send messages as.

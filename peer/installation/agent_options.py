@@ -13,8 +13,6 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import Any
 
-from peer.agents.selection.ranking import is_model_name, list_offered_engines, parse_candidates
-from peer.agents.selection.status import list_engine_programs, list_installed_engines
 from peer.core.agent_config import AgentConfig, find_host_folder, is_agent_home, load_agent_config
 from peer.core.config.setting_checks import check_host_names
 from peer.core.local_peer import LocalPeer
@@ -23,6 +21,7 @@ from peer.platform.drives import is_inside
 from peer.sandbox.probe import find_sandbox_problem
 from peer.storage import open_home_in
 from peer.storage.paths import get_home_root, get_share_directory, list_identities
+from peer.turns.engine_options import approve_mcp_servers, check_engines, choose_default_engine
 from peer.turns.schedule import validate_schedule
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
@@ -82,6 +81,9 @@ def build_agent_config(
     else:
         config = previous
     config = replace(config, **_parse_limits(host, options), **_parse_grants(options))
+    if options.mcp_servers:
+        approvals = approve_mcp_servers(config.directory, config.mcp_servers)
+        config = replace(config, mcp_servers=approvals)
     config = _choose_runner(host, config, options)
     if config.engines and (previous is None or options.engines or options.is_unconfined is False):
         _check_sandbox(host, config)
@@ -200,38 +202,11 @@ def _choose_runner(host: LocalPeer, config: AgentConfig, options: AgentOptions) 
     if options.function is not None:
         return replace(cleared, function=_find_function(options.function, config.directory))
     if options.engines:
-        _check_engine_names(host, options.engines)
+        check_engines(host, options.engines)
         return replace(cleared, engines=tuple(dict.fromkeys(options.engines)))
     if config.function and options.directory is not None:
         _find_function(config.function, config.directory)
-    return config if config != cleared else replace(config, engines=(_find_best_engine(host),))
-
-
-def _check_engine_names(host: LocalPeer, engines: tuple[str, ...]) -> None:
-    known = list_engine_programs(host)
-    for entry in engines:
-        engine, colon, model = entry.partition(":")
-        if engine not in known or (colon and not is_model_name(model)):
-            raise UsageError(
-                f"unknown engine {entry[:80]!r}",
-                f"use ENGINE or ENGINE:MODEL with one of {', '.join(known)}",
-            )
-
-
-def _find_best_engine(host: LocalPeer) -> str:
-    """Return the installed engine that the host prefers for tasks, with its model if it has one."""
-    preferred = parse_candidates(host.settings.work.normal)
-    usable = list_offered_engines(host, is_own_task=True) or list_installed_engines(
-        host, [*(entry.engine for entry in preferred), *list_engine_programs(host)]
-    )
-    if not usable:
-        raise UsageError(
-            "no engine is installed",
-            "install one that `peer agent engines` lists, or give --run COMMAND or --python "
-            "FILE:FUNCTION",
-        )
-    model = next((entry.model for entry in preferred if entry.engine == usable[0]), "")
-    return f"{usable[0]}:{model}" if model else usable[0]
+    return config if config != cleared else replace(config, engines=(choose_default_engine(host),))
 
 
 def _check_sandbox(host: LocalPeer, config: AgentConfig) -> None:

@@ -9,12 +9,12 @@ from peer.agents.base.accounts import load_account
 from peer.agents.connect.connector import list_connectors
 from peer.agents.connect.plugin_status import is_logged_out
 from peer.agents.selection.billing import list_withheld_keys
+from peer.agents.selection.engines import get_engine, list_missing_secrets
 from peer.agents.selection.status import list_engine_programs, list_installed_engines
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.health.doctor.findings import Findings, finding_warn
 from peer.scheduling.service import is_service_enabled
 from peer.storage.paths import Identity
-from peer.tasks.dispatch.select_engine import get_engine, list_missing_secrets
 from soma_protocol.errors import SomaError
 
 NO_AGENT = finding_warn(

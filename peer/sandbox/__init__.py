@@ -12,6 +12,7 @@ command runs under Anthropic's sandbox-runtime (`srt`), as `launch` describes.
 - `probe` tests whether the sandbox works on this machine, and installs `srt`.
 - `shims` keeps version managers from obeying files in an agent's directory.
 - `process` runs a task's processes, and checks the setting `work.wrap`.
+- `spawn` starts them with that setting, and selects the environment of an unconfined one.
 - `files` reads and writes files that a sandboxed process may have tampered with.
 
 `peer.tasks.policy.confinement` decides which tasks run in the sandbox. `docs/security.md` has the

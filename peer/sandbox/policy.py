@@ -100,7 +100,7 @@ class Sandbox:
 
 @record(kw_only=True)
 class SandboxAdditions:
-    """The parts of a policy that a repository's commands need beyond the default.
+    """The parts of a policy that a repository's commands or an agent need beyond the default.
 
     Attributes:
         home: An existing directory that serves as HOME and outlives the run, or "".
@@ -108,6 +108,7 @@ class SandboxAdditions:
         hosts: Further hosts that the owner has approved.
         ports: The TCP ports of this machine that the owner has approved.
         clone: The user's own clone of the repository on this machine, or "".
+        private: Further directories that stay hidden whatever the settings say.
     """
 
     home: str = ""
@@ -115,6 +116,7 @@ class SandboxAdditions:
     hosts: tuple[str, ...] = ()
     ports: tuple[int, ...] = ()
     clone: str = ""
+    private: tuple[str, ...] = ()
 
 
 NO_ADDITIONS = SandboxAdditions()
@@ -158,7 +160,9 @@ def open_sandbox(
     environment |= {**allowed_environment(os.environ, work.env.split()), **tools.variables}
     environment = remove_forge_tokens(peer.folder, environment)
     derived = _list_program_paths(tools.paths, programs, additions)
-    readable, hidden = _select_readable_paths(peer, derived + indexes.index_paths(locations))
+    readable, hidden = _select_readable_paths(
+        peer, derived + indexes.index_paths(locations), additions.private
+    )
     environment |= _skip_hidden_settings(hidden)
     inputs = [os.path.realpath(path) for path in inputs if os.path.exists(path)]
     directory = _resolve_parent(directory)
@@ -262,10 +266,10 @@ def _list_program_paths(
 
 
 def _select_readable_paths(
-    peer: LocalPeer, tool_paths: Sequence[str]
+    peer: LocalPeer, tool_paths: Sequence[str], private_paths: Sequence[str] = ()
 ) -> tuple[list[str], list[str]]:
     """Return the readable paths, and the private paths inside them that must be hidden again."""
-    peer_paths = _peer_paths(peer)
+    peer_paths = [*_peer_paths(peer), *_resolve_existing(private_paths)]
     secret_paths = [*peer_paths, *_credential_paths(peer)]
     user_home = os.path.realpath(os.path.expanduser("~"))
     system = toolchains.system_directories()

@@ -12,11 +12,13 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+from contextlib import suppress
 
 from peer.core import lock
 from peer.core.agent_config import find_host_folder, list_agent_folders
 from peer.core.caller import AGENT_MARKERS, TURN_VARIABLE
 from peer.core.local_peer import LocalPeer
+from peer.core.task_environment import TOOL_PROCESS_SUFFIX, is_called_by_agent
 from peer.core.version import python_command
 from peer.governance.authorization import get_authorization
 from peer.storage import state_keys
@@ -97,13 +99,17 @@ def end_dead_turn(peer: LocalPeer) -> None:
         return
     from peer.sandbox.process import kill_leftover_processes
     from peer.turns.lifecycle import end_turn
+    from peer.turns.protection import restore_directory
 
     assert peer.folder is not None
     # The lock keeps a late process from starting the turn while it is being ended.
     with lock.try_acquire(peer.folder, TURN_LOCK) as acquired:
         if acquired:
             data_path = os.path.join(get_turn_folder(peer.folder, turn.id), DATA_FILE)
-            kill_leftover_processes(peer.folder, data_path, TURN_VARIABLE)
+            for name in (data_path, data_path + TOOL_PROCESS_SUFFIX):
+                kill_leftover_processes(peer.folder, name, TURN_VARIABLE)
+            with suppress(OSError):  # The next turn of an engine tries again, and reports it.
+                restore_directory(peer.folder)
             end_turn(peer, turn.id, TurnResult(error=KILLED))
 
 
@@ -169,7 +175,6 @@ def _write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
 def _start_process(peer: LocalPeer, turn: TurnRecord) -> subprocess.Popen[bytes]:
     from peer.agents.base.accounts import remove_agent_values
     from peer.core.config.settings import effective_environment
-    from peer.core.task_environment import is_called_by_agent
     from peer.governance.home_peers import open_host
     from peer.platform.process_trees import start_background_process
 

@@ -37,6 +37,7 @@ MAX_MESSAGE_BYTES_PER_TURN = 32_000  # A larger message gets a turn of its own.
 MAX_ANSWER_BYTES = 50_000  # As JSON. It leaves room for the rest of an item.
 MAX_SUMMARY_CHARS = 4_000
 MAX_ERROR_CHARS = 400
+MAX_REMARKS = 5
 
 
 def begin_turn(peer: LocalPeer) -> TurnRecord | None:
@@ -171,12 +172,13 @@ def _record_end(
     home = peer.home
     now_ms = peer.clock.wall_ms()
     error = one_line(result.error, MAX_ERROR_CHARS)
+    remarks = [f"[{one_line(text, MAX_ERROR_CHARS)}]" for text in result.remarks[:MAX_REMARKS]]
     home.turns.update_turn(
         turn.id,
         outcome="failed" if error else "done",
         is_postponed=result.is_stopped or result.is_unavailable,
         ended_at=now_ms,
-        summary=turn.summary or _clean_summary(result.text),
+        summary="\n".join([turn.summary or _clean_summary(result.text), *remarks]).strip(),
         error=error,
     )
     if result.is_unavailable:

@@ -15,6 +15,7 @@ class TurnResult:
         is_stopped: Whether a halt or a pause has caused the failure.
         is_unavailable: Whether the runner cannot work for now, for example at a usage limit.
         retry_at_ms: The wall-clock time at which it is available again, or 0 if that is unknown.
+        remarks: Problems for the owner to fix. They follow the summary, but are in no answer.
     """
 
     text: str = ""
@@ -22,3 +23,4 @@ class TurnResult:
     is_stopped: bool = False
     is_unavailable: bool = False
     retry_at_ms: int = 0
+    remarks: tuple[str, ...] = ()

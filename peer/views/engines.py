@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from peer.agents.selection import billing
+from peer.agents.selection.engines import get_engine
 from peer.agents.selection.login_exposure import find_login_refusal
 from peer.agents.selection.ranking import list_candidates
 from peer.agents.selection.status import (
@@ -45,7 +46,7 @@ def describe_engines(peer: LocalPeer) -> list[dict[str, Any]]:
     """Return a JSON row for each agent program: whether it is installed, and any pause."""
     rows = list[dict[str, Any]]()
     for name in list_engine_programs(peer):
-        engine = select_engine.get_engine(peer, name)
+        engine = get_engine(peer, name)
         cooldown = get_cooldown(peer, name)
         rows.append(
             {

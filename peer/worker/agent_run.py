@@ -14,28 +14,27 @@ from collections.abc import Callable
 from contextlib import suppress
 from uuid import UUID
 
-from peer.agents.acp.engine import AcpEngine
 from peer.agents.acp.permissions import collect_answers
 from peer.agents.api.engine import ApiEngine
 from peer.agents.base.command import CommandEngine
 from peer.agents.base.engine import EngineEvent, HookedEngine, InterruptibleEngine, Turn
-from peer.agents.base.error_kinds import classify_message, is_lost_session, is_model_limit
+from peer.agents.base.error_kinds import is_lost_session
 from peer.agents.base.event_fields import clean_event, clean_text, parse_object
 from peer.agents.base.transcript import TranscriptEntry, append_transcript
+from peer.agents.base.turn_progress import TurnProgress
 from peer.agents.selection import rate_limits
-from peer.agents.selection.billing import describe_api_keys, list_withheld_keys
+from peer.agents.selection.billing import describe_api_keys, estimate_cost
+from peer.agents.selection.candidate import Candidate
+from peer.agents.selection.engines import pause_engine, select_engine_variables
 from peer.agents.selection.ranking import is_model_name
-from peer.agents.selection.status import ALL_PAUSED_REASON, format_cooldown_name
+from peer.agents.selection.status import ALL_PAUSED_REASON
 from peer.agents.selection.usage_windows import get_reserve_pause
-from peer.core.config.providers import list_key_sources
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import GATEWAY_VARIABLE
 from peer.core.task_paths import AGENT_STATE
 from peer.core.text import one_line
 from peer.core.version import PEER_COMMAND
 from peer.git.message_text import MAX_MESSAGE_BYTES
-from peer.governance.forge_tokens import remove_forge_tokens
-from peer.sandbox.environment import select_variables
 from peer.sandbox.policy import Sandbox
 from peer.sandbox.process import TaskProcess, locate_group_records
 from peer.storage.tasks.rows import ResultMetadata, Task, TaskNote
@@ -53,7 +52,6 @@ from peer.worker.prompt import build_opening_prompt, build_prompt, join_sections
 from peer.worker.terminal_run import PAUSED, Terminal
 from peer.worker.tool_insights import TaskInsights
 from peer.worker.tool_servers import open_tool_servers
-from peer.worker.turn_progress import TurnProgress
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import Lifecycle
@@ -435,7 +433,12 @@ class _RunSupervisor:
         task = attempt.task
         access_level = get_access_level(peer, task)
         address = peer.address if access_level == "own" else ""
-        environment, login = self._select_variables()
+        environment, login = select_engine_variables(
+            peer,
+            self._choice.engine,
+            self._sandbox.environment if self._sandbox else attempt.unconfined_environment(),
+            is_restricted=self._sandbox is not None or not attempt.is_trusted,
+        )
         spent_micro_usd = sum(run.micro_usd for run in self._earlier_runs)
         return Turn(
             prompt=prompt,
@@ -465,25 +468,6 @@ class _RunSupervisor:
             spent_tokens=self._tokens + sum(run.tokens for run in self._earlier_runs),
             spent_micro_usd=spent_micro_usd + (0 if self._is_cost_estimated else self._micro_usd),
         )
-
-    def _select_variables(self) -> tuple[dict[str, str], dict[str, str]]:
-        """Return the variables for the agent's commands, and those for its login."""
-        engine = self._choice.engine
-        if self._sandbox is None:
-            environment = self._attempt.unconfined_environment()
-        else:
-            environment = dict(self._sandbox.environment)
-        login = engine.login_environment()
-        login |= select_variables(os.environ, self._peer.settings.work.secrets.split())
-        if isinstance(engine, ApiEngine):  # A command's output goes to this provider.
-            for name in list_key_sources(self._peer.settings):
-                environment.pop(name, None)
-        for name in list_withheld_keys(self._peer, engine):
-            environment.pop(name, None)
-            login.pop(name, None)
-        if self._sandbox is not None or not self._attempt.is_trusted:
-            login = remove_forge_tokens(self._peer.folder, login)
-        return environment, login
 
     def _take_new_notes(self) -> list[str]:
         """Return the task's undelivered notes as prompt text, and mark them as delivered."""
@@ -551,7 +535,7 @@ class _RunSupervisor:
     def _estimate_cost(self, minimum: int = 0) -> None:
         """Charge a run to a daily budget by its tokens or time until the engine reports."""
         elapsed_ms = self._peer.clock.monotonic_ms() - self._started_ms
-        estimate = max(daily.estimate_cost(self._tokens, elapsed_ms), minimum)
+        estimate = max(estimate_cost(self._tokens, elapsed_ms), minimum)
         if self._is_cost_estimated and estimate > self._micro_usd:
             self._micro_usd = estimate
             self._save_usage(None)
@@ -601,7 +585,11 @@ class _RunSupervisor:
 
     def _build_outcome(self, answer: str, event: EngineEvent) -> AttemptOutcome:
         """Return the outcome of a turn from the agent's last answer and the final event."""
-        is_paused = self._start_cooldown(event)
+        choice = self._choice
+        candidate = Candidate(choice.name, choice.model)
+        is_paused = pause_engine(
+            self._peer, candidate, choice.engine, event, is_trusted=self._attempt.is_trusted
+        )
         outcome = self._find_submission()
         if outcome is None and answer.strip() and not event.error:
             outcome = self._parse_answer(answer, event)
@@ -618,20 +606,3 @@ class _RunSupervisor:
         self.is_engine_paused = True
         self._attempt.write_log(f"--- {self._choice.name} is paused: {one_line(error, 300)}")
         return AttemptOutcome(error=one_line(error, 300), retry_at_ms=self._peer.clock.wall_ms())
-
-    def _start_cooldown(self, event: EngineEvent) -> bool:
-        """Pause the engine or its model if an error is not the task's fault; return whether so."""
-        until_ms = rate_limits.cooldown_end_ms(event, self._peer.clock.wall_ms())
-        if until_ms is None:
-            return False
-        choice = self._choice
-        if not self._attempt.is_trusted and isinstance(choice.engine, AcpEngine | CommandEngine):
-            until_ms = min(
-                until_ms, self._peer.clock.wall_ms() + rate_limits.MAX_UNTRUSTED_COOLDOWN_MS
-            )
-        name = format_cooldown_name(choice.name, choice.model if is_model_limit(event) else None)
-        error = one_line(event.error, 300)
-        kind = event.error_kind or classify_message(event.error)
-        login_command = choice.engine.login_command
-        rate_limits.start_cooldown(self._peer, name, error, until_ms, login_command, kind)
-        return True

@@ -26,6 +26,7 @@ from peer.sandbox.launch import Launch, launch_in_sandbox, offline_prefix
 from peer.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxMode, open_sandbox
 from peer.sandbox.process import TaskProcess
 from peer.sandbox.refusals import RefusalFinder
+from peer.sandbox.spawn import build_unconfined_environment, start_process
 from peer.storage import state_keys
 from peer.storage.paths import get_home_root, make_private_folder
 from peer.storage.tasks.rows import Task
@@ -49,8 +50,6 @@ from peer.tasks.workspace.runner import (
     CheckBlockedError,
     CheckStoppedError,
     CommandRunner,
-    build_unconfined_environment,
-    start_process,
 )
 from peer.tasks.workspace.worktree import load_state
 from peer.terminal.state import is_attached

@@ -23,11 +23,11 @@ from peer.catalog import get_program
 from peer.core.clock import sleep_ms
 from peer.core.text import one_line
 from peer.sandbox.launch import Launch
+from peer.sandbox.spawn import resolve_launch
 from peer.storage.paths import write_private
 from peer.storage.tasks.rows import NO_METADATA, ResultMetadata, Task
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.tasks.workspace.runner import resolve_launch
 from peer.terminal.keyboard import REMINDER, Keyboard
 from peer.terminal.relay import Screen, connect_viewer
 from peer.terminal.state import (

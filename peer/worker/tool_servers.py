@@ -10,25 +10,16 @@ A task's log and reason go to other peers, so only a local problem quotes an own
 from __future__ import annotations
 
 import glob
-import json
-import os
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from fnmatch import filter as filter_names
+from functools import partial
 from typing import Any
 
-from peer.catalog import list_programs
 from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
-from peer.core.task_environment import TASK_VARIABLE, TOOL_PROCESS_SUFFIX
 from peer.core.text import one_line
-from peer.core.version import python_command
-from peer.platform.programs import resolve_command, restrict_search_path
-from peer.platform.temporary import open_temporary_directory
-from peer.platform.unix_sockets import open_private_address
-from peer.sandbox.environment import PROXY_VARIABLES, allowed_environment
-from peer.sandbox.launch import Launch, launch_in_sandbox
-from peer.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
+from peer.integrations.mcp.gateway_process import ApprovedServer, GatewayProcess
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.assign import sync_tasks
 from peer.tasks.lifecycle.outcome import AttemptOutcome
@@ -36,31 +27,16 @@ from peer.tasks.lifecycle.updates import report_to_coordinator
 from peer.tasks.submission.tool_notes import NO_TOOLS, build_server_lack
 from peer.tasks.tool_servers import approvals
 from peer.tasks.tool_servers.approvals import ToolRequest
-from peer.tasks.tool_servers.definitions import ServerDefinition
 from peer.tasks.workspace.network_access import resume_tasks
-from peer.tasks.workspace.runner import start_process
 from peer.tasks.workspace.setup import has_saved_changes
-from peer.worker.attempt import POLL_INTERVAL_S, Attempt
+from peer.worker.attempt import Attempt
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError, UsageError
-from soma_protocol.records import replace
 
 Json = dict[str, Any]
-START_TIMEOUT_S = 180  # The command may first download the server, as `npx` does.
-CALL_TIMEOUT_S = 120
 _RETRY_MS = 15 * 60_000
 _MAX_ERROR_CHARS = 300
 _MAX_REASON_CHARS = 100
-# The owner's programs find their settings, keychain and package indexes through these.
-_OWNER_VARIABLES = (
-    "XDG_*",
-    "DBUS_SESSION_BUS_ADDRESS",
-    "DOCKER_HOST",
-    "*_INDEX_URL",
-    "UV_DEFAULT_INDEX",
-    "NPM_CONFIG_REGISTRY",
-    "npm_config_registry",
-)
 
 
 class ServerStartError(SomaError):
@@ -107,8 +83,14 @@ def open_tool_servers(attempt: Attempt, *, has_tools: bool) -> Iterator[str | At
         yield outcome
         return
     with ExitStack() as stack:
-        gateway = _GatewayProcess(peer, stack, attempt)
-        outcome = gateway.start(requests, attempt.check_interrupt)
+        open_sandbox = partial(attempt.open_sandbox, is_required=True)
+        gateway = GatewayProcess(peer, stack, attempt.name, open_sandbox)
+        servers = [
+            ApprovedServer(request.server, request.definition, request.tools)
+            for request in requests
+            if request.definition
+        ]
+        outcome = gateway.start(servers, attempt.check_interrupt)
         pauses = [
             _record_start(attempt, request, gateway.reports[request.server])
             for request in (() if outcome else requests)
@@ -191,8 +173,8 @@ def decide_tool_request(
     tools = patterns or approvals.list_approved_tools(peer, request.key) or ["*"]
     if is_approved and request.definition and not request.definition.is_sandboxed:
         with ExitStack() as stack:
-            gateway = _GatewayProcess(peer, stack, None)
-            gateway.start([replace(request, tools=tools)], lambda: None)
+            gateway = GatewayProcess(peer, stack, peer.entropy.random_bytes(8).hex())
+            gateway.start([ApprovedServer(request.server, request.definition, tools)], lambda: None)
         report = gateway.reports[request.server]
         if error := one_line(report["error"], _MAX_ERROR_CHARS):
             raise ServerStartError(
@@ -208,107 +190,3 @@ def decide_tool_request(
         request = approvals.store_approval(peer, request, tools if is_approved else ())
         resume_tasks(peer, approvals.list_requesting_tasks(peer))
     return request
-
-
-class _GatewayProcess:
-    """A gateway and its servers, which end when the given stack is closed.
-
-    Attributes:
-        address: The address of its socket.
-        reports: The `tools` and the `error` of each server, by its name.
-    """
-
-    def __init__(self, peer: LocalPeer, stack: ExitStack, attempt: Attempt | None) -> None:
-        self.address = stack.enter_context(open_private_address())
-        self.reports: dict[str, Json] = {}
-        self._peer = peer
-        self._stack = stack
-        self._attempt = attempt
-        # The attempt's own ID would have these processes killed after each turn.
-        owner = attempt.name if attempt else peer.entropy.random_bytes(8).hex()
-        self._name = owner + TOOL_PROCESS_SUFFIX
-        self._environment = allowed_environment(
-            os.environ, [*_OWNER_VARIABLES, *peer.settings.work.env.split()]
-        )
-        self._secrets: list[str] = []
-
-    def start(
-        self, requests: Sequence[ToolRequest], check_interrupt: Callable[[], AttemptOutcome | None]
-    ) -> AttemptOutcome | None:
-        """Start the servers and fill `reports`, unless `check_interrupt` returns an outcome."""
-        servers = []
-        for request in requests:
-            self.reports[request.server] = {"error": "the connection to it was lost"}
-            try:
-                servers.append(self._build_job(request))
-            except (UsageError, OSError) as error:
-                self.reports[request.server] = {"error": str(error)}
-        command = python_command("peer.integrations.mcp.gateway")
-        launch = Launch(command, self._create_directory(), self._environment)
-        process = start_process(self._peer, launch, self._name, None, lambda line: None)
-        self._stack.callback(process.stop)
-        self._stack.callback(process.write, "", last=True)
-        job = {"address": self.address, "servers": servers, "secrets": self._secrets}
-        process.write(f"{json.dumps(job)}\n")
-        for line in process.read_lines(POLL_INTERVAL_S):
-            if line and line.startswith("{"):
-                self.reports |= json.loads(line)
-                return None
-            if outcome := check_interrupt():
-                return outcome
-        self.address = ""
-        return None
-
-    def _build_job(self, request: ToolRequest) -> Json:
-        definition = request.definition
-        assert definition is not None
-        if definition.is_sandboxed:
-            launch = self._launch_in_sandbox(definition)
-        else:
-            environment: Mapping[str, str] = {} if definition.is_from_repository else os.environ
-            self._secrets += definition.list_referenced_secrets(environment)
-            definition = definition.expand(environment)
-            variables = restrict_search_path({**self._environment, **definition.variables})
-            self._secrets += replace(definition, variables=variables).list_secrets()
-            command = definition.command
-            launch = Launch(
-                resolve_command(command, variables.get("PATH")) if command else (),
-                definition.directory or self._create_directory(),
-                variables,
-            )
-        return {
-            "name": request.server,
-            "command": launch.command,
-            "directory": launch.directory,
-            "environment": restrict_search_path({**launch.environment, TASK_VARIABLE: self._name}),
-            "url": definition.url,
-            "headers": definition.headers,
-            "uses_sse": definition.uses_sse,
-            "approved": request.tools,
-            "included": definition.included_tools,
-            "excluded": definition.excluded_tools,
-            "start_timeout_s": START_TIMEOUT_S,
-            "call_timeout_s": CALL_TIMEOUT_S,
-        }
-
-    def _launch_in_sandbox(self, definition: ServerDefinition) -> Launch:
-        assert self._attempt is not None
-        if find_sandbox_problem(self._peer):
-            raise UsageError(f"a repository's server needs the sandbox; {SANDBOX_REMEDY}")
-        sandbox = self._stack.enter_context(self._attempt.open_sandbox(is_required=True))
-        assert sandbox is not None
-        # A proxy's address may include a password, which no command in the sandbox can see.
-        visible = {
-            name: value
-            for name, value in sandbox.environment.items()
-            if name not in PROXY_VARIABLES
-        }
-        roots = [program.project_variable for program in list_programs()]
-        definition = definition.expand(visible | dict.fromkeys(["PWD", *roots], sandbox.directory))
-        # In the environment of `srt`, a variable such as PATH would run code outside.
-        variables = [f"{name}={value}" for name, value in definition.variables.items()]
-        return launch_in_sandbox(sandbox, ["/usr/bin/env", *variables, *definition.command], {})
-
-    def _create_directory(self) -> str:
-        # Programs such as `npx` also search the parents, and any user can write /tmp.
-        return self._stack.enter_context(open_temporary_directory("tools-", self._peer.folder))

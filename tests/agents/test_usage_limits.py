@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from peer.worker.turn_progress import NOTE_EXIT_GRACE_MS
+from peer.agents.base.turn_progress import NOTE_EXIT_GRACE_MS
 from tests.agents.model import ModelRequest, ModelResponse
 from tests.agents.programs.account import AgentAccount
 from tests.agents.support import HANG_TIMEOUT_S

@@ -15,6 +15,7 @@ import pytest
 from peer import agents, catalog
 from peer.agents.base.waker import select_hook_waker
 from peer.agents.connect.connector import list_connectors
+from peer.agents.selection.engines import get_engine
 from peer.agents.selection.login_exposure import exposes_login
 from peer.agents.selection.ranking import select_model_engine
 from peer.agents.selection.status import list_engine_programs
@@ -22,7 +23,6 @@ from peer.catalog.descriptor import AgentProgram
 from peer.integrations.agents import install
 from peer.integrations.agents.edit_tools import list_edited_files
 from peer.sandbox.account_paths import list_account_paths
-from peer.tasks.dispatch.select_engine import get_engine
 from tests.support.network import make_network
 
 if TYPE_CHECKING:

@@ -19,6 +19,7 @@ from starlette.types import Receive, Scope, Send
 
 from peer.core import lock
 from peer.core.task_environment import TASK_VARIABLE, TOOL_PROCESS_SUFFIX, slot_lock_name
+from peer.integrations.mcp import gateway_process
 from peer.integrations.mcp.gateway import _Upstream
 from peer.integrations.mcp.gateway_client import query_gateway
 from peer.platform.processes import find_processes_by_variable
@@ -131,7 +132,7 @@ def test_owners_server_starts_in_an_empty_directory_with_only_approved_tools(
 def test_server_that_crashes_or_hangs_is_restarted_a_few_times(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(tool_servers, "CALL_TIMEOUT_S", 3)
+    monkeypatch.setattr(gateway_process, "CALL_TIMEOUT_S", 3)
     submit(shop, docs=REPOSITORY_SERVER)
     results = call_tools(shop, "crash", "search", "hang", "search", *["crash"] * 3, "search")
     assert [index for index, result in enumerate(results) if result] == [1, 3]
@@ -142,7 +143,7 @@ def test_server_that_cannot_start_pauses_the_task_until_it_is_approved_again(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, arguments: list[str]
 ) -> None:
     """TOOLS-4."""
-    monkeypatch.setattr(tool_servers, "START_TIMEOUT_S", 3)
+    monkeypatch.setattr(gateway_process, "START_TIMEOUT_S", 3)
     task = submit(shop, docs={"command": "env", "args": arguments})
     assert call_tools(shop, "search") == []
     task = shop.reload(task)

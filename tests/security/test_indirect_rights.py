@@ -10,10 +10,12 @@ from unittest.mock import Mock
 import pytest
 
 from peer.agents.base.transcript import TranscriptEntry, append_transcript
+from peer.agents.connect.server_definitions import parse_definition
 from peer.api.peer import Peer
 from peer.core.caller import Caller
 from peer.core.local_peer import LocalPeer
 from peer.integrations.mcp import task_access, task_tools
+from peer.integrations.mcp.gateway_process import ApprovedServer, GatewayProcess
 from peer.integrations.mcp.team_tools import TaskController
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.storage.tasks.pull_requests import PullRequestRow
@@ -23,12 +25,10 @@ from peer.tasks.merging import gate
 from peer.tasks.policy import confinement
 from peer.tasks.submission import submit
 from peer.tasks.tool_servers import approvals
-from peer.tasks.tool_servers.definitions import parse_definition
 from peer.tasks.workspace.environments.inputs import SetupInputs
 from peer.tasks.workspace.environments.store import Environment, EnvironmentStore
 from peer.worker.attempt import Attempt
 from peer.worker.prompt import build_opening_prompt
-from peer.worker.tool_servers import _GatewayProcess
 from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import replace
 from soma_protocol.task_messages import ForgeOrigin
@@ -118,8 +118,9 @@ def test_secret_variable_is_masked_wherever_a_server_gets_it(
 ) -> None:
     monkeypatch.setenv("DOCS_TOKEN", "open-sesame")
     definition = parse_definition({"url": "http://docs/${DOCS_TOKEN}/mcp"}, "settings")
-    gateway = _GatewayProcess(shop.peer, Mock(), None)
-    gateway._build_job(approvals.ToolRequest(id="", key="docs:", origin="", definition=definition))
+    assert definition is not None
+    gateway = GatewayProcess(shop.peer, Mock(), "test")
+    gateway._build_job(ApprovedServer("docs", definition, ()))
     assert "open-sesame" in gateway._secrets
 
 

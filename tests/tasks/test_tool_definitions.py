@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.tasks.tool_servers.definitions import parse_definition, read_owner_definitions
+from peer.agents.connect.server_definitions import parse_definition, read_owner_definitions
 from peer.tasks.tool_servers.offers import decode_repository_entries
 from soma_protocol.errors import UsageError
 from soma_protocol.task_records import RepositoryConfig

@@ -18,12 +18,13 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from peer.agents.acp.engine import CustomAcpEngine
 from peer.agents.gemini.login import load_gemini_login
 from peer.agents.opencode.login import load_opencode_login
+from peer.agents.selection.engines import load_engines
 from peer.agents.selection.login_exposure import find_login_refusal
 from peer.core.config.settings import build_settings
 from peer.core.local_peer import LocalPeer
 from peer.platform.shell import quote_argument
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
-from peer.tasks.dispatch.select_engine import load_engines, select_engine
+from peer.tasks.dispatch.select_engine import select_engine
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy.confinement import is_own_task
 from peer.tasks.submission import submit

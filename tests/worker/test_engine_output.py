@@ -10,18 +10,18 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.agents.base import command
+from peer.agents.base import command, turn_progress
 from peer.agents.base.command import CommandEngine
 from peer.agents.base.driver import decode_event
 from peer.agents.base.engine import EngineEvent
 from peer.agents.base.event_fields import clean_event
+from peer.agents.base.turn_progress import TurnProgress
 from peer.agents.claude.engine import ClaudeEngine
 from peer.agents.codex.engine import CodexEngine
 from peer.core.version import PEER_COMMAND
 from peer.platform.processes import is_process_running
 from peer.sandbox import process
-from peer.worker import agent_run, turn_progress
-from peer.worker.turn_progress import TurnProgress
+from peer.worker import agent_run
 from tests.support.agents.stub_engines import StubWorker, open_stub_worker, print_events
 from tests.support.peer_cli import make_network
 from tests.support.tasks.git_repositories import RepositoryPeer, shop

@@ -18,7 +18,7 @@ from peer.platform.terminal import is_world_readable_file
 from peer.sandbox.launch import SRT_PACKAGE
 from peer.sandbox.policy import list_private_paths
 from peer.tasks.dispatch.capacity import get_local_capacity
-from peer.worker.pool import foreground, preflight
+from peer.worker.pool import foreground
 from tests.support.daemon_process import DaemonProcess, start_daemon
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import WAIT_TIMEOUT_S, wait_until
@@ -119,7 +119,7 @@ def test_worker_offers_only_usable_engines_and_hides_its_token(
         assert str(pool.token) in list_private_paths(peer)
         return "full"
 
-    monkeypatch.setattr(preflight, "is_logged_out", lambda *_: True)
+    monkeypatch.setattr(engines, "is_logged_out", lambda *_: True)
     monkeypatch.setattr(foreground, "MIN_ADMISSION_WAIT_MS", 0)
     monkeypatch.setattr(foreground, "check_lease", inspect)
     files = pool.list_shared_files()

@@ -11,6 +11,7 @@ import pytest
 from peer.agents.base.command import CommandEngine
 from peer.agents.base.engine import EngineEvent
 from peer.agents.base.transcript import TranscriptEntry
+from peer.agents.base.turn_progress import TurnProgress
 from peer.agents.claude.engine import ClaudeEngine
 from peer.core.clock import SystemClock
 from peer.storage.tasks.options import TaskOptions
@@ -23,7 +24,6 @@ from peer.views.questions import list_task_questions
 from peer.worker.attempt import Attempt
 from peer.worker.loop import recover_orphaned_tasks
 from peer.worker.methods import make_task_runner
-from peer.worker.turn_progress import TurnProgress
 from peer.worker.unfinished import build_question, ends_in_question, find_shortfall
 from soma_protocol.errors import UsageError
 from soma_protocol.tasks import MAX_QUESTION_CHARS

@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 
+from peer.agents.base import turn_progress
 from peer.agents.selection.rate_limits import MAX_UNTRUSTED_COOLDOWN_MS
 from peer.agents.selection.status import get_cooldown
 from peer.core.config.settings_editor import update_settings
 from peer.core.local_peer import LocalPeer
 from peer.tasks.lifecycle import transitions
 from peer.views import engines
-from peer.worker import turn_progress
 from soma_protocol import HOUR_MS
 from tests.support import homes
 from tests.support.agents.stub_engines import StubWorker, open_stub_worker, print_events

@@ -13,7 +13,7 @@ from contextlib import closing, suppress
 
 from peer.agents.acp.job import AGENT_VARIABLE_PREFIX, Job
 from peer.agents.base.event_fields import Json
-from peer.core.task_environment import TASK_VARIABLE
+from peer.core.task_environment import RUN_VARIABLES
 from peer.core.text import one_line
 from peer.platform.process_trees import (
     CAN_INHERIT_LOCKS,
@@ -58,7 +58,7 @@ class AgentProcess:
         environment = {
             name.removeprefix(AGENT_VARIABLE_PREFIX): value
             for name, value in os.environ.items()
-            if name.startswith(AGENT_VARIABLE_PREFIX) or name == TASK_VARIABLE
+            if name.startswith(AGENT_VARIABLE_PREFIX) or name in RUN_VARIABLES
         }
         loop = asyncio.get_running_loop()
         # The worker may still be writing the driver's own record under the plain prefix.

@@ -18,7 +18,7 @@ from peer.agents.base.driver import print_event
 from peer.agents.base.engine import EngineEvent
 from peer.core.config.providers import Provider
 from peer.core.secret_files import read_secret
-from peer.core.task_environment import TASK_VARIABLE
+from peer.core.task_environment import RUN_VARIABLES
 from peer.sandbox.launch import Launch
 
 _MAX_ARGUMENT_CHARS = 10_000  # The worker would not answer an overlong line.
@@ -73,7 +73,7 @@ class _Input:
 
 
 def _create_tool_process(job: Json) -> ToolProcess:
-    names = [*job["inherited"], TASK_VARIABLE]
+    names = [*job["inherited"], *RUN_VARIABLES]
     environment = {name: os.environ[name] for name in names if name in os.environ}
     launch = Launch(job["command"], job["directory"], environment | job["variables"])
     return ToolProcess(launch, job["names"])
@@ -115,7 +115,13 @@ async def _run_job(job: Json, stack: AsyncExitStack) -> None:
     provider = Provider(**job["provider"])
     key = read_secret(provider.key) if provider.key else ""
     model = job["model"] or provider.model
-    client = ModelClient(provider, key, model, lambda text: print_event(EngineEvent(text=text)))
+    client = ModelClient(
+        provider,
+        key,
+        model,
+        lambda text: print_event(EngineEvent(text=text)),
+        is_task=job["is_task"],
+    )
     setup = AgentSetup(
         client=client,
         log=log,

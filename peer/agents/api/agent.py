@@ -35,7 +35,7 @@ _TRUNCATED = (
     "Your last reply was too long and was discarded; none of its tools ran. Continue in smaller"
     " steps."
 )
-_EMPTY = "Your last reply had neither text nor a tool call. Continue with the task."
+_EMPTY = "Your last reply had neither text nor a tool call. Continue."
 
 
 @record(kw_only=True)
@@ -103,7 +103,8 @@ class ApiAgent:
                 self._log.add_prompt(note)
                 self._has_submitted = False
             # Without tool support, the server may force every reply to be another call.
-            is_closed = self._has_submitted and not self._setup.client.dialect.has_tools
+            client = self._setup.client
+            is_closed = self._has_submitted and client.is_task and not client.dialect.has_tools
             if not notes and (is_closed or not reply.calls):
                 return reply.text
         raise ModelError(f"the model did not finish within {MAX_ROUNDS} rounds of tool calls")
@@ -164,7 +165,9 @@ class ApiAgent:
             self._setup.emit(EngineEvent(text=summarize_call(entry), transcript=(entry,), calls=1))
             result = await self._run_call(call)
             self._log.finish_call(call, result.text or "[No output.]")
-            self._has_submitted |= call.name in _CLOSING_TOOLS and not result.is_error
+            # A turn needs no closing call, so after any tool it may have nothing more to say.
+            may_close = call.name in _CLOSING_TOOLS or not self._setup.client.is_task
+            self._has_submitted |= may_close and not result.is_error
             entry = TranscriptEntry("error" if result.is_error else "result", result.text, call.id)
             self._setup.emit(EngineEvent(transcript=(entry,), calls=-1))
 

@@ -101,10 +101,17 @@ class ModelClient:
 
     Attributes:
         dialect: The variant of the format that the server has accepted so far.
+        is_task: Whether the conversation should end with the tool `finish`, and not with a text.
     """
 
     def __init__(
-        self, provider: Provider, key: str, model: str, report: Callable[[str], None]
+        self,
+        provider: Provider,
+        key: str,
+        model: str,
+        report: Callable[[str], None],
+        *,
+        is_task: bool = True,
     ) -> None:
         """Prepare requests without sending any.
 
@@ -113,8 +120,10 @@ class ModelClient:
             key: Its API key, or empty.
             model: The model, or empty to use the server's only one.
             report: Receives a line for the task's log whenever the client adapts to the server.
+            is_task: See the attribute.
         """
         self.dialect = Dialect()
+        self.is_task = is_task
         self._provider = provider
         self._key = key
         self._model = model
@@ -165,9 +174,9 @@ class ModelClient:
         messages = self._trim_messages(messages)
         schema: Json = {}
         if tools and not self.dialect.has_tools:
-            messages = formats.describe_tools_in_text(messages, tools)
+            messages = formats.describe_tools_in_text(messages, tools, is_optional=not self.is_task)
             # With the tool `finish`, every reply can be a call, which the server then enforces.
-            if any(tool.name == "finish" for tool in tools):
+            if self.is_task and any(tool.name == "finish" for tool in tools):
                 schema = formats.build_call_schema(tools)
             tools = ()
         request = self._format.build_request(messages, tools, schema, self.dialect)
@@ -352,7 +361,7 @@ class ModelClient:
         advice = ""
         if kind not in ("usage_limit", "login") and _is_context_full(rejection):
             kind = ""
-            cause = "the task does not fit the model's context"
+            cause = "the prompt does not fit the model's context"
             advice = "raise the server's context size or use another model"
         elif _DAMAGED_OUTPUT.search(rejection.text):  # Waiting does not improve the model.
             kind = ""

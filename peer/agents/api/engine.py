@@ -41,7 +41,7 @@ class ApiEngine(DriverEngine):
 
     def launch(self, turn: Turn) -> Launch:
         """Return the command of the agent's loop, which starts its tools in `turn.sandbox`."""
-        task_folder = os.path.dirname(turn.folder)
+        task_folder = os.path.dirname(turn.folder if turn.is_task else turn.state_directory)
         environment = turn.program_environment()
         names = _select_tools(turn)
         tools = self._launch_tools(turn, names)
@@ -56,6 +56,7 @@ class ApiEngine(DriverEngine):
             "provider": {name: getattr(self._provider, name) for name in field_names(Provider)},
             "model": turn.model,
             "has_hooks": turn.has_hooks,
+            "is_task": turn.is_task,
             "server": [*turn.server],
             "budget_micro_usd": turn.budget_micro_usd,
             "tools": {

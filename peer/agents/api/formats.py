@@ -305,7 +305,9 @@ API_FORMATS: Final[dict[str, ApiFormat]] = {
 }
 
 
-def describe_tools_in_text(messages: Sequence[Message], tools: Sequence[Tool]) -> list[Message]:
+def describe_tools_in_text(
+    messages: Sequence[Message], tools: Sequence[Tool], *, is_optional: bool = False
+) -> list[Message]:
     """Rewrite a conversation as plain text, for a server or a model without tool support."""
     listing = "\n".join(
         f"- {tool.name}({_list_parameters(tool.schema)}): {' '.join(tool.description.split())}"
@@ -315,6 +317,8 @@ def describe_tools_in_text(messages: Sequence[Message], tools: Sequence[Tool]) -
         f"You have these tools:\n{listing}\n\nTo call one, reply with only a JSON object of the"
         ' form {"name": "TOOL", "arguments": {"ARGUMENT": "VALUE"}}. You then get its result.'
     )
+    if is_optional:
+        instructions += " If you need no tool, answer in plain text."
     rewritten = [Message("user", instructions)]
     for message in messages:
         calls = [json.dumps({"name": c.name, "arguments": c.arguments}) for c in message.calls]

@@ -66,6 +66,8 @@ class Turn:
         subagents: The subagents to offer, if the engine runs any.
         may_use_personal_files: Whether the program may load the personal rules on this machine.
         has_hooks: Whether the worker answers events with a `hook_input`.
+        is_task: False for an agent's turn. Its prompt has all instructions, so the program must
+            load none; its final text is the answer; and its session is never resumed.
     """
 
     prompt: str
@@ -93,6 +95,7 @@ class Turn:
     subagents: Sequence[Subagent] = ()
     may_use_personal_files: bool = False
     has_hooks: bool = False
+    is_task: bool = True
 
     @property
     def has_shell(self) -> bool:
@@ -108,6 +111,10 @@ class Turn:
     def uses_owner_settings(self) -> bool:
         """Whether the agent program loads the user's personal settings, rules and hooks."""
         return self.is_trusted and self.sandbox is None
+
+    def list_protected_paths(self) -> list[str]:
+        """Return the paths that a turn's program must keep its own file tools from changing."""
+        return [] if self.is_task or self.sandbox is None else [*self.sandbox.write_protected]
 
     def program_environment(self) -> dict[str, str]:
         """Return the environment of an agent program that runs outside the sandbox."""

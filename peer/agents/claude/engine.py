@@ -33,7 +33,7 @@ from peer.agents.base.transcript import (
 )
 from peer.agents.base.whole_agent import create_private_directory
 from peer.agents.claude.waker import locate_claude_home, read_json
-from peer.core.task_environment import TASK_VARIABLE
+from peer.core.task_environment import RUN_VARIABLES
 from peer.core.text import one_line
 from peer.platform.programs import require_program
 from peer.sandbox.environment import select_variables
@@ -44,6 +44,7 @@ from peer.sandbox.launch import (
     srt_settings,
     srt_variables,
 )
+from peer.sandbox.paths import has_prefix
 from peer.sandbox.shims import remove_shims, resolve_shim
 from soma_protocol.records import replace
 
@@ -134,6 +135,8 @@ class ClaudeEngine(Engine):
         options += ["--input-format", "stream-json", "--output-format", "stream-json"]
         if not turn.uses_owner_settings:
             options.append("--disable-slash-commands")
+        if not turn.is_task:
+            options.append("--no-session-persistence")
         if turn.budget_micro_usd:
             options += ["--max-budget-usd", f"{turn.budget_micro_usd / 1e6:.4f}"]
         return self.build_launch(turn, options, {})
@@ -346,6 +349,8 @@ def _tool_name(rule: str) -> str:
 
 def _restricted_variables(turn: Turn) -> dict[str, str]:
     variables = {"CLAUDE_CODE_DISABLE_AUTO_MEMORY": "1"}
+    if not turn.is_task:
+        variables["CLAUDE_CODE_DISABLE_CLAUDE_MDS"] = "1"
     if turn.sandbox is not None:
         # Claude Code runs this file inside the sandbox before each command.
         path = os.path.join(turn.sandbox.control, "environment.sh")
@@ -363,11 +368,15 @@ def _restricted_settings(turn: Turn, environment: dict[str, str]) -> Json:
         # model may cost more than the owner allows.
         denied = ["Agent(isolation:*)", *([] if turn.is_trusted else ["Agent(model:*)"])]
         settings["permissions"] = {"deny": denied}
+    if turn.sandbox is not None and (protected := turn.list_protected_paths()):
+        hidden = [path for path in turn.sandbox.hidden if has_prefix(path, [turn.folder])]
+        rules = [*_build_path_rules("Edit", protected), *_build_path_rules("Read", hidden)]
+        settings["permissions"] = {"deny": rules}
     if key_helper := configured.get("apiKeyHelper"):
         # The helper runs unconfined, and must not load code from the agent's directory.
         settings["apiKeyHelper"] = f"cd / && {key_helper}"
     if turn.sandbox is not None and turn.has_shell:
-        private = [name for name in environment if name not in (*turn.environment, TASK_VARIABLE)]
+        private = [name for name in environment if name not in (*turn.environment, *RUN_VARIABLES)]
         settings["sandbox"] = {
             "enabled": True,
             "failIfUnavailable": True,
@@ -376,6 +385,12 @@ def _restricted_settings(turn: Turn, environment: dict[str, str]) -> Json:
             **srt_settings(turn.sandbox),
         }
     return settings
+
+
+def _build_path_rules(tool: str, paths: Sequence[str]) -> list[str]:
+    """Return the permission rules for absolute paths and their contents, in gitignore syntax."""
+    patterns = [re.sub(r"[][*?\\]", r"\\\g<0>", path) for path in paths]
+    return [f"{tool}(/{pattern}{suffix})" for pattern in patterns for suffix in ("", "/**")]
 
 
 def _parse_system_event(event: Json) -> EngineEvent:

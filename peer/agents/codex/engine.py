@@ -29,7 +29,7 @@ from peer.agents.base.transcript import (
 from peer.agents.codex.connect import CONNECTOR
 from peer.agents.codex.rollout import Rollout, count_tokens
 from peer.agents.connect.environment import REMOTE_VARIABLES
-from peer.core.task_environment import TASK_VARIABLE
+from peer.core.task_environment import RUN_VARIABLES
 from peer.core.text import one_line
 from peer.platform.programs import require_program
 from peer.sandbox.environment import PROXY_VARIABLES, select_variables
@@ -239,10 +239,13 @@ def _profile_settings(turn: Turn, sandbox: Sandbox) -> Json:
     filesystem |= dict.fromkeys(sandbox.hidden, "deny")
     # Codex keeps `.git` read-only in every writable directory.
     filesystem |= dict.fromkeys(sandbox.writable, "write")
+    filesystem |= {
+        path: "read" for path in turn.list_protected_paths() if path not in sandbox.hidden
+    }
     variables = {
         name: value for name, value in turn.environment.items() if name not in PROXY_VARIABLES
     }
-    variables[TASK_VARIABLE] = turn.server_environment[TASK_VARIABLE]
+    variables |= select_variables(turn.server_environment, RUN_VARIABLES)
     overrides = {"HOME": sandbox.environment["HOME"], "TMPDIR": sandbox.scratch}
     overrides |= _install_startup_script(sandbox)
     return {

@@ -160,6 +160,8 @@ def _build_settings(turn: Turn, login: GeminiLogin, server: Sequence[str]) -> di
         "skills": {"enabled": False},
         "privacy": {"usageStatisticsEnabled": False},
     }
+    if not turn.is_task:  # No file has this name.
+        settings["context"] = {"fileName": f"{turn.session}.md"}
     if server:
         environment = dict(turn.server_environment) if turn.sandbox is None else {}
         entry = {"command": server[0], "args": server[1:], "env": environment, "trust": True}

@@ -1,4 +1,4 @@
-"""Keep agent programs from billing an API key when the user expects a subscription to pay.
+"""Estimate costs, and keep programs from billing an API key where a subscription should pay.
 
 Claude Code and Codex prefer an API key in their environment to the user's login. Unless `api.paid`
 is `yes`, such a key is withheld. A custom endpoint still gets it, because it has no other login.
@@ -10,6 +10,16 @@ import os
 
 from peer.agents.base.engine import Engine
 from peer.core.local_peer import LocalPeer
+
+# These rates, in millionths of a dollar, apply to engines that report no cost.
+_COST_PER_TOKEN = 5
+_CENT = 10_000
+_MS_PER_CENT = 12_000  # Five cents a minute.
+
+
+def estimate_cost(tokens: int, elapsed_ms: int) -> int:
+    """Estimate the cost of a run whose engine has reported none, from its tokens and time."""
+    return max(tokens * _COST_PER_TOKEN, elapsed_ms // _MS_PER_CENT * _CENT)
 
 
 def list_withheld_keys(peer: LocalPeer, engine: Engine) -> list[str]:

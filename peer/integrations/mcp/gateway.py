@@ -27,8 +27,8 @@ from multiprocessing.connection import Listener
 from threading import Thread
 from typing import TYPE_CHECKING, Any
 
+from peer.agents.connect.server_definitions import mask_values
 from peer.integrations.mcp.gateway_client import MAX_MESSAGE_BYTES, build_error_result
-from peer.tasks.tool_servers.definitions import mask_values
 
 if TYPE_CHECKING:
     from mcp import Client

@@ -113,20 +113,20 @@ def build_server(
     from mcp.server import MCPServer
 
     if os.environ.get(TURN_VARIABLE):
+        name = "peer"
+        instructions = ""
         tools = turn_tools.build_turn_tools(locator)
-        return MCPServer("peer", tools=tools, version=VERSION, log_level=None)
-    if attempt := os.environ.get(TASK_VARIABLE):
-        tools = task_tools.build_task_tools(locator, attempt)
-        address = os.environ.get(GATEWAY_VARIABLE)
-        gateway = GatewayMiddleware(address) if address else None
-        server = MCPServer(
-            attempt,
-            instructions=task_tools.INSTRUCTIONS + (gateway.instructions if gateway else ""),
-            tools=tools,
-            version=VERSION,
-            log_level=None,
-        )
-        if gateway:
-            server.middleware.append(gateway)
-        return server
-    return build_session_server(locator, get_session_id)
+    elif name := os.environ.get(TASK_VARIABLE, ""):
+        instructions = task_tools.INSTRUCTIONS
+        tools = task_tools.build_task_tools(locator, name)
+    else:
+        return build_session_server(locator, get_session_id)
+    address = os.environ.get(GATEWAY_VARIABLE)
+    gateway = GatewayMiddleware(address) if address else None
+    instructions += gateway.instructions if gateway else ""
+    server = MCPServer(
+        name, instructions=instructions or None, tools=tools, version=VERSION, log_level=None
+    )
+    if gateway:
+        server.middleware.append(gateway)
+    return server

@@ -16,11 +16,7 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.budgets.portions import list_portions
 from soma_protocol import DAY_MS
 
-# These rates apply to engines that report no cost.
-MIN_RUN_COST = 100_000
-_COST_PER_TOKEN = 5
-_CENT = 10_000
-_MS_PER_CENT = 12_000  # Five cents a minute.
+MIN_RUN_COST = 100_000  # For an engine that reports no cost.
 
 _PORTIONS_PER_DAY = 4
 _MIN_PORTION = 500_000
@@ -84,8 +80,3 @@ def compute_available(peer: LocalPeer, spending: Spending, task: Task) -> int:
 def get_usual_portion(peer: LocalPeer, task: Task) -> int:
     """Return the portion of a task's first attempt, provided that enough is available."""
     return max(get_limit(peer, task) // _PORTIONS_PER_DAY, _MIN_PORTION)
-
-
-def estimate_cost(tokens: int, elapsed_ms: int) -> int:
-    """Estimate the cost of a run whose engine has reported none, from its tokens and time."""
-    return max(tokens * _COST_PER_TOKEN, elapsed_ms // _MS_PER_CENT * _CENT)

@@ -9,13 +9,11 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
 
-from peer.agents.acp.engine import AcpEngine, CustomAcpEngine
-from peer.agents.api.engine import ApiEngine
-from peer.agents.base.accounts import load_account, override_environment
-from peer.agents.base.command import CommandEngine
+from peer.agents.acp.engine import AcpEngine
+from peer.agents.base.accounts import load_account
 from peer.agents.base.engine import Engine
-from peer.agents.selection.billing import list_withheld_keys
 from peer.agents.selection.candidate import Candidate
+from peer.agents.selection.engines import get_engine, list_missing_secrets, load_engines
 from peer.agents.selection.login_exposure import exposes_login, find_login_refusal
 from peer.agents.selection.ranking import (
     find_choice_refusal,
@@ -28,10 +26,8 @@ from peer.agents.selection.status import (
     list_engine_programs,
     list_installed_engines,
 )
-from peer.catalog import get_program, list_programs
 from peer.core.config.providers import describe_disabled_provider, list_providers
 from peer.core.local_peer import LocalPeer
-from peer.sandbox.environment import PROXY_VARIABLES, select_variables
 from peer.sandbox.policy import SandboxMode
 from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import AgentRun, Task
@@ -43,8 +39,6 @@ from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import record
 from soma_protocol.tasks import ReasonCode
-
-_PLACEHOLDER = "{}"  # Some of the variables are parsed as JSON.
 
 
 @record
@@ -233,17 +227,6 @@ def predict_engine(peer: LocalPeer, options: TaskOptions) -> str:
     return next(available, installed[0])
 
 
-def get_engine(peer: LocalPeer, name: str) -> Engine:
-    """Return the engine that runs the agent program with a name from `list_engine_programs`."""
-    command = peer.settings.engines.get(name)
-    if command is not None:
-        return CommandEngine(command, load_engines())
-    if name in peer.settings.acp:
-        return CustomAcpEngine(peer.settings.acp[name])
-    provider = list_providers(peer.settings).get(name)
-    return load_engines()[name] if provider is None else ApiEngine(provider)
-
-
 def is_engine_installed(peer: LocalPeer, name: str) -> bool:
     """Return whether an agent program is known and its executable is on PATH."""
     return bool(list_installed_engines(peer, [name]))
@@ -252,13 +235,6 @@ def is_engine_installed(peer: LocalPeer, name: str) -> bool:
 def is_engine_available(peer: LocalPeer, name: str, model: str | None = None) -> bool:
     """Return whether an agent program is installed and not paused after a rate limit or error."""
     return is_engine_installed(peer, name) and get_cooldown(peer, name, model) is None
-
-
-def load_engines() -> dict[str, Engine]:
-    """Return the built-in engines by name."""
-    return {
-        program.name: program.load(program.engine) for program in list_programs() if program.engine
-    }
 
 
 def check_login(peer: LocalPeer, task: Task, name: str, engine: Engine) -> AttemptOutcome | None:
@@ -295,19 +271,3 @@ def check_login(peer: LocalPeer, task: Task, name: str, engine: Engine) -> Attem
         reason = f"{ALL_PAUSED_REASON}: {name} needs a login that only a shell on {peer.name} has"
         code = "engines_paused"
     return AttemptOutcome(error=reason, reason_code=code, retry_at_ms=now_ms + HOUR_MS)
-
-
-def list_missing_secrets(
-    peer: LocalPeer, name: str, engine: Engine, absent: list[str]
-) -> list[str]:
-    """Return those of the absent variables that an engine would use if they were set."""
-    if not absent:
-        return []
-    with override_environment(dict.fromkeys(absent, _PLACEHOLDER)):
-        login = engine.login_environment()
-        if name in (*peer.settings.engines, *peer.settings.acp):
-            login |= select_variables(os.environ, peer.settings.work.secrets.split())
-        login |= select_variables(os.environ, get_program(name).login_overrides)
-        login |= select_variables(os.environ, PROXY_VARIABLES)
-        withheld = list_withheld_keys(peer, engine)
-    return sorted(key for key in absent if login.get(key) == _PLACEHOLDER and key not in withheld)

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import cache
 
+from peer.agents.selection.engines import get_engine, load_engines
 from peer.agents.selection.model_offers import list_model_offers, select_offered_model
 from peer.agents.selection.ranking import list_candidates
 from peer.catalog import list_equipment_paths
@@ -19,7 +20,7 @@ from peer.git.working_tree import TreeSnapshot
 from peer.platform.temporary import open_temporary_directory
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
 from peer.tasks.dispatch.engine_offers import list_peer_engines, offers_engine, split_engine_option
-from peer.tasks.dispatch.select_engine import get_engine, is_engine_available, load_engines
+from peer.tasks.dispatch.select_engine import is_engine_available
 from peer.tasks.equipment.loader import (
     MAX_SOURCE_BYTES,
     Equipment,

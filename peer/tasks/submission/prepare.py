@@ -16,6 +16,7 @@ from typing import get_args
 
 from peer.agents.base.accounts import record_user_environment
 from peer.agents.selection import billing
+from peer.agents.selection.engines import get_engine
 from peer.agents.selection.ranking import list_candidates
 from peer.agents.selection.status import list_installed_engines
 from peer.catalog import list_programs
@@ -37,7 +38,6 @@ from peer.mail.attachments import screen_agent_file
 from peer.sessions.repository import find_repository
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.storage.tasks.rows import Task
-from peer.tasks.dispatch import select_engine
 from peer.tasks.dispatch.assign import select_coordinator
 from peer.tasks.dispatch.engine_offers import check_tool_choice
 from peer.tasks.dispatch.select_engine import predict_engine
@@ -465,7 +465,7 @@ def _list_warnings(
     if (runs_agent or task.method == SHELL or options.check) and _may_run_here(peer, options):
         warnings.append(describe_missing_confinement(peer, options, prepared.origin))
     if runner is not None and not options.is_remote:
-        engine = select_engine.get_engine(peer, runner)
+        engine = get_engine(peer, runner)
         warnings.append(billing.describe_api_keys(peer, runner, engine))
     return [warning for warning in warnings if warning]
 

@@ -8,12 +8,13 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
+from peer.agents.connect import server_definitions
 from peer.core.config.json_editor import JsonError, parse_json
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.git.command import Git
 from peer.sessions.repository import find_repository
-from peer.tasks.tool_servers import definitions, offers
+from peer.tasks.tool_servers import offers
 from peer.tasks.workspace.config_rules import CONFIG_FILE
 from peer.tasks.workspace.repo_config import read_repository_config
 from soma_protocol.errors import SomaError
@@ -34,12 +35,12 @@ def list_server_lacks(repository: str, *, has_tools: bool) -> list[Lack]:
     """
     worktree = find_repository(repository) if repository else None
     repository = worktree.root if worktree else repository
-    names = list(definitions.read_owner_definitions(os.environ, repository))
-    path = Path(repository, definitions.REPOSITORY_FILE)
+    names = list(server_definitions.read_owner_definitions(os.environ, repository))
+    path = Path(repository, server_definitions.REPOSITORY_FILE)
     uncommitted = list[str]()
     if repository and path.is_file():
         with suppress(OSError, ValueError, JsonError, SomaError):
-            committed = definitions.read_repository_servers(
+            committed = server_definitions.read_repository_servers(
                 Git.with_user_config(repository), "HEAD"
             )
             names = [*committed, *names]
@@ -56,7 +57,9 @@ def list_server_lacks(repository: str, *, has_tools: bool) -> list[Lack]:
     remedy = f"to grant one, commit `{line}` in {CONFIG_FILE}"
     reasons = dict.fromkeys(missing, "rename it with letters, digits and hyphens")
     reasons |= dict.fromkeys(valid, remedy if repository else "only a repository can request one")
-    remedy = f"commit {definitions.REPOSITORY_FILE}, and list it under `tools` in {CONFIG_FILE}"
+    remedy = (
+        f"commit {server_definitions.REPOSITORY_FILE}, and list it under `tools` in {CONFIG_FILE}"
+    )
     reasons |= dict.fromkeys(uncommitted, remedy)
     if not has_tools:
         reasons = dict.fromkeys([*requested, *reasons], NO_TOOLS)

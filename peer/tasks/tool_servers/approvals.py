@@ -31,7 +31,7 @@ from soma_protocol.records import field_names, record, replace
 from soma_protocol.tasks import ReasonCode
 
 if TYPE_CHECKING:
-    from peer.tasks.tool_servers.definitions import ServerDefinition
+    from peer.agents.connect.server_definitions import ServerDefinition
 
 _SALT_BYTES = 16
 
@@ -88,12 +88,12 @@ def list_task_requests(peer: LocalPeer, task: Task) -> list[ToolRequest]:
     """Return a request for each server of a task, with its current definition and approval."""
     if not (keys := offers.list_needed_keys(peer, task)):
         return []
-    from peer.tasks.tool_servers import definitions  # Deferred: ticks load this module.
+    from peer.agents.connect import server_definitions  # Deferred: ticks load this module.
 
     queue = peer.home.merge_queues.get(task.code.queue)
     account = load_account(peer, task.origin.account).variables
     worktree = find_repository(queue.path) if queue.path and not queue.submitter else None
-    owned = definitions.read_owner_definitions(account, worktree.root if worktree else "")
+    owned = server_definitions.read_owner_definitions(account, worktree.root if worktree else "")
     entries = offers.decode_repository_entries(queue.state.config)
     origin = "tasks that agents create" if offers.is_from_agent(peer, task) else "tasks"
     project = f"{queue.submitter}'s repository {one_line(queue.state.project or '', 60)}"
@@ -103,8 +103,8 @@ def list_task_requests(peer: LocalPeer, task: Task) -> list[ToolRequest]:
     requests = []
     for key in keys:
         name = offers.get_server_name(key)
-        definition = owned.get(name) or definitions.parse_definition(
-            entries.get(name), definitions.REPOSITORY_FILE
+        definition = owned.get(name) or server_definitions.parse_definition(
+            entries.get(name), server_definitions.REPOSITORY_FILE
         )
         request = ToolRequest(id="", key=key, origin=origin)
         requests.append(_add_definition(peer, request, definition) if definition else request)

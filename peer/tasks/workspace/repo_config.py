@@ -77,9 +77,9 @@ def build_repository_config(git: Git, commit: str, source: str) -> RepositoryCon
 
 
 def _add_tool_definitions(config: RepositoryConfig, git: Git, commit: str) -> RepositoryConfig:
-    from peer.tasks.tool_servers import definitions  # Deferred: ticks load this module.
+    from peer.agents.connect import server_definitions  # Deferred: ticks load this module.
 
-    encoded = definitions.encode_repository_definitions(git, commit, config.tools)
+    encoded = server_definitions.encode_repository_definitions(git, commit, config.tools)
     return replace(config, tool_definitions=encoded)
 
 

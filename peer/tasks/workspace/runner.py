@@ -12,23 +12,16 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 
-from peer.core.config.settings import strip_privileged_variables
 from peer.core.local_peer import LocalPeer
-from peer.core.task_environment import TASK_VARIABLE
 from peer.core.text import one_line
-from peer.governance.forge_tokens import remove_forge_tokens
-from peer.platform.programs import (
-    resolve_command,
-    restrict_search_path,
-)
-from peer.platform.shell import build_shell_command, find_posix_shell, join_posix, split_command
+from peer.platform.shell import build_shell_command, find_posix_shell, join_posix
 from peer.sandbox.editable import redirect_variables
-from peer.sandbox.environment import allowed_environment
 from peer.sandbox.launch import Launch, launch_in_sandbox
 from peer.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxAdditions, SandboxMode, open_sandbox
 from peer.sandbox.probe import update_sandbox_problem
-from peer.sandbox.process import TaskProcess, check_wrap_command
+from peer.sandbox.process import TaskProcess
 from peer.sandbox.refusals import RefusalFinder
+from peer.sandbox.spawn import build_unconfined_environment, start_process
 from peer.tasks.lifecycle import faults
 from peer.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.tasks.policy.confinement import describe_missing_sandbox
@@ -43,8 +36,6 @@ _KILLED_STATUS = 137  # As a shell reports SIGKILL.
 _MINUTE_MS = 60_000
 _POLL_INTERVAL_S = 0.5
 _STOP_CHECK_INTERVAL_MS = 250
-# If a git hook runs `peer do`, the git variables name the hook's repository.
-_DROPPED_VARIABLES = ("PEER_NAME", "GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX")
 
 
 class CheckStoppedError(SomaError):
@@ -89,68 +80,6 @@ class StepResult:
     output: str
     refusals: tuple[Refusal, ...] = ()
     limit: ExceededLimit | None = None
-
-
-def build_unconfined_environment(peer: LocalPeer, *, is_trusted: bool) -> dict[str, str]:
-    """Return the environment for a program that runs outside the sandbox.
-
-    A trusted task inherits nearly all variables. Any other task gets only the allowlist.
-    """
-    if not is_trusted:
-        allowed = allowed_environment(os.environ, peer.settings.work.env.split())
-        return remove_forge_tokens(peer.folder, allowed)
-    return {
-        name: value
-        for name, value in strip_privileged_variables(os.environ).items()
-        if name not in (*_DROPPED_VARIABLES, peer.settings.telegram.token)
-        and "PASSPHRASE" not in name.upper()
-    }
-
-
-def start_process(
-    peer: LocalPeer,
-    launch: Launch,
-    name: str,
-    lock_fd: int | None,
-    on_stderr: Callable[[str], None] | None = None,
-) -> TaskProcess:
-    """Start a process, through the user's `work.wrap` command if it is set.
-
-    Args:
-        peer: The local peer.
-        launch: The command, its directory and its environment.
-        name: The ID of the attempt or check, by which its leftover processes are found.
-        lock_fd: The descriptor of a lock for the process to inherit, if any.
-        on_stderr: Receives the lines of stderr, which are otherwise merged into the output.
-
-    Raises:
-        OSError: The program or the `work.wrap` command cannot be started.
-    """
-    launch, wrap = resolve_launch(peer, launch, name, lock_fd)
-    return TaskProcess(
-        launch.command,
-        launch.directory,
-        launch.environment,
-        lock_fd,
-        wrap,
-        on_stderr,
-        peer.folder,
-    )
-
-
-def resolve_launch(
-    peer: LocalPeer, launch: Launch, name: str, lock_fd: int | None
-) -> tuple[Launch, list[str]]:
-    """Return the complete command for `start_process`, and the `work.wrap` prefix that it has."""
-    environment = restrict_search_path({**launch.environment, TASK_VARIABLE: name})
-    search_path = environment.get("PATH")
-    if wrap := split_command(peer.settings.work.wrap):
-        wrap = resolve_command(wrap, search_path)
-    if wrap and lock_fd is not None:
-        check_wrap_command(wrap, launch.directory, environment, lock_fd)
-    # No argument can contain a NUL character.
-    command = [word.replace("\0", "") for word in resolve_command(launch.command, search_path)]
-    return Launch([*wrap, *command], launch.directory, environment), wrap
 
 
 @record(kw_only=True)

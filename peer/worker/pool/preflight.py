@@ -5,16 +5,15 @@ A pool worker runs unattended, so it refuses to start where an ordinary peer wou
 
 from __future__ import annotations
 
-from peer.agents.connect.connector import list_connectors
-from peer.agents.connect.plugin_status import is_logged_out
 from peer.agents.selection.billing import list_withheld_keys
+from peer.agents.selection.engines import get_engine, lacks_login
 from peer.agents.selection.ranking import list_offered_engines
 from peer.agents.selection.status import list_engine_programs, list_installed_engines
+from peer.catalog import list_built_in_engines
 from peer.core.config.settings import environment_name
 from peer.core.local_peer import LocalPeer
 from peer.platform.programs import find_program
 from peer.sandbox.probe import find_sandbox_problem
-from peer.tasks.dispatch.select_engine import get_engine
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.tasks import LEVELS
 
@@ -38,16 +37,11 @@ def check_engines(peer: LocalPeer) -> dict[str, str]:
     """
     offered = list_offered_engines(peer)
     remedies = {}
-    for agent in list_connectors():
-        if agent.name not in offered:
-            continue
-        engine = get_engine(peer, agent.name)
-        withheld = list_withheld_keys(peer, engine)
-        has_key = (set(engine.paid_keys) - set(withheld)) & engine.login_environment().keys()
-        if has_key or engine.uses_custom_endpoint():
-            continue
-        if is_logged_out(agent, dict.fromkeys(withheld, "")):
-            remedies[agent.name] = (
+    for name in list_built_in_engines():
+        if name in offered and lacks_login(peer, name):
+            engine = get_engine(peer, name)
+            withheld = list_withheld_keys(peer, engine)
+            remedies[name] = (
                 f"set PEER_API_PAID=yes to bill {withheld[0]}"
                 if withheld
                 else f"run `{engine.login_command}`, or set an API key and PEER_API_PAID=yes"

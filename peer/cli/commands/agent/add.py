@@ -30,6 +30,7 @@ from peer.installation.hosted_agents import (
 )
 from peer.stewards.signing import SigningSession
 from peer.storage.paths import list_identities
+from peer.turns.engine_options import list_login_warnings
 from peer.turns.schedule import NEVER
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import field_names
@@ -115,7 +116,9 @@ def add_command(
         confirm_changes(_describe_agent(plan), risks, yes=yes, default=True, width=80)
     signing = None if plan.is_admitted else _open_steward(invocation, host, passphrase_file)
     added = add_agent(host, plan, signing)
-    for warning in added.warnings:
+    has_new_engines = given["engines"] or plan.previous is None
+    login_warnings = list_login_warnings(host, plan.config) if has_new_engines else ()
+    for warning in (*added.warnings, *login_warnings):
         output.print_warning(warning)
     value = {field: getattr(plan.config, field) for field in field_names(plan.config)} | {
         "name": name,
@@ -204,8 +207,12 @@ def _describe_agent(plan: AgentPlan) -> Iterator[str]:
         yield f"run `{config.command or config.function}` for its turns"
     if config.engines and not config.is_unconfined:
         yield "let it write only in that directory, and not to its instructions"
-        targets = [*config.hosts, *(f"local port {port}" for port in config.ports)]
-        yield f"let its commands reach {', '.join(targets) or 'no host'}"
+        targets = [
+            "package registries",
+            *config.hosts,
+            *(f"local port {port}" for port in config.ports),
+        ]
+        yield f"let its commands reach {', '.join(targets)}"
     if config.engines and config.mcp_servers:
         servers = (server.rpartition(":")[0] for server in config.mcp_servers)
         yield f"let it use the MCP servers {', '.join(servers)}"

@@ -24,6 +24,7 @@ from peer.platform.programs import find_program
 from peer.sandbox import indexes
 from peer.sandbox.environment import TOOLCHAIN_VARIABLES, select_variables
 from peer.sandbox.mirrors import Mirrors
+from peer.sandbox.spawn import build_unconfined_environment
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.tasks.workspace.copies import CopiedFile
@@ -35,7 +36,7 @@ from peer.tasks.workspace.repository_data import (
     SECRET_ENVIRONMENTS,
     locate_repository_data,
 )
-from peer.tasks.workspace.runner import CommandRunner, build_unconfined_environment
+from peer.tasks.workspace.runner import CommandRunner
 from soma_protocol import DAY_MS
 from soma_protocol.records import field_names, record
 
