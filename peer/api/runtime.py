@@ -64,10 +64,10 @@ class RuntimeApi(PeerBase):
             peer.progress = progress
         try:
             report = run_monitored_tick(peer)
-            if agent_folders := list_agent_folders(self.folder):
+            if list_agent_folders(self.folder):
                 from peer.tick.agents import tick_agents
 
-                tick_agents(peer, agent_folders, report)
+                tick_agents(peer, report)
             return report
         except ShareUnavailableError:
             if not peer.identity.is_removable:

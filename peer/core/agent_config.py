@@ -17,6 +17,7 @@ from peer.storage import Home, state_keys
 from soma_protocol import canonical
 from soma_protocol.records import field_names, record
 
+IDLE_AGENTS_PER_TICK = 3  # A tick of their host renews the heartbeats of this many.
 HOST_FILE = "host"  # In an agent's identity directory: the name of its host's identity directory.
 
 
@@ -99,3 +100,8 @@ def list_agent_folders(host_folder: str | None) -> list[str]:
         if find_host_folder(folder) == host_folder
         and os.path.exists(os.path.join(folder, "identity.json"))
     ]
+
+
+def stretch_interval_ms(host_interval_ms: int, agent_count: int) -> int:
+    """Return the interval between the heartbeats of an idle agent, given that of its host."""
+    return host_interval_ms * max(-(-agent_count // IDLE_AGENTS_PER_TICK), 1)

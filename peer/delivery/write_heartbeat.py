@@ -6,7 +6,6 @@ from hashlib import sha256
 from typing import Any
 
 from peer.core import lock, version
-from peer.core.agent_config import is_agent_home
 from peer.core.encryption.keyring import get_writing_key
 from peer.core.local_peer import LocalPeer, load_announced_interval_ms
 from peer.delivery import announced_tasks, cadence, insight_uses, key_state, pushes, spending
@@ -32,7 +31,6 @@ from soma_protocol.peer_documents import (
     Heartbeat,
 )
 from soma_protocol.records import replace
-from soma_protocol.tasks import WORK_VERSION
 from soma_registry import peer_folder
 from soma_registry.batch import get_batching
 from soma_registry.interface import content_digest
@@ -293,15 +291,12 @@ def _load_agent_status(peer: LocalPeer) -> AgentStatus | None:
 def _load_capacity(peer: LocalPeer) -> Capacity | None:
     """Return the task capacity that `peer.tasks.dispatch.assignee` last recorded, if any."""
     data = peer.home.state.get(state_keys.CAPACITY)
-    if data is None and is_agent_home(peer.home):  # Its ticks load no code for tasks.
-        return Capacity(free_slots=0, version=WORK_VERSION, answers_questions=True, worker=False)
     if data is None:
         return None
     fields = canonical.decode(data)
     return Capacity(
         free_slots=fields.pop("free_slots"),
         version=fields.pop("version", 1),
-        answers_questions=fields.pop("answers_questions", None),
         fault=fields.pop("fault", None),
         has_sandbox=fields.pop("has_sandbox", None),
         worker=fields.pop("worker", None),

@@ -44,7 +44,7 @@ def format_tick_report(report: TickReport, label: str | None = None) -> Iterator
         yield f"{name}  paused" + (
             "" if report.required_action else "; see `peer status attention`"
         )
-    elif get_worker_pool(report.peer):  # A pool worker does not follow the other members.
+    elif get_worker_pool(report.peer) or report.health is list:  # It has read no heartbeats.
         yield f"{name}  tick {report.tick}: {_format_counters(report)}"
     else:
         yield (

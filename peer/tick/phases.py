@@ -400,7 +400,7 @@ def _sync_tasks(tick: _Tick) -> None:
 
                 report.problems += settle_lessons(peer)
         announcements.record_announcements(peer)
-    elif peer.folder is not None and not is_agent_home(peer.home):
+    elif peer.folder is not None:
         _advertise_engines(peer, may_act=authorization.may_act)
 
 
@@ -584,7 +584,7 @@ _PHASES = (
         lambda tick: tick.peer.is_resident,
         acts=False,
     ),
-    _Phase("tasks", _sync_tasks, acts=False),
+    _Phase("tasks", _sync_tasks, lambda tick: not is_agent_home(tick.peer.home), acts=False),
     _Phase(
         "Markdown",
         _import_markdown,

@@ -20,7 +20,12 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Self
 
 from peer.core import lock
-from peer.core.agent_config import is_agent_home
+from peer.core.agent_config import (
+    find_host_folder,
+    is_agent_home,
+    list_agent_folders,
+    stretch_interval_ms,
+)
 from peer.core.clock import Clock
 from peer.core.config.settings import Settings
 from peer.core.config.settings_recovery import load_settings_leniently
@@ -206,6 +211,8 @@ def announce_next_tick(peer: LocalPeer) -> None:
         now_ms = peer.clock.wall_ms()
         peer.next_tick_ms = schedule.announced_interval_ms(peer.address, now_ms)
         peer.next_tick_ms += pushes.get_max_turn_wait_ms(peer.home)
+        agent_count = len(list_agent_folders(find_host_folder(peer.folder)))
+        peer.next_tick_ms = stretch_interval_ms(peer.next_tick_ms, agent_count)
 
 
 @contextmanager

@@ -58,9 +58,16 @@ def update_agent(peer: LocalPeer) -> None:
     with peer.home.transaction(durable=False):
         if get_authorization(peer).may_act:
             collect_causes(peer)
-        status = canonical.encode(wire.dump(build_agent_status(peer)))
-        if status != peer.home.state.get(state_keys.AGENT_STATUS):
-            peer.home.state.put(state_keys.AGENT_STATUS, status)
+        peer.home.state.put(state_keys.AGENT_STATUS, _encode_status(peer))
+
+
+def is_status_outdated(peer: LocalPeer) -> bool:
+    """Return whether an agent's state differs from the one in its last heartbeat."""
+    return _encode_status(peer) != peer.home.state.get(state_keys.AGENT_STATUS)
+
+
+def _encode_status(peer: LocalPeer) -> bytes:
+    return canonical.encode(wire.dump(build_agent_status(peer)))
 
 
 def is_tick_needed(peer: LocalPeer) -> bool:

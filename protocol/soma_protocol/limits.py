@@ -102,7 +102,6 @@ pending_recipients_max = 500
 sessions_max = 64  # Agent sessions in a heartbeat.
 session_edits_max = 64  # Edited files of each of them.
 announced_tasks_max = 32  # Tasks in a heartbeat.
-tallies_max = 48  # Tallies of task results in a heartbeat.
 insight_uses_max = 64  # Totals of shown insights in a heartbeat.
 spending_groups_max = 48  # Combinations of model, project and labels in a heartbeat.
 spending_entries_max = 256  # Totals of usage in a heartbeat.

@@ -260,16 +260,6 @@ class FeedHead:
 
 
 @record(kw_only=True)
-class ResultTally:
-    """The number of one worker's results that the author accepted and rejected, for some labels."""
-
-    worker: AddressText
-    labels: Topics = ()
-    accepted: Count = 0
-    rejected: Count = 0
-
-
-@record(kw_only=True)
 class Capacity:
     """A heartbeat's statement of which tasks a peer can accept and which it is working on.
 
@@ -279,9 +269,7 @@ class Capacity:
         labels: The task labels that it accepts. If empty, it accepts all.
         leases: The attempts whose leases it renews, as `TASK:TERM:ATTEMPT`.
         version: The version of the task protocol. Peers with an earlier one get no tasks.
-        answers_questions: True if it lets an agent research the questions that are assigned to it.
         revision: Changes with the settings and other conditions that can make it decline a task.
-        results: The recent outcomes of the tasks that its planner has proposed.
         engines: The engines that can start another peer's task now, most preferred first.
         worker: Whether it runs other machines' tasks. If absent, it does unless it is a steward's
             mailbox.
@@ -296,9 +284,7 @@ class Capacity:
     labels: Topics = ()
     leases: Annotated[tuple[Line, ...], AtMost(limits.held_tasks_max)] = ()
     version: Count = 1
-    answers_questions: bool | None = None
     revision: Count | None = None
-    results: Annotated[tuple[ResultTally, ...], AtMost(limits.tallies_max)] | None = None
     engines: Annotated[tuple[EngineName, ...], AtMost(limits.engines_max)] | None = None
     worker: bool | None = None
     tools: Annotated[tuple[Line, ...], AtMost(limits.held_tasks_max)] | None = None

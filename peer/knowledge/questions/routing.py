@@ -28,7 +28,7 @@ from peer.knowledge.track_record import TrackRecord, rank_by_record
 from peer.knowledge.visibility import filter_visible
 from peer.storage.knowledge.index import NodeFilter
 from peer.storage.neighbours import Neighbour
-from soma_protocol import canonical, limits
+from soma_protocol import limits
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.expertise import select_experts
 from soma_protocol.mentoring import find_active_mentor
@@ -111,7 +111,7 @@ def select_researcher(
     candidates = [
         address
         for address, neighbour in _list_live_recipients(peer, question).items()
-        if canonical.decode((neighbour.work or "{}").encode()).get("answers_questions")
+        if neighbour.agent
         if address not in excluded
         and is_trusted(peer, address)
         and not is_discredited(peer, address)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from peer.agents.selection.ranking import list_offered_engines
-from peer.core.agent_config import is_agent_home
 from peer.core.departure import is_departing
 from peer.core.local_peer import LocalPeer
 from peer.core.validation import validate_topics
@@ -49,7 +48,6 @@ def get_local_capacity(peer: LocalPeer, *, is_own_task: bool = False) -> Capacit
         leases=tuple(lease_ids[: limits.held_tasks_max]),
         version=WORK_VERSION,
         revision=peer.home.state.get(state_keys.WORK_REVISION) or None,
-        answers_questions=is_agent_home(peer.home) or None,
         engines=tuple(engines[: limits.engines_max]) or None,
         tools=tuple(list_offered_keys(peer, peer.name)[: limits.held_tasks_max]) or None,
     )
