@@ -5,6 +5,8 @@ Each change of `schema.sql` appends one (FORMAT-2).
 
 _ADD_TURNS = """
 ALTER TABLE neighbour ADD COLUMN agent TEXT NOT NULL DEFAULT '';
+UPDATE neighbour SET work = json_remove(work, '$.answers_questions', '$.results') WHERE work <> '';
+DELETE FROM key_value WHERE name IN ('capacity', 'engines_stamp');
 ALTER TABLE agent_inbox ADD COLUMN is_from_turn INTEGER NOT NULL DEFAULT 0;
 
 CREATE TABLE turn (

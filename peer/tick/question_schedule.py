@@ -33,7 +33,12 @@ def summarize_inputs(peer: LocalPeer) -> str:
         statistics.get_last_item_row_id(db),
         statistics.summarize_knowledge(db),
         sorted(
-            (name, neighbour.state, neighbour.work, neighbour.next_tick_ms // _INTERVAL_STEP_MS)
+            (
+                name,
+                neighbour.state,
+                bool(neighbour.agent),
+                neighbour.next_tick_ms // _INTERVAL_STEP_MS,
+            )
             for name, neighbour in peer.home.neighbours.all().items()
         ),
         # A turn can end without an answer, and a paused agent passes its questions on.

@@ -27,7 +27,7 @@ def test_idle_agents_take_turns_and_one_with_news_is_always_ticked(make_team, mo
     monkeypatch.setattr("peer.turns.launcher.start_turn", lambda peer: None)
     monkeypatch.setattr(runner, "_start_worker", lambda peer: None)
     team = make_team(**dict.fromkeys(NAMES, lambda turn: None))
-    interval_ms = team["core"].next_tick_ms
+    interval_ms = team["core"].next_tick_ms = 5 * 60_000
     run_job(team, 0)
     run_job(team, interval_ms)
     jobs = [run_job(team, interval_ms) for _ in range(4)]
