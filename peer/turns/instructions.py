@@ -14,11 +14,10 @@ from collections.abc import Iterator
 from peer.catalog import list_equipment_paths
 from peer.core.skill_format import MAX_SKILL_BYTES, SKILL_FILE, SkillError, parse_skill
 from peer.core.text import one_line
-from peer.core.untrusted import quote_untrusted
+from peer.core.untrusted import REQUEST_MARGIN, quote_untrusted
 from peer.knowledge.markdown.references import MAX_REFERENCE_DEPTH, is_file_name, list_references
 from peer.sandbox.paths import has_prefix
 from peer.turns.directory import NOTES_FILE, read_beginning
-from peer.turns.prompt import REQUEST_MARGIN
 
 MAX_INSTRUCTION_BYTES = 48_000  # Of all files together.
 MAX_INSTRUCTION_FILES = 100

@@ -76,6 +76,7 @@ _OUTAGE = _compile_phrases(
     r"\bexperiencing high (?:demand|load)\b|\bis at capacity\b|\bno capacity available\b",
     r"\bstream disconnected\b|\bunable to connect to (?:the )?api\b|\bcannot connect to api\b",
     r"\bAPI(?:Connection|Timeout)Error\b|\berror sending request for url\b",
+    r"\breconnecting\W+waiting for network\b",
     r"\bapi error\W+(?:connection error|request timed out|.{0,40}fetch failed)",
     r"\bapi error\W+(?:terminated|socket hang up)\b",
     r"(?:^|: )(?:connection error|request timed out|service unavailable)\W*$",
