@@ -65,9 +65,9 @@ _MODULES = {
     "peer.views.clusters": ("ClusterReport",),
     "peer.views.models": (
         "ActionItem",
+        "AgentSummary",
         "Approval",
         "Goal",
-        "AgentSummary",
         "Neighbour",
         "Session",
         "Status",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 
 from peer.storage.database import Store, make_placeholders
 from peer.storage.mail.message_events import MessageEventStore
@@ -146,7 +146,7 @@ class MessageStore(Store):
             f"SELECT row_id, id FROM item WHERE {IN_INBOX_SQL} ORDER BY row_id"
         )
 
-    def list_unread_from(self, authors: Collection[str], max_items: int) -> list[StoredMessage]:
+    def list_unread_from(self, authors: Sequence[str], max_items: int) -> list[StoredMessage]:
         """Return the newest unread direct messages from within this home or from some addresses."""
         return self._select_visible(
             f"{IN_INBOX_SQL} AND item.read_at IS NULL AND item.audience <> 'all'"
