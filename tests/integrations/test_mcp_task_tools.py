@@ -352,7 +352,7 @@ def test_note_from_a_subtask_is_marked_untrusted_but_note_from_its_parent_is_not
         async with connect_mcp(peer, "") as client:
             notes = await client("read_notes")
             assert notes.startswith(task.id[:8])
-            assert notes.endswith("\n| Stop.")
+            assert notes.endswith("\n> Stop.")
             assert UNTRUSTED_NOTICE not in notes
 
     for attempt, step in (

@@ -113,7 +113,7 @@ def add_command(
     plan = plan_agent(host, name, AgentOptions(**given))
     if plan.config != plan.previous or not plan.is_admitted:
         risks = _list_risks(plan.config)
-        confirm_changes(_describe_agent(plan), risks, yes=yes, default=True, width=80)
+        confirm_changes(_describe_agent(host, plan), risks, yes=yes, default=True, width=80)
     signing = None if plan.is_admitted else _open_steward(invocation, host, passphrase_file)
     added = add_agent(host, plan, signing)
     has_new_engines = given["engines"] or plan.previous is None
@@ -196,7 +196,7 @@ def _open_steward(
     return signing
 
 
-def _describe_agent(plan: AgentPlan) -> Iterator[str]:
+def _describe_agent(host: LocalPeer, plan: AgentPlan) -> Iterator[str]:
     """Yield an imperative phrase for each thing that the agent may do."""
     config = plan.config
     verb = "add" if plan.previous is None else "update"
@@ -209,6 +209,7 @@ def _describe_agent(plan: AgentPlan) -> Iterator[str]:
         yield "let it write only in that directory, and not to its instructions"
         targets = [
             "package registries",
+            *host.settings.work.hosts.split(),
             *config.hosts,
             *(f"local port {port}" for port in config.ports),
         ]
