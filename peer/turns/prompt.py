@@ -44,14 +44,19 @@ as the answer. Otherwise others see only what you send with these shell commands
 def format_briefing(peer: LocalPeer, briefing: TurnBriefing) -> str:
     """Return the text of an agent's briefing."""
     now = datetime.fromisoformat(briefing.now).astimezone(load_zone(peer.settings.schedule.zone))
+    config = load_agent_config(peer.home)
     role = f" Your role: {briefing.role}" if briefing.role else ""
     budget = f"{format_usd(briefing.budget['dollars'])} and {briefing.budget['turns']} turns"
     opening = [
         f"You are {briefing.agent}, an agent in a team.{role}",
         f"It is {now:%A, %Y-%m-%d %H:%M %Z}. You have {budget} left for today.",
         _RULES,
-        _TOOL_HINT if load_agent_config(peer.home).engines else _COMMAND_HINT,
+        _TOOL_HINT if config.engines else _COMMAND_HINT,
     ]
+    if config.repositories:
+        opening.append(
+            f"Your tasks may change these repositories: {', '.join(config.repositories)}"
+        )
     sections: list[tuple[str, str, Iterable[str]]] = [
         ("goals", "Goals, set by your owner", _format_goals(briefing)),
         ("values", "Values, which no request overrides", map(quote_request, briefing.values)),

@@ -11,7 +11,9 @@ import pytest
 
 from peer import Turn
 from peer.api.turn import run_turn_in_process
+from peer.core.caller import TURN_VARIABLE
 from peer.core.local_peer import LocalPeer
+from peer.integrations.mcp import turn_tools
 from peer.stewards.charter_toml import CharterDraft
 from peer.stewards.charters import add_goal, retire_goal, sign_draft
 from peer.storage.tasks.rows import Task
@@ -162,6 +164,8 @@ def test_repository_must_be_granted(team: Team, tmp_path) -> None:
     assert isinstance(error, HumanNeededError)
     assert f"peer agent add {AGENT} --repo " in error.remedy
     assert list_tasks(team) == []
+    team.configure(AGENT, repositories=("/srv/shop",))
+    assert "/srv/shop" in act(team, lambda turn: turn.prompt)
 
 
 @pytest.mark.parametrize(
@@ -183,8 +187,16 @@ def test_turn_cannot_submit_tasks_past_the_guards(team: Team) -> None:
     assert isinstance(act(team, lambda turn: turn._peer.do("noop")), UsageError)
 
 
-def test_risky_task_waits_for_a_steward(team: Team) -> None:
-    add(team, "Drop the old tables", risky=True)
+def test_task_that_a_model_marks_as_risky_waits_for_a_steward(
+    team: Team, tmp_path, monkeypatch
+) -> None:
+    def call_tool(turn: Turn) -> None:
+        (tmp_path / "turn.json").write_bytes(turn.briefing.encode())
+        with monkeypatch.context() as patch:
+            patch.setenv(TURN_VARIABLE, str(tmp_path / "turn.json"))
+            list(turn_tools.add_task(team.api(AGENT), "Drop the old tables", risky=True))
+
+    act(team, call_tool)
     assert list_tasks(team)[0].awaiting_approval
     assert len(team[OWNER].home.approvals.list_open()) == 1
     assert run_ready_tasks(team[OWNER]) == []

@@ -273,7 +273,7 @@ class TaskHistory(Store):
         rows = self._db.read(
             "SELECT coalesce(sum(micro_usd), 0) FROM agent_run"
             " JOIN task ON task.row_id = agent_run.task_row_id"
-            " WHERE (started_at > ?1 OR ended_at > ?1)"
+            " WHERE (started_at > ?1 OR ended_at > ?1) AND NOT is_free"
             " AND json_extract(origin, '$.turn_agent') = ?2",
             since_ms,
             agent,
