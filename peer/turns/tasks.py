@@ -161,7 +161,9 @@ def _adopt_task(
 
 def _list_recent_tasks(agent: LocalPeer, host: LocalPeer) -> list[Task]:
     """Return the agent's open tasks and those that have ended recently, newest first."""
-    return host.home.tasks.list_by_agent(agent.name, agent.clock.wall_ms() - RECENT_DAYS * DAY_MS)
+    since_ms = agent.clock.wall_ms() - RECENT_DAYS * DAY_MS
+    tasks = host.home.tasks.list_by_agent(agent.name)
+    return [task for task in tasks if not task.is_finished or task.since_ms > since_ms]
 
 
 def _validate_method(host: LocalPeer, method: str) -> str:

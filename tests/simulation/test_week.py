@@ -13,6 +13,7 @@ from peer.demo.sample import StoppedClock
 from peer.simulation.week.demo import count_idle_turns, run_week
 from peer.simulation.week.run import Week
 from peer.simulation.week.team import GOAL_ID, Project
+from peer.views.agents import list_agent_turns
 
 
 @pytest.mark.integration
@@ -30,7 +31,7 @@ def test_seed_determines_the_turns_and_their_ids(tmp_path: Path) -> None:
             week.network.set_goal(GOAL_ID, project.describe_goal())
             week.run_day(project.run_task)
             assert project.migrated
-            return [agent.home.turns.list_turns() for agent in week.agents.values()]
+            return [list_agent_turns(agent, -1) for agent in week.agents.values()]
 
     assert run_first_day(f"{tmp_path}/first") == run_first_day(f"{tmp_path}/second")
 

@@ -128,7 +128,7 @@ def run_week(folder: str, seed: int, clock: Clock, print_line: PrintLine) -> Wee
             questions=project.questions,
             disk_repairs=project.disk_repairs,
             agreed_day="".join(agreed),
-            cleanups=len(week.host.home.tasks.list_by_agent("scout", 0)),
+            cleanups=len(week.host.home.tasks.list_by_agent("scout")),
             stopped=[agent.name for agent in list_agents(week.host) if agent.held_causes],
             idle_turns=count_idle_turns(os.path.join(folder, "idle"), clock),
         )

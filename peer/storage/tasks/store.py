@@ -236,11 +236,9 @@ class TaskStore(TaskHistory):
         where += " ('submitted', 'waiting', 'open', 'running', 'merging', 'reviewing')"
         return self._select(f"{where} ORDER BY row_id DESC", since_ms)
 
-    def list_by_agent(self, agent: str, since_ms: int) -> list[Task]:
-        """Return an agent's tasks and subtasks, open or ended since a time, newest first."""
-        where = "(since_ms > ? OR state NOT IN ('done', 'failed', 'cancelled'))"
-        where += " AND json_extract(origin, '$.turn_agent') = ?"
-        return self._select(f"{where} ORDER BY row_id DESC", since_ms, agent)
+    def list_by_agent(self, name: str) -> list[Task]:
+        """Return the tasks that an agent's turns have added, with their subtasks, newest first."""
+        return self._select("json_extract(origin, '$.turn_agent') = ? ORDER BY row_id DESC", name)
 
     def list_with_incidents(self) -> list[Task]:
         """Return the tasks that have any incident, oldest first."""
