@@ -123,6 +123,7 @@ def test_default_runner_is_an_installed_engine_that_needs_a_sandbox(
 ) -> None:
     problem = SandboxProblem("this operating system has no sandbox", "use another")
     monkeypatch.setattr(agent_options, "find_sandbox_problem", lambda peer: problem)
+    monkeypatch.setattr("peer.turns.engine_options.lacks_login", lambda host, name: False)
     programs = laptop.base / "bin"
     programs.mkdir()
     laptop.env["PATH"] = str(programs)
