@@ -52,6 +52,7 @@ class TurnMessage(JsonModel):
     Attributes:
         id: Its id, for `Turn.reply`.
         sender: The sender's name.
+        to: The agent's name, or `all` if the message went to the whole team.
         kind: `note`, `question`, `answer` or `alert`.
         text: Its complete text.
         thread: The id of the first message of its conversation.
@@ -64,6 +65,7 @@ class TurnMessage(JsonModel):
 
     id: str
     sender: str
+    to: str
     kind: str
     text: str
     thread: str
@@ -220,6 +222,7 @@ def _load_messages(
             TurnMessage(
                 id=message.id,
                 sender=peer.short_name(message.author),
+                to=ALL if message.audience == ALL else peer.name,
                 kind=message.kind,
                 text=_get_text(message),
                 thread=message.thread,

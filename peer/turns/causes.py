@@ -28,6 +28,7 @@ from soma_protocol.page import ALL
 
 MAX_CHAIN_TURNS = 10
 FYI_PRIORITY = 4  # A reply with this priority needs no answer, and so starts no turn.
+UNKNOWN = "UNKNOWN"  # The final text with which an agent passes on a question to the whole team.
 ITEM_KINDS = ("message", "alert", "proposal")  # The kinds of cause whose subject is an item.
 _SCAN_BATCH = 500
 

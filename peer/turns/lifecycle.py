@@ -223,7 +223,8 @@ def _conclude_causes(
     for cause in concerned:
         question = questions.get(cause)
         changed = cause._replace(state="handled")
-        if question is None or causes.is_answered(peer, question):
+        is_passed_on = question and question.audience == ALL and text.strip(".") == causes.UNKNOWN
+        if question is None or is_passed_on or causes.is_answered(peer, question):
             pass
         elif is_postponed:
             changed = cause._replace(state="open", parent_turn=turn.id)

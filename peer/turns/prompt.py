@@ -15,6 +15,8 @@ from peer.core.schedule import load_zone
 from peer.core.text import Row, format_minute, format_usd
 from peer.core.untrusted import quote_request, quote_untrusted
 from peer.turns.briefing import TurnBriefing, TurnMessage
+from peer.turns.causes import UNKNOWN
+from soma_protocol.page import ALL
 
 _AUTHORITIES = {
     "owner": "your owner",
@@ -142,8 +144,11 @@ def _format_message(message: TurnMessage) -> str:
             for entry in message.history
         ]
     reply = f", in reply to {message.re[:8]}" if message.re else ""
+    audience = " to everyone" if message.to == ALL else ""
     sender = f"{message.sender} ({_AUTHORITIES[message.authority]})"
-    lines.append(f"{message.kind.capitalize()} {message.id[:8]} from {sender}{reply}:")
+    lines.append(f"{message.kind.capitalize()} {message.id[:8]} from {sender}{audience}{reply}:")
+    if message.to == ALL and message.kind == "question":
+        lines.insert(-1, f"If you do not know, answer only {UNKNOWN}; the next teammate is asked.")
     is_request = message.authority != "automatic"
     lines.append(quote_request(message.text) if is_request else quote_untrusted(message.text))
     lines += [quote_untrusted(f"Attached file: {path}") for path in message.attachments]

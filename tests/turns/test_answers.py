@@ -115,3 +115,11 @@ def test_follow_up_keeps_a_question_open_and_starts_a_turn_on_time(make_team) ->
     team.run(3, step_ms=10 * 60_000)
     assert team.read_inbox() == [("answer", "It is live.")]
     assert team.list_turns("operations")[0].summary == "Waiting for the deployment."
+
+
+def test_agent_that_does_not_know_passes_on_a_question_to_the_team(make_team) -> None:
+    team = make_team(writing=lambda turn: "UNKNOWN", research=lambda turn: "14 euros")
+    team.api().ask("What does Birch charge?", first=["writing", "research"])
+    team.run(5)
+    assert team.read_inbox() == [("answer", "14 euros")]
+    assert [entry.messages[0].to for entry in team.briefings["writing"]] == ["all"]
