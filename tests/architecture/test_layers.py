@@ -275,6 +275,7 @@ ALLOWED_GLOBAL_STATE = {
     "peer/git/command.py": {"_read_version"},
     "peer/tasks/dispatch/launcher.py": {"_started_workers", "_workers_by_slot"},
     "peer/tasks/transfer/notifiers.py": {"identify_target"},  # A slow, pure hash.
+    "peer/turns/launcher.py": {"_started"},
     "peer/web/pages.py": {"_load_templates"},
     "protocol/soma_protocol/cache.py": {"_active_caches"},
     "protocol/soma_protocol/signing.py": {"_load_public_key"},

@@ -16,6 +16,7 @@ from peer.storage import state_keys
 from peer.storage.turns import TurnRecord
 from soma_protocol.governance.documents import AGENT_ROLE_PREFIX
 from soma_protocol.records import replace
+from tests.support import homes
 from tests.support.network import FolderNetwork
 
 OWNER = "core"
@@ -63,8 +64,8 @@ class Team:
         defaults = {"directory": str(self.network.base / name), "function": "agent.py:turn"}
         with home.transaction():
             save_agent_config(home, AgentConfig(**(defaults | options)))
-            home.state.put(state_keys.AGENT_ADDED_AT, self.clock.wall_ms())
-            home.state.delete(state_keys.NEXT_TURN_AT)
+            homes.set_value(home, state_keys.AGENT_ADDED_AT, self.clock.wall_ms())
+            homes.set_value(home, state_keys.NEXT_TURN_AT, None)
 
     def run(self, rounds: int = 1, step_ms: int = 10_000) -> None:
         """Advance the clock, tick every peer and let each agent take a turn, `rounds` times."""
@@ -86,7 +87,7 @@ class Team:
 
     def list_turns(self, name: str) -> list[TurnRecord]:
         """Return an agent's turns, oldest first."""
-        return self[name].home.turns.list_turns()[::-1]
+        return homes.list_turns(self[name])
 
     def list_texts(self, name: str) -> list[list[str]]:
         """Return the texts of the messages of each turn of an agent."""

@@ -14,6 +14,7 @@ from peer.turns.result import TurnResult
 from peer.views.action_items import list_action_items
 from peer.views.agents import list_agents
 from soma_protocol import DAY_MS, HOUR_MS
+from tests.support import homes
 from tests.support.turns import Team
 
 
@@ -92,7 +93,7 @@ def test_unavailable_runner_uses_up_no_retry_and_pauses_the_agent(make_team) -> 
     assert lifecycle.begin_turn(team["research"]) is None
     team.network.tick("research")
     team.network.tick("core")
-    assert team["core"].home.neighbours.all()["research"].lifecycle == "paused"
+    assert [neighbour.lifecycle for neighbour in team.api().peers()] == ["paused"]
     assert list_needs(team) == [("paused_agent", "research")]
     team.run(1, step_ms=HOUR_MS)
     assert team.read_inbox() == [("answer", "14 euros")]
@@ -149,9 +150,7 @@ def test_daily_budget_stops_turns(make_team) -> None:
     """CAUSE-5."""
 
     def spend(turn: Turn) -> None:
-        home = team["spender"].home
-        with home.transaction():
-            home.turns.update_turn(home.turns.get_last_turn().id, micro_usd=3_000_000)
+        homes.charge_last_turn(team["spender"], "claude", 0, 3_000_000)
 
     team = make_team(spender=spend)
     for text in "abc":

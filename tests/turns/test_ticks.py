@@ -9,6 +9,7 @@ from peer.core.tick_report import TickReport
 from peer.storage import state_keys
 from peer.tick import runner
 from peer.tick.agents import tick_agents
+from tests.support import homes
 from tests.support.turns import Team
 
 NAMES = tuple(f"agent{number}" for number in range(2 * IDLE_AGENTS_PER_TICK))
@@ -16,11 +17,11 @@ NAMES = tuple(f"agent{number}" for number in range(2 * IDLE_AGENTS_PER_TICK))
 
 def run_job(team: Team, step_ms: int, max_idle_ticks: int = IDLE_AGENTS_PER_TICK) -> set[str]:
     """Run the host's scheduled job, and return the names of the agents that it has ticked."""
-    before = {name: team[name].home.state.get(state_keys.TICK) for name in NAMES}
+    before = {name: homes.get_value(team[name], state_keys.TICK) for name in NAMES}
     team.clock.advance(step_ms)
     tick_agents(team["core"], TickReport("core"), max_idle_ticks)
     team.network.tick("core")
-    return {name for name in NAMES if team[name].home.state.get(state_keys.TICK) > before[name]}
+    return {name for name in NAMES if homes.get_value(team[name], state_keys.TICK) > before[name]}
 
 
 def test_idle_agents_take_turns_and_one_with_news_is_always_ticked(make_team, monkeypatch) -> None:
@@ -32,7 +33,7 @@ def test_idle_agents_take_turns_and_one_with_news_is_always_ticked(make_team, mo
     run_job(team, interval_ms)
     jobs = [run_job(team, interval_ms) for _ in range(4)]
     assert Counter(name for job in jobs for name in job) == dict.fromkeys(NAMES, 2)
-    assert {row.state for row in team["core"].home.neighbours.all().values()} == {"alive"}
+    assert {row.state for row in team.api().peers()} == {"alive"}
     assert run_job(team, 1_000, 0) == set()
     team.api().send("agent1", "Hello.")
     assert run_job(team, 1_000, 0) == {"agent1"}

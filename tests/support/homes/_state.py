@@ -8,6 +8,7 @@ from peer.storage import state_keys, statistics
 from peer.storage.mail.retention import AgeCutoff
 from peer.storage.problems import Problem, ProblemKind
 from peer.storage.sessions.agent_sessions import AgentSession
+from peer.storage.turns import TurnRecord
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Severity
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_records, _read_rows
@@ -197,6 +198,11 @@ def change_neighbour(owner: HomeOwner, name: str, **changes: Any) -> None:
     home = _get_home(owner)
     with home.db.atomic(durable=False):
         home.neighbours.put([home.neighbours.all()[name]._replace(**changes)])
+
+
+def list_turns(owner: HomeOwner) -> list[TurnRecord]:
+    """Return an agent's turns, oldest first."""
+    return _get_home(owner).turns.list_turns()[::-1]
 
 
 def charge_last_turn(owner: HomeOwner, engine: str, tokens: int, micro_usd: int) -> None:
