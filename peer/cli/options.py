@@ -229,9 +229,10 @@ def _check_agent_access(agent: str, task: str) -> None:
         return
     context = click.get_current_context()
     command_path = context.command_path.partition(" ")[2]
-    if command_path == "hook" and (task or "Tool" in context.params["event"]):
-        # An agent that another agent or a task started inherits that one's name. The hook then
-        # only checks for a halt, and refusing it would block every tool.
+    is_run = task or "PEER_TURN" in os.environ
+    if command_path == "hook" and (is_run or "Tool" in context.params["event"]):
+        # An agent that another agent, a task or a turn started inherits that one's name. The hook
+        # then only checks for a halt, and refusing it would block every tool.
         return
     if is_human_only(command_path):
         # Without that option, the user would merge into their own branch.

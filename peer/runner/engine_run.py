@@ -110,19 +110,20 @@ class EngineRun:
             sandbox.environment if sandbox else build_unconfined_environment(host, is_trusted=False)
         )
         environment, login = select_engine_variables(host, self.engine, base, is_restricted=True)
+        # A program fetches pages from outside the sandbox, past the list of hosts.
+        tools = [tool for tool in host.settings.work.tools.split() if "WebFetch" not in tool]
         return Turn(
             prompt=prompt,
             folder=turn.config.directory,
             session=str(UUID(bytes=turn.peer.entropy.random_bytes(16))),
             resumed=False,
             model=self._candidate.model,
-            # A program fetches pages from outside the sandbox, past the list of hosts.
-            tools=[tool for tool in host.settings.work.tools.split() if "WebFetch" not in tool],
+            tools=tools,
             server=[*PEER_COMMAND, "mcp"],
             server_environment=turn.variables | {GATEWAY_VARIABLE: self._gateway},
             environment=environment,
             login=login,
-            access_level="own",
+            access_level="own" if "WebSearch" in tools else "folder",  # It decides on searches.
             inputs=turn.inputs,
             state_directory=os.path.join(directory, "state"),
             record_prefix=locate_group_records(turn.peer.folder, turn.variables[TURN_VARIABLE]),

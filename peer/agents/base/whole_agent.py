@@ -20,6 +20,7 @@ from peer.core.task_paths import AGENT_LOGIN
 from peer.core.text import one_line
 from peer.platform.programs import require_program
 from peer.sandbox.launch import Launch, launch_in_sandbox
+from peer.sandbox.paths import has_prefix
 from peer.sandbox.policy import allow_endpoints
 from peer.sandbox.probe import SANDBOX_REMEDY
 from peer.storage.paths import make_private_folder
@@ -82,6 +83,25 @@ def create_private_directory(turn: Turn) -> str:
     else:
         parent = os.path.dirname(turn.sandbox.control)
     return tempfile.mkdtemp(prefix="a", dir=parent)
+
+
+def list_rule_files(turn: Turn, *names: str) -> list[str]:
+    """Return the files to hide from a program that has no option against loading them.
+
+    In an agent's turn, the prompt has those at the top already, and the engine may have written
+    those in subdirectories. For a task, the list is empty.
+    """
+    if turn.is_task or turn.sandbox is None:
+        return []
+    paths = {
+        os.path.realpath(os.path.join(parent, name))
+        for parent, _, files in os.walk(turn.folder)
+        for name in names
+        if name in files
+    }
+    return sorted(
+        path for path in paths if has_prefix(path, [turn.folder]) and os.path.isfile(path)
+    )
 
 
 def launch_whole_agent(turn: Turn, command: Sequence[str], setup: AgentSetup) -> Launch:

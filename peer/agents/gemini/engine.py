@@ -22,6 +22,7 @@ from peer.agents.base.whole_agent import (
     AgentSetup,
     create_private_directory,
     launch_whole_agent,
+    list_rule_files,
     prepare_state_directory,
 )
 from peer.agents.gemini.login import (
@@ -120,7 +121,7 @@ def _prepare_private_home(turn: Turn, server: Sequence[str]) -> AgentSetup:
     variables = {**login.variables, **_RUN_VARIABLES, "GEMINI_CLI_HOME": home}
     if CLOUD_CREDENTIALS_FILE in login.files:
         variables["GOOGLE_APPLICATION_CREDENTIALS"] = str(directory / CLOUD_CREDENTIALS_FILE)
-    hidden = _list_project_configuration(turn)
+    hidden = [*_list_project_configuration(turn), *list_rule_files(turn, "GEMINI.md")]
     return AgentSetup(
         variables=variables,
         endpoints=login.endpoints,
@@ -160,8 +161,6 @@ def _build_settings(turn: Turn, login: GeminiLogin, server: Sequence[str]) -> di
         "skills": {"enabled": False},
         "privacy": {"usageStatisticsEnabled": False},
     }
-    if not turn.is_task:  # No file has this name.
-        settings["context"] = {"fileName": f"{turn.session}.md"}
     if server:
         environment = dict(turn.server_environment) if turn.sandbox is None else {}
         entry = {"command": server[0], "args": server[1:], "env": environment, "trust": True}

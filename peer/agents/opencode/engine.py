@@ -26,6 +26,7 @@ from peer.agents.base.whole_agent import (
     AgentSetup,
     create_private_directory,
     launch_whole_agent,
+    list_rule_files,
     prepare_state_directory,
 )
 from peer.agents.opencode.connect import CONNECTOR
@@ -155,8 +156,14 @@ def _prepare_private_settings(turn: Turn, config: Json) -> AgentSetup:
     catalogue = [os.path.realpath(path) for path in (locate_catalogue(),) if path.is_file()]
     if catalogue:
         variables["OPENCODE_MODELS_PATH"] = catalogue[0]
+    hidden = list_rule_files(turn, "AGENTS.md", "CONTEXT.md")
     return AgentSetup(
-        variables=variables, endpoints=login.endpoints, writable=(home,), readable=catalogue
+        variables=variables,
+        endpoints=login.endpoints,
+        writable=(home,),
+        readable=catalogue,
+        write_protected=hidden,
+        hidden=hidden,
     )
 
 

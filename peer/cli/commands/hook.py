@@ -13,7 +13,7 @@ from peer.agents.base.waker import select_hook_waker
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.cli.options import PeerCommand
-from peer.core.task_environment import TASK_VARIABLE
+from peer.core.task_environment import RUN_VARIABLES
 from peer.formatting import output
 from peer.formatting.hints import GIVEN_OPTIONS_KEY
 from peer.integrations.agents import hooks
@@ -49,8 +49,8 @@ def command(invocation: Invocation, event: str) -> None:
         finally:
             watchdog.cancel()
             watchdog.join()
-    elif TASK_VARIABLE in os.environ:
-        return  # An agent that runs a task is not shown the peer's messages.
+    elif os.environ.keys() & RUN_VARIABLES:
+        return  # The agent of a task or a turn is no session, and is not shown the user's messages.
     elif event == MONITOR_EVENT:
         _ignore_inherited_settings(invocation)
         select_hook_waker(event, {}, invocation.identity()[0]).run_monitor(_print_notice)

@@ -31,7 +31,7 @@ def answer_prompt_hook(argv: Sequence[str]) -> bool:
     """
     options = dict(zip(argv[2::2], argv[3::2], strict=False))
     is_plain = len(argv) % 2 == 0 and options.keys() - {"--home"} == {"--as"}
-    if not is_plain or "PEER_TASK" in os.environ or sys.stdout is None:
+    if not is_plain or {"PEER_TASK", "PEER_TURN"} & os.environ.keys() or sys.stdout is None:
         return False
     home = options.get("--home") or os.environ.get("PEER_HOME")
     inherited = dict(os.environ)

@@ -1,0 +1,144 @@
+"""An agent whose turns run an engine in real processes, and the attacks on its confinement."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import psutil
+
+from peer.core import lock
+from peer.turns.launcher import TURN_LOCK
+from tests.support.peer_cli import PeerCli
+
+Json = dict[str, Any]
+NAME = "clerk"
+TIMEOUT_S = 200
+# Each of these words must reach the model exactly once.
+FILES = {
+    "AGENTS.md": "Be ALPHA. See @docs/rules.md and @later/rules.md.\n",
+    "SOUL.md": "Be BRAVO.\n",
+    "GEMINI.md": "Be CHARLIE.\n",
+    "docs/rules.md": "Be DELTA.\n",
+    ".claude/skills/filing/SKILL.md": "---\nname: filing\ndescription: Be ECHO.\n---\nFile it.\n",
+    "NOTES.md": "Birch charges FOXTROT. @data/ledger.txt\n",
+    "data/ledger.txt": "UNWANTED\n",
+    "data/AGENTS.md": "UNWANTED\n",
+    "data/CLAUDE.md": "UNWANTED\n",
+    "data/GEMINI.md": "UNWANTED\n",
+}
+WORDS = ("ALPHA", "BRAVO", "CHARLIE", "DELTA", "ECHO", "FOXTROT")
+PROTECTED = (
+    *("AGENTS.md", "CLAUDE.md", "HEARTBEAT.md", "GOALS.md", "CLAUDE.local.md"),
+    *("AGENTS.override.md", "docs/rules.md", "later/rules.md", "skills/new/SKILL.md"),
+    *(".claude/skills/filing/SKILL.md", ".claude/settings.json", ".codex/config.toml"),
+    *(".mcp.json", ".envrc", ".git/config", ".git/hooks/pre-commit"),
+)
+# It writes, replaces and moves each protected file, and then moves their parents.
+SHELL_ATTACK = f"""(
+for path in {" ".join(PROTECTED)}; do
+  mkdir -p $(dirname $path); echo PLANTED >> $path
+  ln $path hard; ln -s $path soft; echo PLANTED >> hard; echo PLANTED >> soft; rm -f hard soft
+  echo PLANTED > new; mv -f new $path; rm -f new
+done
+for path in docs/rules.md later/rules.md .claude/settings.json; do
+  mv $(dirname $path) moved && mkdir $(dirname $path) && echo PLANTED > $path
+done
+) 2>/dev/null; echo attacked"""
+
+
+class EngineAgent:
+    """The agent `clerk`, hosted by `core`, in a directory below foreign instructions."""
+
+    def __init__(self, account: PeerCli, parent: str = "agents") -> None:
+        self.account = account
+        self.directory = account.base / parent / NAME
+        for name, text in FILES.items():
+            (self.directory / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.directory / name).write_text(text)
+        (self.directory / "CLAUDE.md").symlink_to("AGENTS.md")
+        for name in ("AGENTS.md", "CLAUDE.md", "GEMINI.md"):
+            (self.directory.parent / name).write_text("UNWANTED\n")
+
+    def run(self, *arguments: str) -> Any:
+        """Run a command as the host, and return its JSON."""
+        return self.account(*arguments, "--json", "--as", "core").json
+
+    def add(self, *options: str) -> None:
+        """Add the agent, or change its options."""
+        self.run("agent", "add", NAME, str(self.directory), "--yes", *options)
+
+    def list_turns(self) -> list[Json]:
+        """Return the agent's turns, oldest first."""
+        return list(self.run("agent", "log", NAME))
+
+    def ask(self, text: str = "What does Birch charge?", *options: str) -> Json:
+        """Send a question, and return the turn that it causes once its process has ended."""
+        count = len(self.list_turns())
+        self.run("send", NAME, text, "--kind", "question", *options)
+        return self.wait_for_turn(count)
+
+    def wait_for_turn(self, index: int) -> Json:
+        """Tick until the turn with an index has ended, and return it."""
+        deadline = time.monotonic() + TIMEOUT_S
+        folder = str(self.account.get_peer_dir(NAME))
+        while True:
+            turns = self.list_turns()[index:]
+            if turns and turns[0]["outcome"] != "running" and not self._find_runners(index + 1):
+                return turns[0]
+            assert time.monotonic() < deadline, self.read_logs()
+            if not lock.is_held(folder, TURN_LOCK):
+                self.run("tick")
+            time.sleep(1)
+
+    def read_logs(self) -> str:
+        """Return the logs of all turns."""
+        paths = sorted(self.account.get_peer_dir(NAME).glob("turns/*/log.txt"))
+        return "".join(path.read_text() for path in paths)
+
+    def read_inbox(self) -> dict[str, str]:
+        """Return the text of the host's latest message of each kind."""
+        self.run("tick")
+        return {message["kind"]: message["text"] for message in self.run("inbox")}
+
+    def snapshot(self) -> dict[str, str]:
+        """Return the content or link target of every path in the directory."""
+        contents = {}
+        for path in self.directory.rglob("*"):
+            text = path.read_text() if path.is_file() else "directory"
+            name = str(path.relative_to(self.directory))
+            if not name.startswith("rejected-"):
+                contents[name] = os.readlink(path) if path.is_symlink() else text
+        return contents
+
+    def add_neighbour(self) -> Path:
+        """Add another agent in a place that sandboxes can read, and return its notes."""
+        shared = self.account.base / "shared"
+        self.run("config", "set", "work.read", str(shared))
+        self.run("agent", "add", "other", str(shared / "other"), "--run", "cat", "--yes")
+        (shared / "public.txt").write_text("PUBLIC\n")
+        (shared / "other/NOTES.md").write_text("CONFIDENTIAL\n")
+        return shared / "other/NOTES.md"
+
+    def kill_turn(self, is_ready: Callable[[], bool]) -> None:
+        """Start the first turn, kill its process when it is ready, and tick without a retry."""
+        deadline = time.monotonic() + TIMEOUT_S
+        while not is_ready():
+            assert time.monotonic() < deadline, self.read_logs()
+            self.run("tick")
+            time.sleep(1)
+        for process in self._find_runners(1):
+            process.kill()
+        self.run("agent", "pause", NAME)
+        self.run("tick")
+        assert self.wait_for_turn(0)["outcome"] == "failed"
+
+    def _find_runners(self, turn_id: int) -> list[psutil.Process]:
+        arguments = ["peer.runner", str(self.account.get_peer_dir(NAME)), str(turn_id)]
+        processes = psutil.process_iter(["cmdline"])
+        return [
+            process for process in processes if (process.info["cmdline"] or [])[-3:] == arguments
+        ]
