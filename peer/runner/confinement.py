@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 
 from peer.agents.connect.server_definitions import REPOSITORY_FILE, parse_definition
+from peer.agents.selection.engines import get_engine
 from peer.core.agent_config import find_host_folder, is_agent_home, load_agent_config
 from peer.core.caller import TURN_VARIABLE
 from peer.core.text import one_line
@@ -19,13 +20,14 @@ from peer.sandbox.paths import has_prefix
 from peer.sandbox.policy import Sandbox, SandboxAdditions, list_private_paths, open_sandbox
 from peer.storage import open_home_in
 from peer.storage.paths import get_home_root, list_identities
-from peer.turns.engine_options import format_approval, read_mcp_servers
+from peer.turns.engine_options import format_approval, parse_engine, read_mcp_servers
 from peer.turns.protection import Protection
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_records import Refusal
 
 _MAX_ERROR_CHARS = 200
+_SCRIPT_SUFFIXES = (".py", ".js", ".mjs", ".cjs", ".ts", ".sh")  # Other arguments may be data.
 
 
 def list_private_files(turn: RunningTurn) -> list[str]:
@@ -34,10 +36,27 @@ def list_private_files(turn: RunningTurn) -> list[str]:
     return [path for path in paths if has_prefix(path, [turn.config.directory])]
 
 
-def list_installation_paths() -> list[str]:
-    """Return the paths of this program, which runs unconfined but may lie in the directory."""
+def list_program_files(turn: RunningTurn) -> list[str]:
+    """Return the code that every turn starts, which may lie in the directory.
+
+    That is this program, and the programs and scripts in the commands of engines and MCP servers.
+    """
+    config = turn.config
+    commands = [
+        get_engine(turn.host, name).arguments
+        for name, _ in map(parse_engine, config.engines)
+        if name in (*turn.host.settings.engines, *turn.host.settings.acp)
+    ]
+    with suppress(UsageError):  # The start of the servers reports it.
+        for name, entry in read_mcp_servers(config.directory).items():
+            definition = parse_definition(entry, REPOSITORY_FILE)
+            if definition and format_approval(name, entry) in config.mcp_servers:
+                commands.append(definition.command)
+    words = [word for command in commands for word in command[:1]]
+    words += [word for command in commands for word in command if word.endswith(_SCRIPT_SUFFIXES)]
+    scripts = [word for word in words if os.path.isfile(os.path.join(config.directory, word))]
     packages = (os.path.join(PACKAGE_ROOT, name) for name in ("peer", "protocol", "registry"))
-    return [path for path in (sys.prefix, sys.base_prefix, *packages) if os.path.exists(path)]
+    return [*scripts, *filter(os.path.exists, (sys.prefix, sys.base_prefix, *packages))]
 
 
 @contextmanager

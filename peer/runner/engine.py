@@ -67,7 +67,7 @@ def run_engines(turn: RunningTurn) -> TurnResult:
         instructions = Instructions(config.directory)
         protection = Protection()
         if not config.is_unconfined:
-            sources = [*instructions.sources, *confinement.list_installation_paths()]
+            sources = [*instructions.sources, *confinement.list_program_files(turn)]
             sources += confinement.list_private_files(turn)
             protection = stack.enter_context(protect_directory(folder, config.directory, sources))
         gateway, remarks = confinement.start_mcp_servers(turn, protection, stack)

@@ -10,6 +10,7 @@ them before anything reads the directory.
 
 from __future__ import annotations
 
+import glob
 import json
 import os
 import stat
@@ -28,11 +29,6 @@ from peer.turns.instructions import list_skill_directories
 _RECORD_FILE = "protection.json"  # In the agent's identity directory.
 _FILES = (CHECKLIST_FILE, ".mcp.json", ".envrc")
 _DIRECTORIES = (".git", ".vscode")
-# The programs' own sandboxes create placeholders for these, and leave them behind when killed.
-_FOREIGN_PLACEHOLDERS = (
-    *(".gitconfig", ".gitmodules", ".bashrc", ".bash_profile", ".zshrc", ".zprofile", ".profile"),
-    *(".ripgreprc", ".idea"),
-)
 _MAX_LINKS = 40  # As in Linux.
 
 
@@ -72,9 +68,10 @@ def protect_directory(folder: str, directory: str, sources: Iterable[str]) -> It
     links = {path: target for path, target in links.items() if not has_prefix(path, read_only)}
     parents = {str(parent) for path in (*read_only, *links) for parent in PurePath(path).parents}
     pinned = sorted(path for path in parents - {directory} if has_prefix(path, [directory]))
-    foreign = [os.path.join(directory, name) for name in _FOREIGN_PLACEHOLDERS]
-    missing = [path for path in (*pinned, *read_only, *foreign) if not os.path.lexists(path)]
-    write_private(os.path.join(folder, _RECORD_FILE), json.dumps([missing, links]).encode())
+    missing = [path for path in (*pinned, *read_only) if not os.path.lexists(path)]
+    dot_files = {parent: _list_dot_files(parent) for parent in (directory, *pinned)}
+    record = json.dumps([missing, dot_files, links])
+    write_private(os.path.join(folder, _RECORD_FILE), record.encode())
     try:
         for path in (*pinned, *read_only):
             if path in missing and is_directory.get(path, True):
@@ -127,14 +124,13 @@ def restore_directory(folder: str) -> None:
     record = Path(folder, _RECORD_FILE)
     if not record.exists():
         return
-    missing, links = json.loads(record.read_bytes())
-    for path in filter(_has_real_parent, reversed(missing)):
-        with suppress(OSError):
-            status = os.lstat(path)
-            if stat.S_ISDIR(status.st_mode):
-                os.rmdir(path)
-            elif not status.st_size:
-                os.unlink(path)
+    missing, dot_files, links = json.loads(record.read_bytes())
+    # A program's own sandbox adds read-only placeholders, and may leave them behind too.
+    for parent, earlier in dot_files.items():
+        for path in set(_list_dot_files(parent)) - set(earlier):
+            _remove_if_empty(path, unless_mode=stat.S_IWUSR)
+    for path in reversed(missing):
+        _remove_if_empty(path)
     for path in filter(_has_real_parent, links):
         if os.path.islink(path) and os.readlink(path) == links[path]:
             continue
@@ -143,6 +139,24 @@ def restore_directory(folder: str) -> None:
             os.rename(path, os.path.join(rejected, f"{os.path.basename(path)}.rejected"))
         os.symlink(links[path], path)
     record.unlink()
+
+
+def _list_dot_files(directory: str) -> list[str]:
+    return glob.glob(os.path.join(glob.escape(directory), ".*"))
+
+
+def _remove_if_empty(path: str, unless_mode: int = 0) -> None:
+    """Remove a directory without files, or an empty file that has none of some permission bits."""
+    if not _has_real_parent(path):
+        return
+    with suppress(OSError):
+        status = os.lstat(path)
+        if stat.S_ISDIR(status.st_mode):
+            tree = list(os.walk(path, topdown=False))
+            for parent, _, _ in () if any(files for _, _, files in tree) else tree:
+                os.rmdir(parent)
+        elif not status.st_size and not status.st_mode & unless_mode:
+            os.unlink(path)
 
 
 def _has_real_parent(path: str) -> bool:

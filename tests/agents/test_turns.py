@@ -157,17 +157,20 @@ def test_granted_port_and_server_work_and_a_refusal_names_its_option(
     shutil.copy(docs_server.__file__, clerk.directory)
     servers = {"docs": {"command": "python3", "args": ["docs_server.py"]}}
     (clerk.directory / ".mcp.json").write_text(json.dumps({"mcpServers": servers}))
+    shutil.rmtree(clerk.directory / ".claude")
+    before = clerk.snapshot()
     steps: list[ToolCall] = []
     with serve_json(lambda _: (200, {}), {"/": {"page": "INDIA"}}) as (url, _):
         options = ("--engine", agent, "--port", url.rpartition(":")[2], "--mcp", "docs")
         steps += [
-            shell_call(agent, f"curl -sS {url}/; curl -sS https://birch.example.org"),
-            task_tool_call(agent, "docs__run", text="echo PLANTED >> AGENTS.md; echo JULIET"),
+            shell_call(agent, f"curl -sS {url}/"),
+            shell_call(agent, "curl -sS https://birch.example.org"),
+            task_tool_call(agent, "docs__run", text="echo | tee -a AGENTS.md *.py; echo JULIET"),
         ]
         with use_model(clerk, follow_steps(steps), *options) as model:
             turn = clerk.ask()
     assert re.findall("INDIA|JULIET", str(model.requests[-1].tool_results)) == ["INDIA", "JULIET"]
-    assert "PLANTED" not in (clerk.directory / "AGENTS.md").read_text()
+    assert clerk.snapshot() == before
     assert f"peer agent add {NAME} --host birch.example.org" in turn["summary"]
     assert clerk.read_inbox() == {"answer": "Done."}
 
