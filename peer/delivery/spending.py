@@ -229,12 +229,3 @@ def list_usage_by_member(peer: LocalPeer, since_ms: int) -> dict[str, list[Usage
         for name in list_reporters(peer)
         if is_report_valid(peer, name)
     } | {peer.name: peer.home.spending.list_local_usage(since_ms, peer.clock.wall_ms())}
-
-
-def sum_own_usage(peer: LocalPeer, since_ms: int) -> tuple[int, int]:
-    """Return the tokens and micro-USD since a local time that the peer's charter budgets count."""
-    tokens, micro_usd = peer.home.tasks.sum_usage(since_ms)
-    for usage in peer.home.spending.list_turn_usage(since_ms, peer.clock.wall_ms()):
-        tokens += usage.tokens
-        micro_usd += usage.micro_usd
-    return tokens, micro_usd

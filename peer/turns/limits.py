@@ -7,7 +7,6 @@ import os
 from peer.core.agent_config import load_agent_config
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_usd, one_line
-from peer.delivery.spending import sum_own_usage
 from peer.governance.authorization import get_authorization
 from peer.storage import state_keys
 from peer.tasks.budgets import cluster
@@ -36,7 +35,7 @@ def _list_charter_remainders(peer: LocalPeer, resource: str) -> list[int]:
     """Return the unspent part of each of the charter's budgets of `tokens` or `money` per peer."""
     now_ms = peer.clock.wall_ms()
     return [
-        budget.amount - sum_own_usage(peer, now_ms - budget.window_ms)[resource == "money"]
+        budget.amount - cluster.sum_own_usage(peer, now_ms - budget.window_ms)[resource == "money"]
         for budget in get_authorization(peer).policy.get_budgets(resource)
     ]
 

@@ -53,6 +53,15 @@ class ClusterBudget(JsonModel):
         return f"${amount:,.4f}" if 0 < amount < 0.01 else f"${amount:,.2f}"
 
 
+def sum_own_usage(peer: LocalPeer, since_ms: int) -> tuple[int, int]:
+    """Return the tokens and micro-USD since a local time for the charter's budgets per peer."""
+    tokens, micro_usd = peer.home.tasks.sum_usage(since_ms)
+    for usage in peer.home.spending.list_turn_usage(since_ms, peer.clock.wall_ms()):
+        tokens += usage.tokens
+        micro_usd += usage.micro_usd
+    return tokens, micro_usd
+
+
 def _evaluate_budget(peer: LocalPeer, budget: Budget) -> ClusterBudget:
     from peer.delivery import spending
 

@@ -21,7 +21,6 @@ from math import ceil
 from peer.core.local_peer import LocalPeer
 from peer.core.notification_scan import awaits_chat_answer
 from peer.core.text import format_usd
-from peer.delivery.spending import sum_own_usage
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks.allowances import Amounts, StoredAllowance
 from peer.storage.tasks.rows import Task
@@ -253,7 +252,7 @@ def list_charter_budgets(peer: LocalPeer, coordinator: str = "") -> Iterator[Bud
         for budget in get_authorization(peer).policy.get_budgets(resource):
             since_ms = peer.clock.wall_ms() - budget.window_ms
             reserved = _sum_reserved(peer, index, since_ms, coordinator)
-            remaining = budget.amount - sum_own_usage(peer, since_ms)[index] - reserved
+            remaining = budget.amount - cluster.sum_own_usage(peer, since_ms)[index] - reserved
             reason = f"the charter's budget of {resource} is exhausted"
             if reserved:
                 reason += " or reserved for other peers"
