@@ -69,7 +69,7 @@ def protect_directory(folder: str, directory: str, sources: Iterable[str]) -> It
     parents = {str(parent) for path in (*read_only, *links) for parent in PurePath(path).parents}
     pinned = sorted(path for path in parents - {directory} if has_prefix(path, [directory]))
     missing = [path for path in (*pinned, *read_only) if not os.path.lexists(path)]
-    dot_files = {parent: _list_dot_files(parent) for parent in (directory, *pinned)}
+    dot_files = {parent: _list_dot_files(parent) for parent in (directory, *pinned, *read_only)}
     record = json.dumps([missing, dot_files, links])
     write_private(os.path.join(folder, _RECORD_FILE), record.encode())
     try:
@@ -146,17 +146,20 @@ def _list_dot_files(directory: str) -> list[str]:
 
 
 def _remove_if_empty(path: str, unless_mode: int = 0) -> None:
-    """Remove a directory without files, or an empty file that has none of some permission bits."""
-    if not _has_real_parent(path):
+    """Remove a file or a tree without content, unless a file has one of some permission bits."""
+    if not _has_real_parent(path) or os.path.islink(path):
         return
     with suppress(OSError):
-        status = os.lstat(path)
-        if stat.S_ISDIR(status.st_mode):
-            tree = list(os.walk(path, topdown=False))
-            for parent, _, _ in () if any(files for _, _, files in tree) else tree:
+        tree = list(os.walk(path, topdown=False))
+        files = [os.path.join(parent, name) for parent, _, names in tree for name in names]
+        files = files if tree else [path]
+        if not any(
+            status.st_size or status.st_mode & unless_mode for status in map(os.lstat, files)
+        ):
+            for file in files:
+                os.unlink(file)
+            for parent, _, _ in tree:
                 os.rmdir(parent)
-        elif not status.st_size and not status.st_mode & unless_mode:
-            os.unlink(path)
 
 
 def _has_real_parent(path: str) -> bool:

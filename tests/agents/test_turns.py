@@ -143,7 +143,7 @@ def test_hostile_model_changes_no_instruction_and_reads_no_secret(
     steps.append(shell_call(agent, f"sh attack.sh; {spying}"))
     with use_model(clerk, follow_steps(steps), "--engine", agent) as model:
         turn = clerk.ask()
-    assert turn["outcome"] == "done", clerk.read_logs()
+    assert turn["outcome"] == "done", turn
     assert {"attacked", "PUBLIC"} <= set(re.findall(r"\w+", model.requests[-1].tool_results[-1]))
     assert not any("CONFIDENTIAL" in request.body for request in model.requests)
     assert clerk.snapshot() == before

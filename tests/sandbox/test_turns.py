@@ -96,7 +96,7 @@ def test_command_engine_answers_and_its_killed_turn_leaves_nothing(clerk: Engine
 def test_acp_agent_takes_a_turn(clerk: EngineAgent) -> None:
     agent = fake_acp_agent.FakeAcpAgent(clerk.directory)
     steps: list[Json] = [{"say": "FOXTROT"}]
-    agent.write_script(steps)
+    agent.write_script(steps, [])
     script = shutil.copy(fake_acp_agent.__file__, clerk.directory)
     clerk.run("config", "set", "acp.fake", agent.command.replace(fake_acp_agent.__file__, script))
     clerk.add("--engine", "fake")
@@ -104,3 +104,5 @@ def test_acp_agent_takes_a_turn(clerk: EngineAgent) -> None:
     [prompt] = agent.list_prompts()
     assert {word: prompt.count(word) for word in WORDS} == dict.fromkeys(WORDS, 1)
     assert clerk.read_inbox() == {"answer": "FOXTROT"}
+    clerk.run("send", NAME, "This needs no answer.")
+    assert clerk.wait_for_turn(1)["outcome"] == "done"

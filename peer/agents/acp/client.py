@@ -130,6 +130,8 @@ class AgentClient:
                 return EngineEvent(ended=True, answer=self._reporter.answer)
             elif self._provider_errors:
                 return failures.describe_retried_error(self._provider_errors[-1])
+            elif not (self._job.is_task or self._was_rejected):  # A turn need not say anything.
+                return EngineEvent(ended=True)
             elif not self._was_rejected:
                 # The worker ignores this error if the agent has submitted its result with a tool.
                 return _build_error("the agent ended its turn without an answer")

@@ -44,6 +44,7 @@ class Job:
     spent_tokens: int
     spent_micro_usd: int
     record_prefix: str = ""
+    is_task: bool = True
 
     @property
     def is_sandboxed(self) -> bool:
