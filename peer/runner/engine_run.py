@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from uuid import UUID
 
-from peer.agents.base.engine import EngineEvent, InterruptibleEngine, Turn
+from peer.agents.base.engine import EngineEvent, EngineRequest, InterruptibleEngine
 from peer.agents.base.event_fields import clean_event, clean_text
 from peer.agents.base.turn_progress import TurnProgress
 from peer.agents.selection.billing import estimate_cost
@@ -102,7 +102,7 @@ class EngineRun:
             return BUDGET_SPENT
         return replace(event, answer=event.answer or event.question or self._progress.answer)
 
-    def _build_request(self, prompt: str, directory: str) -> Turn:
+    def _build_request(self, prompt: str, directory: str) -> EngineRequest:
         turn = self._turn
         host = turn.host
         sandbox = self._sandbox
@@ -112,7 +112,7 @@ class EngineRun:
         environment, login = select_engine_variables(host, self.engine, base, is_restricted=True)
         # A program fetches pages from outside the sandbox, past the list of hosts.
         tools = [tool for tool in host.settings.work.tools.split() if "WebFetch" not in tool]
-        return Turn(
+        return EngineRequest(
             prompt=prompt,
             folder=turn.config.directory,
             session=str(UUID(bytes=turn.peer.entropy.random_bytes(16))),

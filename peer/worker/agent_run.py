@@ -17,7 +17,7 @@ from uuid import UUID
 from peer.agents.acp.permissions import collect_answers
 from peer.agents.api.engine import ApiEngine
 from peer.agents.base.command import CommandEngine
-from peer.agents.base.engine import EngineEvent, HookedEngine, InterruptibleEngine, Turn
+from peer.agents.base.engine import EngineEvent, EngineRequest, HookedEngine, InterruptibleEngine
 from peer.agents.base.error_kinds import is_lost_session
 from peer.agents.base.event_fields import clean_event, clean_text, parse_object
 from peer.agents.base.transcript import TranscriptEntry, append_transcript
@@ -362,7 +362,7 @@ class _RunSupervisor:
         self._scan_output(line)
         self._attempt.write_log(clean_text(line))
 
-    def _poll(self, process: TaskProcess, turn: Turn) -> AttemptOutcome | None:
+    def _poll(self, process: TaskProcess, turn: EngineRequest) -> AttemptOutcome | None:
         """Relay notes and enforce limits. Return an outcome or `_TURN_OVER` to stop the process."""
         progress = self._progress
         self._deliver_notes(process)
@@ -427,7 +427,7 @@ class _RunSupervisor:
             self._subtask_starts |= starts
             start_worker(self._peer)
 
-    def _build_turn(self, prompt: str) -> Turn:
+    def _build_turn(self, prompt: str) -> EngineRequest:
         peer = self._peer
         attempt = self._attempt
         task = attempt.task
@@ -440,7 +440,7 @@ class _RunSupervisor:
             is_restricted=self._sandbox is not None or not attempt.is_trusted,
         )
         spent_micro_usd = sum(run.micro_usd for run in self._earlier_runs)
-        return Turn(
+        return EngineRequest(
             prompt=prompt,
             folder=attempt.workdir,
             session=self._session,

@@ -15,7 +15,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from peer.agents.base.engine import EngineEvent, Turn
+from peer.agents.base.engine import EngineEvent, EngineRequest
 from peer.agents.base.event_fields import clean_event, clean_text
 from peer.agents.base.interface import Interface
 from peer.agents.base.transcript import TranscriptEntry, append_transcript
@@ -96,7 +96,7 @@ class Terminal:
         """Return whether the next turn belongs in a terminal."""
         return self._interface is not None and (self._is_detached or self._is_attached())
 
-    def should_pause(self, turn: Turn, reported_session: str) -> bool:
+    def should_pause(self, turn: EngineRequest, reported_session: str) -> bool:
         """Return whether the user is waiting, and a background turn can be resumed if stopped.
 
         Args:
@@ -115,7 +115,7 @@ class Terminal:
 
     def run(
         self,
-        turn: Turn,
+        turn: EngineRequest,
         record_event: Callable[[EngineEvent], None],
         check_interrupt: Callable[[], AttemptOutcome | None],
     ) -> TerminalExit:
@@ -157,7 +157,7 @@ class Terminal:
             outcome=outcome, event=run.last_event, prompt=prompt, is_resumable=is_resumable
         )
 
-    def _build_opening(self, turn: Turn) -> str:
+    def _build_opening(self, turn: EngineRequest) -> str:
         """Return the first message. It is on a command line, so it has no private text."""
         task = self._attempt.task
         if turn.resumed:
@@ -211,7 +211,7 @@ class _InterfaceRun:
         self.has_prompt = self.has_session = self.was_quit = False
         self.last_event = EngineEvent()
 
-    def supervise(self, turn: Turn) -> AttemptOutcome | None:
+    def supervise(self, turn: EngineRequest) -> AttemptOutcome | None:
         """Start the viewer and the program, and return an outcome if the attempt ends with them."""
         attempt = self._attempt
         if self._tmux is not None:

@@ -10,7 +10,7 @@ from contextlib import ExitStack, contextmanager
 
 from peer.agents.acp.job import AGENT_VARIABLE_PREFIX, Job, encode_job
 from peer.agents.base.driver import DriverEngine, decode_event
-from peer.agents.base.engine import EngineEvent, Turn
+from peer.agents.base.engine import EngineEvent, EngineRequest
 from peer.agents.base.error_kinds import classify_message
 from peer.agents.base.tool_socket import serve_task_tools
 from peer.agents.base.whole_agent import (
@@ -38,7 +38,7 @@ _LOGIN_FIX = (
 class AcpEngine(DriverEngine):
     """The `Engine` for an ACP agent. A subclass knows how to start and confine the program."""
 
-    def launch(self, turn: Turn) -> Launch:
+    def launch(self, turn: EngineRequest) -> Launch:
         """Return the command of the driver, which starts the agent inside the sandbox."""
         agent = self.launch_agent(turn)
         job = project(
@@ -68,7 +68,7 @@ class AcpEngine(DriverEngine):
         return event
 
     @abstractmethod
-    def launch_agent(self, turn: Turn) -> Launch:
+    def launch_agent(self, turn: EngineRequest) -> Launch:
         """Return the command of the ACP server, which runs entirely in `turn.sandbox` if set.
 
         The result's environment holds credentials. Call this in the process that has opened the
@@ -79,7 +79,7 @@ class AcpEngine(DriverEngine):
             OSError: The program is not installed, or its files cannot be written.
         """
 
-    def launch_terminal(self, turn: Turn, server: Sequence[str]) -> Launch:
+    def launch_terminal(self, turn: EngineRequest, server: Sequence[str]) -> Launch:
         """Return the command of the program's own interface; raise UsageError if it has none.
 
         Args:
@@ -103,7 +103,7 @@ class CustomAcpEngine(AcpEngine):
         self.program = self.arguments[0]
         self.install_hint = f"the program {self.program} was not found"
 
-    def launch_agent(self, turn: Turn) -> Launch:
+    def launch_agent(self, turn: EngineRequest) -> Launch:
         """Return the configured command, with a home that keeps its sessions."""
         if turn.sandbox is None:
             return launch_whole_agent(turn, self.arguments, AgentSetup(variables={}))
@@ -139,12 +139,12 @@ class AcpInterface:
         self._accepts_session_id = accepts_session_id
         self._unreported_session = ""
 
-    def has_session(self, turn: Turn) -> bool:
+    def has_session(self, turn: EngineRequest) -> bool:
         """Return whether a background run has reported the session."""
         return turn.resumed
 
     @contextmanager
-    def launch(self, turn: Turn) -> Iterator[Launch]:
+    def launch(self, turn: EngineRequest) -> Iterator[Launch]:
         """Yield the command that opens the interface, and serve the task's tools meanwhile."""
         with ExitStack() as stack:
             server = turn.server

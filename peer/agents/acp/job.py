@@ -17,7 +17,7 @@ SERVER_NAME: Final = "peer"
 
 @record(kw_only=True)
 class Job:
-    """One run of an ACP agent. Attributes that are not listed here are those of `Turn`.
+    """One run of an ACP agent. Attributes that are not listed here are those of `EngineRequest`.
 
     Attributes:
         command: The agent's command, including that of its sandbox.

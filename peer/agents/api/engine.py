@@ -9,7 +9,7 @@ import sys
 from collections.abc import Mapping, Sequence
 
 from peer.agents.base.driver import DriverEngine
-from peer.agents.base.engine import Turn
+from peer.agents.base.engine import EngineRequest
 from peer.core.config.providers import Provider
 from peer.core.version import python_command
 from peer.platform import workspace_tools
@@ -39,7 +39,7 @@ class ApiEngine(DriverEngine):
         """Return the provider's configured model."""
         return self._provider.model
 
-    def launch(self, turn: Turn) -> Launch:
+    def launch(self, turn: EngineRequest) -> Launch:
         """Return the command of the agent's loop, which starts its tools in `turn.sandbox`."""
         task_folder = os.path.dirname(turn.folder if turn.is_task else turn.state_directory)
         environment = turn.program_environment()
@@ -78,7 +78,7 @@ class ApiEngine(DriverEngine):
         """Return the reply as an object, which distinguishes it from a note."""
         return json.dumps({"context": context}) + "\n"
 
-    def _launch_tools(self, turn: Turn, names: Sequence[str]) -> Launch:
+    def _launch_tools(self, turn: EngineRequest, names: Sequence[str]) -> Launch:
         """Return the command of the process that runs the file and shell tools."""
         python = [*self.arguments, "-I", "-S"]
         shell = find_program("bash") or find_program("sh") or "/bin/sh"
@@ -97,7 +97,7 @@ class ApiEngine(DriverEngine):
         return {name: value for name, value in os.environ.items() if name == self._provider.key}
 
 
-def _select_tools(turn: Turn) -> list[str]:
+def _select_tools(turn: EngineRequest) -> list[str]:
     """Return the file and shell tools that the task's rights and the owner's settings allow."""
     granted = [tool for rule, tool in _GRANTED_TOOLS.items() if rule in turn.tools]
     return [*_READ_TOOLS, *(tool for tool in granted if tool != "shell" or turn.has_shell)]

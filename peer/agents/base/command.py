@@ -21,7 +21,7 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from peer.agents.base.engine import Engine, EngineEvent, Turn
+from peer.agents.base.engine import Engine, EngineEvent, EngineRequest
 from peer.agents.base.error_kinds import (
     MAX_MESSAGE_CHARS,
     classify_message,
@@ -90,7 +90,7 @@ class CommandEngine(Engine):
         self._output_lines = deque[str]()
         self._output_chars = 0
 
-    def launch(self, turn: Turn) -> Launch:
+    def launch(self, turn: EngineRequest) -> Launch:
         """Return the command with the prompt inserted. It runs entirely in the sandbox, if any."""
         self._prompt = f"{self._prompt}\n\n{turn.prompt}" if turn.resumed else turn.prompt
         self._output_lines.clear()
@@ -103,7 +103,7 @@ class CommandEngine(Engine):
             return Launch(argv, turn.folder, turn.program_environment())
         return launch_in_sandbox(turn.sandbox, argv, turn.login)
 
-    def _prepare_argument(self, turn: Turn) -> str:
+    def _prepare_argument(self, turn: EngineRequest) -> str:
         """Return the prompt in a form that the command cannot reject or take for an option."""
         data = self._prompt.replace("\0", "").encode(errors="replace")
         self._stdin = ""

@@ -35,7 +35,7 @@ class Subagent(NamedTuple):
 
 
 @record(kw_only=True)
-class Turn:
+class EngineRequest:
     """One prompt for an agent, and the limits within which it runs.
 
     Attributes:
@@ -210,7 +210,7 @@ class Engine(ABC):
         login_command: The command that logs it in, or empty.
         accepts_live_input: Whether it reads notes in the middle of a turn.
         has_task_tools: Whether its agent gets the task's MCP tools.
-        runs_subagents: Whether it passes on `Turn.subagents`.
+        runs_subagents: Whether it passes on `EngineRequest.subagents`.
         protects_git_directory: Whether its own sandbox keeps commands from writing in `.git`.
         arguments: The command that the user configured, if any.
         paid_keys: The API key variables that override its login.
@@ -229,7 +229,7 @@ class Engine(ABC):
     unconfined_tools = ""
 
     @abstractmethod
-    def launch(self, turn: Turn) -> Launch:
+    def launch(self, turn: EngineRequest) -> Launch:
         """Return the command that runs the agent; it must enforce `turn.sandbox` if set.
 
         Raises:

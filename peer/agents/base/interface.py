@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import Protocol
 
-from peer.agents.base.engine import EngineEvent, Turn
+from peer.agents.base.engine import EngineEvent, EngineRequest
 from peer.agents.base.event_fields import Json, parse_object
 from peer.sandbox.launch import Launch
 
@@ -23,10 +23,10 @@ class Interface(Protocol):
     reports_events: bool
     safe_dialog: str
 
-    def has_session(self, turn: Turn) -> bool:
+    def has_session(self, turn: EngineRequest) -> bool:
         """Return whether the program has stored `turn.session` with its first prompt."""
 
-    def launch(self, turn: Turn) -> AbstractContextManager[Launch]:
+    def launch(self, turn: EngineRequest) -> AbstractContextManager[Launch]:
         """Provide the command that opens the interface with the limits of a background run.
 
         The program submits `turn.prompt` unless it is empty.

@@ -15,7 +15,7 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import PurePath
 
-from peer.agents.base.engine import Turn
+from peer.agents.base.engine import EngineRequest
 from peer.core.task_paths import AGENT_LOGIN
 from peer.core.text import one_line
 from peer.platform.programs import require_program
@@ -58,7 +58,7 @@ class AgentSetup:
     hidden: Sequence[str] = ()
 
 
-def prepare_state_directory(turn: Turn) -> str:
+def prepare_state_directory(turn: EngineRequest) -> str:
     """Create the directory for the agent's sessions, and return its resolved path.
 
     Raises:
@@ -71,7 +71,7 @@ def prepare_state_directory(turn: Turn) -> str:
     return os.path.realpath(turn.state_directory)
 
 
-def create_private_directory(turn: Turn) -> str:
+def create_private_directory(turn: EngineRequest) -> str:
     """Create a directory that no agent has seen yet, and that is deleted after the attempt.
 
     Raises:
@@ -85,7 +85,7 @@ def create_private_directory(turn: Turn) -> str:
     return tempfile.mkdtemp(prefix="a", dir=parent)
 
 
-def list_rule_files(turn: Turn, *names: str) -> list[str]:
+def list_rule_files(turn: EngineRequest, *names: str) -> list[str]:
     """Return the files to hide from a program that has no option against loading them.
 
     In an agent's turn, the prompt has those at the top already, and the engine may have written
@@ -104,7 +104,7 @@ def list_rule_files(turn: Turn, *names: str) -> list[str]:
     )
 
 
-def launch_whole_agent(turn: Turn, command: Sequence[str], setup: AgentSetup) -> Launch:
+def launch_whole_agent(turn: EngineRequest, command: Sequence[str], setup: AgentSetup) -> Launch:
     """Return the launch of an agent program, inside the turn's sandbox if it has one.
 
     Raises:

@@ -13,7 +13,7 @@ import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from peer.agents.base.engine import Engine, EngineEvent, ErrorKind, Turn, UsageWindow
+from peer.agents.base.engine import Engine, EngineEvent, EngineRequest, ErrorKind, UsageWindow
 from peer.agents.base.error_kinds import classify_status
 from peer.agents.base.event_fields import (
     Json,
@@ -125,7 +125,7 @@ class ClaudeEngine(Engine):
         self._plain_line = ""  # The last line that is no event. It may explain an early exit.
         self._needs_hooks = False
 
-    def launch(self, turn: Turn) -> Launch:
+    def launch(self, turn: EngineRequest) -> Launch:
         """Return the command and environment that run one turn of Claude Code."""
         self._rejection = {}
         self._failed_request = {}
@@ -141,7 +141,7 @@ class ClaudeEngine(Engine):
             options += ["--max-budget-usd", f"{turn.budget_micro_usd / 1e6:.4f}"]
         return self.build_launch(turn, options, {})
 
-    def build_launch(self, turn: Turn, options: Sequence[str], defaults: Json) -> Launch:
+    def build_launch(self, turn: EngineRequest, options: Sequence[str], defaults: Json) -> Launch:
         """Return a command with a turn's session, tools and confinement.
 
         Args:
@@ -304,7 +304,7 @@ def _read_user_settings() -> Json:
     return read_json(os.path.join(locate_claude_home(), "settings.json"))
 
 
-def _define_subagents(turn: Turn, *, is_interactive: bool) -> list[str]:
+def _define_subagents(turn: EngineRequest, *, is_interactive: bool) -> list[str]:
     """Write a turn's subagents where the agent cannot change them, and return their options.
 
     Every user can read a command line, and the interface takes files only in the form of a plugin.
@@ -324,7 +324,7 @@ def _define_subagents(turn: Turn, *, is_interactive: bool) -> list[str]:
     return ["--agents", str(directory / "agents.json")]
 
 
-def _select_restricted_tools(turn: Turn) -> list[str]:
+def _select_restricted_tools(turn: EngineRequest) -> list[str]:
     """Return the owner's tool rules that a restricted agent may use.
 
     WebFetch is never among them: it runs outside the sandbox and could reach local services.
@@ -347,7 +347,7 @@ def _tool_name(rule: str) -> str:
     return rule.partition("(")[0]
 
 
-def _restricted_variables(turn: Turn) -> dict[str, str]:
+def _restricted_variables(turn: EngineRequest) -> dict[str, str]:
     variables = {"CLAUDE_CODE_DISABLE_AUTO_MEMORY": "1"}
     if not turn.is_task:
         variables["CLAUDE_CODE_DISABLE_CLAUDE_MDS"] = "1"
@@ -359,7 +359,7 @@ def _restricted_variables(turn: Turn) -> dict[str, str]:
     return variables
 
 
-def _restricted_settings(turn: Turn, environment: dict[str, str]) -> Json:
+def _restricted_settings(turn: EngineRequest, environment: dict[str, str]) -> Json:
     """Return the settings that replace the user's, given the environment of the process."""
     configured = _read_user_settings()
     settings: Json = {name: configured[name] for name in _MODEL_SETTINGS if name in configured}

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from peer.agents.base.engine import EngineEvent, Turn
+from peer.agents.base.engine import EngineEvent, EngineRequest
 from peer.agents.base.event_fields import Json, read_number, read_object
 from peer.agents.base.interface import Interface, SessionFile
 from peer.agents.base.transcript import TranscriptEntry
@@ -50,14 +50,14 @@ class ClaudeInterface(Interface):
         self._tokens_by_message: dict[str, int] = {}
         self._costs_by_session: dict[str, int] = {}
 
-    def has_session(self, turn: Turn) -> bool:
+    def has_session(self, turn: EngineRequest) -> bool:
         """Return whether the session's file has a message of the user."""
         file = _find_session_file(turn.session)
         records = file.read_records() if file else ()
         return any(record.get("type") == "user" for record in records)
 
     @contextmanager
-    def launch(self, turn: Turn) -> Iterator[Launch]:
+    def launch(self, turn: EngineRequest) -> Iterator[Launch]:
         """Yield the command that opens Claude Code without any permission prompt."""
         self._status_path.unlink(missing_ok=True)
         self._session = turn.session

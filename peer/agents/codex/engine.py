@@ -17,7 +17,7 @@ from pathlib import Path
 import tomlkit
 from tomlkit.exceptions import TOMLKitError
 
-from peer.agents.base.engine import Engine, EngineEvent, Turn
+from peer.agents.base.engine import Engine, EngineEvent, EngineRequest
 from peer.agents.base.error_kinds import classify_message
 from peer.agents.base.event_fields import Json, parse_object, read_object, read_text
 from peer.agents.base.transcript import (
@@ -86,7 +86,7 @@ class CodexEngine(Engine):
     _plain_line = ""  # The last line that is no event. It may explain an early exit.
     _rollout: Rollout | None = None
 
-    def launch(self, turn: Turn) -> Launch:
+    def launch(self, turn: EngineRequest) -> Launch:
         """Return the command and environment that run one turn of Codex."""
         self._error = self._plain_line = ""
         self._rollout = (
@@ -109,7 +109,7 @@ class CodexEngine(Engine):
         directory = turn.folder if turn.sandbox is None else turn.sandbox.control
         return Launch(command, directory, environment)
 
-    def build_options(self, turn: Turn) -> tuple[list[str], dict[str, str]]:
+    def build_options(self, turn: EngineRequest) -> tuple[list[str], dict[str, str]]:
         """Return the options and the environment for a turn's tools, model and confinement.
 
         Unless the turn uses the owner's settings, the caller must keep Codex from loading them.
@@ -216,7 +216,7 @@ class CodexEngine(Engine):
         return self._add_usage(EngineEvent(error=self._error or error.removesuffix(": ")))
 
 
-def _confinement_settings(turn: Turn) -> Json:
+def _confinement_settings(turn: EngineRequest) -> Json:
     if turn.sandbox is not None:
         return _profile_settings(turn, turn.sandbox)
     settings: Json = {
@@ -232,7 +232,7 @@ def _confinement_settings(turn: Turn) -> Json:
     return settings
 
 
-def _profile_settings(turn: Turn, sandbox: Sandbox) -> Json:
+def _profile_settings(turn: EngineRequest, sandbox: Sandbox) -> Json:
     """Return a policy as a permission profile."""
     filesystem: Json = {":minimal": "read", _locate_package(): "read"}
     filesystem |= dict.fromkeys(list_separate_mounts(sandbox), "read")

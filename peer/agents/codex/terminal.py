@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from peer.agents.base.engine import EngineEvent, Turn
+from peer.agents.base.engine import EngineEvent, EngineRequest
 from peer.agents.base.event_fields import Json, read_object
 from peer.agents.base.interface import Interface, SessionFile
 from peer.agents.base.transcript import (
@@ -52,7 +52,7 @@ class CodexInterface(Interface):
         self._known_paths = set[Path]()
         self._tokens_by_path: dict[Path, int] = {}
 
-    def has_session(self, turn: Turn) -> bool:
+    def has_session(self, turn: EngineRequest) -> bool:
         """Return whether the session's rollout file has a message of the user."""
         file = self._find_session_file(turn.session)
         records = file.read_records() if file else ()
@@ -60,7 +60,7 @@ class CodexInterface(Interface):
         return any(item.get("type") == "UserMessage" for item in items)
 
     @contextmanager
-    def launch(self, turn: Turn) -> Iterator[Launch]:
+    def launch(self, turn: EngineRequest) -> Iterator[Launch]:
         """Yield the command that opens Codex without its daemon, which has the user's settings."""
         self._directory = os.path.realpath(turn.folder)
         self._known_paths = self._list_recent_paths()

@@ -16,7 +16,7 @@ from typing import Any
 
 from peer.agents.acp.engine import AcpEngine, AcpInterface
 from peer.agents.acp.job import SERVER_NAME
-from peer.agents.base.engine import Engine, Turn
+from peer.agents.base.engine import Engine, EngineRequest
 from peer.agents.base.interface import Interface
 from peer.agents.base.whole_agent import (
     AgentSetup,
@@ -68,11 +68,11 @@ class GeminiEngine(AcpEngine):
         """Return whether a variable points Gemini CLI at another server."""
         return any(select_variables(os.environ, ["GOOGLE_*_BASE_URL"]).values())
 
-    def launch_agent(self, turn: Turn) -> Launch:
+    def launch_agent(self, turn: EngineRequest) -> Launch:
         """Return the command of the ACP server."""
         return self._launch(turn, ["--acp"], [])
 
-    def launch_terminal(self, turn: Turn, server: Sequence[str]) -> Launch:
+    def launch_terminal(self, turn: EngineRequest, server: Sequence[str]) -> Launch:
         """Return the command of Gemini CLI's own interface."""
         arguments = [f"--resume={turn.session}" if turn.resumed else f"--session-id={turn.session}"]
         # If the owner has narrowed `work.tools`, the interface asks the user instead.
@@ -83,7 +83,9 @@ class GeminiEngine(AcpEngine):
             arguments.append(f"--prompt-interactive={turn.prompt}")
         return self._launch(turn, arguments, server)
 
-    def _launch(self, turn: Turn, arguments: Sequence[str], server: Sequence[str]) -> Launch:
+    def _launch(
+        self, turn: EngineRequest, arguments: Sequence[str], server: Sequence[str]
+    ) -> Launch:
         command = [self.program, *arguments]
         if turn.model:
             command.append(f"--model={turn.model}")
@@ -97,7 +99,7 @@ class GeminiEngine(AcpEngine):
         return launch_whole_agent(turn, command, _prepare_private_home(turn, server))
 
 
-def _prepare_private_home(turn: Turn, server: Sequence[str]) -> AgentSetup:
+def _prepare_private_home(turn: EngineRequest, server: Sequence[str]) -> AgentSetup:
     """Create a home for Gemini CLI that has only the login, our settings and the task's sessions.
 
     Raises:
@@ -131,7 +133,9 @@ def _prepare_private_home(turn: Turn, server: Sequence[str]) -> AgentSetup:
     )
 
 
-def _build_settings(turn: Turn, login: GeminiLogin, server: Sequence[str]) -> dict[str, Any]:
+def _build_settings(
+    turn: EngineRequest, login: GeminiLogin, server: Sequence[str]
+) -> dict[str, Any]:
     tools: dict[str, Any] = {"shell": {"enableInteractiveShell": False}}
     if turn.access_level != "own":
         tools["exclude"] = [_SEARCH_TOOL, _FETCH_TOOL]
@@ -168,7 +172,7 @@ def _build_settings(turn: Turn, login: GeminiLogin, server: Sequence[str]) -> di
     return settings
 
 
-def _list_project_configuration(turn: Turn) -> list[str]:
+def _list_project_configuration(turn: EngineRequest) -> list[str]:
     """Return the working directory's `.gemini` if the sandbox must hide it.
 
     Raises:

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from peer.agents.acp.engine import AcpEngine, AcpInterface
 from peer.agents.acp.job import SERVER_NAME
-from peer.agents.base.engine import Engine, Turn
+from peer.agents.base.engine import Engine, EngineRequest
 from peer.agents.base.event_fields import Json
 from peer.agents.base.interface import Interface
 from peer.agents.base.whole_agent import (
@@ -83,7 +83,7 @@ class OpencodeEngine(AcpEngine):
         """Return the configured or last selected model."""
         return load_opencode_login("").model
 
-    def launch_agent(self, turn: Turn) -> Launch:
+    def launch_agent(self, turn: EngineRequest) -> Launch:
         """Return the command of the ACP server."""
         # opencode retries a failed model request silently, except in this log.
         arguments = ["acp", "--print-logs", "--log-level=ERROR"]
@@ -93,7 +93,7 @@ class OpencodeEngine(AcpEngine):
         # opencode does not pass on a subagent's permission request, and waits for it forever.
         return self._launch(turn, arguments, {"permission": rules | {"task": "deny"}})
 
-    def launch_terminal(self, turn: Turn, server: Sequence[str]) -> Launch:
+    def launch_terminal(self, turn: EngineRequest, server: Sequence[str]) -> Launch:
         """Return the command of opencode's own interface."""
         arguments = [f"--session={turn.session}"] if turn.resumed else []
         if turn.prompt:
@@ -106,7 +106,7 @@ class OpencodeEngine(AcpEngine):
         rules = {} if turn.uses_owner_settings else rules | _build_rules(turn)
         return self._launch(turn, arguments, {"mcp": {SERVER_NAME: entry}, "permission": rules})
 
-    def _launch(self, turn: Turn, arguments: Sequence[str], config: Json) -> Launch:
+    def _launch(self, turn: EngineRequest, arguments: Sequence[str], config: Json) -> Launch:
         if turn.uses_owner_settings:
             setup = _extend_owner_settings(turn, config)
         else:
@@ -118,7 +118,7 @@ class OpencodeEngine(AcpEngine):
         return launch_whole_agent(turn, [self.program, *arguments], setup)
 
 
-def _extend_owner_settings(turn: Turn, config: Json) -> AgentSetup:
+def _extend_owner_settings(turn: EngineRequest, config: Json) -> AgentSetup:
     """Return the setup that adds the task's model and tools to the user's own configuration."""
     if turn.model:
         model = load_opencode_login(turn.model).model
@@ -131,7 +131,7 @@ def _extend_owner_settings(turn: Turn, config: Json) -> AgentSetup:
     return AgentSetup(variables={variable: json.dumps(config)})
 
 
-def _prepare_private_settings(turn: Turn, config: Json) -> AgentSetup:
+def _prepare_private_settings(turn: EngineRequest, config: Json) -> AgentSetup:
     """Return the setup that gives opencode one provider and nothing else of the user's.
 
     Raises:
@@ -199,7 +199,7 @@ def _build_config(login: OpencodeLogin) -> Json:
     return config | {"model": login.model} if login.model else config
 
 
-def _build_rules(turn: Turn) -> dict[str, str]:
+def _build_rules(turn: EngineRequest) -> dict[str, str]:
     """Return opencode's permission rules. A tool that is always denied is not offered."""
     rules = {"question": "deny"}  # The task has its own tool for questions.
     if turn.sandbox is not None:
