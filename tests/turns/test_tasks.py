@@ -280,14 +280,14 @@ def test_task_is_refused_if_its_message_was_amended_meanwhile(team: Team) -> Non
 def test_task_is_refused_if_the_last_goal_was_retired_meanwhile(make_team) -> None:
     def add_too_late(turn: Turn) -> None:
         if turn.briefing.goals:
-            retire_goal(team.network.signing(), "*", "tidy", "It is tidy.")
+            retire_goal(crew.network.signing(), "*", "tidy", "It is tidy.")
             with pytest.raises(UsageError):
                 turn.add_task("Tidy the backlog")
 
-    team: Team = make_team(planner=add_too_late)
-    add_goal(team.network.signing(), "*", "tidy", "Keep the backlog tidy")
-    team.run()
-    assert (team.list_turns(AGENT)[0].outcome, list_tasks(team)) == ("done", [])
+    crew = make_team(planner=add_too_late)
+    add_goal(crew.network.signing(), "*", "tidy", "Keep the backlog tidy")
+    crew.run()
+    assert (crew.list_turns(AGENT)[0].outcome, list_tasks(crew)) == ("done", [])
 
 
 @pytest.mark.parametrize(
@@ -309,20 +309,20 @@ def test_cleanup_loop_ends_and_the_owner_is_told(make_team, wording, expected) -
 
     def run(rounds: int, step_ms: int) -> None:
         for _ in range(rounds):
-            team.run(1, step_ms)
-            run_ready_tasks(team[OWNER])
+            crew.run(1, step_ms)
+            run_ready_tasks(crew[OWNER])
 
     def list_item_kinds() -> list[str]:
-        return [item.kind for item in list_agent_items(team[OWNER], list_agents(team[OWNER]))]
+        return [item.kind for item in list_agent_items(crew[OWNER], list_agents(crew[OWNER]))]
 
-    team: Team = make_team(planner=clean_up)
-    add_goal(team.network.signing(), "*", "tidy", "Keep the backlog tidy")
+    crew = make_team(planner=clean_up)
+    add_goal(crew.network.signing(), "*", "tidy", "Keep the backlog tidy")
     run(14, 6 * HOUR_MS)
-    assert (len(list_tasks(team)), list_item_kinds()) == (expected, ["long_chain"])
-    turns = len(team.list_turns(AGENT))
+    assert (len(list_tasks(crew)), list_item_kinds()) == (expected, ["long_chain"])
+    turns = len(crew.list_turns(AGENT))
     run(2, 20 * DAY_MS)
-    assert len(team.list_turns(AGENT)) > turns
-    assert len(list_tasks(team)) == expected
-    resume_agent(team[AGENT])
+    assert len(crew.list_turns(AGENT)) > turns
+    assert len(list_tasks(crew)) == expected
+    resume_agent(crew[AGENT])
     run(1, HOUR_MS)
-    assert (len(list_tasks(team)), list_item_kinds()) == (expected + 1, [])
+    assert (len(list_tasks(crew)), list_item_kinds()) == (expected + 1, [])
