@@ -46,7 +46,7 @@ from peer.tick.agents import tick_agent
 from peer.tick.receiving import fetch_presence
 from peer.turns.causes import collect_causes
 from peer.turns.directory import NOTES_FILE
-from peer.turns.launcher import TURN_LOCK
+from peer.turns.launcher import TURN_LOCK, end_dead_turn
 from peer.turns.limits import pause_agent
 from soma_protocol import limits, names
 from soma_protocol.errors import (
@@ -396,6 +396,7 @@ def remove_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession
         with closing(agent.home):
             pause_agent(agent)
             with lock.wait_for_lock(removal.folder, lock.TICK_LOCK, lambda: None):
+                end_dead_turn(agent)  # This also cleans up its directory.
                 _withdraw(agent)
         _delete_identity(removal.folder)
     _update_host(host)

@@ -32,6 +32,7 @@ BUDGET_SPENT = TurnResult(error="it has spent its --budget for 24 hours", is_sto
 # A program that keeps retrying is given up, so that the next engine gets its chance.
 MAX_RETRY_MS = 20_000
 _MIN_RETRIES = 3  # After a single dropped connection, the model may be thinking for minutes.
+_BUDGET_GRACE_MS = 1_000  # Some programs report their usage just before their answer.
 _MAX_RESULT_CHARS = 1_000  # Of a tool's result in the log.
 
 
@@ -64,6 +65,7 @@ class EngineRun:
         self._budget_micro_usd = compute_remaining_budget(turn.peer)
         self._earlier = turn.peer.home.turns.get_last_turn()  # With the usage of other engines.
         self._saved_usage: tuple[str, int, int] | None = None
+        self._spent_at_ms = 0
         self._is_free = self._is_cost_reported = False
         self._retries: list[tuple[int, EngineEvent]] = []
 
@@ -153,13 +155,19 @@ class EngineRun:
             if stalled := self._find_stalled_retry():
                 progress.end_turn(stalled)
                 break
-            is_spent = self.micro_usd >= self._budget_micro_usd
-            if interruption := BUDGET_SPENT if is_spent else self._turn.check_interrupt():
+            if interruption := self._check_budget() or self._turn.check_interrupt():
                 if not isinstance(self.engine, InterruptibleEngine):
                     break
                 process.write(self.engine.encode_interrupt(), last=True)  # It reports its cost.
                 progress.expect_exit()
         return interruption
+
+    def _check_budget(self) -> TurnResult | None:
+        if self.micro_usd < self._budget_micro_usd:
+            return None
+        now_ms = self._clock.monotonic_ms()
+        self._spent_at_ms = self._spent_at_ms or now_ms
+        return BUDGET_SPENT if now_ms - self._spent_at_ms >= _BUDGET_GRACE_MS else None
 
     def _find_stalled_retry(self) -> EngineEvent | None:
         if not self._retries:

@@ -97,7 +97,7 @@ def test_acp_agent_takes_a_turn(clerk: EngineAgent) -> None:
     agent = fake_acp_agent.FakeAcpAgent(clerk.directory)
     steps: list[Json] = [{"say": "FOXTROT"}]
     agent.write_script(steps, [])
-    script = shutil.copy(fake_acp_agent.__file__, clerk.directory)
+    script = shutil.copy(fake_acp_agent.__file__, str(clerk.directory))
     clerk.run("config", "set", "acp.fake", agent.command.replace(fake_acp_agent.__file__, script))
     clerk.add("--engine", "fake")
     assert clerk.ask()["outcome"] == "done", clerk.read_logs()

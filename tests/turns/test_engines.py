@@ -136,13 +136,18 @@ def test_engine_that_keeps_retrying_is_given_up(rig: Rig) -> None:
 def test_reported_or_estimated_cost_stops_a_turn_without_using_a_retry(
     rig: Rig, usage: EngineEvent, is_stopped: bool
 ) -> None:
-    rig.events["first"] = [usage, EngineEvent(ended=True, answer="42")]
+    rig.events["first"] = [usage, EngineEvent(text="More."), EngineEvent(ended=True, answer="42")]
     turn = rig.ask()
     assert (turn.is_postponed, turn.micro_usd > 0, rig.started) == (
         is_stopped,
         is_stopped,
         ["first"],
     )
+
+
+def test_answer_that_follows_its_excessive_cost_is_kept(rig: Rig) -> None:
+    rig.events["first"] = [EngineEvent(micro_usd=9_000_000), EngineEvent(ended=True, answer="42")]
+    assert rig.ask().outcome == "done"
 
 
 def test_no_engine_starts_without_a_sandbox(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -119,7 +119,7 @@ def test_worker_offers_only_usable_engines_and_hides_its_token(
         assert str(pool.token) in list_private_paths(peer)
         return "full"
 
-    monkeypatch.setattr(engines, "is_logged_out", lambda *_: True)
+    monkeypatch.setattr("peer.agents.selection.engines.is_logged_out", lambda *_: True)
     monkeypatch.setattr(foreground, "MIN_ADMISSION_WAIT_MS", 0)
     monkeypatch.setattr(foreground, "check_lease", inspect)
     files = pool.list_shared_files()

@@ -1,4 +1,4 @@
-"""The interface between a worker and an agent engine."""
+"""The interface between an agent engine and the worker or the turn that runs it."""
 
 from __future__ import annotations
 
