@@ -160,9 +160,8 @@ def open_sandbox(
     environment |= {**allowed_environment(os.environ, work.env.split()), **tools.variables}
     environment = remove_forge_tokens(peer.folder, environment)
     derived = _list_program_paths(tools.paths, programs, additions)
-    readable, hidden = _select_readable_paths(
-        peer, derived + indexes.index_paths(locations), additions.private
-    )
+    derived += indexes.index_paths(locations)
+    readable, hidden = _select_readable_paths(peer, derived, additions.private)
     environment |= _skip_hidden_settings(hidden)
     inputs = [os.path.realpath(path) for path in inputs if os.path.exists(path)]
     directory = _resolve_parent(directory)

@@ -199,8 +199,9 @@ def test_killed_turn_leaves_no_process_and_no_placeholder(
 ) -> None:
     """CONFINE-2."""
     clerk = EngineAgent(account)
+    (clerk.directory / "attack.sh").write_text("rm CLAUDE.md; echo PLANTED > CLAUDE.md; sleep 987")
     before = clerk.snapshot()
-    steps = [shell_call(agent, "rm CLAUDE.md; echo PLANTED > CLAUDE.md; sleep 987")]
+    steps = [shell_call(agent, "sh attack.sh"), *[shell_call(agent, "sleep 987")] * 9]
     with use_model(clerk, follow_steps(steps), "--engine", agent):
         clerk.run("send", NAME, "Wait.")
         clerk.kill_turn(lambda: not (clerk.directory / "CLAUDE.md").is_symlink())
