@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Literal
 
+from peer.core.caller import get_agent_name
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.core.validation import check_utf8, validate_text
@@ -54,13 +55,13 @@ def send_reply(
     sender_only: bool = False,
     to_squad: bool = False,
     is_notice: bool = False,
-    asks_agent: bool = False,
     priority: int = 2,
     in_transaction: Callable[[], None] | None = None,
 ) -> Sent:
     """Reply to a message in its thread and mark it as read.
 
     The answer to a referred question goes to both the original asker and the referring peer.
+    A person's reply to an agent's note or answer is a question, so that a final text comes back.
 
     Args:
         peer: The local peer.
@@ -69,8 +70,6 @@ def send_reply(
         sender_only: Whether to answer only the referring peer.
         to_squad: Whether to reply also to the squad to which the message was sent.
         is_notice: Whether it is an automatic note about the message, which stays unread.
-        asks_agent: Whether to send a question instead of a note if the author is an agent, whose
-            final text then comes back.
         priority: From 0 (most urgent) to 4.
         in_transaction: See `send_items`.
 
@@ -110,7 +109,7 @@ def send_reply(
     is_answer = message.kind == "question" and not is_notice
     body: Body = Answer(text=text) if is_answer else Note(text=text)
     is_to_agent = get_authorization(peer).get_host(peer.short_name(message.author))
-    if asks_agent and is_to_agent and not is_answer:
+    if is_to_agent and not (is_answer or is_notice or get_agent_name(peer.caller)):
         body = Question(text=text)
     read_ms = peer.clock.wall_ms()  # The message was read before it was answered.
     sent = send_items(

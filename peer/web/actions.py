@@ -9,10 +9,8 @@ from __future__ import annotations
 from contextlib import suppress
 
 from peer.api.peer import Peer
-from peer.core.validation import validate_text
 from peer.governance.authorization import get_authorization
 from peer.knowledge.curation import editing
-from peer.mail.replies import send_reply
 from peer.mail.send import Sent
 from peer.tick.agents import tick_unattended_agents
 from peer.web import decisions, merging, plans, stewards, tasks
@@ -33,15 +31,11 @@ def send_message(peer: Peer, form: Form) -> FormResult:
 def reply_to_message(peer: Peer, form: Form, id: str) -> FormResult:
     """Handle the form that replies to message `id`, like `peer message reply`."""
     to = peer.message(id).sender
-    sent = send_reply(peer.local, id, validate_text(require_form_text(form)), asks_agent=True)
-    is_question = peer.message(sent.ids[0]).kind == "question"
-    command = f"peer message reply {id[:8]} TEXT"
-    if is_question:
-        command = f"peer send {to} TEXT --kind question --reply-to {id[:8]}"
+    sent = peer.reply(id, require_form_text(form))
     return FormResult(
         _get_return_path(form, f"/messages/{id}"),
         _describe_sent(f"Your reply to {to}", sent) + _prompt_agent(peer, sent),
-        command,
+        f"peer message reply {id[:8]} TEXT",
     )
 
 

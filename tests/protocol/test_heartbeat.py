@@ -9,7 +9,7 @@ import pytest
 from soma_protocol import limits
 from soma_protocol.canonical import encode
 from soma_protocol.errors import RuleError
-from soma_protocol.peer_documents import FeedHead, Heartbeat, verify_heartbeat
+from soma_protocol.peer_documents import Capacity, FeedHead, Heartbeat, verify_heartbeat
 from tests.support.samples import (
     AUTHOR,
     CORE,
@@ -110,3 +110,10 @@ def test_heartbeat_listing_a_reserved_name_as_mail_recipient_is_rejected(
     with pytest.raises(RuleError) as caught:
         verify_with(pending_recipients=[name])
     assert caught.value.rule == rule
+
+
+def test_heartbeat_of_version_0_4_is_read_as_that_of_no_agent() -> None:
+    """FORMAT-3."""
+    tally = {"worker": AUTHOR, "accepted": 1}
+    heartbeat = verify_with(work={"free_slots": 1, "answers_questions": True, "results": [tally]})
+    assert (heartbeat.agent, heartbeat.work) == (None, Capacity(free_slots=1))

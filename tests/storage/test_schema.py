@@ -83,6 +83,21 @@ def test_migrated_database_of_the_release_has_the_current_schema(path: str) -> N
         assert describe_schema(migrated) == describe_schema(new), MIGRATION_HINT
 
 
+def test_migration_drops_the_removed_fields_of_stored_capacities(path: str) -> None:
+    """FORMAT-3."""
+    script = released_formats.DATABASE_SCHEMA.read_text(encoding="utf-8")
+    work = json.dumps({"free_slots": 1, "answers_questions": True, "results": []})
+    with closing(sqlite3.connect(path)) as connection:
+        connection.executescript(f"BEGIN;\n{script}PRAGMA user_version = 15; COMMIT;")
+        for name, value in (("core", work), ("scout", "")):
+            row = (name, b"", "", 1, 1, 1, "idle", 1, 1, "", 1, 1, 0, "alive", value, 0, 0, None)
+            connection.execute(f"INSERT INTO neighbour VALUES ({', '.join('?' * len(row))})", row)
+        connection.commit()
+    with closing(Database(path)) as migrated:
+        rows = migrated.read("SELECT work, agent FROM neighbour ORDER BY name")
+    assert rows == [('{"free_slots":1}', ""), ("", "")]
+
+
 def test_changed_wire_schema_has_a_migration_rule(root: Path) -> None:
     """FORMAT-1. Like every rule, that of a migration must be cited by a test."""
     released = json.loads(released_formats.WIRE_HASHES.read_bytes())

@@ -123,3 +123,12 @@ def test_agent_that_does_not_know_passes_on_a_question_to_the_team(make_team) ->
     team.run(5)
     assert team.read_inbox() == [("answer", "14 euros")]
     assert [entry.messages[0].to for entry in team.briefings["writing"]] == ["all"]
+
+
+def test_persons_reply_to_an_answer_is_answered_too(make_team) -> None:
+    team = make_team(echo=lambda turn: turn.messages[0].text)
+    team.api().send("echo", "Price?", kind="question")
+    team.run()
+    team.api().reply(team.api().inbox()[0].id, "Per month?")
+    team.run()
+    assert team.read_inbox() == [("answer", "Per month?")]

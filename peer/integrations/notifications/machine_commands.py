@@ -158,7 +158,7 @@ def ask_agent(peer: LocalPeer, name: str, text: str, mark_used: Callable[[], Non
 
 def reply_to_message(peer: LocalPeer, prefix: str, text: str, mark_used: Callable[[], None]) -> str:
     """Reply to the message with an ID prefix, like `ask_agent` if an agent has written it."""
-    sent = send_reply(peer, prefix, text, asks_agent=True, in_transaction=mark_used)
+    sent = send_reply(peer, prefix, text, in_transaction=mark_used)
     if any(map(get_authorization(peer).get_host, sent.to)):
         return _prompt_agents(peer, sent)
     return "the reply is waiting for a steward's approval" if sent.state == "held" else "sent"
