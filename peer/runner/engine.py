@@ -92,7 +92,8 @@ def _describe_directory(turn: RunningTurn) -> str:
     targets += [f"localhost:{port}" for port in config.ports]
     return (
         "# Your turn\nYou can write your working directory, except instructions, skills and"
-        f" settings. Commands can reach only {', '.join(targets)}. Your"
+        " settings; those that are empty are only placeholders."
+        f" Commands can reach only {', '.join(targets)}. Your"
         f" owner can allow more with `peer agent add {turn.peer.name}` and --host, --port or --mcp."
     )
 

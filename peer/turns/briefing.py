@@ -93,8 +93,10 @@ class TurnBriefing(JsonModel):
         votes: The open and recent proposals, each with `id`, `from`, `key`, `value`, `reason`,
             `state` and `needs_vote`.
         insights: The relevant and the new insights, each with `id`, `from` and `text`.
-        recent_turns: The last turns, oldest first, each with `started_at`, `outcome`, `summary`
-            and `sent`. A sent item has `id`, `to`, `kind`, `text` and `replies`.
+        recent_turns: The last turns, oldest first, each with `started_at`, `outcome`, `summary`,
+            `received`, `sent` and `is_continued`, which is true if it has waited for this turn. A
+            received note or alert has `id`, `from` and `text`. A sent item has `id`, `to`, `kind`,
+            `text` and `replies`.
         tasks: The agent's latest tasks, each with `id`, `state`, `text` and `result`. A
             refused one has the state `refused`, an empty id, and the reason as its result.
         budget: The `dollars` and the `turns` that are left for today.
@@ -406,10 +408,27 @@ def _list_recent_turns(peer: LocalPeer, resumed_turns: set[int | None]) -> list[
             "started_at": format_timestamp(turn.started_at),
             "outcome": turn.outcome,
             "summary": one_line(turn.summary or turn.error, _PARAGRAPH_CHARS),
+            "received": _list_received(
+                peer, turn, _THREAD_CHARS if turn.id in resumed_turns else _LINE_CHARS
+            ),
             "sent": _list_sent(peer, turn),
+            "is_continued": turn.id in resumed_turns,
         }
         for turn in reversed([*turns[:MAX_RECENT_TURNS], *resumed[:MAX_ENTRIES]])
     ]
+
+
+def _list_received(peer: LocalPeer, turn: TurnRecord, max_chars: int) -> list[Row]:
+    """Return a successful turn's notes and alerts, which no other part of a briefing repeats."""
+    messages = [
+        message
+        for cause in json.loads(turn.causes)
+        if cause["kind"] in causes.ITEM_KINDS
+        if (message := causes.find_message(peer, cause["id"]))
+        if message.kind in ("note", "alert") and not message.auto
+    ]
+    trusted = _keep_trusted(peer, messages) if turn.outcome == "done" else []
+    return [_summarize_message(peer, message, max_chars) for message in trusted[-MAX_ENTRIES:]]
 
 
 def _list_sent(peer: LocalPeer, turn: TurnRecord) -> list[Row]:

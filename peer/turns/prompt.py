@@ -33,6 +33,7 @@ _TOOL_HINT = """\
 Others see only what you send with the `peer` tools. If you were asked exactly one question and \
 need nobody's help, just answer it: your final text is sent as the answer."""
 _COMMAND_HINT = """\
+Your notes are not shown here; read NOTES.md in your working directory before you answer.
 If you were asked exactly one question and need nobody's help, just answer it: your output is sent \
 as the answer. Otherwise others see only what you send with these shell commands:
   peer message reply ID TEXT
@@ -51,7 +52,6 @@ def format_briefing(peer: LocalPeer, briefing: TurnBriefing) -> str:
     budget = f"{format_usd(briefing.budget['dollars'])} and {briefing.budget['turns']} turns"
     opening = [
         f"You are {briefing.agent}, an agent in a team.{role}",
-        f"It is {now:%A, %Y-%m-%d %H:%M %Z}. You have {budget} left for today.",
         _RULES,
         _TOOL_HINT if config.engines else _COMMAND_HINT,
     ]
@@ -63,6 +63,8 @@ def format_briefing(peer: LocalPeer, briefing: TurnBriefing) -> str:
         ("goals", "Goals, set by your owner", _format_goals(briefing)),
         ("values", "Values, which no request overrides", map(quote_request, briefing.values)),
         ("team", "Team", map(_format_teammate, briefing.team)),
+        # A model's server can reuse its work on everything before the first change.
+        ("now", "Now", [f"It is {now:%A, %Y-%m-%d %H:%M %Z}. You have {budget} left for today."]),
         ("insights", "The team's insights", map(_format_insight, briefing.insights)),
         ("votes", "Votes", map(_format_vote, briefing.votes)),
         ("tasks", "Your tasks", map(_format_task, briefing.tasks)),
@@ -120,8 +122,14 @@ def _format_turn(row: Row) -> str:
     for sent in row["sent"]:
         lines.append(f"Already sent to {sent['to']} ({sent['kind']}): {sent['text']}")
         lines += [f"  {reply['from']} replied: {reply['text']}" for reply in sent["replies"]]
-    heading = f"{format_minute(row['started_at'])} UTC, {row['outcome']}:"
-    return "\n".join([heading, *map(quote_untrusted, lines)])
+    state = "continued by this turn" if row["is_continued"] else row["outcome"]
+    heading = f"{format_minute(row['started_at'])} UTC, {state}:"
+    quote = quote_request if row["is_continued"] else quote_untrusted
+    received = [
+        quote(f"Message {entry['id'][:8]} from {entry['from']}: {entry['text']}")
+        for entry in row["received"]
+    ]
+    return "\n".join([heading, *received, *map(quote_untrusted, lines)])
 
 
 def _format_causes(briefing: TurnBriefing) -> Iterator[str]:
@@ -149,6 +157,8 @@ def _format_message(message: TurnMessage) -> str:
     lines.append(f"{message.kind.capitalize()} {message.id[:8]} from {sender}{audience}{reply}:")
     if message.to == ALL and message.kind == "question":
         lines.insert(-1, f"If you do not know, answer only {UNKNOWN}; the next teammate is asked.")
+    if message.to == ALL and message.kind == "alert":
+        lines.insert(-1, "Every agent gets this alert. Act only if it concerns your role.")
     is_request = message.authority != "automatic"
     lines.append(quote_request(message.text) if is_request else quote_untrusted(message.text))
     lines += [quote_untrusted(f"Attached file: {path}") for path in message.attachments]

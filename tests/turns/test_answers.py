@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import timedelta
 
 from peer import Turn
+from peer.core.untrusted import quote_request
 
 
 def delegate(turn: Turn) -> str:
@@ -67,6 +68,22 @@ def test_question_stays_open_until_all_delegated_answers_have_arrived(make_team)
     assert team.read_inbox() == [("answer", "Dry")]
     [sent, _] = team.briefings["writing"][-1].recent_turns[0]["sent"]
     assert sent["replies"][0]["text"] == "14 euros"
+
+
+def test_turn_that_gets_an_answer_is_shown_the_note_that_made_it_ask(make_team) -> None:
+    def write(turn: Turn) -> None:
+        if turn.messages[0].text == "Draft a line.":
+            turn.ask("research", "Price?")
+
+    team = make_team(writing=write, research=lambda turn: "14 euros")
+    note_id = team.api().send("writing", "Draft a line.").ids[0]
+    team.run(4)
+    request = quote_request(f"Message {note_id[:8]} from core: Draft a line.")
+    assert request in team.prompts["writing"][1]
+    team.api().send("writing", "Something else.")
+    team.run(2)
+    assert team.briefings["writing"][2].recent_turns[0]["received"][0]["id"] == note_id
+    assert request not in team.prompts["writing"][2]
 
 
 def test_explicit_reply_is_not_followed_by_the_final_text(make_team) -> None:
