@@ -227,6 +227,15 @@ def test_tools_are_described_in_the_prompt_if_the_server_does_not_take_them(
     assert "search_files" in last["messages"][0]["content"]
 
 
+def test_turn_asks_a_local_model_without_tool_support_only_once(agent: AgentRun) -> None:
+    agent.is_task = False
+    agent.pages["/props"] = {"chat_template_caps": {"supports_tools": False}}
+    reply = (200, build_reply("14 euros")[1] | {"timings": {}})
+    assert agent.run(respond_in_order(reply)).answer == "14 euros"
+    [request] = agent.requests
+    assert "search_files" in request["messages"][0]["content"]
+
+
 def test_schema_of_calls_is_sent_as_response_format_and_then_in_weaker_forms(
     agent: AgentRun,
 ) -> None:

@@ -144,6 +144,9 @@ class ModelClient:
             ModelError: The server cannot be reached, or it rejects the request for good.
         """
         delays_ms = list(_RETRY_DELAYS_MS)
+        # Most turns end with their first reply, which a slow local model must not write twice.
+        if not self.is_task and self._provider.is_free and self._provider.format == "openai":
+            self._check_template()
         while True:
             request = self._build_request(messages, tools)
             try:
@@ -331,12 +334,17 @@ class ModelClient:
         """Adapt to llama.cpp, which drops the tools silently if the chat template lacks them."""
         if self._has_checked_template or "tools" not in request or "timings" not in response:
             return False
+        self._check_template()
+        return not self.dialect.has_tools
+
+    def _check_template(self) -> None:
+        if self._has_checked_template:
+            return
         self._has_checked_template = True
         with suppress(ModelError, *_FORMAT_ERRORS):
             properties = self._send(self._base_urls[0].removesuffix("/v1"), "/props", None)
             if json.loads(properties.text)["chat_template_caps"]["supports_tools"] is False:
                 self._describe_tools_in_prompt()
-        return not self.dialect.has_tools
 
     def _select_only_model(self) -> str:
         """Return the server's only chat model, or "" if the server does not list its models."""

@@ -50,6 +50,7 @@ class AgentRun:
     settings: dict[str, str] = field(default_factory=dict)
     url_path: str = ""
     key: str = ""
+    is_task: bool = True
     pages: dict[str, Json] = field(default_factory=dict)
     tools: Sequence[Tool] = WORKSPACE_TOOLS
     output: str = "ok"
@@ -69,7 +70,9 @@ class AgentRun:
             settings = build_settings({f"providers.test.{key}": values[key] for key in values})
             provider = list_providers(settings)["test"]
             setup = AgentSetup(
-                client=ModelClient(provider, self.key, provider.model, lambda text: None),
+                client=ModelClient(
+                    provider, self.key, provider.model, lambda text: None, is_task=self.is_task
+                ),
                 log=SessionLog(str(self.folder / "log")),
                 tools=self.tools,
                 call_tool=self.call_tool,
