@@ -215,4 +215,4 @@ def _choose_next_step(home: str, result: SetupResult) -> str:
         return 'leave this machine on, and run `peer do "TEXT"` on your first one'
     if not list_identities(home, "stewards", errors=[]):
         return "restart your agents; `peer status` shows the other members"
-    return 'in a repository, run `peer do --wait "TEXT"`'
+    return 'run `peer agent add NAME DIR`, or `peer do "TEXT"` in a repository'
