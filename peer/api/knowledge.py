@@ -312,7 +312,7 @@ class KnowledgeApi(PeerBase):
         require_user(self.caller, "mute or unmute a peer or topic")
         from peer.core.validation import validate_topics
         from peer.governance.authorization import get_authorization
-        from peer.governance.muting import set_muted
+        from peer.governance.muting import set_muted, set_muted_in_agents
         from soma_protocol import names
 
         try:
@@ -326,6 +326,7 @@ class KnowledgeApi(PeerBase):
                 [target] = validate_topics(target)
         except RuleError as error:
             raise UsageError(f"{error.reason}; specify a topic, a peer or an @cluster") from error
+        set_muted_in_agents(self.folder, [target], remove=remove)
         return target, set_muted(self.home, target, remove=remove)
 
     def graph(self, topics: str | Iterable[str] = (), *, limit: int = 200) -> dict[str, Any]:

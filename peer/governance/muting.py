@@ -2,15 +2,18 @@
 
 A muted item is still stored and still counts as evidence, but it is neither shown nor forwarded. A
 mute target is a topic, a peer's full address, or `@` followed by a cluster name. Muting is private
-to the home.
+to the home, except that the agents of a machine share its muted peers and clusters.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Collection, Sequence
+from contextlib import closing
 from typing import TYPE_CHECKING
 
-from peer.storage import Home, state_keys
+from peer.core.agent_config import list_agent_folders
+from peer.storage import Home, open_home_in, state_keys
 
 if TYPE_CHECKING:
     from peer.storage.knowledge.graph import KnowledgeNode
@@ -40,6 +43,24 @@ def set_muted(home: Home, target: str, *, remove: bool = False) -> bool:
         else:
             home.state.put(state_keys.MUTED[target], 1)
     return True
+
+
+def set_muted_in_agents(
+    host_folder: str | None, targets: Collection[str], *, remove: bool = False
+) -> None:
+    """Apply `set_muted` to the agents of a peer, for those targets that are not topics.
+
+    Args:
+        host_folder: The peer's identity directory.
+        targets: Topics, full addresses or `@cluster`.
+        remove: Whether to unmute them.
+    """
+    for folder in list_agent_folders(host_folder):
+        own_address = "@".join(os.path.basename(folder).split(".")[:2])
+        with closing(open_home_in(folder)) as home:
+            for target in targets:
+                if "@" in target and target != own_address:
+                    set_muted(home, target, remove=remove)
 
 
 def is_muted(home: Home, author: str, topics: Collection[str] = ()) -> bool:

@@ -9,8 +9,9 @@ from __future__ import annotations
 import ast
 import os
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
+from itertools import permutations
 from typing import Any
 
 from peer.core.agent_config import AgentConfig, find_host_folder, is_agent_home, load_agent_config
@@ -21,6 +22,7 @@ from peer.platform.drives import is_inside
 from peer.sandbox.probe import find_sandbox_problem
 from peer.storage import open_home_in
 from peer.storage.paths import get_home_root, get_share_directory, list_identities
+from peer.turns.directory import SCRIPT_SUFFIXES
 from peer.turns.engine_options import approve_mcp_servers, check_engines, choose_default_engine
 from peer.turns.schedule import validate_schedule
 from soma_protocol.errors import UsageError
@@ -85,6 +87,7 @@ def build_agent_config(
         approvals = approve_mcp_servers(config.directory, config.mcp_servers)
         config = replace(config, mcp_servers=approvals)
     config = _choose_runner(host, config, options)
+    _check_scripts(host, name, config)
     if config.engines and (previous is None or options.engines or options.is_unconfined is False):
         _check_sandbox(host, config)
     return config
@@ -105,15 +108,11 @@ def check_directory(host: LocalPeer, name: str, directory: str) -> None:
         raise UsageError(f"{directory} would give the agent all of your files", remedy)
     home = get_home_root(host.folder)
     reserved = {home: "which holds your keys"}
-    for folder, identity in list_identities(home, "peers"):
+    for _, identity in list_identities(home, "peers"):
         if share := get_share_directory(identity.share):
             reserved[share] = "the shared folder"
-        host_folder = find_host_folder(folder)
-        if host_folder and (host_folder, identity.name) != (host.folder, name):
-            with closing(open_home_in(folder)) as database:
-                if is_agent_home(database):
-                    other = load_agent_config(database).directory
-                    reserved[other] = f"the directory of the agent {identity.name}"
+    for other_name, other in _list_other_agents(host, name):
+        reserved[other.directory] = f"the directory of the agent {other_name}"
     for path, description in reserved.items():
         if is_inside(directory, path) or is_inside(path, directory):
             raise UsageError(f"{directory} overlaps {path}, {description}", "choose another")
@@ -124,6 +123,40 @@ def check_directory(host: LocalPeer, name: str, directory: str) -> None:
         raise UsageError(f"{existing} is not a directory", remedy)
     if not os.access(existing, os.R_OK | os.W_OK | os.X_OK):
         raise UsageError(f"you cannot write to {existing}", f"change its permissions, or {remedy}")
+
+
+def _list_other_agents(host: LocalPeer, name: str) -> Iterator[tuple[str, AgentConfig]]:
+    """Yield the name and configuration of each agent in the home, except the host's `name`."""
+    assert host.folder is not None
+    for folder, identity in list_identities(get_home_root(host.folder), "peers"):
+        host_folder = find_host_folder(folder)
+        if host_folder and (host_folder, identity.name) != (host.folder, name):
+            with closing(open_home_in(folder)) as database:
+                if is_agent_home(database):
+                    yield identity.name, load_agent_config(database)
+
+
+def _check_scripts(host: LocalPeer, name: str, config: AgentConfig) -> None:
+    """Raise `UsageError` if a confined engine could rewrite the code of another agent."""
+    for other in _list_other_agents(host, name):
+        for (writer_name, writer), (victim_name, victim) in permutations([(name, config), other]):
+            is_confined = writer.engines and not writer.is_unconfined
+            for path in _list_scripts(victim):
+                if is_confined and is_inside(path, writer.directory):
+                    raise UsageError(
+                        f"{victim_name} runs {path} without a sandbox, and the engine of "
+                        f"{writer_name} could rewrite it",
+                        f"move it into the directory of {victim_name}",
+                    )
+
+
+def _list_scripts(config: AgentConfig) -> Iterator[str]:
+    """Yield the paths of the code that an agent's function or command names."""
+    words = re.findall(r"""[^\s;&|()<>"'`]+""", config.command)
+    for word in (config.function.rpartition(":")[0], *words):
+        path = os.path.join(config.directory, os.path.expanduser(os.path.expandvars(word)))
+        if word.endswith(SCRIPT_SUFFIXES) or (os.path.isfile(path) and os.access(path, os.X_OK)):
+            yield from (os.path.normpath(path), os.path.realpath(path))
 
 
 def _parse_limits(host: LocalPeer, options: AgentOptions) -> dict[str, Any]:

@@ -26,6 +26,7 @@ from peer.core.caller import TURN_PROGRAM, UNNAMED_AGENT
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.delivery import key_state
 from peer.governance.authorization import get_authorization
+from peer.governance.muting import list_muted, set_muted_in_agents
 from peer.governance.refresh import refresh_documents
 from peer.installation.agent_options import AgentOptions, build_agent_config, check_directory
 from peer.membership.join import (
@@ -237,6 +238,7 @@ def add_agent(host: LocalPeer, plan: AgentPlan, signing: SigningSession | None) 
                 _store_config(host, database, plan.config)
         else:
             _join(host, plan)
+            set_muted_in_agents(host.folder, list_muted(host.home))
     schedule, warnings = _schedule_host(host)
     if signing is not None:
         signing.retry_on_conflict(

@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Collection
 
+from peer.core.agent_config import is_agent_home
 from peer.core.local_peer import LocalPeer
 from peer.governance.squads import list_own_squads
 from peer.mail.reachability import refresh_if_reachable
@@ -52,6 +53,8 @@ def resolve_repository(peer: LocalPeer, repository: str | None, *, everywhere: b
 def find_caller_directory(peer: LocalPeer) -> str | None:
     """Return the directory in which the calling user or agent works, or None for a program."""
     caller = peer.caller
+    if is_agent_home(peer.home):  # It works for the whole team, even in a repository.
+        return None
     if caller.directory or caller.session_id is None:
         return caller.directory
     if session := peer.home.agent_sessions.get(caller.session_id):

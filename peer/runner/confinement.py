@@ -20,6 +20,7 @@ from peer.sandbox.paths import has_prefix
 from peer.sandbox.policy import Sandbox, SandboxAdditions, list_private_paths, open_sandbox
 from peer.storage import open_home_in
 from peer.storage.paths import get_home_root, list_identities
+from peer.turns.directory import SCRIPT_SUFFIXES
 from peer.turns.engine_options import format_approval, parse_engine, read_mcp_servers
 from peer.turns.protection import Protection
 from soma_protocol.errors import UsageError
@@ -27,7 +28,6 @@ from soma_protocol.records import replace
 from soma_protocol.task_records import Refusal
 
 _MAX_ERROR_CHARS = 200
-_SCRIPT_SUFFIXES = (".py", ".js", ".mjs", ".cjs", ".ts", ".sh")  # Other arguments may be data.
 
 
 def list_private_files(turn: RunningTurn) -> list[str]:
@@ -53,7 +53,7 @@ def list_program_files(turn: RunningTurn) -> list[str]:
             if definition and format_approval(name, entry) in config.mcp_servers:
                 commands.append(definition.command)
     words = [word for command in commands for word in command[:1]]
-    words += [word for command in commands for word in command if word.endswith(_SCRIPT_SUFFIXES)]
+    words += [word for command in commands for word in command if word.endswith(SCRIPT_SUFFIXES)]
     scripts = [word for word in words if os.path.isfile(os.path.join(config.directory, word))]
     packages = (os.path.join(PACKAGE_ROOT, name) for name in ("peer", "protocol", "registry"))
     return [*scripts, *filter(os.path.exists, (sys.prefix, sys.base_prefix, *packages))]

@@ -28,7 +28,8 @@ from peer.turns.limits import compute_remaining_budget
 from peer.turns.result import TurnResult
 from soma_protocol.records import replace
 
-BUDGET_SPENT = TurnResult(error="it has spent its --budget for 24 hours", is_stopped=True)
+# This uses up a retry, or one costly message would take the whole budget of every day.
+BUDGET_SPENT = TurnResult(error="it has spent its --budget for 24 hours")
 # A program that keeps retrying is given up, so that the next engine gets its chance.
 MAX_RETRY_MS = 20_000
 _MIN_RETRIES = 3  # After a single dropped connection, the model may be thinking for minutes.

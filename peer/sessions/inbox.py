@@ -125,7 +125,8 @@ def may_read(peer: LocalPeer, message: StoredMessage, parent_id: str | None) -> 
     if session_id is None or message.audience == ALL or _is_users_task(peer):
         return True
     if is_agent_home(peer.home):  # All of its mail is for its turns, except that of guests.
-        return bool(message.is_local or find_trusted_ids(peer, [message]))
+        is_written_here = message.is_local and not message.auto  # A referral quotes its asker.
+        return is_written_here or bool(find_trusted_ids(peer, [message]))
     store = peer.home.agent_sessions
     if message.kind in STEWARD_KINDS:
         return False

@@ -194,6 +194,19 @@ class TurnStore(Store):
         )
         return [row_id for (row_id,) in rows]
 
+    def rewind(self, now_ms: int, shift_ms: int) -> None:
+        """Date the turns from the future to `now_ms`, and make causes due `shift_ms` earlier."""
+        self._db.write(
+            "UPDATE turn SET started_at = min(started_at, ?1), ended_at = min(ended_at, ?1)"
+            " WHERE coalesce(ended_at, started_at) > ?1",
+            now_ms,
+        )
+        self._db.write(
+            "UPDATE turn_cause SET due_at = max(due_at - ?2, ?1) WHERE due_at > ?1",
+            now_ms,
+            shift_ms,
+        )
+
     def prune(self, now_ms: int) -> None:
         """Delete the turns, and the causes that need no turn, that are older than the history."""
         before_ms = now_ms - HISTORY_DAYS * DAY_MS

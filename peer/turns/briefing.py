@@ -25,7 +25,7 @@ from peer.turns import causes
 from peer.turns.directory import read_checklist
 from peer.turns.limits import compute_remaining_budget, count_remaining_turns
 from soma_protocol import canonical
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import NotFoundError, RuleError, ShareError, UsageError
 from soma_protocol.messages import Insight
 from soma_protocol.page import ALL
 from soma_protocol.records import record
@@ -43,6 +43,7 @@ _PARAGRAPH_CHARS = 400
 _THREAD_CHARS = 1_500
 _MAX_TOPICS = 4
 _SCANNED_ITEMS = 200
+_NO_FILES = "\n[Its attachments cannot be read. If you need them, ask the sender for them again.]"
 
 
 @record
@@ -219,19 +220,19 @@ def _load_messages(
         earlier[1 : -MAX_ENTRIES + 1] = []
         shown_ids.update(entry.id for entry in thread)
         fields = canonical.decode(message.data)
-        has_files = inputs is not None and fields.get("attachments")
+        paths = _save_files(peer, message, inputs) if inputs and fields.get("attachments") else ()
         messages.append(
             TurnMessage(
                 id=message.id,
                 sender=peer.short_name(message.author),
                 to=ALL if message.audience == ALL else peer.name,
                 kind=message.kind,
-                text=_get_text(message),
+                text=_get_text(message) + (_NO_FILES if paths is None else ""),
                 thread=message.thread,
                 authority=_get_authority(peer, message),
                 re=fields.get("re"),
                 history=[_summarize_message(peer, entry, _THREAD_CHARS) for entry in earlier],
-                attachments=_save_files(peer, message, inputs or "") if has_files else (),
+                attachments=paths or (),
             )
         )
     return tuple(messages)
@@ -242,7 +243,9 @@ def _keep_trusted(peer: LocalPeer, messages: Sequence[StoredMessage]) -> list[St
     return [
         message
         for message in messages
-        if message.has_content and (message.is_local or message.id in trusted_ids)
+        # An automatic message of the agent's own may be a stranger's question that it referred.
+        if message.id in trusted_ids or (message.is_local and not message.auto)
+        if message.has_content
         if message.kind in ("note", "question", "answer", "alert")
     ]
 
@@ -266,15 +269,18 @@ def _is_owner(peer: LocalPeer, name: str) -> bool:
     return bool(roster and member and roster.have_same_user(member.host, name))
 
 
-def _save_files(peer: LocalPeer, message: StoredMessage, inputs: str) -> list[str]:
+def _save_files(peer: LocalPeer, message: StoredMessage, inputs: str) -> list[str] | None:
+    """Return the paths of a message's saved attachments, or None if one is lost or damaged."""
     from peer.mail.save_attachments import save_attachments
 
     folder = os.path.join(inputs, message.id[:8])
     os.makedirs(folder, exist_ok=True)
     try:
         return [saved.path for saved in save_attachments(peer, message, folder)]
-    except SomaError as error:  # The turn is postponed, so that it does not work without them.
-        raise OSError(f"an attachment of {message.id[:8]} is not available: {error}") from error
+    except UsageError as error:  # The disk is full, so the turn is postponed.
+        raise OSError(str(error)) from error
+    except (NotFoundError, RuleError, ShareError):  # Waiting for it would block all other mail.
+        return None
 
 
 def _list_team(peer: LocalPeer) -> list[Row]:
@@ -407,7 +413,7 @@ def _list_recent_turns(peer: LocalPeer, resumed_turns: set[int | None]) -> list[
         {
             "started_at": format_timestamp(turn.started_at),
             "outcome": turn.outcome,
-            "summary": one_line(turn.summary or turn.error, _PARAGRAPH_CHARS),
+            "summary": one_line(f"{turn.error} {turn.summary}".strip(), _PARAGRAPH_CHARS),
             "received": _list_received(
                 peer, turn, _THREAD_CHARS if turn.id in resumed_turns else _LINE_CHARS
             ),

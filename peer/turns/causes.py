@@ -13,6 +13,7 @@ from hashlib import sha256
 from peer.core.agent_config import load_agent_config
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
+from peer.governance.trusted_peers import is_trusted_name
 from peer.sessions.routing import load_readable_head
 from peer.sessions.trust import find_trusted_ids
 from peer.storage import state_keys, statistics
@@ -22,11 +23,12 @@ from peer.turns.directory import read_checklist
 from peer.turns.limits import find_obstacle
 from peer.turns.schedule import compute_next_turn_ms
 from peer.turns.task_records import list_ended_tasks
-from soma_protocol import canonical
+from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import NotFoundError
 from soma_protocol.page import ALL
 
 MAX_CHAIN_TURNS = 10
+TEAM_ANSWER_TIMEOUT_MS = DAY_MS  # For a question to `all`, which has no recipient to watch.
 FYI_PRIORITY = 4  # A reply with this priority needs no answer, and so starts no turn.
 UNKNOWN = "UNKNOWN"  # The final text with which an agent passes on a question to the whole team.
 ITEM_KINDS = ("message", "alert", "proposal")  # The kinds of cause whose subject is an item.
@@ -35,14 +37,24 @@ _SCAN_BATCH = 500
 
 def collect_causes(peer: LocalPeer) -> None:
     """Store the causes that have arisen since the last call. Requires a transaction."""
+    _follow_clock(peer)
     _collect_items(peer)
     _collect_charter_change(peer)
     _collect_schedule(peer)
     for cause in list_ended_tasks(peer):
         activate_cause(peer, cause)
     for cause in peer.home.turns.list_causes("awaited"):
-        if cause.kind == "silence" and (reason := _explain_silence(peer, cause.subject)):
+        if cause.kind == "silence" and (reason := _explain_silence(peer, cause)):
             activate_cause(peer, cause._replace(text=reason))
+
+
+def _follow_clock(peer: LocalPeer) -> None:
+    """Move the turns and delays back if the clock was set back, or the agent would wait for it."""
+    turn = peer.home.turns.get_last_turn()
+    shift_ms = (turn.ended_at or turn.started_at) - peer.clock.wall_ms() if turn else 0
+    if shift_ms > 0:
+        peer.home.turns.rewind(peer.clock.wall_ms(), shift_ms)
+        peer.home.state.delete(state_keys.AGENT_RETRY_AT)
 
 
 def activate_cause(peer: LocalPeer, cause: Cause) -> None:
@@ -262,16 +274,20 @@ def _restart_schedule(peer: LocalPeer, *, idle_turns: int) -> None:
     )
 
 
-def _explain_silence(peer: LocalPeer, question_id: str) -> str:
-    """Return why the recipient of the agent's question cannot answer it now, or ""."""
+def _explain_silence(peer: LocalPeer, awaited: Cause) -> str:
+    """Return why the agent should stop waiting for the answer to its question, or ""."""
+    question_id = awaited.subject
     question = find_message(peer, question_id)
     if question is None or question.audience == ALL:
-        return ""
+        is_overdue = peer.clock.wall_ms() - awaited.added_at >= TEAM_ANSWER_TIMEOUT_MS
+        return f"Nobody has answered your question {question_id[:8]}." if is_overdue else ""
     name = peer.short_name(question.audience)
     neighbour = peer.home.neighbours.all().get(name)
-    if neighbour is None:
+    if not is_trusted_name(peer, name):
+        state = "is not a trusted member"
+    elif neighbour is None:
         return ""
-    if not get_authorization(peer).admits(question.audience) or neighbour.lifecycle == "left":
+    elif neighbour.lifecycle == "left":
         state = "has left"
     elif neighbour.state == "dead":
         state = "is not responding"

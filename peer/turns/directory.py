@@ -10,6 +10,7 @@ from soma_protocol.errors import UsageError
 CHECKLIST_FILE = "HEARTBEAT.md"
 NOTES_FILE = "NOTES.md"
 MAX_CHECKLIST_BYTES = 8_000
+SCRIPT_SUFFIXES = (".py", ".js", ".mjs", ".cjs", ".ts", ".sh")  # Other arguments may be data.
 
 
 def read_beginning(directory: str, name: str, max_bytes: int) -> str:

@@ -18,6 +18,7 @@ from peer.core import lock
 from peer.core.agent_config import find_host_folder, list_agent_folders
 from peer.core.caller import AGENT_MARKERS, TURN_VARIABLE
 from peer.core.local_peer import LocalPeer
+from peer.core.safe_call import call_safely
 from peer.core.task_environment import TOOL_PROCESS_SUFFIX, is_called_by_agent
 from peer.core.version import python_command
 from peer.governance.authorization import get_authorization
@@ -157,11 +158,21 @@ def start_turn(peer: LocalPeer) -> None:
         if turn is None:
             return
         write_private(os.path.join(peer.folder, _STARTING_FILE), b"")
-    try:
-        _write_briefing(peer, turn, get_turn_folder(peer.folder, turn.id))
-        _started.append(_start_process(peer, turn))
-    except (OSError, HomeError) as error:
-        end_turn(peer, turn.id, TurnResult(error=f"cannot start: {error}", is_unavailable=True))
+    try:  # No message may stop the tick that serves all agents of the machine.
+        error = call_safely(_launch, peer, turn)
+    except HomeError as home_error:
+        error = home_error
+    if error is not None:
+        is_outage = isinstance(error, OSError | HomeError)
+        end_turn(
+            peer, turn.id, TurnResult(error=f"cannot start: {error}", is_unavailable=is_outage)
+        )
+
+
+def _launch(peer: LocalPeer, turn: TurnRecord) -> None:
+    assert peer.folder is not None
+    _write_briefing(peer, turn, get_turn_folder(peer.folder, turn.id))
+    _started.append(_start_process(peer, turn))
 
 
 def _write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from peer.core.local_peer import LocalPeer
+from peer.core.secret_formats import mask_secrets
 from peer.core.text import one_line, truncate
 from peer.governance.authorization import get_authorization
 from peer.mail.replies import send_reply
@@ -133,7 +134,7 @@ def record_summary(peer: LocalPeer, summary: str, follow_up_ms: int | None = Non
 
 
 def _clean_summary(text: str) -> str:
-    return truncate(text.strip(), MAX_SUMMARY_CHARS).encode(errors="replace").decode()
+    return truncate(mask_secrets(text.strip()), MAX_SUMMARY_CHARS).encode(errors="replace").decode()
 
 
 def end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
@@ -171,7 +172,7 @@ def _record_end(
 ) -> None:
     home = peer.home
     now_ms = peer.clock.wall_ms()
-    error = one_line(result.error, MAX_ERROR_CHARS)
+    error = one_line(mask_secrets(result.error), MAX_ERROR_CHARS)  # Guests read the heartbeat.
     remarks = [f"[{one_line(text, MAX_ERROR_CHARS)}]" for text in result.remarks[:MAX_REMARKS]]
     home.turns.update_turn(
         turn.id,

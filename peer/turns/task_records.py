@@ -7,9 +7,10 @@ needs only the storage layer.
 
 from __future__ import annotations
 
+import os
 from contextlib import closing, suppress
 
-from peer.core.agent_config import find_host_folder
+from peer.core.agent_config import find_host_folder, list_agent_folders
 from peer.core.local_peer import LocalPeer
 from peer.storage import Home, open_home_in
 from peer.storage.turns import Cause
@@ -41,6 +42,16 @@ def _describe_end(host_home: Home, task_id: str, *, is_being_added: bool) -> str
             state, ""
         )
     return "" if is_being_added else "does not exist: adding it was interrupted, or it was deleted"
+
+
+def find_task_depth(host: LocalPeer, agent_name: str, task_id: str) -> int:
+    """Return the depth of the turn in which an agent of a host added a task, or 0 if none did."""
+    for folder in list_agent_folders(host.folder) if agent_name else ():
+        if os.path.basename(folder).partition(".")[0] == agent_name:
+            with closing(open_home_in(folder)) as home:
+                cause = home.turns.find_cause("task", task_id)
+            return cause.depth if cause else 0
+    return 0
 
 
 def compute_task_cost(agent: LocalPeer, since_ms: int) -> int:

@@ -248,3 +248,19 @@ def test_host_gets_the_only_job_and_removal_stops_a_running_turn(
     wait_until(lambda: not is_process_running(pid))
     wait_until(lambda: not is_process_running(runner_pid))
     assert not list(laptop.home.glob("peers/slow.*"))
+
+
+def test_engine_cannot_get_the_script_of_another_agent(laptop: Machine, monkeypatch) -> None:
+    """HOSTED-4."""
+    monkeypatch.setattr(agent_options, "find_sandbox_problem", lambda host: None)
+    monkeypatch.setattr(agent_options, "check_engines", lambda host, engines: None)
+    directory = laptop.base / "clerk"
+    directory.mkdir()
+    (directory / "agent.py").write_text("def turn(turn): ...\n")
+    clerk = (*ADD, "clerk", str(directory), "--engine", "claude", "--yes")
+    other = (*ADD, "other", str(laptop.base / "other"), "--yes")
+    laptop(*other, "--python", f"{directory}/agent.py:turn")
+    laptop(*clerk, code=2)
+    laptop(*other, "--run", "cat ../clerk/NOTES.md")
+    laptop(*clerk)
+    laptop(*other, "--run", "python3 ../clerk/agent.py", code=2)

@@ -133,16 +133,13 @@ def test_engine_that_keeps_retrying_is_given_up(rig: Rig) -> None:
         (EngineEvent(tokens=2_000_000, is_free=True), False),
     ],
 )
-def test_reported_or_estimated_cost_stops_a_turn_without_using_a_retry(
+def test_reported_or_estimated_cost_stops_a_turn_and_uses_a_retry(
     rig: Rig, usage: EngineEvent, is_stopped: bool
 ) -> None:
     rig.events["first"] = [usage, EngineEvent(text="More."), EngineEvent(ended=True, answer="42")]
     turn = rig.ask()
-    assert (turn.is_postponed, turn.micro_usd > 0, rig.started) == (
-        is_stopped,
-        is_stopped,
-        ["first"],
-    )
+    assert (turn.outcome == "failed", turn.micro_usd > 0) == (is_stopped, is_stopped)
+    assert (turn.is_postponed, rig.started) == (False, ["first"])
 
 
 def test_answer_that_follows_its_excessive_cost_is_kept(rig: Rig) -> None:

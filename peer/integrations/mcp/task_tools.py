@@ -55,6 +55,7 @@ from peer.tasks.submission.request import NewTask
 from peer.tasks.transfer.result_files import collect_result_files
 from peer.tasks.workspace.repositories import identify_task_repository
 from peer.terminal.state import take_pending_prompt
+from peer.turns.task_records import find_task_depth
 from peer.views.task_notes import format_note
 from soma_protocol.errors import SecretError, UsageError
 from soma_protocol.records import replace
@@ -118,7 +119,11 @@ def _locate_skills(peer: LocalPeer, task: Task) -> str:
 
 def _describe_calling_task(peer: LocalPeer, task: Task) -> CallingTask:
     ancestry = peer.home.tasks.list_ancestry(task)
-    depth = max(peer.home.agent_sessions.get_task_depth(relative.id) for relative in ancestry)
+    depth = max(
+        peer.home.agent_sessions.get_task_depth(relative.id)
+        or find_task_depth(peer, relative.origin.turn_agent, relative.id)
+        for relative in ancestry
+    )
     return CallingTask(identify_task_repository(peer, task), depth, task.id)
 
 
