@@ -225,8 +225,7 @@ class Site:
         """Install the package from this checkout, and start cron and the git host."""
         self._base = base = Path(os.environ["ACCEPTANCE_DIRECTORY"])
         run_as_root("git", "-C", ROOT, "checkout-index", "--all", f"--prefix={base}/source/")
-        locations = [f"PIPX_HOME={base}/pipx", f"PIPX_BIN_DIR={base}/bin"]
-        run_as_root("env", *locations, "pipx", "install", base / "source")
+        self.install(base / "source")
         run_as_root("cron")
         self._git_user = User(base, "teamgit")
         self.create_remote("team")
@@ -239,6 +238,19 @@ class Site:
             "AllowUsers teamgit\n"
         )
         run_as_root("/usr/sbin/sshd", "-f", base / "sshd_config")
+
+    def install(self, package: str | Path) -> Path:
+        """Install a Python package with pipx, and return the directory of its commands."""
+        locations = [f"PIPX_HOME={self._base}/pipx", f"PIPX_BIN_DIR={self._base}/bin"]
+        run_as_root("env", *locations, "pipx", "install", package)
+        return self._base / "bin"
+
+    def create_folder(self, *users: User) -> Path:
+        """Return the path for a network on a drive that only these users can read and write."""
+        drive = self._base / "drive"
+        run_as_root("groupadd", "--users", ",".join(user.name for user in users), "drive")
+        run_as_root("install", "-d", "-g", "drive", "-m", "2770", drive)
+        return drive / "net"
 
     def create_remote(self, name: str) -> str:
         """Create an empty repository on the git host, and return its URL."""
