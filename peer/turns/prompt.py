@@ -43,6 +43,9 @@ as the answer. Otherwise others see only what you send with these shell commands
   peer do TEXT (a background task; its end wakes you)
   peer charter vote cast ID yes|no"""
 
+# Without it, a small model continues the briefing in the same format.
+_CLOSING = "That is all. Now take your turn. Write any answer in plain sentences."
+
 
 def format_briefing(peer: LocalPeer, briefing: TurnBriefing) -> str:
     """Return the text of an agent's briefing."""
@@ -83,7 +86,7 @@ def format_briefing(peer: LocalPeer, briefing: TurnBriefing) -> str:
             lines.append(f"({omitted} more are not shown)")
         if lines:
             parts.append("\n".join([f"# {title}", *lines]))
-    return "\n\n".join(parts) + "\n"
+    return "\n\n".join([*parts, _CLOSING]) + "\n"
 
 
 def _format_goals(briefing: TurnBriefing) -> Iterator[str]:
@@ -118,7 +121,8 @@ def _format_task(row: Row) -> str:
 
 
 def _format_turn(row: Row) -> str:
-    lines = [row["summary"] or "(no summary)"]
+    summary = row["summary"] or "(no summary)"
+    lines = [] if any(sent["text"] == summary for sent in row["sent"]) else [summary]
     for sent in row["sent"]:
         lines.append(f"Already sent to {sent['to']} ({sent['kind']}): {sent['text']}")
         lines += [f"  {reply['from']} replied: {reply['text']}" for reply in sent["replies"]]

@@ -86,6 +86,14 @@ def test_turn_that_gets_an_answer_is_shown_the_note_that_made_it_ask(make_team) 
     assert request not in team.prompts["writing"][2]
 
 
+def test_final_text_that_was_sent_appears_once_in_the_next_prompt(make_team) -> None:
+    team = make_team(research=lambda turn: "14 euros")
+    for _ in range(2):
+        team.api().send("research", "Price?", kind="question")
+        team.run(2)
+    assert team.prompts["research"][1].count("14 euros") == 1
+
+
 def test_explicit_reply_is_not_followed_by_the_final_text(make_team) -> None:
     def answer(turn: Turn) -> str:
         turn.reply(turn.messages[0], "14 euros")
