@@ -115,7 +115,7 @@ def test_killed_turn_is_repeated_after_its_command_has_been_ended(laptop: Accoun
     """CAUSE-2."""
     command, runner = start_slow_turn(laptop)
     runner.kill()
-    wait_until(lambda: laptop("tick") and read_inbox(laptop) == ["42"])
+    wait_until(lambda: laptop("tick").exit_code == 0 and read_inbox(laptop) == ["42"])
     assert is_gone(command)
 
 
@@ -130,7 +130,7 @@ def test_stopped_turn_is_repeated_after_the_resumption(
     laptop("tick")
     assert [turn["outcome"] for turn in read_log(laptop, "slow")] == ["failed"]
     laptop(*(["resume"] if stop == ("halt",) else ["agent", "resume", "slow"]))
-    wait_until(lambda: laptop("tick") and read_inbox(laptop) == ["42"])
+    wait_until(lambda: laptop("tick").exit_code == 0 and read_inbox(laptop) == ["42"])
 
 
 def test_exit_code_75_pauses_the_agent_and_sets_nothing_aside(laptop: Account) -> None:
